@@ -21,8 +21,8 @@ use p256::{NonZeroScalar, PublicKey};
 use crate::cipher::fixed::{self, Metadata, SelectedKey, Selector};
 use crate::cipher::{mac, sealed};
 use crate::service::{
-    ATTRIBUTE_BYTES, Caller, Encrypted, FixedSize, Health, Item, KeyService, KeyTest, NewObject, NewValue, Object,
-    ObjectVersion, RegisteredClient, Reply, ServiceError, VALUE_BYTES, Value, check_length,
+    ATTRIBUTE_BYTES, Caller, Encrypted, FixedSize, Gaps, Health, Item, KeyService, KeyTest, NewObject, NewValue,
+    Object, ObjectVersion, RegisteredClient, Reply, ServiceError, VALUE_BYTES, Value, check_length,
 };
 
 /// The tenant of the service.
@@ -214,7 +214,7 @@ impl Stored {
 
     fn add(&mut self, value: SecretBytes) {
         let version = VersionId::from_bytes(random_bytes());
-        self.object.versions.push(ObjectVersion { version, created: wall() });
+        self.object.versions.push(ObjectVersion { version, created: wall(), is_foreign: false });
         self.values.push(value);
     }
 
@@ -261,6 +261,7 @@ impl MemoryService {
             created: wall(),
             versions: Vec::new(),
             attributes: new.attributes,
+            gaps: Gaps::default(),
         };
         let mut stored = Stored { keyring: caller.client.keyring, object, values: Vec::new() };
         stored.add(new.value.into_bytes());

@@ -12,13 +12,13 @@ use keymesh_wire::ids::{KeyId, TenantId, VersionId};
 use keymesh_wire::secret::SecretBytes;
 
 use crate::service::{
-    Caller, Encrypted, FixedSize, Health, Item, KeyService, KeyTest, NewObject, NewValue, Object, RegisteredClient,
-    Reply, ServiceError, Value,
+    Caller, Encrypted, FixedSize, Health, Item, KeyService, KeyTest, NewObject, NewValue, Object, ObjectTest,
+    RegisteredClient, Reply, ServiceError, Value,
 };
 
 /// All results of [`outcome`], and that of a request that succeeded.
-const OUTCOMES: [&str; 8] =
-    ["ok", "refused", "throttled", "unavailable", "not-found", "conflict", "not-active", "invalid"];
+const OUTCOMES: [&str; 9] =
+    ["ok", "refused", "throttled", "unavailable", "unknown", "not-found", "conflict", "not-active", "invalid"];
 
 /// The number of requests by protocol and outcome.
 #[derive(Debug, Default)]
@@ -54,6 +54,7 @@ fn outcome(error: &ServiceError) -> &'static str {
         ServiceError::Refused => "refused",
         ServiceError::Throttled => "throttled",
         ServiceError::Unavailable(_) => "unavailable",
+        ServiceError::OutcomeUnknown(_) => "unknown",
         ServiceError::NotFound => "not-found",
         ServiceError::NameTaken | ServiceError::Conflict => "conflict",
         ServiceError::NotActive(_) => "not-active",
@@ -111,6 +112,11 @@ impl<S: KeyService> KeyService for MeteredService<S> {
 
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {
         self.counted(caller, self.service.create(caller, new))
+    }
+
+    fn resume_creation<'a>(&'a self, caller: &'a Caller, is_repeated: ObjectTest) -> Reply<'a, Option<Object>> {
+        // It is a part of a creation, which is counted.
+        self.service.resume_creation(caller, is_repeated)
     }
 
     fn add_version<'a>(

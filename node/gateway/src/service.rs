@@ -8,6 +8,8 @@
 //! - Custodians check each use of a key: the client, its operations and its rate. Writes return once a quorum has them.
 //! - [`ServiceError::NotFound`] and `None` mean that enough custodians agree. If too few answer, the result is
 //!   [`ServiceError::Unavailable`]. Clients stop or create new keys when something does not exist.
+//! - A write that returns an error has changed nothing and never will, unless the error is
+//!   [`ServiceError::OutcomeUnknown`].
 //! - Of two objects that are created with one name at the same time, at most one creation succeeds.
 
 use std::collections::BTreeSet;
@@ -40,6 +42,9 @@ pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServiceError>> + S
 /// Decides whether a public Tang key is the expected one.
 pub type KeyTest = Arc<dyn Fn(&[u8; 33]) -> bool + Send + Sync>;
 
+/// Decides whether an object is the expected one.
+pub type ObjectTest = Arc<dyn Fn(&Object) -> bool + Send + Sync>;
+
 /// An error that protocols translate into their own.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceError {
@@ -54,6 +59,9 @@ pub enum ServiceError {
     /// Too few custodians answered in time. A retry may succeed.
     #[error("too few custodians answered: {0}")]
     Unavailable(String),
+    /// A write was sent, but too few custodians confirmed it. It may be visible now, later or never.
+    #[error("the change may or may not take effect, because too few custodians confirmed it: {0}")]
+    OutcomeUnknown(String),
     /// Enough custodians agree that there is no such object or version.
     #[error("not found")]
     NotFound,
@@ -181,12 +189,24 @@ pub struct Object {
     pub versions: Vec<ObjectVersion>,
     /// The protocol's attributes.
     pub attributes: Vec<u8>,
+    pub gaps: Gaps,
+}
+
+/// The parts that an object once had and has no longer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Gaps {
+    /// The number of versions that were withdrawn, voided or lost. Clients may have counted them.
+    pub versions: usize,
+    /// True if no custodian has the object's attributes, which are then empty. Its values can still be read.
+    pub attributes: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectVersion {
     pub version: VersionId,
     pub created: WallTime,
+    /// True if an admin added random bytes to a client's object. They can encrypt data, but are no value of the client.
+    pub is_foreign: bool,
 }
 
 /// An object to create.
@@ -279,9 +299,10 @@ pub struct FixedSize {
 /// The gateway's connection to the custodians.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// Custodians serve this gateway.
+    /// Custodians serve this gateway, so reads succeed. Writes need more custodians and can still fail.
     Serving,
-    /// Too few custodians can be reached. They may still accept the gateway.
+    /// Reads fail: too few custodians can be reached, or they cannot answer, for example because the clocks differ. They
+    /// may still accept the gateway.
     Unreachable { reason: String },
     /// Custodians refuse this gateway.
     Rejected { reason: String },
@@ -317,6 +338,13 @@ pub trait KeyService: Send + Sync + 'static {
     /// # Errors
     /// [`ServiceError::NameTaken`].
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object>;
+
+    /// Returns an object whose creation for this client ended with [`ServiceError::OutcomeUnknown`], if it exists now and
+    /// `is_repeated` returns true for it. Each object is returned only once. Services that always know the outcome need no
+    /// other implementation.
+    fn resume_creation<'a>(&'a self, _caller: &'a Caller, _is_repeated: ObjectTest) -> Reply<'a, Option<Object>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Adds a version of an object's value and replaces its attributes. `last` is the newest version that the caller has
     /// seen, or `None` to add the version in any case.

@@ -46,9 +46,10 @@ impl From<ServiceError> for Failure {
             ServiceError::Invalid(_) | ServiceError::TooLarge { .. } | ServiceError::NameTaken => {
                 ResultReason::InvalidField
             }
-            ServiceError::Throttled | ServiceError::Unavailable(_) | ServiceError::Conflict => {
-                ResultReason::GeneralFailure
-            }
+            ServiceError::Throttled
+            | ServiceError::Unavailable(_)
+            | ServiceError::OutcomeUnknown(_)
+            | ServiceError::Conflict => ResultReason::GeneralFailure,
         };
         let advice = match reason {
             ResultReason::GeneralFailure => "; try again later",

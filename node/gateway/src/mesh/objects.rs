@@ -26,7 +26,7 @@ use super::records::{Record, index_version};
 use super::requests::{Requests, WantedVersion};
 use super::survey::{Survey, SurveyedKey, SurveyedVersion};
 use super::values::Values;
-use crate::service::{Caller, Object, ObjectVersion, ServiceError};
+use crate::service::{Caller, Gaps, Object, ObjectVersion, ServiceError};
 
 /// Time limit for reading objects.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,7 +63,8 @@ impl Stored {
         let plain = surveyed.names.iter().find(|name| *name != INDEX_KEY && !has_hash(name));
         let name = record.as_ref().map(|record| &record.name).or(plain)?.clone();
         let created = surveyed.versions.first()?.time;
-        let version = |known: &SurveyedVersion| ObjectVersion { version: known.version, created: known.time };
+        let version =
+            |known: &SurveyedVersion| ObjectVersion { version: known.version, created: known.time, is_foreign: false };
         let object = Object {
             key: surveyed.key,
             name,
@@ -71,6 +72,7 @@ impl Stored {
             created,
             versions: surveyed.versions.iter().map(version).collect(),
             attributes: record.as_ref().map(|record| record.attributes.clone()).unwrap_or_default(),
+            gaps: Gaps::default(),
         };
         let is_gone = surveyed.state == KeyState::Destroyed || record.as_ref().is_some_and(|record| record.is_hidden);
         (!is_gone).then(|| Self { object: Arc::new(object), versions: surveyed.versions, late: surveyed.late, record })

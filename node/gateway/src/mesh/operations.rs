@@ -270,6 +270,7 @@ mod tests {
                 created: WallTime(1),
                 versions: Vec::<ObjectVersion>::new(),
                 attributes: Vec::new(),
+                gaps: Default::default(),
             };
             let versions = versions.iter().map(version).collect();
             Stored { object: Arc::new(object), versions, late: BTreeSet::new(), record: None }

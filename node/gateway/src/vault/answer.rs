@@ -175,7 +175,9 @@ impl From<ServiceError> for Failure {
             ServiceError::Refused => Self::denied(),
             ServiceError::NotFound => Self::absent(),
             ServiceError::Throttled => Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()),
-            ServiceError::Unavailable(_) => Self::unavailable(format!("{error}; try again")),
+            ServiceError::Unavailable(_) | ServiceError::OutcomeUnknown(_) => {
+                Self::unavailable(format!("{error}; try again"))
+            }
             ServiceError::NameTaken | ServiceError::Conflict => {
                 Self::unavailable("another client is changing the same object; try again")
             }

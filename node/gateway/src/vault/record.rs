@@ -147,6 +147,7 @@ mod tests {
             created: WallTime(0),
             versions: Vec::new(),
             attributes,
+            gaps: Default::default(),
         }
     }
 

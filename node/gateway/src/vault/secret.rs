@@ -197,7 +197,8 @@ mod tests {
     const NOW: WallTime = WallTime(1_700_000_000_123);
 
     fn object(values: &[u8], record: Versioned) -> Object {
-        let version = |byte: &u8| ObjectVersion { version: VersionId::from_bytes([*byte; 16]), created: NOW };
+        let version =
+            |byte: &u8| ObjectVersion { version: VersionId::from_bytes([*byte; 16]), created: NOW, is_foreign: false };
         Object {
             key: KeyId::from_bytes([0; 32]),
             name: "kv/secret/app".to_owned(),
@@ -205,6 +206,7 @@ mod tests {
             created: NOW,
             versions: values.iter().map(version).collect(),
             attributes: Record::Versioned(record).to_bytes().expect("short attributes"),
+            gaps: Default::default(),
         }
     }
 
