@@ -38,6 +38,8 @@ use crate::suite::Suite;
 
 /// Maximum number of rosters that a client verifies in one response, and of lists of operators.
 const MAX_ROSTERS: usize = 512;
+/// Maximum number of statements about lost nodes that a client verifies in one response.
+const MAX_DECISIONS: usize = 4096;
 /// Maximum number of confirmations that a client verifies for each: those of the voters before and after the change.
 const MAX_CONFIRMATIONS: usize = 2 * limits::VOTERS;
 
@@ -267,7 +269,7 @@ impl Members {
         let operators = shown.operators.iter().take(MAX_ROSTERS);
         let replacements = Replacements {
             operators: operators.filter_map(|sent| ConfirmedOperators::verify(self.mesh, sent)).collect(),
-            decisions: Decisions::read(self.mesh, &shown.decisions),
+            decisions: Decisions::read(self.mesh, &shown.decisions[..shown.decisions.len().min(MAX_DECISIONS)]),
             removed: self.removed.clone(),
         };
         let is_outdated = pin.is_some_and(|pin| rosters.last().is_some_and(|last| last.roster.block < pin.block));
