@@ -258,12 +258,12 @@ impl Testnet {
     }
 
     /// Sets up, starts and admits one more node of a running mesh. Returns its index.
-    pub fn join(&mut self, place: Place, founder: &str) -> Result<usize, TestnetError> {
+    pub fn join(&mut self, place: Place, operator: &str) -> Result<usize, TestnetError> {
         let index = self.add(place)?;
         self.init_from(index)?;
         self.start(&[index])?;
         let invite = self.nodes[index].dir.join("invite.json");
-        self.cli_as(founder).json(["node".as_ref(), "admit".as_ref(), invite.as_os_str()])?;
+        self.cli_as(operator).json(["node".as_ref(), "admit".as_ref(), invite.as_os_str()])?;
         Ok(index)
     }
 

@@ -317,9 +317,9 @@ const AUDITED: Step<HalfAYear> = Step {
 
 const REPLACED: Step<HalfAYear> = Step {
     name: "replaced",
-    title: "Two founders replace all nodes; known and new machines get their keys",
+    title: "A founder and a later operator replace all nodes; known and new machines get their keys",
     run: |scenario, report| {
-        let operators = ["olga", "omar"];
+        let operators = ["oona", "olga"];
         for place in LATER {
             let index = scenario.mesh.net.join(place, operators[0])?;
             let invite = text(&scenario.mesh.net.nodes[index].dir.join("invite.json"));
@@ -372,7 +372,7 @@ const APPROVED: Step<HalfAYear> = Step {
 
 const LOST: Step<HalfAYear> = Step {
     name: "lost",
-    title: "All nodes are lost, and the mesh continues on new ones from the last backup",
+    title: "All nodes are lost; a founder and a later operator continue the mesh on new ones from the last backup",
     run: |scenario, report| {
         let backup = scenario.back_up()?;
         scenario.mesh.net.kill(&scenario.nodes(&LATER));
@@ -381,7 +381,7 @@ const LOST: Step<HalfAYear> = Step {
             scenario.mesh.net.restore(place, &backup, &holder)?;
         }
         let invites = scenario.invites(&RESTORED);
-        for person in ["olga", "omar", "ann", "amy"] {
+        for person in ["oona", "omar", "ann", "amy"] {
             let line = ["backup".to_owned(), "activate".to_owned()].into_iter().chain(invites.clone());
             scenario.mesh.net.cli_as(person).json(line)?;
         }
