@@ -9,6 +9,7 @@ use keymesh_wire::api::Submitted;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{CustodianAccusation, EnrolmentVote, EpochRef, GenerationRef, HardwareRef, NodeCard};
 use keymesh_wire::error::WireError;
+use keymesh_wire::header_copy::StoreHeaderCopy;
 use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::receipt::Fork;
 use keymesh_wire::secret::SecretBytes;
@@ -60,6 +61,12 @@ pub enum Input {
     Accuse {
         tenant: TenantId,
         accusation: Box<CustodianAccusation>,
+        /// The id for the reply.
+        reply: ReplyTo,
+    },
+    /// An agent that may use a key stores or removes the copy of a volume's header.
+    CopyHeader {
+        asked: Box<StoreHeaderCopy>,
         /// The id for the reply.
         reply: ReplyTo,
     },

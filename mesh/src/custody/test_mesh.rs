@@ -268,11 +268,16 @@ impl TestMesh {
     /// Lets the custodians agree on the tenant's next block, with all statements so far. The first one raises the tenant to
     /// level 3. Returns the proposal.
     pub(crate) fn agree_on_block(&mut self, number: u32) -> StatementId {
-        let say = |act| Body::Block(BlockStatement { number, act });
         let new = match number {
             1 => BlockMessage::Raise { ballot: 0, level: EVERY_DOCUMENT },
             _ => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
         };
+        self.agree_on(number, new)
+    }
+
+    /// Lets the custodians agree on this proposal of a block.
+    pub(crate) fn agree_on(&mut self, number: u32, new: BlockMessage) -> StatementId {
+        let say = |act| Body::Block(BlockStatement { number, act });
         let block = self.tenant.sign(CUSTODIANS[0], &say(new));
         for custodian in CUSTODIANS {
             self.tenant.sign(custodian, &say(BlockMessage::Commit { ballot: 0, block }));

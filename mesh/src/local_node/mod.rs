@@ -11,6 +11,7 @@ mod document_store;
 mod enrolment;
 mod fence;
 mod hardware;
+mod header_copies;
 mod incoming;
 mod ingest;
 mod new_tenants;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
@@ -67,6 +68,8 @@ pub(crate) struct LocalNode {
     pub(crate) last_step: Now,
     /// Warnings to operators about each peer.
     warnings: RateLimit<NodeId>,
+    /// Changes of the copies of headers by each agent.
+    header_changes: RateLimit<PrincipalId>,
 }
 
 impl LocalNode {
@@ -85,6 +88,7 @@ impl LocalNode {
             refolded: BTreeSet::new(),
             last_step: now,
             warnings: RateLimit::default(),
+            header_changes: RateLimit::default(),
             config,
         }
     }

@@ -5,11 +5,13 @@
 //!   minute for a document.
 //! - The capsules of a retired root are erased as soon as too few shares of it are left.
 //! - The attributes of a key are erased as soon as the newer ones that replaced them are final.
+//! - The copy of a volume's header is erased as soon as it is replaced or removed, and with the ciphertexts of its key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, RootId};
+use keymesh_wire::header_copy::SealedHeader;
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, PrincipalId, RootId};
 use keymesh_wire::limits;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
@@ -60,6 +62,7 @@ impl Erasures {
         if !obsolete.is_empty() {
             Self::erase_ciphertexts(node, document, &obsolete, cx);
         }
+        Self::erase_header_copies(node, document, tenant, tenant.replaced_headers_since(known), cx);
     }
 
     /// Erases ciphertexts of keys whose destruction has waited long enough, and no others. Ciphertexts named by a
@@ -81,6 +84,9 @@ impl Erasures {
             }
             if self.is_over(document, *id, after, cx.now) {
                 expired.push(key);
+                let copies =
+                    tenant.header_copies_of(*id, None).filter_map(|last| Some((last.ciphertext?, last.volume)));
+                Self::erase_header_copies(node, document, tenant, copies.collect(), cx);
             }
         }
         if !expired.is_empty() {
@@ -100,6 +106,23 @@ impl Erasures {
         for hash in node.document_store.erase_blobs(&document, gone) {
             cx.step.batch.writes.push(Write::EraseBlob { document, hash });
         }
+    }
+
+    /// Erases these ciphertexts if they are copies of these volumes' headers. A dishonest node can name any ciphertext as
+    /// a copy, also that of a key whose destruction can still be cancelled.
+    fn erase_header_copies(
+        node: &mut LocalNode,
+        document: DocumentId,
+        tenant: &TenantState,
+        copies: Vec<(BlobHash, PrincipalId)>,
+        cx: &mut Context<'_>,
+    ) {
+        let is_gone = |(hash, volume): &(BlobHash, PrincipalId)| {
+            let bytes = node.document_store.blob(&document, hash);
+            bytes.is_some_and(|bytes| SealedHeader::is_of(&bytes, volume)) && !tenant.wants_blob(hash)
+        };
+        let gone: BTreeSet<BlobHash> = copies.into_iter().filter(is_gone).map(|(hash, _)| hash).collect();
+        Self::erase_ciphertexts(node, document, &gone, cx);
     }
 
     /// Erases the capsules of these retired roots, so that a thief of old shares finds none of them later.

@@ -142,6 +142,7 @@ impl Replica {
             Input::Accuse { tenant, accusation, reply } => {
                 return Some((reply, self.node.accuse(tenant, *accusation, cx)));
             }
+            Input::CopyHeader { asked, reply } => return Some((reply, self.node.copy_header(*asked, cx))),
             Input::PinFirstBlock { block, restores, reply } => {
                 return Some((reply, Ok(self.node.pin_first_block(block, &restores, cx))));
             }
@@ -309,5 +310,7 @@ fn halts(document: &Document) -> Vec<HaltStatus> {
     }
 }
 
+#[cfg(test)]
+mod header_copy_tests;
 #[cfg(test)]
 mod tests;

@@ -24,7 +24,7 @@ use crate::state::authority::ChainLink;
 use crate::state::tenant::DESTROY_DELAY;
 use crate::state::tests::document_builder::*;
 
-fn rng() -> ChaCha20Rng {
+pub(super) fn rng() -> ChaCha20Rng {
     ChaCha20Rng::seed_from_u64(4)
 }
 
@@ -50,7 +50,7 @@ fn effects(step: Step) -> Vec<Effect> {
     step.effects.release(&durable)
 }
 
-fn reply(step: Step) -> Result<Submitted, WireError> {
+pub(super) fn reply(step: Step) -> Result<Submitted, WireError> {
     let replies = effects(step).into_iter().filter_map(|effect| match effect {
         Effect::Reply { result, .. } => Some(result),
         _ => None,

@@ -26,6 +26,7 @@ mod fold;
 mod forgotten;
 mod generations;
 mod halts;
+mod header_copies;
 mod histories;
 mod indexes;
 mod keys;
@@ -73,6 +74,7 @@ pub use erasures::Erasures;
 pub use expiries::Expiries;
 pub(in crate::state) use generations::check_seal;
 pub use generations::{GenerationState, RotationDue, UnusableGeneration};
+pub use header_copies::{HeaderCopies, StoredHeader};
 pub use histories::{Histories, History};
 pub use keys::{DESTROY_DELAY, Key, KeyVersion};
 pub use quotas::QuotaExceeded;
@@ -216,6 +218,9 @@ pub struct TenantState {
     /// Agents with clone alarms, until an admin decides, and the points at which their receipt histories start.
     #[serde(skip_serializing_if = "OrdMap::is_empty")]
     pub histories: Histories,
+    /// The copies of volumes' headers.
+    #[serde(serialize_with = "header_copies::as_list", skip_serializing_if = "OrdMap::is_empty")]
+    pub header_copies: HeaderCopies,
     /// Custodians whose shares are permanently lost, as confirmed by more than half of the admins.
     #[serde(skip_serializing_if = "is_default")]
     pub lost: BTreeSet<NodeId>,
@@ -405,13 +410,18 @@ impl TenantState {
         lookup(candidates.filter(is_named))
     }
 
-    /// Returns the hashes of all ciphertexts that live keys and keyrings need.
+    /// Returns the hashes of all ciphertexts that nodes keep: those of live keys and keyrings, and the copies of headers.
     pub fn wanted_blobs(&self) -> BTreeSet<BlobHash> {
-        self.wanted_capsules().chain(self.indexes.ciphertexts().copied()).collect()
+        self.wanted_capsules().chain(self.indexes.ciphertexts().chain(self.indexes.headers.keys()).copied()).collect()
     }
 
     /// Returns true if [`TenantState::wanted_blobs`] contains a ciphertext.
     pub fn wants_blob(&self, hash: &BlobHash) -> bool {
+        self.indexes.headers.contains_key(hash) || self.keys_need_blob(hash)
+    }
+
+    /// Returns true if a live key or keyring needs a ciphertext.
+    pub fn keys_need_blob(&self, hash: &BlobHash) -> bool {
         self.indexes.has_ciphertext(hash) || self.wanted_capsules().any(|capsule| capsule == *hash)
     }
 

@@ -12,6 +12,8 @@
 //! | `POST /v1/enrol` | [`Enrol`] | [`Enrolled`] |
 //! | `POST /v1/release` | [`Release`] | [`Released`] |
 //! | `POST /v1/renew` | [`Renew`] | [`Renewed`] |
+//! | `POST /v1/header-copies` | [`crate::header_copy::StoreHeaderCopy`] | [`Submitted`] |
+//! | `POST /v1/header-copies/find` | [`crate::header_copy::FindHeaderCopies`] | [`crate::header_copy::HeaderCopies`] |
 //! | `POST /v1/quorum-release` | [`QuorumRelease`] | [`QuorumReleased`] |
 //! | `POST /v1/accusations` | [`Accuse`] | [`Accused`] (requires a session of an enrolled agent) |
 //! | `POST /v1/statements` | [`Submit`] | [`Submitted`] |

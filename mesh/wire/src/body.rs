@@ -17,6 +17,7 @@ mod root;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::header_copy::SignedHeaderChange;
 use crate::ids::{BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, Nonce, PrincipalId, StatementId};
 use crate::open::open_list;
 use crate::receipt::{Fork, NewHistory};
@@ -287,6 +288,9 @@ pub enum Body {
     /// than half of the admins have endorsed it.
     #[n(88)]
     WaiveDenials(#[n(0)] DenialWaiver),
+    /// Stores or removes the copy of a volume's header. A node signs it for an agent.
+    #[n(89)]
+    CopyHeader(#[n(0)] SignedHeaderChange),
 }
 
 /// A person who signs statements.

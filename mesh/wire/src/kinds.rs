@@ -107,6 +107,7 @@ impl Body {
             Self::RevokeClient(_)     => ("revoke-client",        3, Single,   Restricts, Pivotal, Client),
             Self::SetAttributes(new)  => ("set-attributes",       3, Single,   AtOnce,    Free,    Key(new.key)),
             Self::WaiveDenials(_)     => ("waive-denials",        4, Majority, WhenFinal, Pivotal, Description),
+            Self::CopyHeader(signed)  => ("copy-header",          4, Single,   AtOnce,    Free,    Header(&signed.change)),
 
             Self::AdoptLevel(_)       => ("adopt-level",          4, Majority, WhenFinal, Pivotal, Rules),
         };
@@ -212,6 +213,7 @@ impl Body {
             Self::RevokeClient(gone)   => (suspended, ends,  no,  in_keyring(NamespaceAdmin, gone.keyring), Always),
             Self::SetAttributes(new)   => (suspended, stays, no,  in_keyring(KeyMaker, new.keyring), Always),
             Self::WaiveDenials(_)      => (suspended, ends,  no,  Admin, Always),
+            Self::CopyHeader(_)        => (never,     stays, no,  Node, Always),
 
             Self::AdoptLevel(_)        => (suspended, ends,  no,  Admin, Always),
         };
@@ -409,6 +411,7 @@ impl Body {
             Self::CreateKey(new) => ciphertext(new.version.ciphertext),
             Self::AddVersion(new) => ciphertext(new.version.ciphertext),
             Self::SetAttributes(new) => ciphertext(new.record),
+            Self::CopyHeader(signed) => signed.change.ciphertext.map(ciphertext).unwrap_or_default(),
             Self::RemoveNode(_)
             | Self::RemoveAdmin(_)
             | Self::SuspendAdmin(_)

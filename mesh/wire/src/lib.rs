@@ -19,6 +19,7 @@ pub mod evidence;
 pub mod gateway;
 pub mod hardening;
 pub mod hash;
+pub mod header_copy;
 pub mod ids;
 pub mod invite;
 pub mod kinds;

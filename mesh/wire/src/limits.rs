@@ -92,3 +92,8 @@ pub const ATTRIBUTES_BYTES: usize = 9 * 1024;
 
 /// The maximum number of uses of an approval, if its uses are limited.
 pub const APPROVAL_USES: u32 = 1000;
+
+/// The encrypted copy of a volume's header.
+pub const HEADER_COPY_BYTES: usize = 2048;
+/// Copies of headers in one response.
+pub const HEADER_COPIES_PAGE: usize = 64;

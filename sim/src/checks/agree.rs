@@ -86,6 +86,8 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
     let histories = (state.histories.iter())
         .map(|(agent, history)| (*agent, (history.begins, history.forks.iter().map(withheld).collect())));
     differ(found, "histories", &facts.histories, &histories.collect());
+    let headers = state.header_copies.iter().map(|(of, stored)| (*of, (stored.change.time, stored.change.ciphertext)));
+    differ(found, "copies of headers", &facts.headers, &headers.collect());
     differ(found, "quotas", &facts.quotas, &state.quotas);
     differ(found, "halts", &facts.halts, &state.halts.iter().map(|(scope, known)| (*scope, halt(known))).collect());
     differ(found, "maximum ages", &facts.max_ages, &state.max_ages);

@@ -150,6 +150,8 @@ pub struct Facts {
     pub approvals: BTreeMap<(PrincipalId, KeyId), BTreeMap<PrincipalId, Verdict>>,
     /// For each agent, the start of its accepted history, and the proofs of two machines since then.
     pub histories: BTreeMap<PrincipalId, (Option<WallTime>, Forks)>,
+    /// The time and the ciphertext of the copy of each header, by key and volume.
+    pub headers: BTreeMap<(KeyId, PrincipalId), (WallTime, Option<BlobHash>)>,
     /// Maximum number of keys by scope.
     pub quotas: BTreeMap<Scope, u64>,
     /// Emergency stops of releases by scope.
@@ -226,6 +228,7 @@ impl Facts {
         (facts.expiries, facts.erasures) = (read.expiries(), read.erasures());
         facts.approvals = read.approvals();
         facts.histories = read.histories();
+        facts.headers = read.headers();
         (facts.clients, facts.gateways) = (read.clients(), read.gateways());
         facts.evidence = read.evidence();
         facts.namespaces = read.namespaces();
@@ -503,6 +506,17 @@ impl Reading<'_, '_> {
                 let [known, shown] = receipts.each_ref().map(|shown| shown.receipt.volume_and_boot().1);
                 let withheld = (!known.is_empty() && known == shown).then_some(receipts[0].key);
                 all.entry(fork.agent).or_default().1.insert(self.log.id(place), withheld);
+            }
+        }
+        all
+    }
+
+    fn headers(&self) -> BTreeMap<(KeyId, PrincipalId), (WallTime, Option<BlobHash>)> {
+        let mut all: BTreeMap<_, (WallTime, Option<BlobHash>)> = BTreeMap::new();
+        for place in self.counting("copy-header") {
+            if let Some(Body::CopyHeader(signed)) = self.log.body(place) {
+                let latest = all.entry((signed.change.key, signed.change.volume)).or_default();
+                *latest = (*latest).max((signed.change.time, signed.change.ciphertext));
             }
         }
         all

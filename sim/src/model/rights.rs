@@ -560,6 +560,7 @@ impl<'s> Rights<'s> {
                 | Body::CreateKey(_)
                 | Body::AddVersion(_)
                 | Body::SetAttributes(_)
+                | Body::CopyHeader(_)
                 | Body::Revoke(_)
         );
         if !is_work {

@@ -31,6 +31,7 @@ impl Run {
             7 => self.replay(tenant),
             8 => self.release_unknown(tenant),
             9 => self.enrol_forged(tenant),
+            10 => self.copy_header(tenant),
             _ => self.release(tenant),
         }
     }
@@ -154,7 +155,7 @@ impl Run {
         self.count("enrolments with forged evidence");
     }
 
-    fn asked_key(&mut self, tenant: usize, leased: bool) -> Option<KeyId> {
+    pub(super) fn asked_key(&mut self, tenant: usize, leased: bool) -> Option<KeyId> {
         let keys: Vec<KeyId> =
             self.tenants[tenant].keys.iter().filter(|known| known.leased == leased).map(|known| known.key).collect();
         if keys.is_empty() { None } else { Some(keys[self.place(keys.len())]) }

@@ -26,6 +26,7 @@ mod describe;
 mod faults;
 mod generations;
 mod halts;
+mod header_copies;
 mod operators;
 mod outcomes;
 mod people;

@@ -16,6 +16,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::Submitted;
 use keymesh_wire::body::{Body, CustodianAccusation};
 use keymesh_wire::error::WireError;
+use keymesh_wire::header_copy::StoreHeaderCopy;
 use keymesh_wire::ids::{DocumentId, KeyId, MeshId, NodeId, RequestId, StatementId, TenantId};
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
@@ -526,6 +527,14 @@ impl World {
         let handle = self.handle();
         self.sent.insert(handle.0, (node, tenant.into()));
         self.pass_input(node, Input::Accuse { tenant, accusation: Box::new(accusation), reply: ReplyTo(handle.0) });
+        handle
+    }
+
+    /// Submits an agent's change of the copy of a volume's header.
+    pub fn copy_header(&mut self, node: usize, asked: StoreHeaderCopy) -> Handle {
+        let handle = self.handle();
+        self.sent.insert(handle.0, (node, asked.tenant.into()));
+        self.pass_input(node, Input::CopyHeader { asked: Box::new(asked), reply: ReplyTo(handle.0) });
         handle
     }
 

@@ -9,20 +9,33 @@ use keymesh_wire::ids::{BlobHash, KeyId, PrincipalId, StatementId};
 use super::TenantState;
 use super::denials::Denial;
 use super::enrolments::Enrolment;
-use super::indexes::put;
+use super::indexes::{Indexes, put};
 use super::keys::Key;
 
 impl TenantState {
-    /// Returns the changes since the state `before`: ciphertexts of keys that are now needed (`true`) or no longer
-    /// needed (`false`). Parts that both states share cost nothing.
+    /// Returns the changes since the state `before`: ciphertexts of keys and copies of headers that are now needed
+    /// (`true`) or no longer needed (`false`). Parts that both states share cost nothing.
     pub fn wanted_since<'s>(&'s self, before: Option<&'s Self>) -> impl Iterator<Item = (BlobHash, bool)> {
-        let known = before.map(|before| before.indexes.ciphertexts.clone()).unwrap_or_default();
-        let differences = known.diff(&self.indexes.ciphertexts).filter_map(|difference| match difference {
+        let Indexes { ciphertexts, headers, .. } = &self.indexes;
+        let known = before.map(|before| (before.indexes.ciphertexts.clone(), before.indexes.headers.clone()));
+        let known = known.unwrap_or_default();
+        let differences = known.0.diff(ciphertexts).chain(known.1.diff(headers));
+        let differences = differences.filter_map(|difference| match difference {
             DiffItem::Add(hash, _) => Some((*hash, true)),
-            DiffItem::Remove(hash, _) => Some((*hash, false)),
+            DiffItem::Remove(hash, _) => Some((*hash, ciphertexts.contains_key(hash) || headers.contains_key(hash))),
             DiffItem::Update { .. } => None,
         });
         differences.collect::<Vec<_>>().into_iter()
+    }
+
+    /// Returns the copies of headers that were replaced or removed since the state `before`, with their volumes.
+    pub fn replaced_headers_since(&self, before: Option<&Self>) -> Vec<(BlobHash, PrincipalId)> {
+        let known = before.map(|before| before.indexes.replaced_headers.clone()).unwrap_or_default();
+        let new = known.diff(&self.indexes.replaced_headers).filter_map(|difference| match difference {
+            DiffItem::Add(copy, _) | DiffItem::Update { new: (copy, _), .. } => Some(*copy),
+            DiffItem::Remove(..) => None,
+        });
+        new.collect()
     }
 
     /// Returns the ciphertexts of attributes that nodes must erase since the state `before`, because newer attributes

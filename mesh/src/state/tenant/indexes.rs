@@ -12,6 +12,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use sha2::{Digest, Sha256};
 
+use super::header_copies::StoredHeader;
 use super::keys::Key;
 
 /// The first bytes of a hash of a keyring and a name. Code that finds a key by it must compare the name, too.
@@ -24,6 +25,10 @@ pub(super) struct Indexes {
     pub(super) ciphertexts: OrdMap<BlobHash, u32>,
     /// Number of keys whose attributes used each ciphertext before.
     pub(super) obsolete: OrdMap<BlobHash, u32>,
+    /// Number of volumes that name each ciphertext as the copy of their header.
+    pub(super) headers: OrdMap<BlobHash, u32>,
+    /// Replaced copies of headers, with their volumes.
+    pub(super) replaced_headers: OrdMap<(BlobHash, PrincipalId), u32>,
     /// Keys with earlier attributes that can count again until the next block.
     unsettled: OrdSet<KeyId>,
     /// Number of versions of live keys that are sealed to each generation.
@@ -111,6 +116,20 @@ impl Indexes {
         if is_lifted || self.lifted.contains_key(subject) {
             put(&mut self.lifted, subject, &id, is_lifted);
         }
+    }
+
+    pub(super) fn add_header_copy(&mut self, stored: &StoredHeader) {
+        if let Some(hash) = stored.wanted {
+            *self.headers.entry(hash).or_default() += 1;
+        }
+        for hash in &stored.replaced {
+            *self.replaced_headers.entry((*hash, stored.change.volume)).or_default() += 1;
+        }
+    }
+
+    pub(super) fn remove_header_copy(&mut self, stored: &StoredHeader) {
+        stored.wanted.iter().for_each(|hash| take_one(&mut self.headers, hash));
+        stored.replaced.iter().for_each(|hash| take_one(&mut self.replaced_headers, &(*hash, stored.change.volume)));
     }
 
     /// Adds a key.

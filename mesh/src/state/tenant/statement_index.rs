@@ -30,6 +30,8 @@ pub(super) struct StatementIndex {
     approvals: BTreeMap<(PrincipalId, KeyId), Positions>,
     /// Forks and resets of receipt histories, by agent.
     histories: BTreeMap<PrincipalId, Positions>,
+    /// Changes of the copies of headers, by key and volume.
+    headers: BTreeMap<(KeyId, PrincipalId), Positions>,
     /// The ends of keyrings and single keys.
     expiries: BTreeMap<(KeyringId, Option<KeyId>), Positions>,
     /// Nodes' confirmations that they erased a key, if one of their ancestors destroys it.
@@ -45,6 +47,7 @@ pub(super) struct AffectedObjects {
     pub(super) denials: BTreeSet<StatementId>,
     pub(super) approvals: BTreeSet<(PrincipalId, KeyId)>,
     pub(super) histories: BTreeSet<PrincipalId>,
+    pub(super) headers: BTreeSet<(KeyId, PrincipalId)>,
     pub(super) expiries: BTreeSet<(KeyringId, Option<KeyId>)>,
     pub(super) erasures: BTreeSet<KeyId>,
 }
@@ -58,6 +61,7 @@ enum IndexedObject<'s> {
     Lifted(&'s [StatementId]),
     Approved(PrincipalId, KeyId),
     History(PrincipalId),
+    Header(KeyId, PrincipalId),
     Expiry(KeyringId, Option<KeyId>),
     Erased(&'s [KeyId]),
 }
@@ -72,6 +76,7 @@ fn object(statement: &CheckedStatement) -> Option<IndexedObject<'_>> {
         Object::Lifted(targets) => IndexedObject::Lifted(targets),
         Object::Approval(approval) => IndexedObject::Approved(approval.agent, approval.key),
         Object::History(agent) => IndexedObject::History(agent),
+        Object::Header(change) => IndexedObject::Header(change.key, change.volume),
         Object::Expiry(expiry) => IndexedObject::Expiry(expiry.keyring, expiry.key),
         Object::Erased(keys) => IndexedObject::Erased(keys),
         Object::Mesh
@@ -123,6 +128,7 @@ impl StatementIndex {
             }
             Some(IndexedObject::Approved(agent, key)) => self.approvals.entry((agent, key)).or_default().push(index),
             Some(IndexedObject::History(agent)) => self.histories.entry(agent).or_default().push(index),
+            Some(IndexedObject::Header(key, volume)) => self.headers.entry((key, volume)).or_default().push(index),
             Some(IndexedObject::Expiry(keyring, key)) => {
                 self.expiries.entry((keyring, key)).or_default().push(index);
             }
@@ -169,6 +175,10 @@ impl StatementIndex {
         self.histories.get(agent).map(|positions| &positions[..]).unwrap_or_default()
     }
 
+    pub(super) fn header_of(&self, of: &(KeyId, PrincipalId)) -> &[Index] {
+        self.headers.get(of).map(|positions| &positions[..]).unwrap_or_default()
+    }
+
     pub(super) fn expiries_of(&self, of: &(KeyringId, Option<KeyId>)) -> &[Index] {
         self.expiries.get(of).map(|positions| &positions[..]).unwrap_or_default()
     }
@@ -206,6 +216,7 @@ impl AffectedObjects {
             }
             Some(IndexedObject::Approved(agent, key)) => drop(self.approvals.insert((agent, key))),
             Some(IndexedObject::History(agent)) => drop(self.histories.insert(agent)),
+            Some(IndexedObject::Header(key, volume)) => drop(self.headers.insert((key, volume))),
             Some(IndexedObject::Expiry(keyring, key)) => drop(self.expiries.insert((keyring, key))),
             Some(IndexedObject::Erased(keys)) => self.erasures.extend(keys),
             None => {}

@@ -97,6 +97,7 @@ impl TenantState {
             cloned: BTreeSet::new(),
             approvals: OrdMap::new(),
             histories: OrdMap::new(),
+            header_copies: OrdMap::new(),
             lost: BTreeSet::new(),
             recoveries: BTreeSet::new(),
             recovery_sets: BTreeMap::new(),
@@ -119,6 +120,7 @@ impl TenantState {
         (rest.keys, rest.enrolments) = (OrdMap::new(), OrdMap::new());
         (rest.tickets, rest.denials, rest.approvals) = (OrdMap::new(), OrdMap::new(), OrdMap::new());
         (rest.histories, rest.expiries, rest.erasures) = (OrdMap::new(), OrdMap::new(), OrdMap::new());
+        rest.header_copies = OrdMap::new();
         rest
     }
 
@@ -218,7 +220,12 @@ impl TenantState {
         for id in touched.keys {
             let mut statements = in_effect(graph, authority, statement_index.of_key(&id));
             statements.retain(|index| !is_lifted(graph, authority, statement_index, *index));
+            let state_of = |tenant: &Self| tenant.keys.get(&id).map(|key| key.state);
+            let before = state_of(self);
             self.put_key(id, Key::fold(graph, authority, &statements));
+            if state_of(self) != before {
+                touched.headers.extend(self.header_copies_of(id, None).map(|change| (id, change.volume)));
+            }
             if !statement_index.erasures_of(&id).is_empty() {
                 touched.erasures.insert(id);
             }
@@ -234,6 +241,9 @@ impl TenantState {
         }
         for agent in touched.histories {
             self.put_history(graph, authority, agent, statement_index.history_of(&agent));
+        }
+        for of in touched.headers {
+            self.put_header_copy(graph, of, &in_effect(graph, authority, statement_index.header_of(&of)));
         }
         for id in touched.denials {
             self.update_denial(graph, authority, fold_cache, id, &mut touched.instances);

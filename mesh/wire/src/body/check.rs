@@ -156,6 +156,9 @@ impl Body {
             Self::Halt(halt) => text("reason", &halt.reason, limits::TEXT_BYTES),
             Self::AccuseCustodian(accusation) => Ok(accusation.claim().map(drop)?),
             Self::ReportFork(fork) => Ok(fork.receipts().map(drop)?),
+            Self::CopyHeader(signed) => {
+                signed.verify().map_err(|_| BodyError::Range { field: "signature", range: "the volume's signature" })
+            }
             Self::Witness(targets) => list("witnessed statements", targets, limits::WITNESS_TARGETS),
             Self::Rename(renaming) => name(&renaming.name),
             Self::DeclareLost(nodes) => list("lost custodians", nodes, limits::COMMITTEE),

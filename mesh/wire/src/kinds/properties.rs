@@ -1,6 +1,7 @@
 //! The properties of statements, as values for the columns of the table in [`crate::kinds`].
 
 use crate::body::{Approval, EnrolmentVote, Expiry, Named};
+use crate::header_copy::HeaderChange;
 use crate::ids::{KeyId, Nonce, PrincipalId, StatementId};
 use crate::suite::Level;
 
@@ -110,6 +111,8 @@ pub enum Object<'b> {
     Lifted(&'b [StatementId]),
     /// The receipt history of an agent.
     History(PrincipalId),
+    /// The copy of a volume's header.
+    Header(&'b HeaderChange),
     /// A list of final statements.
     Block,
 }
@@ -128,6 +131,7 @@ impl Object<'_> {
             | Self::Witnessed(_)
             | Self::Lifted(_)
             | Self::History(_)
+            | Self::Header(_)
             | Self::Block => true,
             Self::Mesh
             | Self::Tenant

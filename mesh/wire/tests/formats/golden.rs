@@ -15,10 +15,12 @@ use keymesh_wire::body::{
 };
 use keymesh_wire::codec;
 use keymesh_wire::envelope::{Signable, Verified};
-use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, Nonce, RootId, StatementId};
+use keymesh_wire::header_copy::{SealedHeader, volume_identity};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, Nonce, RootId, StatementId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, PartialBinding, VersionLabel};
 use keymesh_wire::limits;
 use keymesh_wire::request::session_info;
+use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::{CheckedStatement, Content};
 use keymesh_wire::suite::Level;
@@ -60,6 +62,18 @@ fn statements_of_every_kind_match_the_golden_files() {
         assert_eq!(codec::decode::<Body>(&encoded, limits::STATEMENT_BYTES), Ok(body));
     }
     assert_eq!(kinds.len(), KINDS);
+}
+
+#[test]
+fn a_stored_copy_of_a_header_opens() {
+    let (volume, version) =
+        (volume_identity(&key(), &[0x7c; 64]).principal(), VersionId::from_bytes([5; VersionId::LEN]));
+    let mut rng = <rand_chacha::ChaCha8Rng as rand_core::SeedableRng>::seed_from_u64(1);
+    let current = SealedHeader::seal((&key(), &version), &[9; 32], &volume, &SecretBytes::copy_of(b"header"), &mut rng);
+    let golden = golden_file("header-copy-v1", &current);
+    let copy = SealedHeader::read(&golden).expect("a copy");
+    assert_eq!((copy.volume, copy.version), (volume, version));
+    assert_eq!(copy.open(&key(), &[9; 32]).expect("opened").expose_secret(), b"header");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use keymesh_wire::addresses::AddressRecord;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::*;
 use keymesh_wire::envelope::Verified;
+use keymesh_wire::header_copy::{HeaderChange, SignedHeaderChange, volume_identity};
 use keymesh_wire::ids::*;
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialBinding, PartialPurpose, VersionLabel};
 use keymesh_wire::receipt::{Fork, NewHistory, SignedReceipt};
@@ -52,7 +53,7 @@ fn keyring() -> KeyringId {
     KeyringId::from_bytes([0x31; 32])
 }
 
-fn key() -> KeyId {
+pub fn key() -> KeyId {
     KeyId::from_bytes([0x32; 32])
 }
 
@@ -263,6 +264,10 @@ pub fn bodies() -> Vec<Body> {
     bodies.push(Body::ServeHardware(HardwareRef { root: RootId::from_bytes([0x25; 32]), term: 0 }));
     bodies.extend(client_bodies());
     bodies.push(Body::AdoptLevel(Level(4)));
+    let volume = volume_identity(&key(), &[0x7c; 64]);
+    let ciphertext = Some(BlobHash::from_bytes([0x7d; 32]));
+    let change = HeaderChange { key: key(), volume: volume.principal(), agent: who(6), time: TIME, ciphertext };
+    bodies.push(Body::CopyHeader(SignedHeaderChange::sign(change, &volume)));
     bodies
 }
 
@@ -335,6 +340,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::RevokeClient(_)
         | Body::SetAttributes(_)
         | Body::WaiveDenials(_)
+        | Body::CopyHeader(_)
         | Body::AdoptLevel(_) => true,
         Body::Block(word) => match word.act {
             BlockMessage::Propose { .. }
@@ -361,7 +367,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 84;
+pub const KINDS: usize = 85;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

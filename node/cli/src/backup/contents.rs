@@ -64,18 +64,25 @@ pub fn documents(
             next = backup.next_record()?;
         }
         let is_same = HEXLOWER.encode(&document.shown_digest()) == digest;
-        documents.push(describe(&document, needed - missing.len(), missing.len(), is_same));
+        documents.push(describe(&document, needed - missing.len(), &missing, is_same));
     }
     Ok(documents)
 }
 
-/// Returns the ciphertexts that the keys and keyrings of a document need.
+/// Returns the ciphertexts that a backup of a document contains: those of keys and keyrings, and the copies of headers.
 pub fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
     document.tenant().map(TenantState::wanted_blobs).unwrap_or_default()
 }
 
 /// Describes a document in a backup.
-pub fn describe(document: &Document, ciphertexts: usize, missing: usize, same_state: bool) -> BackedUpDocument {
+pub fn describe(
+    document: &Document,
+    ciphertexts: usize,
+    missing: &BTreeSet<BlobHash>,
+    same_state: bool,
+) -> BackedUpDocument {
+    // One dishonest node can name copies of headers that do not exist, and that must not make every backup fail.
+    let is_of_key = |hash: &&BlobHash| document.tenant().is_some_and(|tenant| tenant.keys_need_blob(hash));
     let name = match &**document.state() {
         DocumentState::Mesh(mesh) => format!("mesh {}", mesh.name),
         DocumentState::Tenant(tenant) => format!("tenant {}", tenant.name),
@@ -87,7 +94,7 @@ pub fn describe(document: &Document, ciphertexts: usize, missing: usize, same_st
         statements: document.graph().len(),
         keys: document.tenant().map(|tenant| tenant.keys.len()),
         ciphertexts,
-        missing_ciphertexts: missing,
+        missing_ciphertexts: missing.iter().filter(is_of_key).count(),
         block: document.blocks().number(),
         can_continue: document.blocks().number() > 0 && document.blocks().level() >= EVERY_DOCUMENT,
         last_block: document.blocks().last().map(|block| block.proposal),

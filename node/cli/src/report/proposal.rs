@@ -253,6 +253,7 @@ impl Details {
             | Body::AccuseCustodian(_)
             | Body::Approve(_)
             | Body::ReportFork(_)
+            | Body::CopyHeader(_)
             | Body::SetExpiry(_)
             | Body::ConfirmErasure(_)
             | Body::DealToHolders(_)

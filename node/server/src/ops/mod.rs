@@ -14,6 +14,7 @@ mod enrol;
 mod entries;
 mod first_block;
 mod gateway;
+mod header_copies;
 mod openings;
 mod quorum;
 mod read;
@@ -24,11 +25,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use keymesh_mesh::release::ReleaseRequest;
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::api::Submitted;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{KeyId, RequestId, TenantId};
 use keymesh_wire::time::Millis;
 
 use crate::node::allowance::Allowance;
@@ -48,6 +50,14 @@ pub struct Caller {
     pub principal: keymesh_wire::ids::PrincipalId,
     /// The tenant the proof names.
     pub tenant: TenantId,
+}
+
+impl Caller {
+    /// Returns the request with which a node evaluates the caller's access to a key that it already has.
+    fn request_in_use(&self, key: KeyId, request: RequestId) -> ReleaseRequest {
+        let (agent, tenant, remembered) = (self.principal, self.tenant, Default::default());
+        ReleaseRequest { agent, tenant, key, version: None, request, trace: None, remembered, client: None }
+    }
 }
 
 impl Node {

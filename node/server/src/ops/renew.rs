@@ -5,7 +5,7 @@
 
 use futures::future::try_join_all;
 use keymesh_client::system::randomness;
-use keymesh_mesh::release::{ReleaseRequest, access_status};
+use keymesh_mesh::release::access_status;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{KeyId, RequestId};
 use keymesh_wire::limits;
@@ -41,17 +41,7 @@ impl Node {
         let request = RequestId::from_bytes(bytes);
         let (mut statuses, mut ends) = (Vec::with_capacity(keys.len()), Vec::new());
         for key in keys {
-            let asked = ReleaseRequest {
-                agent: caller.principal,
-                tenant: caller.tenant,
-                key: *key,
-                version: None,
-                request,
-                trace: None,
-                remembered: Default::default(),
-                client: None,
-            };
-            let (status, record) = access_status(&view, &asked, clock::now());
+            let (status, record) = access_status(&view, &caller.request_in_use(*key, request), clock::now());
             if self.ended.is_news(caller.principal, *key, matches!(status, AccessStatus::Holds(_))) {
                 ends.push((*key, record));
             }

@@ -12,6 +12,7 @@ use keymesh_advisor::materialise::fields_of;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::graph::Insertion;
 use keymesh_wire::envelope::Verified;
+use keymesh_wire::header_copy::{HeaderChange, SignedHeaderChange};
 use keymesh_wire::receipt::{Fork, NewHistory, SignedReceipt};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::suite::Suite;
@@ -336,7 +337,7 @@ impl Writer {
                 let unknown = (KeyId::from_bytes([4; 32]), KeyringId::from_bytes([4; 32]));
                 let (key, keyring) = self.some(view, key).unwrap_or(unknown);
                 if choice == 5 {
-                    return Body::ConfirmErasure(vec![key]);
+                    return if self.pick(2) == 0 { Body::ConfirmErasure(vec![key]) } else { self.about_header(key) };
                 }
                 let until = WallTime(1000 + draw::between(&mut self.rng, 0, 50));
                 Body::SetExpiry(Expiry { keyring, key: (self.pick(2) == 0).then_some(key), until })
@@ -365,6 +366,15 @@ impl Writer {
                 Body::AssignRoles(NewRoles { principal, name, scope, roles, until })
             }
         }
+    }
+
+    /// Creates a change of the copy of a header. Changes often have the same time.
+    fn about_header(&mut self, key: KeyId) -> Body {
+        let volume = identity("volume");
+        let (time, choice) = (WallTime(self.pick(3) as u64), self.pick(3) as u8);
+        let ciphertext = (choice > 0).then_some(BlobHash::from_bytes([choice; 32]));
+        let change = HeaderChange { key, volume: volume.principal(), agent: who("agent"), time, ciphertext };
+        Body::CopyHeader(SignedHeaderChange::sign(change, &volume))
     }
 
     /// Creates a statement about a client of gateways, or about the attributes of a key.

@@ -210,7 +210,7 @@ fn save(
             }
         }
     }
-    Ok(describe(&document, needed - missing.len(), missing.len(), is_same))
+    Ok(describe(&document, needed - missing.len(), &missing, is_same))
 }
 
 /// Adds a ciphertext if it is missing.

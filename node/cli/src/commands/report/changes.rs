@@ -66,6 +66,7 @@ impl Area {
             | Object::Approval(_)
             | Object::Enrolment(_)
             | Object::Witnessed(_)
+            | Object::Header(_)
             | Object::Block => None,
         }
     }

@@ -228,6 +228,7 @@ pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String 
         | Body::AccuseCustodian(_)
         | Body::Block(_)
         | Body::ReportFork(_)
+        | Body::CopyHeader(_)
         | Body::ConfirmErasure(_)
         | Body::VerifyBackup(_)
         | Body::Resubmitted(_)

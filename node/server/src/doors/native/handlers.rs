@@ -18,6 +18,7 @@ use keymesh_wire::api::{
 };
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::gateway::GatewayUse;
+use keymesh_wire::header_copy::HeaderCopies;
 use keymesh_wire::ids::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -152,6 +153,26 @@ pub(super) async fn renew(State(shared): Node, Extension(connection): Conn, body
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
     Ok(Json(shared.node.renew(&caller, &asked.keys, &connection.allowance).await?.into()))
+}
+
+pub(super) async fn store_header_copy(
+    State(shared): Node,
+    Extension(connection): Conn,
+    body: Body,
+) -> Answer<Submitted> {
+    let asked = body::json(body, shared.body_bytes).await?;
+    let caller = connection.caller().ok_or_else(no_session)?;
+    Ok(Json(shared.node.store_header_copy(&caller, asked, &connection.allowance).await?))
+}
+
+pub(super) async fn find_header_copies(
+    State(shared): Node,
+    Extension(connection): Conn,
+    body: Body,
+) -> Answer<HeaderCopies> {
+    let asked = body::json(body, shared.body_bytes).await?;
+    let caller = connection.caller().ok_or_else(no_session)?;
+    Ok(Json(shared.node.find_header_copies(&caller, asked, &connection.allowance).await?))
 }
 
 pub(super) async fn quorum_release(

@@ -28,6 +28,8 @@ fn routes() -> Vec<Route> {
         ("post", "/v1/enrol", post(handlers::enrol)),
         ("post", RELEASE, post(handlers::release)),
         ("post", "/v1/renew", post(handlers::renew)),
+        ("post", "/v1/header-copies", post(handlers::store_header_copy)),
+        ("post", "/v1/header-copies/find", post(handlers::find_header_copies)),
         ("post", "/v1/quorum-release", post(handlers::quorum_release)),
         ("post", "/v1/gateway", post(handlers::gateway)),
         ("post", "/v1/accusations", post(handlers::accusations)),

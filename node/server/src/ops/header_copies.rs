@@ -1,0 +1,82 @@
+//! Copies of volumes' headers: agents store and read those of the keys that they may use.
+//!
+//! Only a release opens a copy, so reading one writes no audit record. A change is a signed statement that names its agent.
+
+use keymesh_client::system::random_bytes;
+use keymesh_mesh::release::access_status;
+use keymesh_mesh::replica::Input;
+use keymesh_mesh::view::View;
+use keymesh_wire::api::Submitted;
+use keymesh_wire::error::{Code, WireError};
+use keymesh_wire::header_copy::{
+    FindHeaderCopies, HeaderChange, HeaderCopies, HeaderCopy, SealedHeader, StoreHeaderCopy,
+};
+use keymesh_wire::ids::{KeyId, RequestId, TenantId};
+use keymesh_wire::limits;
+use keymesh_wire::right::AccessStatus;
+
+use super::{Allowance, Caller, Node, served};
+use crate::clock;
+
+impl Node {
+    /// Stores or removes a copy, and returns once that is on disk.
+    ///
+    /// # Errors
+    /// [`WireError::refused`] if the caller may not use the key, [`Code::UpgradeRequired`] if the tenant's level is too
+    /// low, and the errors of invalid or too many requests.
+    pub async fn store_header_copy(
+        &self,
+        caller: &Caller,
+        asked: StoreHeaderCopy,
+        allowance: &Allowance,
+    ) -> Result<Submitted, WireError> {
+        self.ensure_serving()?;
+        self.spend(&allowance.statements, &self.shared.statements, 1)?;
+        ensure_access(&self.view(), caller, asked.tenant, asked.signed.change.key)?;
+        if asked.signed.change.agent != caller.principal {
+            return Err(WireError::new(Code::Malformed, "the change names another agent than the session"));
+        }
+        self.input_with_reply(|reply| Input::CopyHeader { asked: Box::new(asked), reply }).await
+    }
+
+    /// Returns a page of the copies under a key.
+    ///
+    /// # Errors
+    /// [`WireError::refused`] if the caller may not use the key, [`Code::Throttled`], [`Code::NotServedHere`].
+    pub async fn find_header_copies(
+        &self,
+        caller: &Caller,
+        asked: FindHeaderCopies,
+        allowance: &Allowance,
+    ) -> Result<HeaderCopies, WireError> {
+        self.ensure_serving()?;
+        self.spend(&allowance.renewals, &self.shared.renewals, 1)?;
+        let view = self.view();
+        ensure_access(&view, caller, asked.tenant, asked.key)?;
+        let tenant = served(&view, &asked.tenant)?.clone();
+        self.search(move || {
+            let with_ciphertext = |change: &HeaderChange| {
+                let bytes = change.ciphertext.and_then(|hash| tenant.blobs.get(&hash));
+                let bytes = bytes.filter(|bytes| SealedHeader::is_of(bytes, &change.volume));
+                HeaderCopy { change: change.clone(), ciphertext: bytes.as_deref().unwrap_or_default().to_vec() }
+            };
+            let mut changes = tenant.tenant().header_copies_of(asked.key, asked.from);
+            let copies =
+                changes.by_ref().take(asked.limit.min(limits::HEADER_COPIES_PAGE)).map(with_ciphertext).collect();
+            HeaderCopies { copies, next: changes.next().map(|change| change.volume) }
+        })
+        .await
+    }
+}
+
+/// Checks that the caller may use a key, by the rules of a renewal.
+fn ensure_access(view: &View, caller: &Caller, tenant: TenantId, key: KeyId) -> Result<(), WireError> {
+    if caller.tenant != tenant {
+        return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant"));
+    }
+    served(view, &tenant)?;
+    match access_status(view, &caller.request_in_use(key, RequestId::from_bytes(random_bytes())), clock::now()).0 {
+        AccessStatus::Holds(_) => Ok(()),
+        AccessStatus::Ended(_) => Err(WireError::refused()),
+    }
+}
