@@ -4,6 +4,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,10 +16,10 @@ use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::text;
 use keymesh_wire::time::{Millis, WallTime};
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
-use x509_cert::Certificate;
-use x509_cert::der::asn1::ObjectIdentifier;
+use x509_cert::der::asn1::{ObjectIdentifier, UintRef};
 use x509_cert::der::{self, Decode as _, Encode as _};
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
+use x509_cert::{Certificate, TbsCertificate, Version};
 use zeroize::Zeroize as _;
 
 use crate::error::CliError;
@@ -36,6 +37,10 @@ const CLOCK_SKEW: Millis = Millis::seconds(86_400);
 /// The purpose `clientAuth` of a certificate's key.
 const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 
+/// The algorithm of RSA keys, and the sizes in bytes that TLS accepts for them.
+const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+const RSA_BYTES: RangeInclusive<usize> = 256..=1024;
+
 /// Reads the clients' certificates in a file. Ignores those of the authorities that signed them.
 pub fn read(path: &Path, now: WallTime) -> Result<Vec<ClientCertificate>, CliError> {
     let refused = |what: String| CliError::content(path, "a usable certificate of a client", what);
@@ -49,9 +54,26 @@ pub fn read(path: &Path, now: WallTime) -> Result<Vec<ClientCertificate>, CliErr
         )));
     }
     let found = certificates::read(&bytes).map_err(|error| refused(error.to_string()))?;
-    let parsed: Result<Vec<_>, der::Error> = found.iter().map(|der| parse(path, der)).collect();
-    let parsed = parsed.map_err(|error| refused(format!("a certificate in it is damaged ({error})")))?;
-    let clients: Vec<ClientCertificate> = parsed.into_iter().flatten().collect();
+    let damaged = |error: der::Error| refused(format!("a certificate in it is damaged ({error})"));
+    let parsed: Vec<_> =
+        found.iter().map(|der| Certificate::from_der(der)).collect::<Result<_, _>>().map_err(damaged)?;
+    let mut clients = Vec::new();
+    for (der, certificate) in found.iter().zip(&parsed) {
+        let content = &certificate.tbs_certificate;
+        // Authorities with certificates of version 1 cannot mark themselves.
+        let has_issued = |other: &Certificate| other != certificate && other.tbs_certificate.issuer == content.subject;
+        if content.version != Version::V3 && parsed.iter().any(has_issued) {
+            continue;
+        }
+        let Some(client) = parse(path, der).map_err(damaged)? else { continue };
+        if let Some(problem) = problem_in_tls(der, content) {
+            return Err(refused(format!(
+                "gateways cannot accept the certificate of {}, because {problem}",
+                client.subject
+            )));
+        }
+        clients.push(client);
+    }
     if clients.is_empty() {
         return Err(refused(
             "it contains only certificates of authorities; pass the one that the client presents. If a client presents one \
@@ -63,6 +85,30 @@ pub fn read(path: &Path, now: WallTime) -> Result<Vec<ClientCertificate>, CliErr
         return Err(refused(format!("the certificate of {} ended at {}", ended.subject, moment(ended.until))));
     }
     Ok(clients)
+}
+
+/// Returns the reason why a client with this certificate could never connect, and the remedy.
+fn problem_in_tls(der: &[u8], content: &TbsCertificate) -> Option<String> {
+    let remedy = "issue another one, or use --new-certificate";
+    if content.version != Version::V3 {
+        let version = content.version as u8 + 1;
+        return Some(format!(
+            "it has version {version} of X.509, and TLS needs version 3; {remedy}. OpenSSL writes version 3 if the \
+             certificate has an extension, such as `extendedKeyUsage = clientAuth`"
+        ));
+    }
+    if let Err(error) = webpki::EndEntityCert::try_from(&der.into()) {
+        return Some(format!("TLS cannot read it ({error}); {remedy}"));
+    }
+    let key = &content.subject_public_key_info;
+    let algorithm =
+        [key.algorithm.oid.to_der(), key.algorithm.parameters.to_der()].map(Result::unwrap_or_default).concat();
+    let is_known = webpki::ALL_VERIFICATION_ALGS.iter().any(|known| *known.public_key_alg_id() == algorithm);
+    let has_size = |[modulus, _]: [UintRef<'_>; 2]| RSA_BYTES.contains(&modulus.as_bytes().len());
+    let is_strong =
+        key.algorithm.oid != RSA || <[_; 2]>::from_der(key.subject_public_key.raw_bytes()).is_ok_and(has_size);
+    (!is_known || !is_strong)
+        .then(|| format!("its key is not RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519; {remedy}"))
 }
 
 fn has_private_key(bytes: &[u8]) -> bool {
@@ -178,6 +224,56 @@ mod tests {
         let mode = fs::metadata(&new.key_path).expect("the key").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert!(create(&folder, "vcenter", NOW).is_err_and(|error| error.to_string().contains("vcenter")));
+    }
+
+    /// Writes a file with certificates that differ from a usable one. Their signatures do not count.
+    fn write_changed(folder: &Path, changes: &[fn(&mut TbsCertificate)]) -> PathBuf {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        let usable = CertificateParams::new(["array".to_owned()]).and_then(|params| params.self_signed(&key));
+        let usable = Certificate::from_der(usable.expect("a certificate").der()).expect("valid");
+        let pem = |change: &fn(&mut TbsCertificate)| {
+            let mut certificate = usable.clone();
+            change(&mut certificate.tbs_certificate);
+            let text = data_encoding::BASE64_MIME.encode(&certificate.to_der().expect("encoded"));
+            format!("-----BEGIN CERTIFICATE-----\n{text}-----END CERTIFICATE-----\n")
+        };
+        let path = folder.join("array.crt");
+        fs::write(&path, changes.iter().map(pem).collect::<String>()).expect("written");
+        path
+    }
+
+    fn version_1(content: &mut TbsCertificate) {
+        (content.version, content.extensions) = (Version::V1, None);
+    }
+
+    #[test]
+    fn certificates_that_could_never_connect_are_refused() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let unknown_extension: fn(&mut TbsCertificate) = |content| {
+            let extension = &mut content.extensions.as_mut().expect("a name")[0];
+            (extension.extn_id, extension.critical) = (ObjectIdentifier::new_unwrap("1.2.3.4"), true);
+        };
+        let other_curve: fn(&mut TbsCertificate) = |content| {
+            let secp256k1 = ObjectIdentifier::new_unwrap("1.3.132.0.10");
+            content.subject_public_key_info.algorithm.parameters = Some(secp256k1.into());
+        };
+        let short_key: fn(&mut TbsCertificate) = |content| {
+            let numbers = [&[0xff; 128][..], &[1, 0, 1]].map(|number| UintRef::new(number).expect("a number"));
+            let key = &mut content.subject_public_key_info;
+            (key.algorithm.oid, key.algorithm.parameters) = (RSA, Some(der::Any::null()));
+            key.subject_public_key = der::asn1::BitString::new(0, numbers.to_der().expect("encoded")).expect("bits");
+        };
+        let [old, unknown, curve, short] = [version_1, unknown_extension, other_curve, short_key]
+            .map(|change| refusal(&write_changed(folder.path(), &[change]), NOW));
+        assert_snapshot!("client-certificates-for-tls", old, unknown, curve, short);
+    }
+
+    #[test]
+    fn an_authority_of_version_1_is_no_client() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let client: fn(&mut TbsCertificate) = |content| content.subject = "CN=array".parse().expect("a name");
+        let found = read(&write_changed(folder.path(), &[client, version_1]), NOW).expect("the client's certificate");
+        assert_eq!(found.iter().map(|client| client.subject.as_str()).collect::<Vec<_>>(), ["CN=array"]);
     }
 
     #[test]
