@@ -1,7 +1,7 @@
 //! The gateway's own certificate authority, for `certificate = "auto"`.
 //!
-//! It exists only for this gateway. Clients trust `ca.pem`, and the gateway issues its certificates from it when it starts
-//! and again before they end. So nobody has to renew anything for ten years.
+//! It exists only for this gateway. Clients trust `ca.pem`, and the gateway issues its certificates from it, and again
+//! before they end ([`IssuedCertificate`]). So admins have nothing to renew for ten years.
 //!
 //! A new authority is limited to the names that the gateway has when it creates it. Some clients, such as Java, ignore limits
 //! in the certificate that they trust. So another key signs the limited certificate and `ca.pem`, and is then forgotten. The
@@ -9,6 +9,7 @@
 //!
 //! Earlier releases created authorities without limits, whose key signed `ca.pem`. These stay as they are.
 
+mod issued;
 mod permitted_names;
 
 use std::fs;
@@ -24,11 +25,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData as _,
 };
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
+pub use self::issued::{IssuedCertificate, RENEWAL_MARGIN, time_of};
 pub use self::permitted_names::LOCAL_NAMES;
 use self::permitted_names::PermittedNames;
 
@@ -41,6 +43,8 @@ const DAY: u64 = 24 * 3600;
 const AUTHORITY_DAYS: u64 = 3650;
 /// Days for which an issued certificate is valid.
 const ISSUED_DAYS: u64 = 90;
+/// The longest common name (RFC 5280, appendix A).
+const SUBJECT_BYTES: usize = 64;
 
 /// The reason why there is no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -100,30 +104,25 @@ impl Authority {
         authority_params(&self.key, 0)
     }
 
-    /// Issues a certificate for those of these host names and addresses that are permitted, with a new key. Clients would
-    /// reject a certificate that contains others.
-    ///
-    /// # Errors
-    /// [`AuthorityError::Names`].
-    pub fn issue(
-        &self,
-        names: &[String],
-    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), AuthorityError> {
-        let is_permitted = |name: &&String| self.permitted.as_ref().is_none_or(|permitted| permitted.permits(name));
-        let names: Vec<String> = names.iter().filter(is_permitted).cloned().collect();
+    /// Returns true if the authority can certify this host name or address.
+    fn permits(&self, name: &str) -> bool {
+        self.permitted.as_ref().is_none_or(|permitted| permitted.permits(name))
+    }
+
+    /// Issues a certificate for these host names and addresses. Returns its new key and the certificate, in PEM.
+    fn issue(&self, names: &[String], now: WallTime) -> Result<Zeroizing<String>, AuthorityError> {
         let mut params = CertificateParams::new(names).map_err(AuthorityError::Names)?;
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, "keymesh-gateway");
+        params.distinguished_name.push(DnType::CommonName, subject_of(names));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyAgreement];
         // Some KMIP clients require both.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        valid_for(&mut params, ISSUED_DAYS);
+        valid_for(&mut params, ISSUED_DAYS, now);
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(AuthorityError::Names)?;
         let issuer = Issuer::new(self.params(), &self.key);
         let certificate = params.signed_by(&key, &issuer).map_err(AuthorityError::Names)?;
-        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        Ok(([certificate.der().clone()].into_iter().chain(self.certificate.clone()).collect(), key))
+        Ok(with_key(&key, &certificate))
     }
 }
 
@@ -137,22 +136,34 @@ fn create(state: &Path, names: &[String]) -> Result<(), AuthorityError> {
     limited.name_constraints = Some(PermittedNames::new(names.iter().map(String::as_str)).constraints());
     limited.use_authority_key_identifier_extension = true;
     let limited = limited.signed_by(&key, &Issuer::new(trusted, &forgotten)).map_err(AuthorityError::Names)?;
-    let secret = Zeroizing::new(key.serialize_pem());
-    let text = Zeroizing::new([secret.as_str(), &limited.pem()].concat());
-    Ok(keyfile::create_with(&state.join(KEY_FILE), text.as_bytes())?)
+    Ok(keyfile::create_with(&state.join(KEY_FILE), with_key(&key, &limited).as_bytes())?)
 }
 
-/// Returns the parameters of an authority's certificate, which permits `below` further authorities. Its name follows from the
-/// key, so that two gateways have different ones.
+/// Returns a key and its certificate in PEM.
+fn with_key(key: &KeyPair, certificate: &rcgen::Certificate) -> Zeroizing<String> {
+    let secret = Zeroizing::new(key.serialize_pem());
+    Zeroizing::new([secret.as_str(), &certificate.pem()].concat())
+}
+
+/// Returns the parameters of an authority's certificate, which permits `below` further authorities.
 fn authority_params(key: &KeyPair, below: u8) -> CertificateParams {
     let mut params = CertificateParams::default();
-    let key = HEXLOWER.encode(&Sha256::digest(key.der_bytes())[..4]);
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("keymesh-gateway {key}"));
+    params.distinguished_name.push(DnType::CommonName, authority_name(key));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    valid_for(&mut params, AUTHORITY_DAYS);
+    valid_for(&mut params, AUTHORITY_DAYS, wall());
     params
+}
+
+/// Returns the name of an authority. It follows from the key, so that two gateways have different ones.
+fn authority_name(key: &KeyPair) -> String {
+    format!("keymesh-gateway {}", HEXLOWER.encode(&Sha256::digest(key.der_bytes())[..4]))
+}
+
+/// Returns the common name of a certificate for these names. Veeam compares it with the name of the server.
+fn subject_of(names: &[String]) -> &str {
+    names.iter().map(String::as_str).find(|name| name.len() <= SUBJECT_BYTES).unwrap_or(LOCAL_NAMES[0])
 }
 
 /// Returns the certificate of a key that clients trust, in PEM.
@@ -180,8 +191,7 @@ pub fn warning_about(state: &Path, names: &[String]) -> Option<String> {
 }
 
 /// Makes a certificate valid from yesterday, because clients' clocks can be behind.
-fn valid_for(params: &mut CertificateParams, days: u64) {
-    let WallTime(now) = wall();
+fn valid_for(params: &mut CertificateParams, days: u64, WallTime(now): WallTime) {
     let yesterday = (now / 1000).saturating_sub(LIBRARY_START + DAY);
     let start = params.not_before + Duration::from_secs(yesterday);
     params.not_before = start;
@@ -211,16 +221,21 @@ mod tests {
     }
 
     /// Verifies a certificate that the authority issues, as a client does that trusts the `ca.pem` in `state`.
-    fn is_trusted(state: &Path, authority: &Authority, host: &str) -> bool {
+    fn is_trusted(state: &Path, authority: Authority, host: &str) -> bool {
         let mut roots = rustls::RootCertStore::empty();
         let trusted = CertificateDer::from_pem_file(state.join(CERTIFICATE_FILE)).expect("a certificate");
         roots.add(trusted).expect("an authority");
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().expect("roots");
-        let (chain, _) = authority.issue(&names(&[OWN[0], host])).expect("issued");
+        let certificate = IssuedCertificate::new(authority, state, host, names(&[OWN[0], host]));
+        let (chain, _) = certificate.load(wall()).expect("issued");
         let host = ServerName::try_from(host.to_owned()).expect("a name");
         let now = UnixTime::since_unix_epoch(Duration::from_millis(wall().0));
         verifier.verify_server_cert(&chain[0], &chain[1..], &host, &[], now).is_ok()
+    }
+
+    fn open(state: &Path) -> Authority {
+        Authority::open(state, &names(&OWN)).expect("an authority")
     }
 
     #[test]
@@ -231,16 +246,15 @@ mod tests {
         let second = Authority::open(folder.path(), &names(&OWN)).expect("read");
         assert_eq!(first.key.der_bytes(), second.key.der_bytes());
         assert_eq!(fs::read(folder.path().join(CERTIFICATE_FILE)).expect("a certificate"), certificate);
-        assert!(OWN.iter().all(|name| is_trusted(folder.path(), &second, name)));
+        assert!(OWN.iter().all(|name| is_trusted(folder.path(), open(folder.path()), name)));
     }
 
     #[test]
     fn a_stolen_authority_cannot_impersonate_another_gateway() {
         let folder = tempfile::tempdir().expect("a folder");
-        let gateway = Authority::open(folder.path(), &names(&OWN)).expect("created");
-        let thief = Authority { permitted: None, ..gateway };
         for other in ["gw-2.example", "10.0.0.2", "fd00::2"] {
-            assert!(!is_trusted(folder.path(), &thief, other), "{other}");
+            let thief = Authority { permitted: None, ..open(folder.path()) };
+            assert!(!is_trusted(folder.path(), thief, other), "{other}");
         }
     }
 
@@ -250,8 +264,8 @@ mod tests {
         let now = names(&[OWN[0], "vault.example"]);
         assert_eq!(warning_about(folder.path(), &now), None, "there is no authority yet");
         Authority::open(folder.path(), &names(&OWN)).expect("created");
-        let gateway = Authority::open(folder.path(), &now).expect("read");
-        assert!(is_trusted(folder.path(), &gateway, OWN[0]) && !is_trusted(folder.path(), &gateway, "vault.example"));
+        let gateway = || Authority::open(folder.path(), &now).expect("read");
+        assert!(is_trusted(folder.path(), gateway(), OWN[0]) && !is_trusted(folder.path(), gateway(), "vault.example"));
         assert!(warning_about(folder.path(), &now).is_some_and(|warning| warning.contains("as vault.example,")));
         assert_eq!(warning_about(folder.path(), &names(&OWN)), None);
     }
@@ -262,7 +276,7 @@ mod tests {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         keyfile::create_with(&folder.path().join(KEY_FILE), key.serialize_pem().as_bytes()).expect("written");
         let gateway = Authority::open(folder.path(), &[]).expect("read");
-        assert!(is_trusted(folder.path(), &gateway, "new.example"));
+        assert!(is_trusted(folder.path(), gateway, "new.example"));
         assert_eq!(warning_about(folder.path(), &names(&["new.example"])), None);
     }
 

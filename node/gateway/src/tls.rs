@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use keymesh_client::system::wall;
 use keymesh_listener::pem::{self, PemFileError};
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -21,18 +21,16 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, Sign
 use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_cert::der::Decode as _;
 
-use crate::authority::{Authority, AuthorityError};
+use crate::authority::{AuthorityError, IssuedCertificate, RENEWAL_MARGIN, time_of};
 
 /// Interval at which files are checked.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Time before its end at which a certificate is issued again, and from which the log warns about others.
-const REISSUE_MARGIN: Millis = Millis::seconds(30 * 24 * 3600);
 
 /// Where a listener's certificate is from.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub enum CertificateSource {
-    /// The gateway's own authority issues it for these names.
-    Authority(Arc<Authority>, Vec<String>),
+    /// The gateway's own authority issues it.
+    Authority(Box<IssuedCertificate>),
     /// Files in PEM.
     Files { certificate: PathBuf, key: PathBuf },
 }
@@ -68,8 +66,8 @@ impl CertificateSource {
     fn load(&self) -> Result<Loaded, CertificateError> {
         let changed = self.changed();
         let (path, chain, key) = match self {
-            Self::Authority(authority, names) => {
-                let (chain, key) = authority.issue(names)?;
+            Self::Authority(issued) => {
+                let (chain, key) = issued.load(wall())?;
                 (PathBuf::new(), chain, key)
             }
             Self::Files { certificate, key } => {
@@ -98,8 +96,7 @@ impl CertificateSource {
 /// Returns the end of a certificate's validity.
 fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
     let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
-    let end = parsed.tbs_certificate.validity.not_after.to_unix_duration();
-    Some(WallTime(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)))
+    Some(time_of(parsed.tbs_certificate.validity.not_after))
 }
 
 impl ListenerCertificate {
@@ -126,7 +123,7 @@ impl ListenerCertificate {
     pub fn refresh(&self) {
         let present = self.loaded();
         let is_due = match &self.source {
-            CertificateSource::Authority(..) => present.until < wall().plus(REISSUE_MARGIN),
+            CertificateSource::Authority(issued) => !issued.is_current(&present.key.cert[0], wall()),
             CertificateSource::Files { .. } => present.changed != self.source.changed(),
         };
         if !is_due {
@@ -147,7 +144,7 @@ impl ListenerCertificate {
 
     /// Returns true if an admin should replace the certificate.
     pub fn ends_soon(&self) -> bool {
-        matches!(self.source, CertificateSource::Files { .. }) && self.until() < wall().plus(REISSUE_MARGIN)
+        matches!(self.source, CertificateSource::Files { .. }) && self.until() < wall().plus(RENEWAL_MARGIN)
     }
 }
 
@@ -240,6 +237,7 @@ mod tests {
     use keymesh_snapshots::assert_snapshot;
 
     use super::*;
+    use crate::authority::Authority;
 
     fn files(folder: &std::path::Path, name: &str) -> CertificateSource {
         let made = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
@@ -288,12 +286,24 @@ mod tests {
     }
 
     #[test]
-    fn the_gateways_own_certificate_is_valid_for_some_time() {
+    fn a_running_gateway_renews_its_own_certificate_early() {
         let folder = tempfile::tempdir().expect("a folder");
-        let authority = Arc::new(Authority::open(folder.path(), &[]).expect("an authority"));
-        let source = CertificateSource::Authority(authority, vec!["localhost".to_owned()]);
-        let certificate = ListenerCertificate::open(source).expect("a certificate");
-        assert!(certificate.until() > wall().plus(REISSUE_MARGIN) && !certificate.ends_soon());
+        let issued = || {
+            let authority = Authority::open(folder.path(), &[]).expect("an authority");
+            Box::new(IssuedCertificate::new(authority, folder.path(), "kmip", vec!["localhost".to_owned()]))
+        };
+        let certificate = ListenerCertificate::open(CertificateSource::Authority(issued())).expect("a certificate");
+        let first = certificate.loaded().key.cert.clone();
+        certificate.refresh();
+        assert_eq!(certificate.loaded().key.cert, first);
+
+        // As if the gateway had started 70 days ago.
+        let (chain, key) = issued().load(WallTime(wall().0 - 70 * 86_400_000)).expect("a certificate");
+        let old = CertifiedKey::from_der(chain, key, &provider()).expect("a matching key");
+        certificate.loaded.write().expect("a lock").key = Arc::new(old);
+        certificate.refresh();
+        let until = end_of(&certificate.loaded().key.cert[0]).expect("a certificate");
+        assert!(until > wall().plus(RENEWAL_MARGIN) && !certificate.ends_soon());
         assert!(config(certificate, ClientCertificates::Requested, None).is_ok());
     }
 }

@@ -4,7 +4,7 @@
 //! Protocols are started here and know nothing of the configuration. To add one, write its directory and start it in
 //! [`Listeners::open`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::GatewayError;
-use crate::authority::{self, Authority, LOCAL_NAMES};
+use crate::authority::{self, Authority, IssuedCertificate, LOCAL_NAMES};
 use crate::config::{Config, SecureAddress};
 use crate::http::HttpProtocol;
 use crate::mesh::MeshService;
@@ -67,62 +67,69 @@ pub struct Certified {
     certificate: Arc<ListenerCertificate>,
 }
 
-/// Loads the certificates of all listeners.
+/// Loads the certificates of all listeners. The listeners of one protocol share the certificate that the gateway issues.
 pub fn certificates(config: &Config) -> Result<Vec<Certified>, GatewayError> {
-    let kmip = config.kmip.iter().map(|one| (SecureProtocol::Kmip { active: one.active.clone() }, &one.address));
-    let vault = config.vault.iter().map(|address| (SecureProtocol::Vault, address));
-    let xks = config.xks.iter().map(|address| (SecureProtocol::Xks, address));
     let names = certified_names(config);
-    let mut own: Option<Arc<Authority>> = None;
+    if let Some(warning) = authority::warning_about(&config.state, &names) {
+        tracing::warn!("{warning}");
+    }
+    let mut issued: BTreeMap<&str, Arc<ListenerCertificate>> = BTreeMap::new();
     let mut loaded = Vec::new();
-    for (protocol, address) in kmip.chain(vault).chain(xks) {
-        let source = match &address.files {
-            Some((certificate, key)) => CertificateSource::Files { certificate: certificate.clone(), key: key.clone() },
-            None => {
-                let authority = match &own {
-                    Some(authority) => authority.clone(),
-                    None => {
-                        let opened = Authority::open(&config.state, &names)?;
-                        if let Some(warning) = authority::warning_about(&config.state, &names) {
-                            tracing::warn!("{warning}");
-                        }
-                        own.insert(Arc::new(opened)).clone()
-                    }
-                };
-                CertificateSource::Authority(authority, names_of(address))
+    for (protocol, address) in secure_addresses(config) {
+        let name = protocol.name();
+        let open = |source| {
+            ListenerCertificate::open(source).map_err(|source| GatewayError::Certificate { protocol: name, source })
+        };
+        let certificate = match (&address.files, issued.get(name)) {
+            (Some((certificate, key)), _) => {
+                open(CertificateSource::Files { certificate: certificate.clone(), key: key.clone() })?
+            }
+            (None, Some(certificate)) => certificate.clone(),
+            (None, None) => {
+                let own = secure_addresses(config).filter(|(other, _)| other.name() == name);
+                let own = names_of(own.map(|(_, address)| address));
+                let own = IssuedCertificate::new(Authority::open(&config.state, &names)?, &config.state, name, own);
+                let certificate = open(CertificateSource::Authority(Box::new(own)))?;
+                issued.insert(name, certificate.clone());
+                certificate
             }
         };
-        let certificate = ListenerCertificate::open(source);
-        let certificate =
-            certificate.map_err(|source| GatewayError::Certificate { protocol: protocol.name(), source })?;
         if certificate.ends_soon() {
-            tracing::warn!("the certificate of [{}] ends within 30 days; replace its file", protocol.name());
+            tracing::warn!("the certificate of [{name}] ends within 30 days; replace its file");
         }
         loaded.push(Certified { protocol, address: address.listen, certificate });
     }
     Ok(loaded)
 }
 
-/// Returns all names for which the gateway issues certificates.
-pub fn certified_names(config: &Config) -> Vec<String> {
-    let secure = config.kmip.iter().map(|one| &one.address).chain(&config.vault).chain(&config.xks);
-    let names: BTreeSet<String> = secure.filter(|address| address.files.is_none()).flat_map(names_of).collect();
-    names.into_iter().collect()
+fn secure_addresses(config: &Config) -> impl Iterator<Item = (SecureProtocol, &SecureAddress)> {
+    let kmip = config.kmip.iter().map(|one| (SecureProtocol::Kmip { active: one.active.clone() }, &one.address));
+    let vault = config.vault.iter().map(|address| (SecureProtocol::Vault, address));
+    kmip.chain(vault).chain(config.xks.iter().map(|address| (SecureProtocol::Xks, address)))
 }
 
-/// Returns the names in a certificate that the gateway issues: those in the configuration, and those of this machine.
-fn names_of(address: &SecureAddress) -> Vec<String> {
-    let mut names = address.names.clone();
-    names.extend(LOCAL_NAMES.map(str::to_owned));
-    if !address.listen.ip().is_unspecified() {
-        names.push(address.listen.ip().to_string());
+/// Returns all names for which the gateway issues certificates.
+pub fn certified_names(config: &Config) -> Vec<String> {
+    names_of(secure_addresses(config).map(|(_, address)| address))
+}
+
+/// Returns the names in a certificate that the gateway issues for these addresses, each once: first those in the
+/// configuration, then those of this machine.
+fn names_of<'c>(addresses: impl Iterator<Item = &'c SecureAddress>) -> Vec<String> {
+    let addresses: Vec<_> = addresses.filter(|address| address.files.is_none()).collect();
+    if addresses.is_empty() {
+        return Vec::new();
     }
+    let mut names: Vec<String> = addresses.iter().flat_map(|address| address.names.clone()).collect();
     // The service may not see the first file.
     let host = ["/proc/sys/kernel/hostname", "/etc/hostname"].iter().find_map(|path| fs::read_to_string(path).ok());
     let host = host.unwrap_or_default();
     names.extend(Some(host.trim().to_owned()).filter(|host| !host.is_empty() && host.is_ascii()));
-    names.sort();
-    names.dedup();
+    let listening = addresses.iter().map(|address| address.listen.ip()).filter(|ip| !ip.is_unspecified());
+    names.extend(listening.map(|ip| ip.to_string()));
+    names.extend(LOCAL_NAMES.map(str::to_owned));
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
     names
 }
 
@@ -279,8 +286,10 @@ mod tests {
     #[test]
     fn the_gateways_certificate_names_the_machine() {
         let listen = "10.0.0.5:8200".parse().expect("an address");
-        let names = names_of(&SecureAddress { listen, files: None, names: vec!["vault.example".to_owned()] });
-        for name in ["10.0.0.5", "localhost", "vault.example"] {
+        let address = SecureAddress { listen, files: None, names: vec!["vault.example".to_owned()] };
+        let names = names_of([&address].into_iter());
+        assert_eq!(names[0], "vault.example", "it becomes the subject");
+        for name in ["10.0.0.5", "localhost"] {
             assert!(names.contains(&name.to_owned()), "{names:?}");
         }
     }
