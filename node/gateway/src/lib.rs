@@ -20,5 +20,6 @@ pub mod monitoring;
 pub mod service;
 pub mod tang;
 pub mod tls;
+mod unknown_clients;
 pub mod vault;
 pub mod xks;

@@ -17,6 +17,7 @@ use tonic::Status;
 use super::messages::{DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, StatusResponse};
 use crate::cipher::sealed::{OVERHEAD_BYTES, SealedData};
 use crate::service::{Caller, Health, Item, KeyService, RegisteredClient, ServiceError};
+use crate::unknown_clients;
 
 /// The largest ciphertext that Kubernetes accepts.
 const CIPHERTEXT_BYTES: usize = 1024;
@@ -121,10 +122,15 @@ impl Plugin {
         let mut clients = clients.into_iter().filter(|client| client.name == *name);
         match (clients.next(), clients.next()) {
             (Some(client), None) => Ok(Caller { client, session: None, origin: Some(origin) }),
-            (None, _) => Err(Status::permission_denied(format!(
-                "this gateway knows no client `{name}` for Kubernetes: it was not registered, has expired or was \
-                 revoked; register it with `keymesh client add`"
-            ))),
+            (None, _) => Err(match unknown_clients::doubt(&*self.service) {
+                Some(reason) => {
+                    Status::unavailable(format!("this gateway cannot look up the client `{name}`: {reason}"))
+                }
+                None => Status::permission_denied(format!(
+                    "this gateway knows no client `{name}` for Kubernetes: it was not registered, has expired or was \
+                     revoked; register it with `keymesh client add`"
+                )),
+            }),
             (Some(_), Some(_)) => Err(Status::failed_precondition(format!(
                 "two keyrings have a client `{name}` for Kubernetes; register one of them under another name"
             ))),
@@ -144,6 +150,7 @@ impl Plugin {
                 client.name
             )));
         };
+        unknown_clients::check_key_names(client).map_err(|error| self.refusal(error))?;
         let found = self.service.find(caller, name).await.map_err(|error| self.refusal(error))?;
         let key = found.ok_or_else(|| self.refusal(ServiceError::NotFound))?.key;
         *self.known_key.lock().unwrap_or_else(PoisonError::into_inner) = Some((client.clone(), key));

@@ -238,3 +238,13 @@ async fn a_stopped_plug_in_closes_its_socket_and_connections() {
     let refused = UnixStream::connect(server.directory.path().join("kms.sock")).await;
     assert!(refused.is_err());
 }
+
+#[tokio::test]
+async fn a_client_is_not_called_revoked_while_the_list_of_clients_is_old() {
+    let server = ApiServer::start().await;
+    server.service.revoke("cluster");
+    for health in crate::unknown_clients::tests::not_serving() {
+        server.service.set_health(health);
+        assert_eq!(server.status().await.expect_err("an unknown client").code(), Code::Unavailable);
+    }
+}

@@ -32,6 +32,7 @@ use self::jose::{Jwk, KeyUse, Point, Thumbprint};
 use self::recent::Recent;
 use crate::http::ClientAddress;
 use crate::service::{Caller, KeyService, KeyTest, RegisteredClient, ServiceError};
+use crate::unknown_clients;
 
 /// Time in which a request is answered.
 const ANSWER_TIME: Duration = Duration::from_secs(9);
@@ -41,8 +42,6 @@ const BODY_BYTES: usize = 4096;
 const MACHINE_BYTES: usize = 64;
 /// The number of clients whose keys are remembered.
 const RECENT_CLIENTS: usize = 1024;
-/// The number of machines whose advertisements are remembered, each with about 1 kB.
-const RECENT_MACHINES: usize = 16_384;
 
 /// Returns a Tang server for the machines of all registered clients.
 pub fn router(service: Arc<dyn KeyService>) -> Router {
@@ -55,8 +54,6 @@ struct Tang {
     /// The key of a client, by the keyring and objects that the client may use.
     keys: Recent<(KeyringId, BTreeSet<String>), KeyId>,
     advertisers: Recent<KeyId, Arc<Advertiser>>,
-    /// Advertisements by signing key, client and machine.
-    advertisements: Recent<(Point, String, String), Arc<str>>,
 }
 
 /// A request by a machine whose URL has a valid token.
@@ -102,7 +99,7 @@ async fn answer(State(tang): State<Arc<Tang>>, request: Request) -> Response {
 impl Tang {
     fn new(service: Arc<dyn KeyService>, answer_time: Duration) -> Self {
         let (keys, advertisers) = (Recent::new(RECENT_CLIENTS), Recent::new(RECENT_CLIENTS));
-        Self { service, answer_time, keys, advertisers, advertisements: Recent::new(RECENT_MACHINES) }
+        Self { service, answer_time, keys, advertisers }
     }
 
     fn into_router(self) -> Router {
@@ -111,10 +108,13 @@ impl Tang {
 
     /// Finds out who sends a request, before anything that takes time. Unknown tokens and other paths get the same answer.
     fn admit<'r>(&self, parts: &'r Parts) -> Result<MachineRequest<'r>, Failure> {
-        let known = parse(parts.uri.path())
-            .and_then(|(token, machine, target)| Some((self.client_with(token)?, token, machine, target)));
-        let (client, token, machine, target) = known.ok_or_else(|| {
+        let not_found = || {
             Failure::new(StatusCode::NOT_FOUND, "not found; the URL for clevis is http://GATEWAY:PORT/TOKEN/MACHINE")
+        };
+        let (token, machine, target) = parse(parts.uri.path()).ok_or_else(not_found)?;
+        let client = self.client_with(token).ok_or_else(|| match unknown_clients::doubt(&*self.service) {
+            Some(reason) => Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason),
+            None => not_found(),
         })?;
         let method = match target {
             Target::Advertisement(_) => Method::GET,
@@ -153,17 +153,9 @@ impl Tang {
             let text = "no signing key has this thumbprint; the key may have been rotated";
             return Err(Failure::new(StatusCode::NOT_FOUND, text));
         }
-        let place = (advertiser.public.point(), caller.client.name.clone(), (*machine).to_owned());
-        let advertisement = match self.advertisements.get(&place, wall()) {
-            Some(advertisement) => advertisement,
-            None => {
-                let exchange = checked(&self.service.tang_key(caller, key, machine, token).await?)?;
-                let advertisement: Arc<str> = advertiser.advertise(exchange).into();
-                self.advertisements.add(place, advertisement.clone(), wall());
-                advertisement
-            }
-        };
-        Ok(([(header::CONTENT_TYPE, "application/jose+json")], advertisement.to_string()).into_response())
+        // Custodians check each request, or a revoked machine could bind a disk that it can never open.
+        let exchange = checked(&self.service.tang_key(caller, key, machine, token).await?)?;
+        Ok(([(header::CONTENT_TYPE, "application/jose+json")], advertiser.advertise(exchange)).into_response())
     }
 
     async fn exchange(
@@ -200,15 +192,20 @@ impl Tang {
         if let Some(key) = self.keys.get(&usable, wall()) {
             return Ok(key);
         }
+        unknown_clients::check_key_names(&caller.client)?;
         let (_, names) = &usable;
         let found: Vec<KeyId> = match names.first() {
             Some(name) if names.len() == 1 => {
                 self.service.find(caller, name).await?.iter().map(|object| object.key).collect()
             }
-            _ => self.service.list(caller).await?.iter().map(|object| object.key).collect(),
+            _ => self.service.list_now(caller).await?.iter().map(|object| object.key).collect(),
         };
         let [key] = found[..] else {
-            let text = format!("the client may use {} keys; register it again with one", found.len());
+            let text = match found.len() {
+                // Another key would not open the disks that are bound already.
+                0 => "the client's key does not exist; `keymesh key list` shows whether it was destroyed".to_owned(),
+                several => format!("the client may use {several} keys; register it again with one"),
+            };
             return Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text));
         };
         self.keys.add(usable, key, wall());

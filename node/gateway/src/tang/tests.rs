@@ -184,7 +184,27 @@ async fn all_gateways_advertise_the_same_bytes() {
 
     let requests = gateway.service.requests();
     let asked = |call: &str| requests.iter().filter(|request| *request == call).count();
-    assert_eq!((asked("read tang"), asked("tang_key web-1")), (2, 2), "each gateway asks once: {requests:?}");
+    assert_eq!(asked("read tang"), 2, "each gateway opens the signing key once: {requests:?}");
+}
+
+#[tokio::test]
+async fn a_revoked_machine_cannot_bind_a_disk_that_would_never_open() {
+    let mut gateway = Gateway::start().await;
+    gateway.bind(&url("web-1")).await;
+    gateway.service.fail(Some(ServiceError::Refused));
+    assert_eq!(gateway.get(&format!("{}/adv", url("web-1"))).await.0, StatusCode::FORBIDDEN);
+}
+
+#[tokio::test]
+async fn a_token_is_not_called_wrong_while_the_list_of_clients_is_old() {
+    let mut gateway = Gateway::start().await;
+    let (web, _) = gateway.bind(&url("web-1")).await;
+    gateway.service.revoke("disks");
+    for health in crate::unknown_clients::tests::not_serving() {
+        gateway.service.set_health(health);
+        assert_eq!(gateway.open(&web).await, Err(StatusCode::SERVICE_UNAVAILABLE));
+        assert_eq!(gateway.get("/adv").await.0, NOT_FOUND);
+    }
 }
 
 #[tokio::test]

@@ -37,6 +37,7 @@ use self::messages::{
 use self::sigv4::{Authorization, SignedRequest, Unauthenticated};
 use crate::http::ClientAddress;
 use crate::service::{Caller, Health, Item, KeyService, Object, RegisteredClient, ServiceError};
+use crate::unknown_clients;
 
 /// Time in which a request is answered, from the arrival of its headers.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
@@ -145,6 +146,9 @@ impl Proxy {
             let (_, secret) = secrets(&client).find(|(id, _)| *id == authorization.key_id)?;
             Some((client, secret))
         });
+        if let (None, Some(reason)) = (&found, unknown_clients::doubt(&*self.service)) {
+            return Err(Failure::new(ErrorName::DependencyTimeout, reason));
+        }
         let found = found.filter(|_| authorization.service == SIGNED_SERVICE);
         let (client, secret) = found.ok_or(Unauthenticated::Signature)?;
         let key = self.day_keys.get(&client, secret, authorization.date).await.map_err(|error| {
@@ -168,6 +172,9 @@ impl Proxy {
     async fn find(&self, caller: &Caller, name: &str) -> Result<Object, Failure> {
         let client = &caller.client;
         let found = if client.may_use(name) { self.service.find(caller, name).await? } else { None };
+        if found.is_none() {
+            unknown_clients::check_key_names(client)?;
+        }
         found.filter(|object| !client.has_secret_in(object.key)).ok_or_else(|| {
             Failure::new(ErrorName::KeyNotFound, format!("the client `{}` has no key `{name}`", client.name))
         })
@@ -219,8 +226,8 @@ impl Proxy {
             let parts: [&[u8]; 5] = [&request.additional, &data.metadata, &data.iv, &data.ciphertext, &data.tag];
             let integrity_value = messages::integrity_value(parts);
             let within = time_until(deadline);
-            let opened = self.service.decrypt_fixed(caller, key, &request.additional, &data, within).await?;
-            if !opened.ct_eq(&request.data) {
+            let opened = self.service.decrypt_fixed(caller, key, &request.additional, &data, within).await;
+            if matches!(opened, Err(ServiceError::Invalid(_))) || !opened?.ct_eq(&request.data) {
                 return Err(Failure::new(ErrorName::Internal, "the ciphertext was damaged in the gateway; retry"));
             }
             response.ciphertext_data_integrity_value = Some(integrity_value);

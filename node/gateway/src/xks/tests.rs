@@ -388,3 +388,22 @@ async fn aws_and_load_balancers_see_whether_custodians_serve_the_gateway() {
         assert_eq!(ping().await, StatusCode::SERVICE_UNAVAILABLE);
     }
 }
+
+#[tokio::test]
+async fn an_access_key_is_not_called_wrong_while_the_list_of_clients_is_old() {
+    let gateway = Gateway::start().await;
+    gateway.service.revoke("aws");
+    assert_eq!(gateway.refusal("keys/orders/metadata", json!({})).await, "AuthenticationFailedException");
+    for health in unknown_clients::tests::not_serving() {
+        gateway.service.set_health(health);
+        assert_eq!(gateway.refusal("keys/orders/metadata", json!({})).await, "DependencyTimeoutException");
+    }
+}
+
+#[tokio::test]
+async fn a_key_whose_name_is_not_known_yet_is_not_called_missing() {
+    let gateway = Gateway::start().await;
+    let objects = [KeyId::from_bytes([1; 32]).to_string()].into();
+    gateway.service.register(RegisteredClient { objects, ..gateway.client.clone() });
+    assert_eq!(gateway.refusal("keys/orders/metadata", json!({})).await, "DependencyTimeoutException");
+}
