@@ -108,6 +108,11 @@ fn standard(name: &str) -> Option<&'static Standard> {
     STANDARD.iter().find(|known| known.name == name)
 }
 
+/// Returns true if an object can have several attributes with this name.
+fn has_instances(name: &str) -> bool {
+    standard(name).is_none_or(|known| known.has_instances)
+}
+
 /// Returns true if clients of this version know the attribute. Others would reject the whole response.
 pub fn is_known_in(name: &str, version: Version) -> bool {
     standard(name).is_none_or(|known| known.since <= version.minor)
@@ -290,6 +295,18 @@ impl Attributes {
         self.0.push(new);
     }
 
+    /// Adds attributes that take precedence. They replace those that can have only one value, and join the others.
+    pub fn combine(&mut self, others: impl IntoIterator<Item = Attribute>) {
+        for other in others {
+            if !has_instances(&other.name) {
+                self.remove(&other.name);
+            }
+            if !self.named(&other.name).any(|known| known.value == other.value) {
+                self.push(other);
+            }
+        }
+    }
+
     /// Takes all attributes of `other`, which replace those with the same names.
     pub fn merge(&mut self, other: Self) {
         self.0.retain(|attribute| other.value(&attribute.name).is_none());
@@ -305,15 +322,18 @@ impl Attributes {
     ///
     /// # Errors
     /// [`ResultReason::IndexOutOfBounds`] if the object already has it and can have only one.
-    pub fn add(&mut self, mut new: Attribute) -> Result<&Attribute, Failure> {
-        let last = self.named(&new.name).map(|attribute| attribute.index).max();
-        if last.is_some() && standard(&new.name).is_some_and(|known| !known.has_instances) {
+    pub fn add(&mut self, new: Attribute) -> Result<&Attribute, Failure> {
+        if self.value(&new.name).is_some() && !has_instances(&new.name) {
             let message = format!("the object already has the attribute `{}`; modify it instead", new.name);
             return Err(Failure::new(ResultReason::IndexOutOfBounds, message));
         }
-        new.index = last.map_or(0, |last| last + 1);
+        Ok(self.push(new))
+    }
+
+    fn push(&mut self, mut new: Attribute) -> &Attribute {
+        new.index = self.named(&new.name).map(|attribute| attribute.index + 1).max().unwrap_or(0);
         self.0.push(new);
-        Ok(&self.0[self.0.len() - 1])
+        &self.0[self.0.len() - 1]
     }
 
     /// Replaces the value of the attribute with this name and index.

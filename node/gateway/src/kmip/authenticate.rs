@@ -18,6 +18,7 @@ use super::enums::ResultReason;
 use super::failure::Failure;
 use super::message::Login;
 use crate::service::{CallerSession, KeyService, RegisteredClient};
+use crate::unknown_clients;
 
 /// The duration of a session, which this process renews.
 const SESSION_DURATION: Millis = Millis::seconds(3600);
@@ -35,6 +36,11 @@ pub fn certificate_key(certificate: &[u8]) -> Option<BlobHash> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let key = certificate.tbs_certificate.subject_public_key_info.to_der().ok()?;
     Some(BlobHash::of(&key))
+}
+
+/// Returns the failure for an unknown client while this gateway may not know all clients.
+pub fn unknown_client(service: &dyn KeyService) -> Option<Failure> {
+    unknown_clients::doubt(service).map(|reason| Failure::new(ResultReason::GeneralFailure, reason))
 }
 
 /// Limits log lines about certificates, because clients can connect several times per second.
@@ -70,7 +76,7 @@ impl Peer {
     /// time, so this is checked for each message.
     ///
     /// # Errors
-    /// [`ResultReason::AuthenticationNotSuccessful`].
+    /// [`ResultReason::AuthenticationNotSuccessful`], or the failure of [`unknown_client`].
     pub fn authenticate(
         &mut self,
         service: &dyn KeyService,
@@ -103,7 +109,7 @@ impl Peer {
         }
         match found.len() {
             1 => Ok(found.remove(0)),
-            0 => Err(self.refuse(expired, log, now)),
+            0 => Err(unknown_client(service).unwrap_or_else(|| self.refuse(expired, log, now))),
             _ => {
                 Err(refusal("several clients are registered for this certificate; send the client's name as user name"))
             }

@@ -1,5 +1,9 @@
 //! Performs the operations of a message in their order.
 
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
 use super::enums::{Operation, ResultReason};
 use super::failure::Failure;
 use super::message::{Request, RequestItem, ResponseItem, response_size};
@@ -9,12 +13,19 @@ use super::ttlv::Writer;
 /// The largest response.
 const MAX_RESPONSE: usize = 1024 * 1024;
 
-/// Performs the operations until one fails, or all of them if the client wants that.
-pub async fn run<'m>(request: &Request<'m>, context: &mut Context<'_>) -> Vec<ResponseItem<'m>> {
+/// Performs the operations until one fails, or all of them if the client wants that. Ends after `within`.
+pub async fn run<'m>(request: &Request<'m>, context: &mut Context<'_>, within: Duration) -> Vec<ResponseItem<'m>> {
     let limit = request.maximum_response.unwrap_or(MAX_RESPONSE).min(MAX_RESPONSE);
     let mut responses = Vec::with_capacity(request.items.len());
+    let deadline = Instant::now() + within;
     for item in &request.items {
-        let result = run_item(item, context).await;
+        // Only the late operation fails, because the client must learn what the earlier ones have created.
+        let result = timeout_at(deadline, run_item(item, context)).await;
+        let is_late = result.is_err();
+        let result = result.unwrap_or_else(|_| {
+            let message = "the custodians did not answer in time, so a change may still take effect; try again later";
+            Err(Failure::new(ResultReason::GeneralFailure, message))
+        });
         responses.push(ResponseItem { operation: Some(item.operation), id: item.id, result });
         let size = response_size(&responses);
         let Some(last) = responses.last_mut() else { break };
@@ -24,7 +35,7 @@ pub async fn run<'m>(request: &Request<'m>, context: &mut Context<'_>) -> Vec<Re
             let message = format!("the response would have {size} bytes; the limit is {limit}");
             last.result = Err(Failure::new(ResultReason::ResponseTooLarge, message));
         }
-        if last.result.is_err() && !request.continues_after_errors {
+        if is_late || (last.result.is_err() && !request.continues_after_errors) {
             break;
         }
     }

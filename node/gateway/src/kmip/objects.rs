@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 use super::attributes::{self, Attribute, Attributes};
 use super::enums::{CryptographicAlgorithm, LinkType, ObjectType, SHA_256, State};
 use super::failure::Failure;
-use super::message::seconds;
+use super::message::{Version, seconds};
 use super::tags;
 use super::ttlv::{Value, Writer};
 use crate::service::{ATTRIBUTE_BYTES, Object};
@@ -93,6 +93,9 @@ pub struct Record {
     pub changed: i64,
     #[n(8)]
     pub attributes: Attributes,
+    /// The attributes that a template gives to new objects, if they are not its own.
+    #[n(9)]
+    pub content: Option<Attributes>,
 }
 
 impl Record {
@@ -107,7 +110,21 @@ impl Record {
             is_delegated: false,
             changed: 0,
             attributes,
+            content: None,
         }
+    }
+
+    /// Returns the record of a template with its own attributes, and those for new objects. KMIP 1.0 does not distinguish
+    /// them, so a name in the content is the template's.
+    pub fn new_template(mut own: Attributes, content: Attributes) -> Self {
+        let has_only_names = own.iter().all(|attribute| attribute.name == attributes::NAME);
+        own.combine(content.iter().filter(|attribute| has_only_names || attribute.name == attributes::NAME).cloned());
+        Self { content: (!has_only_names).then_some(content), ..Self::new(ObjectType::Template, own) }
+    }
+
+    /// Returns the content of a template.
+    pub fn template(&self) -> &Attributes {
+        self.content.as_ref().unwrap_or(&self.attributes)
     }
 
     /// Encodes the record.
@@ -126,7 +143,7 @@ impl Record {
     /// Decodes a record; `None` if another protocol created the object.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let record: Self = codec::decode(bytes.strip_prefix(MAGIC)?, ATTRIBUTE_BYTES).ok()?;
-        record.attributes.are_valid().then_some(record)
+        (record.attributes.are_valid() && record.template().are_valid()).then_some(record)
     }
 
     pub fn is(&self, object_type: ObjectType) -> bool {
@@ -155,6 +172,19 @@ impl Record {
             writer.bytes(tags::DIGEST_VALUE, &Sha256::digest(value.expose_secret()));
         });
         self.attributes.replace(Attribute::from_item(attributes::DIGEST, &fields));
+    }
+
+    /// Returns the digest with the format of the key that it covers, as KMIP 1.1 and later require.
+    fn digest_with_format(&self) -> Option<Attribute> {
+        let (Value::Structure(stored), format) = (self.attributes.value(attributes::DIGEST)?, self.format?) else {
+            return None;
+        };
+        let mut fields = Writer::default();
+        fields.structure(tags::ATTRIBUTE_VALUE, |writer| {
+            stored.items().for_each(|field| writer.item(field.tag, field.value));
+            writer.enumeration(tags::KEY_FORMAT_TYPE, format);
+        });
+        Some(Attribute::from_item(attributes::DIGEST, &fields))
     }
 }
 
@@ -187,6 +217,8 @@ impl Stored {
     /// Returns the object's state at a time.
     pub fn state(&self, now: i64) -> State {
         let attributes = &self.record.attributes;
+        // The gateway that activated or revoked the key may have a clock that is ahead of this one.
+        let now = now.max(self.record.changed);
         let has_passed = |date| attributes.date(date).is_some_and(|date| date <= now);
         let is_compromised = attributes.date(attributes::COMPROMISE_DATE).is_some();
         match self.object.state {
@@ -221,7 +253,7 @@ impl Stored {
     }
 
     /// Returns the attributes with this name, including those that the server computes.
-    pub fn attributes(&self, name: &str, now: i64) -> Vec<Attribute> {
+    pub fn attributes(&self, name: &str, version: Version, now: i64) -> Vec<Attribute> {
         let id = self.id.to_string();
         let value = match name {
             attributes::UNIQUE_IDENTIFIER => Value::Text(&id),
@@ -229,6 +261,7 @@ impl Stored {
             attributes::STATE if self.has_state() => Value::Enumeration(self.state(now).number()),
             attributes::INITIAL_DATE => Value::DateTime(seconds(self.object.created)),
             attributes::LAST_CHANGE_DATE => Value::DateTime(self.record.changed),
+            attributes::DIGEST if version.minor > 0 => return self.record.digest_with_format().into_iter().collect(),
             _ => return self.record.attributes.named(name).cloned().collect(),
         };
         vec![Attribute::new(name, value)]
@@ -251,7 +284,11 @@ impl Stored {
 
     /// Returns true if this object replaced the other one, whose names it took.
     pub fn replaces(&self, other: &Self) -> bool {
-        let replaced = link(LinkType::ReplacedObject, other.id);
-        self.record.attributes.named(attributes::LINK).any(|link| link.matches(&replaced))
+        self.links_to(LinkType::ReplacedObject, other)
+    }
+
+    pub fn links_to(&self, link_type: LinkType, other: &Self) -> bool {
+        let wanted = link(link_type, other.id);
+        self.record.attributes.named(attributes::LINK).any(|link| link.matches(&wanted))
     }
 }

@@ -32,6 +32,15 @@ pub fn generate(size: KeySize) -> Result<KeyPair, Unspecified> {
     Ok(KeyPair { private, public })
 }
 
+/// Returns the public half of a private key.
+///
+/// # Errors
+/// [`Unspecified`] if it is no RSA key in PKCS #1.
+pub fn public_half(private: &SecretBytes) -> Result<SecretBytes, Unspecified> {
+    let pair = rsa::KeyPair::from_der(private.expose_secret())?;
+    Ok(SecretBytes::copy_of(pair.public_key().as_ref()))
+}
+
 /// Converts a private key from PKCS #1 to PKCS #8.
 pub fn to_pkcs8(private: &SecretBytes) -> SecretBytes {
     let key = element(4, &[private.expose_secret()]);

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::authenticate::{LogLimit, Peer, certificate_key};
+use super::authenticate::{LogLimit, Peer, certificate_key, unknown_client};
 use super::batch;
 use super::enums::ResultReason;
 use super::failure::Failure;
@@ -44,13 +44,20 @@ pub struct Server {
     service: Arc<dyn KeyService>,
     /// The names of the clients whose new keys are active at once.
     activated: BTreeSet<String>,
+    pub(super) answer_time: Duration,
     locks: Locks,
     log: LogLimit,
 }
 
 impl Server {
     pub fn new(service: Arc<dyn KeyService>) -> Self {
-        Self { service, activated: BTreeSet::new(), locks: Locks::default(), log: LogLimit::default() }
+        Self {
+            service,
+            activated: BTreeSet::new(),
+            answer_time: ANSWER_TIMEOUT,
+            locks: Locks::default(),
+            log: LogLimit::default(),
+        }
     }
 
     /// Activates new keys of the clients with these names at once. vCenter needs this, because it never activates keys,
@@ -89,16 +96,7 @@ impl Server {
             placeholder: None,
             activates_new_keys: self.activated.contains(&caller.client.name),
         };
-        match timeout(ANSWER_TIMEOUT, batch::run(&request, &mut context)).await {
-            Ok(items) => message::respond(request.version, now, &items),
-            Err(_) => {
-                let failure = Failure::new(
-                    ResultReason::GeneralFailure,
-                    "the custodians did not answer in time; try again later",
-                );
-                message::refuse(request.version, now, failure)
-            }
-        }
+        message::respond(request.version, now, &batch::run(&request, &mut context, self.answer_time).await)
     }
 
     /// Answers messages until the client disconnects, is idle for too long, or sends an invalid message.
@@ -146,7 +144,8 @@ impl Server {
             Ok(Ok(_)) if accepted == length => Ok(message),
             Ok(Ok(_)) => {
                 let text = format!("the message has {length} bytes; the limit for this connection is {limit}");
-                let failure = Failure::new(ResultReason::InvalidMessage, text);
+                let doubt = if is_known { None } else { unknown_client(&*self.service) };
+                let failure = doubt.unwrap_or_else(|| Failure::new(ResultReason::InvalidMessage, text));
                 Err(Some(message::refuse(Version::to_answer(&message), wall(), failure)))
             }
             _ => Err(None),

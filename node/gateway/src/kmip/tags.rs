@@ -110,6 +110,7 @@ tags! {
     USERNAME = 0x42_0099 "Username";
     VENDOR_IDENTIFICATION = 0x42_009D "Vendor Identification";
     PASSWORD = 0x42_00A1 "Password";
+    OBJECT_GROUP_MEMBER = 0x42_00AC "Object Group Member";
     DATA = 0x42_00C2 "Data";
     RANDOM_IV = 0x42_00C5 "Random IV";
     OFFSET_ITEMS = 0x42_00D4 "Offset Items";

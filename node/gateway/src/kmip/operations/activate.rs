@@ -8,15 +8,16 @@ use crate::kmip::ttlv::{Structure, Value, Writer};
 
 pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Writer, Failure> {
     let id = context.target(payload)?;
-    let now = context.store.now;
+    let (now, activates_new_keys) = (context.store.now, context.activates_new_keys);
     let activate = context.store.change(id, |key| match key.state(now) {
         _ if !key.has_state() => Err(Failure::denied("this kind of object cannot be activated")),
         State::PreActive => {
             key.record.attributes.set(attributes::ACTIVATION_DATE, Value::DateTime(now));
             Ok(())
         }
-        // Clients activate keys that the server has already activated for them.
-        State::Active => Ok(()),
+        // The client cannot know that the server has activated the key for it.
+        State::Active if activates_new_keys => Ok(()),
+        State::Active => Err(Failure::denied("the key is Active already")),
         state => Err(Failure::denied(format!("the key is {state:?} and cannot become active again"))),
     });
     activate.await?;

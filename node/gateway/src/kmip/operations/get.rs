@@ -34,7 +34,7 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
     response.enumeration(tags::OBJECT_TYPE, record.object_type);
     response.text(tags::UNIQUE_IDENTIFIER, &id.to_string());
     response.structure(object_tag(object_type), |writer| match object_type {
-        ObjectType::Template => record.attributes.iter().for_each(|attribute| attribute.write(writer)),
+        ObjectType::Template => record.template().iter().for_each(|attribute| attribute.write(writer)),
         ObjectType::OpaqueObject => {
             write_number(writer, tags::OPAQUE_DATA_TYPE, record.data_type);
             writer.bytes(tags::OPAQUE_DATA_VALUE, value.expose_secret());

@@ -21,10 +21,12 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
     }
     if names.is_empty() {
         names = object.attribute_names();
+        // PyKMIP rejects the whole response if it contains a digest in the form of KMIP 1.0.
+        names.retain(|name| context.version.minor > 0 || *name != attributes::DIGEST);
     }
     let mut response = respond_with(id);
     for name in names.into_iter().filter(|name| attributes::is_known_in(name, context.version)) {
-        for attribute in object.attributes(name, context.store.now) {
+        for attribute in object.attributes(name, context.version, context.store.now) {
             attribute.write(&mut response);
         }
     }

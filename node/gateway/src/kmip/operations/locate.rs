@@ -4,6 +4,7 @@
 use super::Context;
 use crate::kmip::attributes::{self, Attribute};
 use crate::kmip::failure::Failure;
+use crate::kmip::message::Version;
 use crate::kmip::objects::{ObjectId, Stored};
 use crate::kmip::tags;
 use crate::kmip::ttlv::{Structure, Value, Writer};
@@ -42,7 +43,11 @@ impl Search {
                 (tags::MAXIMUM_ITEMS, Value::Integer(0)) => {}
                 (tags::MAXIMUM_ITEMS, Value::Integer(count)) => search.maximum = count.try_into().unwrap_or(usize::MAX),
                 (tags::OFFSET_ITEMS, Value::Integer(count)) => search.skipped = count.try_into().unwrap_or_default(),
-                (tags::STORAGE_STATUS_MASK, Value::Integer(mask)) if mask & ONLINE != 0 => {}
+                (tags::STORAGE_STATUS_MASK, Value::Integer(mask)) if mask == 0 || mask & ONLINE != 0 => {}
+                // Such an object may exist, so an empty result would be false.
+                (tags::OBJECT_GROUP_MEMBER, _) => {
+                    return Err(Failure::unsupported("this server cannot search by Object Group Member; leave it out"));
+                }
                 (tags::ATTRIBUTE, Value::Structure(filter)) => search.filters.push(Attribute::read(filter)?),
                 // Some clients put their filters into this structure.
                 (tags::TEMPLATE_ATTRIBUTE, Value::Structure(filters)) => match Self::read(filters)? {
@@ -69,7 +74,7 @@ impl Search {
     }
 
     fn fits(&self, object: &Stored, filter: &Attribute, now: i64) -> bool {
-        let known = object.attributes(&filter.name, now);
+        let known = object.attributes(&filter.name, Version::NEWEST, now);
         if !matches!(filter.value(), Value::DateTime(_)) {
             return known.iter().any(|attribute| attribute.matches(filter));
         }

@@ -8,7 +8,8 @@ use crate::kmip::store::Store;
 use crate::kmip::tags;
 use crate::kmip::ttlv::{Structure, TtlvError, Value};
 
-/// Reads a Template-Attribute. It can name templates, whose attributes the client can replace.
+/// Reads a Template-Attribute. It can name templates. If an attribute can have only one value, the request's own one counts,
+/// or that of the last template. Otherwise the object gets all values.
 pub async fn read(store: &Store<'_>, template_attribute: Option<Structure<'_>>) -> Result<Attributes, Failure> {
     let mut found = Attributes::default();
     let Some(template_attribute) = template_attribute else { return Ok(found) };
@@ -16,20 +17,19 @@ pub async fn read(store: &Store<'_>, template_attribute: Option<Structure<'_>>) 
     let templates: Vec<Value<'_>> = template_attribute.all(tags::NAME).collect();
     for name in templates {
         let template = find_template(store, name).await?;
-        let attributes = template.record.attributes.iter();
-        for attribute in attributes.filter(|known| known.name != attributes::NAME && !has(&own, &known.name)) {
-            found.add(attribute.clone())?;
-        }
+        found.combine(template.record.template().iter().filter(|known| known.name != attributes::NAME).cloned());
     }
-    for attribute in own {
-        found.add(attribute)?;
-    }
+    found.combine(own.iter().cloned());
     Ok(found)
 }
 
 /// Reads the attributes in a Template-Attribute or Template.
-pub fn read_all(template: Structure<'_>) -> Result<Vec<Attribute>, Failure> {
-    template.all(tags::ATTRIBUTE).map(read_one).collect()
+pub fn read_all(template: Structure<'_>) -> Result<Attributes, Failure> {
+    let mut found = Attributes::default();
+    for attribute in template.all(tags::ATTRIBUTE) {
+        found.add(read_one(attribute)?)?;
+    }
+    Ok(found)
 }
 
 fn read_one(attribute: Value<'_>) -> Result<Attribute, Failure> {
@@ -37,10 +37,6 @@ fn read_one(attribute: Value<'_>) -> Result<Attribute, Failure> {
     let attribute = Attribute::read(attribute)?;
     attributes::check_new(&attribute.name)?;
     Ok(attribute)
-}
-
-fn has(attributes: &[Attribute], name: &str) -> bool {
-    attributes.iter().any(|attribute| attribute.name == name)
 }
 
 async fn find_template(store: &Store<'_>, name: Value<'_>) -> Result<Stored, Failure> {

@@ -58,12 +58,9 @@ fn read_object(
             return Ok((Record { data_type, ..Record::new(object_type, attributes) }, SecretBytes::copy_of(value)));
         }
         ObjectType::Template => {
-            for attribute in new_attributes::read_all(object)? {
-                attributes.add(attribute)?;
-            }
             // A template has no value, but every key of the mesh has one.
             let value = SecretBytes::build(32, |out| randomness().fill_bytes(out));
-            return Ok((Record::new(object_type, attributes), value));
+            return Ok((Record::new_template(attributes, new_attributes::read_all(object)?), value));
         }
     }
     let block = object.structure(tags::KEY_BLOCK)?.ok_or(TtlvError::Invalid(tags::KEY_BLOCK))?;

@@ -131,3 +131,13 @@ async fn the_user_name_chooses_between_clients_with_one_certificate() {
     assert_eq!(ask(&mut client, Some(CERTIFICATE), |_| {}).await, REFUSED);
     assert_eq!(ask(&mut client, Some(CERTIFICATE), |writer| log_in(writer, "second", "")).await, "");
 }
+
+#[tokio::test]
+async fn a_certificate_is_not_called_wrong_while_the_list_of_clients_is_old() {
+    let mut client = Client::new(1);
+    for health in crate::unknown_clients::tests::not_serving() {
+        client.service.set_health(health);
+        assert_eq!(ask(&mut client, Some(OTHER), |_| {}).await, "GeneralFailure");
+        assert_eq!(ask(&mut client, Some(CERTIFICATE), |_| {}).await, "");
+    }
+}

@@ -47,7 +47,7 @@ async fn a_key_goes_through_its_states() {
     expect_state(&mut client, State::Active).await;
     client
         .talk(&[
-            (Activate, |ids, writer| id(writer, &ids[0]), FIRST),
+            (Activate, |ids, writer| id(writer, &ids[0]), "PermissionDenied"),
             (Destroy, |ids, writer| id(writer, &ids[0]), "PermissionDenied"),
             (Revoke, |ids, writer| revoke(writer, &ids[0], 6), FIRST),
         ])
@@ -76,6 +76,67 @@ async fn a_key_goes_through_its_states() {
             (Destroy, |ids, writer| id(writer, &ids[0]), FIRST),
             (Get, |ids, writer| id(writer, &ids[0]), "ItemNotFound"),
             (Destroy, |ids, writer| id(writer, &ids[0]), "ItemNotFound"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn a_client_can_activate_a_key_that_the_server_activated_for_it() {
+    let mut client = Client::new(1).with_active_keys();
+    client
+        .talk(&[
+            (Create, |_, writer| create(writer, |_| {}), CREATED),
+            (Activate, |ids, writer| id(writer, &ids[0]), FIRST),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn a_gateway_whose_clock_is_behind_shows_the_same_state() {
+    let mut client = Client::new(0);
+    client.talk(&[(Create, |_, writer| create(writer, |_| {}), CREATED)]).await;
+    let changes: [(super::Step, State); 2] = [
+        ((Activate, |ids, writer| id(writer, &ids[0]), FIRST), State::Active),
+        ((Revoke, |ids, writer| revoke(writer, &ids[0], 6), FIRST), State::Deactivated),
+    ];
+    for (seconds, (step, state)) in (30..).zip(changes) {
+        client.now = NOW.plus(Millis::seconds(seconds));
+        client.talk(&[step]).await;
+        client.now = NOW;
+        expect_state(&mut client, state).await;
+    }
+}
+
+#[tokio::test]
+async fn the_digest_has_the_form_of_the_clients_version() {
+    for (minor, format) in [(0, ""), (1, ", Key Format Type 1"), (4, ", Key Format Type 1")] {
+        let mut client = Client::new(minor);
+        client.talk(&[(Create, |_, writer| create(writer, |_| {}), CREATED)]).await;
+        let digest = format!("`Digest`, Attribute Value (Hashing Algorithm 6, Digest Value 32 bytes{format}))");
+        let named = client.message(&[(GetAttributes, |ids, writer| ask_for(writer, &ids[0], &["Digest"]))]);
+        assert!(client.send(&named).await[0].ends_with(&digest), "1.{minor}");
+        let all = client.message(&[(GetAttributes, |ids, writer| id(writer, &ids[0]))]);
+        assert_eq!(client.send(&all).await[0].contains(&digest), minor > 0, "1.{minor}");
+    }
+}
+
+#[tokio::test]
+async fn a_name_leads_to_the_key_that_a_repeated_re_key_returns() {
+    const SECOND: &str = "Unique Identifier #1";
+    let re_key: Payload = |ids, writer| {
+        id(writer, &ids[0]);
+        writer.structure(tags::TEMPLATE_ATTRIBUTE, |writer| name(writer, "second disk"));
+    };
+    Client::new(4)
+        .talk(&[
+            (Create, |_, writer| create(writer, |writer| name(writer, "disk")), CREATED),
+            (ReKey, re_key, SECOND),
+            (ReKey, re_key, SECOND),
+            (Locate, |_, writer| name(writer, "disk"), SECOND),
+            (Locate, |_, writer| name(writer, "second disk"), SECOND),
+            (Revoke, |ids, writer| revoke(writer, &ids[1], 2), SECOND),
+            (ReKey, re_key, "PermissionDenied"),
+            (ReKey, |ids, writer| id(writer, &ids[1]), "Unique Identifier #2"),
         ])
         .await;
 }
@@ -213,6 +274,8 @@ async fn an_unknown_filter_finds_nothing() {
             (Locate, |_, writer| attribute(writer, "x-other", Value::Text("disk")), ""),
             (Locate, |_, writer| writer.enumeration(tags::OBJECT_TYPE, 2), ""),
             (Locate, |_, writer| writer.integer(tags::STORAGE_STATUS_MASK, 2), ""),
+            (Locate, |_, writer| writer.integer(tags::STORAGE_STATUS_MASK, 0), FIRST),
+            (Locate, |_, writer| writer.enumeration(tags::OBJECT_GROUP_MEMBER, 2), "FeatureNotSupported"),
             (Locate, |_, writer| attribute(writer, "Cryptographic Usage Mask", Value::Integer(4)), FIRST),
             (Locate, |_, writer| attribute(writer, "Cryptographic Usage Mask", Value::Integer(5)), ""),
         ])

@@ -7,6 +7,7 @@ mod connections;
 mod encoding;
 mod failures;
 mod lifecycle;
+mod templates;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
