@@ -12,10 +12,14 @@ use super::request::Verb;
 use super::secret::timestamp;
 use super::sessions::{Login, SESSION_DURATION, Sessions, log_in};
 use super::token::Token;
-use crate::service::KeyService;
+use crate::service::{KeyService, RegisteredClient};
 
-/// Answers an AppRole login. The role's id is the client's name.
-pub(super) fn login(service: &dyn KeyService, fields: &Fields) -> Outcome {
+/// Answers an AppRole login. The role's id is the client's name. `check` can refuse the client's request.
+pub(super) fn login(
+    service: &dyn KeyService,
+    fields: &Fields,
+    check: impl FnOnce(&RegisteredClient) -> Result<(), Failure>,
+) -> Outcome {
     let field = |name| -> Result<String, Failure> {
         let text = fields.text(name)?.unwrap_or_default().trim().to_owned();
         if text.is_empty() { Err(Failure::invalid(format!("missing {name}"))) } else { Ok(text) }
@@ -23,7 +27,19 @@ pub(super) fn login(service: &dyn KeyService, fields: &Fields) -> Outcome {
     let (role, secret, now) = (field("role_id")?, SecretBytes::from_string(field("secret_id")?), wall());
     let login = log_in(service, &role, &secret, now)?;
     let login = login.ok_or_else(|| Failure::invalid("invalid role or secret ID"))?;
+    check(&login.client)?;
     Ok(Answer::auth(describe(&login, &Token::of(&login.session), now)))
+}
+
+/// Refuses logins with other methods and at other paths. After "permission denied", users would replace credentials that
+/// are valid.
+pub(super) fn refuse_other_logins(verb: Verb, path: &[&str]) -> Result<(), Failure> {
+    match (verb, path) {
+        (Verb::Write, ["auth", _, .., "login"] | ["auth", _, .., "login", _]) => Err(Failure::invalid(
+            "keymesh has only AppRole logins; set the client's method to `approle` and its mount path to `auth/approle`",
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Answers a request of a client about its own token.
@@ -34,6 +50,10 @@ pub(super) fn answer(call: &Call<'_>, sessions: &Sessions, token: &str, path: &[
         // A session cannot be extended without the client's secret, so clients see the time that is left.
         (Verb::Write, ["token", "renew-self"]) => Ok(Answer::auth(describe(&call.login, token, now))),
         (Verb::Write, ["token", "revoke-self"]) => sessions.revoke(&call.login, now).map(|()| Answer::done()),
+        (Verb::Write, ["token", "create" | "create-orphan", ..]) => Err(Failure::invalid(
+            "keymesh creates no child tokens; use this token itself. For Terraform, set `skip_child_token = true` in the \
+             provider",
+        )),
         (_, ["token", "lookup-self" | "renew-self" | "revoke-self"] | ["approle", "login"]) => {
             Err(Failure::unsupported("unsupported operation"))
         }

@@ -37,11 +37,14 @@ impl Call<'_> {
         self.locks.lock((&self.caller.client.keyring, name)).await
     }
 
-    /// Lists the names directly below `prefix`, which ends with a slash. Those with more names below them end with a
+    /// Lists the names directly below the prefixes, which end with a slash. Those with more names below them end with a
     /// slash, too.
-    pub(super) async fn list(&self, prefix: &str) -> Outcome {
-        let objects = self.service.list(&self.caller).await?;
-        let names = objects.iter().filter_map(|object| object.name.strip_prefix(prefix));
+    pub(super) async fn list(&self, prefixes: &[String]) -> Outcome {
+        // An older list can lack what another gateway has just stored, and clients copy or delete by this one.
+        let objects = self.service.list_now(&self.caller).await?;
+        let names = prefixes
+            .iter()
+            .flat_map(|prefix| objects.iter().filter_map(move |object| object.name.strip_prefix(prefix)));
         let mut keys: Vec<&str> = names.filter_map(|name| name.split_inclusive('/').next()).collect();
         keys.sort_unstable();
         keys.dedup();

@@ -5,20 +5,19 @@ use serde_json::value::RawValue;
 
 use super::answer::{Answer, Failure, Outcome};
 use super::call::{ATTEMPTS, Call, too_many_conflicts, value};
+use super::mounts::Mount;
 use super::record::{Record, wrong_kind};
 use super::request::Verb;
 use crate::service::{NewObject, Object, ServiceError};
 
 /// Answers a request for a path below a mount.
-pub(super) async fn answer(call: &Call<'_>, mount: &str, path: &[&str]) -> Outcome {
-    let name = format!("kv/{mount}/{}", path.join("/"));
+pub(super) async fn answer(call: &Call<'_>, mount: &Mount, path: &[&str]) -> Outcome {
     match call.verb {
-        Verb::List if path.is_empty() => call.list(&name).await,
-        Verb::List => call.list(&format!("{name}/")).await,
+        Verb::List => call.list(&mount.directories(call, path)).await,
         _ if path.is_empty() => Err(Failure::invalid("missing path")),
-        Verb::Read => read(call, &name).await,
-        Verb::Write => write(call, &name).await,
-        Verb::Delete => delete(call, &name).await,
+        Verb::Read => read(call, &mount.secret(call, path).await?).await,
+        Verb::Write => write(call, &mount.secret(call, path).await?).await,
+        Verb::Delete => delete(call, &mount.secret(call, path).await?).await,
         Verb::Patch => Err(Failure::unsupported("unsupported operation")),
     }
 }

@@ -14,6 +14,7 @@ use super::answer::{Answer, Failure, Outcome};
 use super::call::{ATTEMPTS, Call, too_many_conflicts, value};
 use super::kv1::stored_json;
 use super::merge::merge;
+use super::mounts::Mount;
 use super::record::{Record, Settings};
 use super::request::Verb;
 use super::secret::{MAX_VERSIONS, NumberedVersion, Secret, deletion};
@@ -35,20 +36,32 @@ enum Mark {
     Destroy,
 }
 
+/// Returns true if this engine has an area for secrets with this name.
+pub(super) fn has(area: &str) -> bool {
+    matches!(area, "data" | "metadata" | "delete" | "undelete" | "destroy")
+}
+
 /// Answers a request for a path below a mount: an area such as `data`, and the path of a secret.
-pub(super) async fn answer(call: &Call<'_>, mount: &str, path: &[&str]) -> Outcome {
+pub(super) async fn answer(call: &Call<'_>, mount: &Mount, path: &[&str]) -> Outcome {
     let (area, path) = path.split_first().map_or(("", path), |(area, path)| (*area, path));
-    let name = format!("kv/{mount}/{}", path.join("/"));
     match (area, call.verb) {
-        ("metadata", Verb::List) if path.is_empty() => call.list(&name).await,
-        ("metadata", Verb::List) => call.list(&format!("{name}/")).await,
+        ("metadata", Verb::List) => call.list(&mount.directories(call, path)).await,
         ("config", Verb::Read) if path.is_empty() => mount_settings(),
         ("config", Verb::Write) if path.is_empty() => {
             Err(Failure::unsupported("mounts have no settings; set them for each secret, with `metadata/PATH`"))
         }
-        ("data" | "metadata" | "delete" | "undelete" | "destroy", _) if path.is_empty() => {
-            Err(Failure::invalid("missing path"))
-        }
+        ("config", _) => Err(Failure::unsupported("unsupported operation")),
+        _ if !has(area) => Err(Failure::unknown_path(format!(
+            "unsupported path; secrets are at `{0}/data/PATH`, and keys for encryption at `{0}/keys/KEY`",
+            mount.as_str()
+        ))),
+        _ if !mount.has_secret_at(path) => Err(Failure::invalid("missing path")),
+        _ => answer_for_secret(call, area, mount.secret(call, path).await?).await,
+    }
+}
+
+async fn answer_for_secret(call: &Call<'_>, area: &str, name: String) -> Outcome {
+    match (area, call.verb) {
         ("data", Verb::Read) => read(call, &name).await,
         ("data", Verb::Write) => write(call, &name, Data::Replace(data(call)?)).await,
         ("data", Verb::Patch) => write(call, &name, Data::Merge(data(call)?)).await,
@@ -62,12 +75,7 @@ pub(super) async fn answer(call: &Call<'_>, mount: &str, path: &[&str]) -> Outco
         }
         ("metadata", Verb::Write | Verb::Patch) => change_settings(call, &name).await,
         ("metadata", Verb::Delete) => delete_all(call, &name).await,
-        ("data" | "delete" | "undelete" | "destroy" | "config", _) => {
-            Err(Failure::unsupported("unsupported operation"))
-        }
-        _ => Err(Failure::unknown_path(format!(
-            "unsupported path; secrets are at `{mount}/data/PATH`, and keys for encryption at `{mount}/keys/KEY`"
-        ))),
+        _ => Err(Failure::unsupported("unsupported operation")),
     }
 }
 

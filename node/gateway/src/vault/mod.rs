@@ -1,7 +1,7 @@
 //! The HTTP API of HashiCorp Vault and OpenBao: key-value secrets, and encryption under hidden keys.
 //!
-//! `request.rs` parses the path, `sessions.rs` finds the client by its token, and each engine answers for its mounts:
-//! `kv1.rs`, `kv2.rs` or `transit.rs`.
+//! `request.rs` parses the path, `sessions.rs` finds the client by its token, `mounts.rs` finds the mount, and its
+//! engine answers: `kv1.rs`, `kv2.rs` or `transit.rs`.
 //!
 //! Guarantees: every request except logins and health checks needs a token, and custodians verify each use of a key
 //! themselves. A 404 without an error text means that enough custodians agree; if too few answer, the status is 503.
@@ -14,6 +14,8 @@ mod fields;
 mod kv1;
 mod kv2;
 mod merge;
+mod mounts;
+mod namespaces;
 mod record;
 mod request;
 mod secret;
@@ -25,6 +27,7 @@ mod token;
 mod transit;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::State;
@@ -37,6 +40,7 @@ use keymesh_client::system::{random_bytes, wall};
 use self::answer::{Failure, Outcome};
 use self::call::Call;
 use self::fields::Fields;
+use self::mounts::Engine;
 use self::request::{Path, Verb};
 use self::sessions::Sessions;
 use self::transit::KnownKeys;
@@ -49,16 +53,23 @@ const BODY_BYTES: usize = 256 * 1024;
 /// The largest body of a request without a valid token, such as a login. It limits the memory that unknown clients can
 /// use.
 const LOGIN_BYTES: usize = 8 * 1024;
+/// Time in which a request is answered. After it, the HTTP server would answer with a status that clients do not retry.
+const ANSWER_TIME: Duration = Duration::from_secs(25);
 
 /// Returns the API. Each request should have a [`ClientAddress`] for the audit log.
 pub fn router(service: Arc<dyn KeyService>) -> Router {
+    router_within(service, ANSWER_TIME)
+}
+
+fn router_within(service: Arc<dyn KeyService>, answer_time: Duration) -> Router {
     let (sessions, locks, known_keys) = (Sessions::default(), Locks::default(), KnownKeys::default());
-    let vault = Vault { service, sessions, locks, known_keys };
+    let vault = Vault { service, answer_time, sessions, locks, known_keys };
     Router::new().fallback(respond).with_state(Arc::new(vault))
 }
 
 struct Vault {
     service: Arc<dyn KeyService>,
+    answer_time: Duration,
     sessions: Sessions,
     locks: Locks,
     known_keys: KnownKeys,
@@ -77,12 +88,21 @@ async fn respond(
         Some(Extension(ClientAddress(address))) => format!("{id} from {address}"),
         None => id.clone(),
     };
-    let has_token = |token| vault.sessions.recognise(&*vault.service, token, wall()).is_ok();
-    let limit = if token_of(&headers).is_some_and(has_token) { BODY_BYTES } else { LOGIN_BYTES };
-    let outcome = match to_bytes(body, limit).await {
-        Ok(body) => vault.answer(&method, &uri, &headers, &body, origin).await,
-        Err(_) if limit == LOGIN_BYTES => Err(Failure::denied()),
-        Err(_) => {
+    let recognise = |token| vault.sessions.recognise(&*vault.service, token, wall());
+    let refusal = token_of(&headers).ok_or_else(Failure::denied).and_then(recognise).err();
+    let limit = if refusal.is_none() { BODY_BYTES } else { LOGIN_BYTES };
+    let outcome = match (to_bytes(body, limit).await, refusal) {
+        (Ok(body), _) => {
+            let answer =
+                tokio::time::timeout(vault.answer_time, vault.answer(&method, &uri, &headers, &body, origin)).await;
+            answer.unwrap_or_else(|_| {
+                Err(Failure::unavailable(
+                    "the custodians did not answer in time, so a change may still take effect; try again",
+                ))
+            })
+        }
+        (Err(_), Some(refusal)) => Err(refusal),
+        (Err(_), None) => {
             let error = format!("the request is longer than {BODY_BYTES} bytes, or it ended early");
             Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, error))
         }
@@ -98,17 +118,22 @@ impl Vault {
         let path = path.segments();
         let service = &*self.service;
         if headers.contains_key("x-vault-wrap-ttl") {
-            return Err(Failure::invalid("keymesh cannot wrap responses; send the request without `X-Vault-Wrap-TTL`"));
+            return Err(Failure::invalid(
+                "keymesh cannot wrap responses; remove the header `X-Vault-Wrap-TTL` (`VAULT_WRAP_TTL`, or the setting \
+                 `wrap_ttl`)",
+            ));
         }
-        if let Some(answer) = sys::answer_anyone(service, verb, &path) {
-            return Ok(answer);
+        if let Some(outcome) = sys::answer_anyone(service, verb, &query, &path) {
+            return outcome;
         }
         let fields = || Fields::from_body(body).map_err(Failure::invalid);
         if verb == Verb::Write && path == ["auth", "approle", "login"] {
-            return auth::login(service, &fields()?);
+            return auth::login(service, &fields()?, |client| namespaces::check(headers, client, verb, &path));
         }
+        auth::refuse_other_logins(verb, &path)?;
         let token = token_of(headers).ok_or_else(Failure::denied)?;
         let login = self.sessions.recognise(service, token, wall())?;
+        namespaces::check(headers, &login.client, verb, &path)?;
         let session = Some(login.session.clone());
         let caller = Caller { client: login.client.clone(), session, origin: Some(origin) };
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { fields()? } else { Fields::default() };
@@ -116,14 +141,13 @@ impl Vault {
         let call = Call { service, locks, known_keys, login, caller, verb, query, fields };
         match &path[..] {
             ["auth", path @ ..] => auth::answer(&call, &self.sessions, token, path),
-            ["sys", path @ ..] => sys::answer(&call, path),
+            ["sys", path @ ..] => sys::answer(&call, headers, path),
             ["identity" | "cubbyhole", ..] => Err(Failure::unknown_path("unsupported path")),
-            [mount, path @ ..] if sys::is_kv1(mount) => kv1::answer(&call, mount, path).await,
-            [mount, path @ ..] if path.first().is_some_and(|area| transit::has(area)) => {
-                transit::answer(&call, mount, path).await
-            }
-            [mount, path @ ..] => kv2::answer(&call, mount, path).await,
-            [] => Err(Failure::absent()),
+            path => match mounts::split(path).ok_or_else(Failure::absent)? {
+                (Engine::Kv1, mount, path) => kv1::answer(&call, &mount, path).await,
+                (Engine::Kv2, mount, path) => kv2::answer(&call, &mount, path).await,
+                (Engine::Transit, mount, path) => transit::answer(&call, mount.as_str(), path).await,
+            },
         }
     }
 }

@@ -25,6 +25,10 @@ pub(super) struct Query {
     /// The version of a secret; 0 for the newest.
     #[serde(default)]
     pub(super) version: u32,
+    /// The status that `sys/health` should have while the gateway serves.
+    pub(super) activecode: Option<u16>,
+    /// The status that it should have otherwise. Go's client asks for 299, because it takes 503 for an error.
+    pub(super) sealedcode: Option<u16>,
 }
 
 impl Verb {

@@ -17,7 +17,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::answer::Failure;
 use super::token::Token;
-use crate::service::{CallerSession, Health, KeyService, RegisteredClient};
+use crate::service::{CallerSession, KeyService, RegisteredClient};
+use crate::unknown_clients;
 
 /// The duration of a session.
 pub(super) const SESSION_DURATION: Millis = Millis::seconds(24 * 3600);
@@ -180,12 +181,7 @@ fn verify(tenant: TenantId, key: Identity, certificate: &[u8], now: WallTime) ->
     is_valid.then_some(CallerSession { certificate, content, key })
 }
 
-/// Returns the failure for an unknown client while this gateway may not know all clients. A client that takes its token for
-/// invalid would not try again.
+/// Returns the failure for an unknown client while this gateway may not know all clients.
 fn unknown_client(service: &dyn KeyService) -> Option<Failure> {
-    match service.health() {
-        Health::Serving => None,
-        Health::Unreachable { .. } => Some(Failure::unavailable("too few custodians can be reached; try again")),
-        Health::Rejected { .. } => Some(Failure::unavailable("the custodians reject this gateway; its log says why")),
-    }
+    unknown_clients::doubt(service).map(Failure::unavailable)
 }

@@ -3,14 +3,15 @@
 //! Every name is a mount: `kv` and names that start with `kv1-` have the key-value engine's version 1. All others have version
 //! 2 and the transit engine.
 
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use keymesh_client::system::wall;
 use keymesh_wire::body::ClientOperation;
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Failure, Outcome};
 use super::call::Call;
-use super::request::Verb;
+use super::mounts::{self, is_kv1};
+use super::request::{Query, Verb};
 use crate::service::{Health, KeyService};
 
 /// The version of Vault's API that clients should expect, and the version of this program.
@@ -20,59 +21,72 @@ const USUAL: [&str; 3] = ["kv", "secret", "transit"];
 /// Vault's own default, in seconds.
 const LEASE_SECONDS: u64 = 768 * 3600;
 
-/// Returns true if a mount has version 1 of the key-value engine.
-pub(super) fn is_kv1(mount: &str) -> bool {
-    mount == "kv" || mount.starts_with("kv1-")
-}
-
 /// Answers requests that need no token; `None` for all others.
-pub(super) fn answer_anyone(service: &dyn KeyService, verb: Verb, path: &[&str]) -> Option<Answer> {
+pub(super) fn answer_anyone(service: &dyn KeyService, verb: Verb, query: &Query, path: &[&str]) -> Option<Outcome> {
     let (Verb::Read, ["sys", area]) = (verb, path) else { return None };
     let is_sealed = service.health() != Health::Serving;
     let state = match *area {
-        "health" => {
-            let status = if is_sealed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
-            let state = json!({
-                "initialized": true,
-                "sealed": is_sealed,
-                "standby": false,
-                "performance_standby": false,
-                "replication_performance_mode": "disabled",
-                "replication_dr_mode": "disabled",
-                "server_time_utc": wall().0 / 1000,
-                "version": VERSION,
-            });
-            return Some(Answer::plain(status, state));
-        }
+        "health" => return Some(health(is_sealed, query)),
         "seal-status" => json!({ "type": "keymesh", "initialized": true, "sealed": is_sealed, "version": VERSION }),
         "init" => json!({ "initialized": true }),
         "leader" => json!({ "ha_enabled": false, "is_self": false, "leader_address": "" }),
         _ => return None,
     };
-    Some(Answer::plain(StatusCode::OK, state))
+    Some(Ok(Answer::plain(StatusCode::OK, state)))
+}
+
+/// Describes the gateway as a Vault server that is sealed while reads fail. The client can choose the status.
+fn health(is_sealed: bool, query: &Query) -> Outcome {
+    let status = |name: &str, wanted: Option<u16>, usual: StatusCode| {
+        let status = StatusCode::from_u16(wanted.unwrap_or(usual.as_u16())).ok();
+        let status = status.filter(|status| !status.is_informational());
+        status.ok_or_else(|| Failure::invalid(format!("`{name}` must be between 200 and 999")))
+    };
+    let active = status("activecode", query.activecode, StatusCode::OK)?;
+    let sealed = status("sealedcode", query.sealedcode, StatusCode::SERVICE_UNAVAILABLE)?;
+    let state = json!({
+        "initialized": true,
+        "sealed": is_sealed,
+        "standby": false,
+        "performance_standby": false,
+        "replication_performance_mode": "disabled",
+        "replication_dr_mode": "disabled",
+        "server_time_utc": wall().0 / 1000,
+        "version": VERSION,
+    });
+    Ok(Answer::plain(if is_sealed { sealed } else { active }, state))
 }
 
 /// Answers a request below `sys`.
-pub(super) fn answer(call: &Call<'_>, path: &[&str]) -> Outcome {
+pub(super) fn answer(call: &Call<'_>, headers: &HeaderMap, path: &[&str]) -> Outcome {
     match (call.verb, path) {
         (Verb::Read, ["mounts"]) => Answer::system(usual_mounts()),
-        (Verb::Read, ["mounts", mount]) => Answer::system(describe(mount)),
-        (Verb::Read, ["mounts", mount, "tune"]) => {
+        (Verb::Read, ["mounts", mount @ .., "tune"]) if !mount.is_empty() => {
             let mut description = lease_settings(LEASE_SECONDS);
             description["description"] = "".into();
-            description["options"] = kv_options(mount);
+            description["options"] = kv_options(&mount.join("/"));
             Answer::system(description)
         }
+        (Verb::Read, ["mounts", mount @ ..]) => Answer::system(describe(&mount.join("/"))),
         (Verb::Read, ["internal", "ui", "mounts"]) => Answer::data(&json!({ "secret": usual_mounts(), "auth": {} })),
-        (Verb::Read, ["internal", "ui", "mounts", mount, ..]) => {
-            let mut description = describe(mount);
+        (Verb::Read, ["internal", "ui", "mounts", path @ ..]) => {
+            let mount = if is_from_command(headers) { mounts::announced_to_commands(path) } else { path[0].to_owned() };
+            let mut description = describe(path[0]);
             description["path"] = format!("{mount}/").into();
             Answer::data(&description)
         }
         (Verb::Write, ["capabilities-self"]) => capabilities(call),
-        (_, ["mounts", ..]) => Err(Failure::unsupported("unsupported operation; every name is a mount already")),
+        (_, ["mounts", ..]) => Err(Failure::unsupported(
+            "unsupported operation; every name is a mount already, so leave out `vault secrets enable` and `vault_mount`",
+        )),
         _ => Err(Failure::unknown_path("unsupported path")),
     }
+}
+
+/// Returns true if a request can be from the command `vault` or `bao`. They use Go's client without a name of their own.
+fn is_from_command(headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT).map(|agent| agent.as_bytes()).unwrap_or_default();
+    headers.contains_key("x-vault-request") && agent.starts_with(b"Go-http-client/")
 }
 
 fn usual_mounts() -> Value {

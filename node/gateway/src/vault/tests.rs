@@ -1,6 +1,8 @@
 //! Conversations with the API, as clients have them.
 
 mod clients;
+mod failures;
+mod mounts;
 mod refusals;
 
 use std::sync::Arc;
@@ -24,6 +26,8 @@ struct Scene {
     service: Arc<MemoryService>,
     router: axum::Router,
     token: String,
+    /// Further headers of the next requests.
+    headers: Vec<(&'static str, &'static str)>,
 }
 
 /// Returns a client with this secret.
@@ -39,13 +43,14 @@ impl Scene {
         let keyring = KeyringId::from_bytes([0; 32]);
         service.register(registered("web", keyring, SECRET));
         let router = super::router(service.clone());
-        Self { service, router, token: client_token(&keyring, "web", SECRET) }
+        Self { service, router, token: client_token(&keyring, "web", SECRET), headers: Vec::new() }
     }
 
     /// Sends a request such as `GET /v1/secret/data/app`, without a body if it is `null`.
     async fn send(&self, request: &str, body: &Value) -> (u16, Value) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let response = self.send_raw(request, &[("x-vault-token", self.token.as_str())], body).await;
+        let headers = [&[("x-vault-token", self.token.as_str())], &self.headers[..]].concat();
+        let response = self.send_raw(request, &headers, body).await;
         let status = response.status().as_u16();
         let body = to_bytes(response.into_body(), usize::MAX).await.expect("a complete body");
         let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).expect("JSON") };

@@ -14,7 +14,11 @@ use super::request::Verb;
 /// have both.
 pub(super) fn has(area: &str) -> bool {
     matches!(area, "keys" | "encrypt" | "decrypt" | "rewrap" | "datakey" | "random" | "hash")
-        || UNSUPPORTED.contains(&area)
+}
+
+/// Returns true if only Vault's transit engine has this area.
+pub(super) fn lacks(area: &str) -> bool {
+    UNSUPPORTED.contains(&area)
 }
 
 /// Areas of Vault that keymesh does not have.
@@ -35,7 +39,7 @@ const UNSUPPORTED: [&str; 11] = [
 /// Answers a request for a path below a mount.
 pub(super) async fn answer(call: &Call<'_>, mount: &str, path: &[&str]) -> Outcome {
     match (call.verb, path) {
-        (Verb::List, ["keys"]) => call.list(&format!("transit/{mount}/")).await,
+        (Verb::List, ["keys"]) => call.list(&[format!("transit/{mount}/")]).await,
         (Verb::Read, ["keys", name]) => keys::read(call, mount, name).await,
         (Verb::Write, ["keys", name]) => keys::create(call, mount, name).await,
         (Verb::Delete, ["keys", name]) => keys::delete(call, mount, name).await,
@@ -48,7 +52,7 @@ pub(super) async fn answer(call: &Call<'_>, mount: &str, path: &[&str]) -> Outco
         (Verb::Write, ["random", parameters @ ..]) => tools::random(&call.fields, parameters),
         (Verb::Write, ["hash", parameters @ ..]) => tools::hash(&call.fields, parameters),
         (_, ["export", ..]) => Err(Failure::invalid("private key material is not exportable")),
-        (_, [area, ..]) if UNSUPPORTED.contains(area) => {
+        (_, [area, ..]) if lacks(area) => {
             Err(Failure::unsupported(format!("unsupported operation: keymesh has no `{area}`")))
         }
         _ => Err(Failure::unsupported("unsupported operation")),
