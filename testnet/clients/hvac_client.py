@@ -57,6 +57,17 @@ secrets.delete_metadata_and_all_versions(path)
 with fails(InvalidPath):
     secrets.read_secret_metadata(path)
 
+for mount in ("team/production", "team/staging"):
+    secrets.create_or_update_secret(path, {"password": mount}, cas=0, mount_point=mount)
+found = secrets.read_secret_version(path, mount_point="team/production", raise_on_deleted_version=True)
+assert found["data"]["data"] == {"password": "team/production"}
+staging = hvac.Client(env["VAULT_URL"], vault.token, verify=env["CA"], namespace="staging")
+with fails(InvalidRequest, "namespace"):
+    staging.secrets.kv.v2.create_or_update_secret(path, {"password": "another"})
+with fails(InvalidRequest, "skip_child_token"):
+    vault.auth.token.create()
+assert vault.sys.read_health_status(active_code=299, method="GET").status_code == 299
+
 old = vault.secrets.kv.v1
 old.create_or_update_secret(path, {"password": "one"}, mount_point="kv")
 assert old.read_secret(path, mount_point="kv")["data"] == {"password": "one"}

@@ -4,6 +4,7 @@ import os
 import subprocess
 import tempfile
 import uuid
+from hashlib import sha256
 
 from kmip import enums
 from kmip.core.attributes import Name
@@ -15,14 +16,14 @@ from kmip.pie.objects import SecretData
 env = os.environ
 
 
-def connect(certificate, key):
+def connect(certificate, key, version=enums.KMIPVersion.KMIP_1_2):
     return ProxyKmipClient(
         hostname=env["KMIP_HOST"],
         port=int(env["KMIP_PORT"]),
         cert=certificate,
         key=key,
         ca=env["CA"],
-        kmip_version=enums.KMIPVersion.KMIP_1_2,
+        kmip_version=version,
     )
 
 
@@ -48,12 +49,24 @@ with mine, other:
     name = f"disk-{uuid.uuid4()}".ljust(128, "-")
     key = mine.create(enums.CryptographicAlgorithm.AES, 256, name=name)
     mine.activate(key)
-    assert len(mine.get(key).value) == 32
+    assert refusal(mine.activate, key) == enums.ResultReason.PERMISSION_DENIED, "it is active already"
+    value = mine.get(key).value
+    assert len(value) == 32
+    for minor in range(5):
+        with connect(env["KMIP_CERT"], env["KMIP_KEY"], enums.KMIPVersion[f"KMIP_1_{minor}"]) as client:
+            found = {one.attribute_name.value: one.attribute_value for one in client.get_attributes(key)[1]}
+        assert found["State"].value == enums.State.ACTIVE
+        assert minor == 0 or found["Digest"].digest_value.value == sha256(value).digest()
     assert mine.locate(attributes=named(name)) == [key]
     assert mine.locate(attributes=named("no such name")) == []
 
     assert other.locate(attributes=named(name)) == []
     assert refusal(other.get, key) == enums.ResultReason.ITEM_NOT_FOUND
+
+    # A client that lost the response repeats its request.
+    renamed = f"volume-{uuid.uuid4()}"
+    old = mine.create(enums.CryptographicAlgorithm.AES, 256, name=renamed)
+    assert [mine.rekey(old)] == [mine.rekey(old)] == mine.locate(attributes=named(renamed))
 
     password = mine.register(SecretData(b"correct horse", enums.SecretDataType.PASSWORD))
     assert mine.get(password).value == b"correct horse"
