@@ -23,6 +23,8 @@ pub struct Binaries {
     pub metadata: PathBuf,
     /// `keymesh-gateway`. The first releases do not have it, so it may be missing.
     pub gateway: PathBuf,
+    /// True if this process built the programs. Otherwise it compiles nothing else either, such as packages.
+    pub are_built_here: bool,
 }
 
 const NAMES: [&str; 4] = ["keymesh", "keymesh-agent", "keymesh-metadata", "keymesh-gateway"];
@@ -104,6 +106,7 @@ impl Binaries {
             agent: there(agent, NAMES[1])?,
             metadata: there(metadata, NAMES[2])?,
             gateway: there(gateway, NAMES[3])?,
+            are_built_here: true,
         })
     }
 
@@ -123,6 +126,7 @@ impl Binaries {
             agent: there(agent)?,
             metadata: there(metadata)?,
             gateway: folder.join(gateway),
+            are_built_here: false,
         })
     }
 }

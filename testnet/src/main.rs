@@ -156,7 +156,7 @@ struct Place {
     /// Store all files in this directory, new or empty [default: a temporary one, removed after success]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Use the programs in this directory [default: build them in a checkout; otherwise use those next to this program]
+    /// Use the programs in this directory, and compile nothing [default: build them in a checkout; otherwise use those next to this program]
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
 }

@@ -19,7 +19,7 @@ const BUILD: Duration = Duration::from_secs(2 * 3600);
 /// # Errors
 /// [`TestnetError::NoProgram`], and [`TestnetError::Command`] with the output of git or cargo.
 pub fn programs(today: &Binaries) -> Result<Binaries, TestnetError> {
-    let folder = env::var_os("KEYMESH_RELEASED").map_or_else(build, |folder| Ok(PathBuf::from(folder)))?;
+    let folder = env::var_os("KEYMESH_RELEASED").map_or_else(|| build(today), |folder| Ok(PathBuf::from(folder)))?;
     let program = |name| {
         let path = folder.join(name);
         if path.is_file() { Ok(path) } else { Err(TestnetError::NoProgram { program: name, path }) }
@@ -27,10 +27,16 @@ pub fn programs(today: &Binaries) -> Result<Binaries, TestnetError> {
     Ok(Binaries { keymesh: program("keymesh")?, agent: program("keymesh-agent")?, ..today.clone() })
 }
 
-fn build() -> Result<PathBuf, TestnetError> {
+fn build(today: &Binaries) -> Result<PathBuf, TestnetError> {
     let made = binaries::workspace().join("target/released").join(COMMIT);
     let (source, target) = (made.join("source"), made.join("target"));
     if !target.join("release/keymesh-agent").is_file() {
+        if !today.are_built_here {
+            return Err(TestnetError::Unexpected(format!(
+                "this needs the programs of commit {COMMIT}, and --binaries compiles nothing; set KEYMESH_RELEASED to \
+                 their directory"
+            )));
+        }
         eprintln!(
             "building the released programs, which takes 20 minutes; to skip this, set \
              KEYMESH_RELEASED to their directory"

@@ -15,6 +15,7 @@ use data_encoding::BASE64;
 
 use super::image::{UNLOADED, text};
 use super::machine::{Guest, add_console};
+use super::waiting::abridged;
 use super::{Family, base, run};
 use crate::error::TestnetError;
 use crate::netns::Namespace;
@@ -137,7 +138,7 @@ impl System {
     }
 
     /// Boots a machine for each address, all in one network, and waits until they accept commands. Each has an empty
-    /// second disk, `/dev/vdb`. `dir` receives their logs.
+    /// second disk, `/dev/disk/by-id/virtio-data`. `dir` receives their logs.
     pub fn boot(&self, addresses: &[Ipv4Addr], dir: &Path, transcript: &Path) -> Result<Vec<Machine>, TestnetError> {
         let network = Namespace::new()?;
         network.within(|| run(transcript, "sh", ["-ec", NETWORK, &addresses.len().to_string()]))??;
@@ -170,8 +171,9 @@ impl System {
         command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
         command.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(&self.initramfs).args(["-append", ARGUMENTS]);
         // All machines read the same disk, and each keeps its own changes in a temporary file.
-        command.arg("-drive").arg(format!("if=virtio,format=raw,snapshot=on,file={}", self.disk.display()));
-        command.arg("-drive").arg(format!("if=virtio,format=raw,file={}", empty.display()));
+        command.arg("-drive").arg(format!("if=none,id=system,format=raw,snapshot=on,file={}", self.disk.display()));
+        command.arg("-drive").arg(format!("if=none,id=empty,format=raw,file={}", empty.display()));
+        command.args(["-device", "virtio-blk-pci,drive=system", "-device", "virtio-blk-pci,drive=empty,serial=data"]);
         command.arg("-netdev");
         command.arg(format!("tap,id=net,ifname=guest-{number},script=no,downscript=no,vnet_hdr=off"));
         command.arg("-device").arg(format!("virtio-net-pci,netdev=net,mac=52:54:00:00:00:{number:02x}"));
@@ -195,6 +197,7 @@ impl Machine {
             status,
             said: said.lines().rev().take(30).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join("\n"),
         };
+        let _waiting = self.guest.waiting(&format!("the end of `{}`", abridged(script)), SCRIPT);
         let answer = self.call(&CALL.replace("SCRIPT", &lines_of_base64(script)))?;
         let (said, status) = answer.trim_end().trim_end_matches('@').rsplit_once('@').unwrap_or_default();
         let said: String = said.split_ascii_whitespace().collect();

@@ -9,7 +9,10 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_wire::printable::printable;
+
 use super::image::Image;
+use super::waiting::{Waiting, abridged};
 use crate::error::TestnetError;
 use crate::process::Process;
 
@@ -211,7 +214,7 @@ impl Guest {
     /// # Errors
     /// [`TestnetError::Waited`] with the console's last lines, or [`TestnetError::Ended`] if QEMU ended without output.
     pub fn wait_for(&mut self, text: &str, within: Duration) -> Result<String, TestnetError> {
-        let until = Instant::now() + within;
+        let (until, _waiting) = (Instant::now() + within, self.waiting(&format!("`{text}`"), within));
         loop {
             let ended = self.process.ended().is_some();
             let shown = self.shown();
@@ -236,7 +239,7 @@ impl Guest {
     /// # Errors
     /// [`TestnetError::Waited`].
     pub fn wait_for_end(&mut self, within: Duration) -> Result<(), TestnetError> {
-        let until = Instant::now() + within;
+        let (until, _waiting) = (Instant::now() + within, self.waiting("the end of the guest", within));
         while self.process.ended().is_none() {
             if Instant::now() > until {
                 return Err(self.waited("the end of the guest".to_owned(), within));
@@ -244,6 +247,16 @@ impl Guest {
             thread::sleep(Duration::from_millis(50));
         }
         Ok(())
+    }
+
+    /// Says from time to time that the caller waits for `what`, with the console's last line.
+    pub fn waiting(&self, what: &str, within: Duration) -> Waiting {
+        let (what, console) = (what.to_owned(), self.console.clone());
+        Waiting::start(within, move || {
+            let shown = String::from_utf8_lossy(&fs::read(&console).unwrap_or_default()).into_owned();
+            let last = shown.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("nothing");
+            format!("{what}; {} ends with: {}", console.display(), printable(&abridged(last)))
+        })
     }
 
     /// Creates a timeout error with the last lines of the console.

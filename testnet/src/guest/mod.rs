@@ -10,6 +10,7 @@
 //! - [`machine`] boots the machines.
 //! - [`debian`] boots machines with systemd, which run the commands of the manual.
 //! - [`appliance`] boots the appliance.
+//! - [`waiting`] says what a slow step is waiting for.
 //!
 //! The host needs root, but neither device mapper nor KVM.
 //!
@@ -23,6 +24,7 @@ pub mod image;
 pub mod machine;
 mod package;
 pub mod plain;
+pub mod waiting;
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -36,6 +38,10 @@ use crate::metadata::wall_now;
 use crate::tool::{Answer, Tool};
 
 pub use package::{node_package, package};
+use waiting::{Waiting, abridged};
+
+/// Time limit for a program of the operating system.
+const PROGRAM_LIMIT: Duration = Duration::from_secs(1800);
 
 /// The tool that builds a guest's initramfs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +87,11 @@ pub(crate) fn run<S: AsRef<OsStr>>(
     program: &str,
     arguments: impl IntoIterator<Item = S>,
 ) -> Result<Answer, TestnetError> {
-    let answer = Tool::new(Path::new(program), transcript).within(Duration::from_secs(1800)).run(arguments)?;
+    let arguments: Vec<S> = arguments.into_iter().collect();
+    let words: Vec<_> = arguments.iter().map(|argument| argument.as_ref().to_string_lossy()).collect();
+    let command = abridged(&format!("{program} {}", words.join(" ")));
+    let _waiting = Waiting::start(PROGRAM_LIMIT, move || format!("the end of `{command}`"));
+    let answer = Tool::new(Path::new(program), transcript).within(PROGRAM_LIMIT).run(&arguments)?;
     if answer.succeeded() { Ok(answer) } else { Err(answer.failed()) }
 }
 

@@ -4,6 +4,8 @@
 //! everything else, because it needs a second build of all dependencies and of the packaging tool. Instead, the programs
 //! that were built with this one are packed with the same files, scripts and triggers. The agent is linked again as a
 //! static program.
+//!
+//! Programs from `--binaries` are packed in the same way, but as they are.
 
 use std::env;
 use std::fs;
@@ -16,8 +18,9 @@ use serde_json::Value;
 
 use super::image::text;
 use super::run;
-use crate::binaries;
+use crate::binaries::{self, Binaries};
 use crate::error::TestnetError;
+use crate::testnet::Testnet;
 
 /// Links the agent again, with the libraries that were built for the test network's programs. Arguments: workspace,
 /// target directory.
@@ -56,34 +59,41 @@ static AGENT: Packaged =
 static NODE: Packaged =
     Packaged { name: "keymesh", folder: "node", variable: "KEYMESH_NODE_DEB", built: Mutex::new(None) };
 
-/// Returns the agent's package: the file in `KEYMESH_AGENT_DEB`, or one built from this checkout.
+/// Returns the agent's package: the file in `KEYMESH_AGENT_DEB`, or one with the network's agent.
 ///
 /// # Errors
 /// [`TestnetError::Command`] with the output of the build.
-pub fn package() -> Result<PathBuf, TestnetError> {
-    AGENT.package()
+pub fn package(net: &Testnet) -> Result<PathBuf, TestnetError> {
+    AGENT.package(&net.binaries, &net.dir)
 }
 
-/// Returns the node's package: the file in `KEYMESH_NODE_DEB`, or one built from this checkout.
+/// Returns the node's package: the file in `KEYMESH_NODE_DEB`, or one with the network's node.
 ///
 /// # Errors
 /// As [`package`].
-pub fn node_package() -> Result<PathBuf, TestnetError> {
-    NODE.package()
+pub fn node_package(net: &Testnet) -> Result<PathBuf, TestnetError> {
+    NODE.package(&net.binaries, &net.dir)
 }
 
 impl Packaged {
-    fn package(&self) -> Result<PathBuf, TestnetError> {
+    /// Returns the package. If the programs were not built here, packs them in `dir`.
+    fn package(&self, programs: &Binaries, dir: &Path) -> Result<PathBuf, TestnetError> {
         if let Some(named) = env::var_os(self.variable) {
             return Ok(named.into());
         }
         let mut built = self.built.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(path) = &*built {
+        if let Some(path) = built.as_ref().filter(|path| path.exists()) {
             return Ok(path.clone());
         }
-        eprintln!("building the package {}", self.name);
+        eprintln!("making the package {}", self.name);
         let path = match binaries::target_folder() {
-            Some(target) if cfg!(debug_assertions) => self.quick(&target)?,
+            _ if !programs.are_built_here => self.pack(programs, dir)?,
+            Some(target) if cfg!(debug_assertions) => {
+                if self.name == AGENT.name {
+                    run(Path::new("/dev/null"), "sh", ["-ec", LINK, text(&binaries::workspace()), text(&target)])?;
+                }
+                self.pack(programs, &target.join("guests"))?
+            }
             _ => {
                 let script = binaries::workspace().join(".ci/package");
                 let answer = run(Path::new("/dev/null"), text(&script), [self.folder, "deb"])?;
@@ -94,21 +104,16 @@ impl Packaged {
         Ok(built.insert(path).clone())
     }
 
-    /// Builds the same package without the packaging tool.
-    fn quick(&self, target: &Path) -> Result<PathBuf, TestnetError> {
-        let (workspace, nowhere) = (binaries::workspace(), Path::new("/dev/null"));
-        if self.name == AGENT.name {
-            run(nowhere, "sh", ["-ec", LINK, text(&workspace), text(target)])?;
-        }
-        let folder = workspace.join(self.folder);
+    /// Makes the same package from existing programs in `dir`, without the packaging tool and without cargo.
+    fn pack(&self, programs: &Binaries, dir: &Path) -> Result<PathBuf, TestnetError> {
+        let (folder, nowhere) = (binaries::workspace().join(self.folder), Path::new("/dev/null"));
         let manifest = folder.join("Cargo.toml");
-        let asked = ["metadata", "--no-deps", "--format-version=1", "--manifest-path", text(&manifest)];
-        let answer: Value = serde_json::from_slice(&run(nowhere, "cargo", asked)?.stdout).unwrap_or_default();
-        let found = answer["packages"].as_array().and_then(|all| all.iter().find(|one| one["name"] == self.name));
-        let found = found.ok_or_else(|| TestnetError::Unexpected(format!("cargo found no package {}", self.name)))?;
-        let deb = &found["metadata"]["deb"];
+        let read = fs::read_to_string(&manifest).map_err(TestnetError::io("read", &manifest))?;
+        let found: Value = toml::from_str(&read)
+            .map_err(|error| TestnetError::Unexpected(format!("{} is invalid: {error}", manifest.display())))?;
+        let deb = &found["package"]["metadata"]["deb"];
 
-        let root = target.join("guests").join(format!("package-{}", self.folder));
+        let root = dir.join(format!("package-{}", self.folder));
         if root.exists() {
             fs::remove_dir_all(&root).map_err(TestnetError::io("remove", &root))?;
         }
@@ -127,7 +132,7 @@ impl Packaged {
                 continue;
             }
             let from = match from.strip_prefix("target/release/") {
-                Some(program) => target.join("debug").join(program),
+                Some(program) => programs.keymesh.with_file_name(program),
                 None => folder.join(from),
             };
             place(&from, to, mode)?;
@@ -147,7 +152,7 @@ impl Packaged {
         let control = format!(
             "Package: {}\nVersion: {}\nArchitecture: {}\nMaintainer: {}\nDescription: {}\n",
             self.name,
-            found["version"].as_str().unwrap_or_default(),
+            env!("CARGO_PKG_VERSION"),
             String::from_utf8_lossy(&run(nowhere, "dpkg", ["--print-architecture"])?.stdout).trim(),
             deb["maintainer"].as_str().unwrap_or_default(),
             self.name,
@@ -156,8 +161,29 @@ impl Packaged {
         fs::write(&path, control).map_err(TestnetError::io("write", &path))?;
         fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).map_err(TestnetError::io("change", &root))?;
         // A name as the packaging tool gives.
-        let package = target.join("guests").join(format!("{}_{}.deb", self.name, env!("CARGO_PKG_VERSION")));
+        let package = dir.join(format!("{}_{}.deb", self.name, env!("CARGO_PKG_VERSION")));
         run(nowhere, "dpkg-deb", ["-Zgzip", "-z1", "--root-owner-group", "--build", text(&root), text(&package)])?;
         Ok(package)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn given_programs_are_packed_instead_of_built() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let dir = folder.path();
+        for name in ["keymesh", "keymesh-agent", "keymesh-metadata"] {
+            fs::copy("/bin/echo", dir.join(name)).expect("copied");
+        }
+        let programs = Binaries::in_folder(dir).expect("programs");
+        let agent = Packaged { variable: "KEYMESH_NO_PACKAGE", built: Mutex::new(None), ..AGENT };
+        let (package, root) = (agent.package(&programs, dir).expect("a package"), dir.join("root"));
+        let log = Path::new("/dev/null");
+        run(log, "dpkg-deb", ["--extract", text(&package), text(&root)]).expect("extracted");
+        assert_eq!(run(log, text(&root.join("usr/bin/keymesh-agent")), ["given"]).expect("it runs").stdout, b"given\n");
+        assert!(root.join("usr/share/initramfs-tools/hooks/keymesh").is_file());
     }
 }

@@ -135,7 +135,7 @@ const BUILT: Step<Appliance> = Step {
     name: "build",
     title: "One command builds the appliance, here in two versions",
     run: |scenario, report| {
-        let (package, log) = (guest::node_package()?, scenario.transcript());
+        let (package, log) = (guest::node_package(&scenario.net)?, scenario.transcript());
         let program = scenario.net.binaries.keymesh.with_file_name("keymesh-appliance");
         let build = Tool::new(&binaries::workspace().join("appliance/build"), &log).within(BUILD);
         let build = build.with(["--package", text(&package), "--program", text(&program)]);

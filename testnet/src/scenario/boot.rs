@@ -91,7 +91,7 @@ impl Boot {
     fn with_builder<T>(&self, act: impl FnOnce(&Builder<'_>) -> Result<T, TestnetError>) -> Result<T, TestnetError> {
         let nodes = self.mesh.net.nodes.len();
         let doors: Vec<SocketAddr> = (0..nodes).map(forwarded).collect();
-        let package = guest::package()?;
+        let package = guest::package(&self.mesh.net)?;
         act(&Builder {
             net: &self.mesh.net,
             instance: self.mesh.instance()?,
@@ -177,7 +177,7 @@ const OPENS: Step<Boot> = Step {
     title: "Two machines, one with initramfs-tools and one with dracut, open their roots with a key from the mesh",
     run: |scenario, report| {
         let started = Instant::now();
-        guest::package()?;
+        guest::package(&scenario.mesh.net)?;
         report.say(format!("the agent's package took {} s", started.elapsed().as_secs()));
         let log = &scenario.mesh.net.dir.join("commands.log");
         thread::scope(|scope| {
@@ -209,7 +209,10 @@ const LATE_NODE: Step<Boot> = Step {
         scenario.mesh.net.kill(&all);
         let mut guest = scenario.boot_short(&How::default())?;
         guest.wait_for("waits for its key: no node answers", TIMEOUT)?;
-        thread::sleep(Duration::from_secs(60));
+        let outage = Duration::from_secs(60);
+        let waiting = guest.waiting("the end of the time without nodes", outage);
+        thread::sleep(outage);
+        drop(waiting);
         promised!(!guest.shown().contains(ROOT_RUNS), "the root opened without a node");
         scenario.mesh.net.start(&all)?;
         let back = Instant::now();
@@ -560,7 +563,7 @@ const ENCRYPT_ROOT: Step<Boot> = Step {
                 shown.lines().rev().find_map(|line| line.split_once("runs: ")?.1.split(' ').next()?.parse::<u8>().ok());
             done.filter(|percent| *percent >= 30)
         };
-        let until = Instant::now() + TIMEOUT;
+        let (until, waiting) = (Instant::now() + TIMEOUT, guest.waiting("30 % of the encryption", TIMEOUT));
         let percent = loop {
             match is_halfway(&guest.shown()) {
                 Some(percent) => break percent,
@@ -570,6 +573,7 @@ const ENCRYPT_ROOT: Step<Boot> = Step {
                 None => thread::sleep(Duration::from_millis(50)),
             }
         };
+        drop(waiting);
         guest.cut_power();
         promised!(percent < 100, "the encryption was complete before the power was cut");
         machine.opens_with(&recovery)?;

@@ -76,7 +76,7 @@ const MACHINES: Step<Packages> = Step {
     title: "Three machines with Debian 13 start; they have the packages as files",
     run: |scenario, report| {
         let (dir, log) = (scenario.net.dir.join("machines"), scenario.net.dir.join("commands.log"));
-        let packages = [guest::package()?, guest::node_package()?];
+        let packages = [guest::package(&scenario.net)?, guest::node_package(&scenario.net)?];
         let system = System::install(&dir, &packages, &log)?;
         let started = Instant::now();
         scenario.machines = system.boot(&addresses(), &dir, &log)?;
@@ -122,8 +122,10 @@ const VOLUME: Step<Packages> = Step {
         let machine = &mut scenario.machines[0];
         follow(machine, 3, report)?;
         machine.run("echo kept >/mnt/file && umount /mnt && keymesh-agent volume close data")?;
-        let said = machine
-            .run("keymesh-agent volume open --file /dev/vdb data && mount /dev/mapper/data /mnt && cat /mnt/file")?;
+        let said = machine.run(
+            "keymesh-agent volume open --file /dev/disk/by-id/virtio-data data && \
+             mount /dev/mapper/data /mnt && cat /mnt/file",
+        )?;
         promised!(said.ends_with("kept\n"), "the volume lost its file: {said}");
         Ok(())
     },
