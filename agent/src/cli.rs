@@ -35,8 +35,8 @@ Examples:
   keymesh-agent identity new
   keymesh-agent enrol --ticket launch.ticket --wait 120
   keymesh-agent volume format --file data.img --key key_4be1... --size 1G
-  keymesh-agent volume adopt --file /dev/nvme1n1 --key key_4be1...
-  keymesh-agent volume open --file /dev/nvme1n1 data
+  keymesh-agent volume adopt --file /dev/disk/by-uuid/1f0c... --key key_4be1...
+  keymesh-agent volume open --file /dev/disk/by-uuid/1f0c... data
   keymesh-agent volume status
   keymesh-agent key get key_4be1... --out-fd 1 | program-that-reads-a-key
 

@@ -121,8 +121,9 @@ pub enum ConfigError {
     /// A path that is not in the configuration.
     #[error(
         "this agent's configuration has no key `{path}`{}; use the key's id, or have an admin write the configuration \
-         again with `keymesh agent config --key {path}`",
-        .near.as_ref().map_or(String::new(), |near| format!("; did you mean `{near}`?"))
+         again with `keymesh agent config --key {}`",
+        .near.as_ref().map_or(String::new(), |near| format!("; did you mean `{near}`?")),
+        crate::shell::word(.path)
     )]
     Key {
         path: String,

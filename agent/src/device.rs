@@ -1,17 +1,20 @@
 //! Detects what a block device or file contains and what uses it, before a volume is created there.
 //!
 //! [`contents`] finds every signature that `blkid` knows, among them partition tables, swap space, members of RAID and
-//! LVM, and LUKS volumes whose first header is damaged. It also finds data without a signature at the start of the
-//! device, such as raw databases and plain dm-crypt. Without a usable `blkid`, a device counts as empty only if it is
-//! blank wherever signatures can be.
+//! LVM, and LUKS volumes whose first header is damaged. If there is none, it searches the whole device for data
+//! (`remains`), which also works without a usable `blkid`.
+
+mod remains;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, Read as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use keymesh_client::programs;
+
+use crate::shell;
 
 /// The Debian package that contains `blkid`.
 const PACKAGE: &str = "util-linux";
@@ -21,13 +24,8 @@ const NOTHING_FOUND: i32 = 2;
 /// Exit status of `blkid -p` if it finds several signatures and cannot decide between them.
 const AMBIVALENT: i32 = 8;
 
-/// Length of the area at the start of a device where a LUKS2 volume keeps both copies of its header.
-const HEADERS: u64 = 32 * 1024;
-/// Length of the area at the start of a device that can contain signatures. The last is the second header of a LUKS2
-/// volume, at 4 MiB.
-const FRONT: u64 = (4 * 1024 + 16) * 1024;
-/// Length of the area at the end of a device where GPT and some kinds of RAID store signatures.
-const BACK: u64 = 1024 * 1024;
+/// Length of the area at the start of a device where formats without a signature have their first data.
+const START: u64 = 32 * 1024;
 
 /// Describes data that `blkid` does not recognise.
 const WITHOUT_SIGNATURE: &str =
@@ -38,28 +36,39 @@ const WITHOUT_SIGNATURE: &str =
 /// # Errors
 /// I/O errors of reading the device.
 pub fn contents(device: &Path) -> io::Result<Option<String>> {
-    let blkid_works = match signature(device) {
-        Probe::Found(what) => return Ok(Some(what)),
-        Probe::Nothing => true,
-        Probe::Unusable => false,
-    };
-    let mut file = File::open(device)?;
-    let end = file.seek(SeekFrom::End(0))?;
-    Ok(if blkid_works {
-        let blank = is_blank(&mut file, 0, HEADERS)?;
-        (!blank).then(|| WITHOUT_SIGNATURE.to_owned())
-    } else {
-        let blank = is_blank(&mut file, 0, FRONT)? && is_blank(&mut file, end.saturating_sub(BACK), BACK)?;
-        (!blank).then(|| {
-            format!("data of an unknown kind; install `blkid` to identify it (on Debian: apt-get install {PACKAGE})")
-        })
-    })
+    match signature(device, 0) {
+        Probe::Found(what) => Ok(Some(what)),
+        Probe::Nothing if !starts_blank(device)? => Ok(Some(WITHOUT_SIGNATURE.to_owned())),
+        Probe::Nothing => remains::find(device, 0),
+        Probe::Unusable => Ok(remains::find(device, 0)?.map(|found| {
+            format!("{found} (`blkid` may identify it, but is missing; on Debian: apt-get install {PACKAGE})")
+        })),
+    }
+}
+
+/// Describes the content of `device` like [`contents`], but only what is at or behind the offset `from`.
+///
+/// # Errors
+/// I/O errors of reading the device.
+pub fn contents_from(device: &Path, from: u64) -> io::Result<Option<String>> {
+    remains::find(device, from)
+}
+
+/// Returns the kind of RAID that a device or file is a member of, as named by `blkid`: `linux_raid_member` and so on.
+pub fn raid_member(device: &Path) -> Option<String> {
+    format(device).filter(|kind| kind.ends_with("_raid_member"))
+}
+
+/// Returns the type of the partition table of a device or file, such as `dos`.
+pub fn partition_table(device: &Path) -> Option<String> {
+    let printed = String::from_utf8_lossy(&probe(device, 0)?.stdout).into_owned();
+    printed.lines().find_map(|line| line.strip_prefix("ID_PART_TABLE_TYPE=")).map(str::to_owned)
 }
 
 /// Returns the type of the file system in a device or file, such as `ext4`. Returns `None` if there is none or if it is
 /// unknown.
 pub fn file_system(device: &Path) -> Option<String> {
-    let output = probe(device)?;
+    let output = probe(device, 0)?;
     let printed = String::from_utf8_lossy(&output.stdout);
     format_of(&printed).filter(|_| printed.lines().any(|line| line == "ID_FS_USAGE=filesystem"))
 }
@@ -67,7 +76,7 @@ pub fn file_system(device: &Path) -> Option<String> {
 /// Returns the type of the content of a device or file, as named by `blkid`: a file system, `LVM2_member`, `swap` and
 /// so on.
 pub fn format(device: &Path) -> Option<String> {
-    format_of(&String::from_utf8_lossy(&probe(device)?.stdout))
+    format_of(&String::from_utf8_lossy(&probe(device, 0)?.stdout))
 }
 
 fn format_of(printed: &str) -> Option<String> {
@@ -81,15 +90,16 @@ enum Probe {
     Unusable,
 }
 
-/// Runs `blkid` on a device or file.
-fn probe(device: &Path) -> Option<Output> {
+/// Runs `blkid` on what starts at this offset of a device or file.
+fn probe(device: &Path, offset: u64) -> Option<Output> {
     let mut command = Command::new(programs::find("blkid")?);
+    command.args((offset > 0).then(|| format!("--offset={offset}")));
     command.args(["-p", "-o", "udev", "--"]).arg(device).stdin(Stdio::null()).stderr(Stdio::null());
     command.output().ok()
 }
 
-fn signature(device: &Path) -> Probe {
-    let Some(output) = probe(device) else { return Probe::Unusable };
+fn signature(device: &Path, offset: u64) -> Probe {
+    let Some(output) = probe(device, offset) else { return Probe::Unusable };
     match output.status.code() {
         // blkid also reports an empty partition, because of its entry in the partition table.
         Some(0) => describe(&String::from_utf8_lossy(&output.stdout)).map_or(Probe::Nothing, Probe::Found),
@@ -118,10 +128,9 @@ fn describe(printed: &str) -> Option<String> {
     }
 }
 
-fn is_blank(file: &mut File, from: u64, most: u64) -> io::Result<bool> {
-    file.seek(SeekFrom::Start(from))?;
+fn starts_blank(device: &Path) -> io::Result<bool> {
     let mut bytes = Vec::new();
-    file.take(most).read_to_end(&mut bytes)?;
+    File::open(device)?.take(START).read_to_end(&mut bytes)?;
     Ok(bytes.iter().all(|byte| *byte == 0))
 }
 
@@ -157,10 +166,10 @@ fn number(path: &Path) -> Option<Number> {
 
 fn device_user(device: Number) -> Option<String> {
     if let Some(place) = mounted_at(device) {
-        return Some(format!("it is mounted at {place}; unmount it first: umount '{place}'"));
+        return Some(format!("it is mounted at {place}; unmount it first: umount {}", shell::quoted(&place)));
     }
     if let Some(path) = swaps().into_iter().find(|path| number(path) == Some(device)) {
-        return Some(format!("the system swaps to it; end that first: swapoff '{}'", path.display()));
+        return Some(format!("the system swaps to it; end that first: swapoff {}", shell::quoted(path)));
     }
     let holders = fs::read_dir(sysfs(device).join("holders")).ok()?;
     let holders: Vec<String> = holders.flatten().map(|holder| holder_name(&holder.path())).collect();
@@ -214,7 +223,7 @@ fn swaps() -> Vec<PathBuf> {
 fn file_user(path: &Path) -> Option<String> {
     let path = path.canonicalize().ok()?;
     if swaps().contains(&path) {
-        return Some(format!("the system swaps to it; end that first: swapoff '{}'", path.display()));
+        return Some(format!("the system swaps to it; end that first: swapoff {}", shell::quoted(path)));
     }
     let devices = fs::read_dir("/sys/block").ok()?;
     devices.flatten().find_map(|device| {

@@ -31,6 +31,8 @@ mod packages;
 pub mod passphrase;
 pub mod prompts;
 pub mod quorum;
+pub mod shell;
+pub mod space;
 pub mod volume;
 
 #[doc(hidden)]

@@ -14,12 +14,15 @@ use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 
 use crate::metadata::{self, Metadata};
-use crate::node_pool::NodePool;
+use crate::node_pool::{NodePool, NodePoolError};
 use crate::prompts::clone_check;
 use crate::prompts::release::Delay;
 
 /// Timeout of the metadata service, whose response decides whether a key is requested.
 const EVIDENCE_WAIT: Duration = Duration::from_secs(3);
+
+/// Timeout of the second query. It is shorter, because machines that block the service wait for both at each request.
+const SECOND_WAIT: Duration = Duration::from_secs(1);
 
 /// The agent's key, and what is needed to check that it belongs to this machine.
 #[derive(Debug, Clone)]
@@ -48,40 +51,76 @@ impl MachineKey {
     /// Returns the key for requests for data keys of this tenant.
     ///
     /// If the cloud reports another machine than the one that was enrolled, this sends the mesh evidence of that first.
-    /// The mesh refuses, and its audit log contains an alarm. If the cloud does not respond, the machine counts as the
-    /// enrolled one.
+    /// The mesh refuses, and its audit log contains an alarm. If the cloud does not respond although a node does, the
+    /// machine counts as the enrolled one.
     ///
     /// # Errors
     /// The reason why there is no key.
-    pub fn for_requests(&self, pool: &NodePool, tenant: TenantId) -> Result<Arc<Identity>, Delay> {
-        let copied = || {
-            // Only a cloud can report another machine, so others need not wait for its service.
-            clone_check::instance(&self.file).filter(|instance| metadata::identifies(instance))?;
-            let cloud = Metadata::connect(self.metadata, EVIDENCE_WAIT).ok()?;
-            let original = clone_check::original(&self.file, &cloud.instance().ok()?)?;
-            clone_check::report(pool, &self.identity, tenant, &cloud, &original)
+    pub fn for_requests(&self, pool: &NodePool, tenant: TenantId) -> Result<Arc<Identity>, CheckError> {
+        // Only a cloud can report another machine, so others need not wait for its service.
+        if !clone_check::instance(&self.file).is_some_and(|instance| metadata::identifies(&instance)) {
+            return Ok(self.identity.clone());
+        }
+        let ask = |within| {
+            let cloud = Metadata::connect(self.metadata, within).ok()?;
+            cloud.instance().ok().map(|here| (cloud, here))
         };
-        copied().map_or_else(|| Ok(self.identity.clone()), Err)
+        let mut answer = ask(EVIDENCE_WAIT);
+        if answer.is_none() {
+            // At boot, the network may come up only while the agent tries the nodes. A copy would then get its key.
+            pool.ask(|_| Ok(())).map_err(CheckError::Nodes)?;
+            answer = ask(SECOND_WAIT);
+        }
+        let copied = answer.and_then(|(cloud, here)| {
+            clone_check::report(pool, &self.identity, tenant, &cloud, &clone_check::original(&self.file, &here)?)
+        });
+        copied.map_or_else(|| Ok(self.identity.clone()), |delay| Err(CheckError::Copy(delay)))
+    }
+}
+
+/// The reason why the agent's key may not be used for requests.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckError {
+    /// Neither the cloud nor a node responded.
+    #[error(transparent)]
+    Nodes(NodePoolError),
+    /// The key belongs to another machine, and the mesh has not bound it to this one.
+    #[error("{0}")]
+    Copy(Delay),
+}
+
+impl From<CheckError> for Delay {
+    fn from(error: CheckError) -> Self {
+        match error {
+            CheckError::Nodes(error) => error.into(),
+            CheckError::Copy(delay) => delay,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use keymesh_client::client::Trust;
     use keymesh_client::names::Candidate;
     use keymesh_wire::error::Code;
 
     use super::*;
     use crate::fake::{self, FakeNode, Reply, identity, tenant};
-    use crate::metadata::tests::service;
+    use crate::metadata::tests::{service, service_if};
     use crate::node_pool::Times;
 
     #[test]
     fn only_the_enrolled_machine_gets_the_key_for_requests() {
         let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a")]);
-        let node = FakeNode::start(&identity(1), move |talk, call, body| match call {
-            "POST /v1/enrol" => Reply::error(Code::AlreadyBound),
-            _ => talk.honest(call, body, &statements),
+        static NODE_WAS_REACHED: AtomicBool = AtomicBool::new(false);
+        let node = FakeNode::start(&identity(1), move |talk, call, body| {
+            NODE_WAS_REACHED.store(true, Ordering::Relaxed);
+            match call {
+                "POST /v1/enrol" => Reply::error(Code::AlreadyBound),
+                _ => talk.honest(call, body, &statements),
+            }
         });
         let candidates = vec![Candidate { address: node.address, zone: None }];
         let times = Times { total: Duration::from_secs(60), ..Times::default() };
@@ -94,12 +133,19 @@ mod tests {
         let request = || key.for_requests(&pool, tenant());
         assert!(request().is_ok(), "without a record, nothing is known about the key");
         clone_check::record_instance(&file, "aws:1:i-0aaa").expect("recorded");
-        assert!(matches!(request(), Err(Delay::Refused(why)) if why.contains("aws:1:i-0aaa")));
+        assert!(matches!(request(), Err(CheckError::Copy(Delay::Refused(why))) if why.contains("aws:1:i-0aaa")));
         assert_eq!(node.bodies("POST /v1/enrol").len(), 1, "admins must learn of the copy");
         for own in ["aws:1:i-0bbb", "join:rack-7"] {
             clone_check::record_instance(&file, own).expect("recorded");
             assert!(request().is_ok(), "{own}");
         }
         assert_eq!(node.bodies("POST /v1/enrol").len(), 1);
+
+        // The cloud can be reached only from the time at which the nodes can.
+        NODE_WAS_REACHED.store(false, Ordering::Relaxed);
+        let late = service_if("eu-west-1a", || NODE_WAS_REACHED.load(Ordering::Relaxed));
+        clone_check::record_instance(&file, "aws:1:i-0aaa").expect("recorded");
+        let key = MachineKey::load(&file, Some(late)).expect("a key");
+        assert!(matches!(key.for_requests(&pool, tenant()), Err(CheckError::Copy(_))));
     }
 }

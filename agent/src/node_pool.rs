@@ -203,6 +203,15 @@ impl NodePoolError {
         }
     }
 
+    /// Returns the cause and its remedy if nodes rejected the request because of the time at which it was signed.
+    pub fn wrong_clock(&self) -> Option<&'static str> {
+        let Self::Exhausted { failures, .. } = self else { return None };
+        failures.iter().any(|failure| failure.code() == Some(Code::ClockDifference)).then_some(
+            "this machine's clock differs too much from the nodes' clocks; `keymesh-agent status` shows by how much, \
+             and `timedatectl set-ntp true` sets it",
+        )
+    }
+
     /// Returns true if any node responded, even if only with an error.
     pub fn reached(&self) -> bool {
         match self {

@@ -176,7 +176,7 @@ impl Mesh for RemoteMesh {
             memory: Some(AddressCache::beside(&self.settings.identity(), token.mesh)),
             is_open: true,
         };
-        let identity = key.for_requests(&pool, token.tenant).map_err(|delay| delay.to_string())?;
+        let identity = key.for_requests(&pool, token.tenant).map_err(|error| error.to_string())?;
         let got = keys::get(&pool, &identity, &token.wanted(), token.class).map_err(|error| error.to_string())?;
         let cryptsetup = Cryptsetup::find().map_err(|error| error.to_string())?;
         cryptsetup.resume(&volume.name, &got.key).map_err(|error| error.to_string())

@@ -193,6 +193,23 @@ mod tests {
     use crate::fake::{self, FakeNode, identity, tenant};
 
     #[test]
+    fn waits_longer_while_no_node_responds_in_time() {
+        let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a")]);
+        let late = Duration::from_millis(200);
+        let slow = FakeNode::start(&identity(1), move |talk, call, body| {
+            thread::sleep(late);
+            talk.honest(call, body, &statements)
+        });
+        let configured = [Candidate { address: slow.address, zone: None }];
+        let mut nodes = Nodes { timeout: late / 2, ..Nodes::new(mesh) };
+        let mut renew = || {
+            let known = nodes.known(&configured);
+            nodes.ask(&known[0], &identity(5), tenant(), &[KeyId::from_bytes([3; 32])]).reply
+        };
+        assert!((0..20).any(|_| renew() != Reply::Silent));
+    }
+
+    #[test]
     fn queries_each_node_once_at_the_address_where_it_was_reached() {
         let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/b")]);
         let key = KeyId::from_bytes([3; 32]);

@@ -122,14 +122,7 @@ fn install(common: &Common) -> CommandResult {
 /// Removes the agent from the initramfs.
 fn remove() -> CommandResult {
     let tool = Tool::find()?;
-    let mut removed = Vec::new();
-    for (switch, _) in Tool::ALL.map(Tool::switch) {
-        match fs::remove_file(switch) {
-            Ok(()) => removed.push(switch),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => return Err(Failure::other(format!("cannot remove {switch}: {error}"))),
-        }
-    }
+    let removed = initramfs::switch_off()?;
     let json = json!({ "tool": tool.name(), "removed": removed });
     if removed.is_empty() {
         return Ok(Report::new("the initramfs does not contain the agent; nothing to do", json, Vec::new()));
@@ -198,6 +191,10 @@ impl Volume {
                 "stays closed at boot, because /etc/fstab does not mount it and remote-cryptsetup.target is disabled; \
                  run `systemctl enable remote-cryptsetup.target`"
             }
+            _ if self.entry.has_unstable_name() => {
+                "has a device name in /etc/crypttab that can change at each boot; write UUID= and the id that \
+                 `cryptsetup luksUUID` prints instead"
+            }
             _ => return None,
         };
         Some(format!("`{name}` {what}"))
@@ -236,6 +233,9 @@ fn status(common: &Common) -> CommandResult {
     let agent = match (is_on, is_needed) {
         (true, true) => "with the agent",
         (true, false) => "without the agent, because no volume is opened there",
+        (false, _) if !initramfs::being_removed().is_empty() => {
+            "perhaps still with the agent and its key, because `keymesh-agent boot remove` did not finish; run it again"
+        }
         (false, _) => "without the agent (`keymesh-agent boot install` adds it)",
     };
     let mut text = format!("initramfs  {}, {agent}\n", tool.name());

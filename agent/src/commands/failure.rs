@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use keymesh_agent::config::ConfigError;
 use keymesh_agent::handover::HandoverError;
 use keymesh_agent::luks::LuksError;
+use keymesh_agent::machine_key::CheckError;
 use keymesh_agent::metadata::MetadataError;
 use keymesh_agent::node_pool::NodePoolError;
 use keymesh_agent::prompts::release::Delay;
@@ -75,7 +76,11 @@ impl From<NodePoolError> for Failure {
             NodePoolError::Exhausted { .. } if error.reached() => Status::Other,
             NodePoolError::Unresolved(_) | NodePoolError::Exhausted { .. } => Status::Unreachable,
         };
-        let text = awaits_approval(&error).unwrap_or_else(|| error.to_string());
+        let text = error
+            .wrong_clock()
+            .map(str::to_owned)
+            .or_else(|| awaits_approval(&error))
+            .unwrap_or_else(|| error.to_string());
         Self { status, code: error.code(), text }
     }
 }
@@ -89,8 +94,12 @@ fn awaits_approval(error: &NodePoolError) -> Option<String> {
     Some(format!("{waits}; then run this command again, or let it wait for them with `--wait 15m`{others}"))
 }
 
-impl From<Delay> for Failure {
-    fn from(delay: Delay) -> Self {
+impl From<CheckError> for Failure {
+    fn from(error: CheckError) -> Self {
+        let delay = match error {
+            CheckError::Nodes(error) => return error.into(),
+            CheckError::Copy(delay) => delay,
+        };
         let status = match delay {
             Delay::Refused(_) => Status::Refused,
             Delay::Unreachable(_) => Status::Unreachable,
@@ -139,6 +148,7 @@ impl From<VolumeError> for Failure {
             VolumeError::Exists { .. }
             | VolumeError::Holds { .. }
             | VolumeError::InUse { .. }
+            | VolumeError::RaidMember { .. }
             | VolumeError::OtherKey { .. }
             | VolumeError::Needed { .. } => Self::new(Status::Refused, error),
             VolumeError::Io { .. }
@@ -201,6 +211,20 @@ mod tests {
         assert!(waits(format!("{AWAITS_APPROVAL}; ask again")).text.starts_with(AWAITS_APPROVAL));
         let busy = waits("the node is busy".to_owned()).text;
         assert!(!busy.starts_with(AWAITS_APPROVAL) && busy.contains("the node is busy"), "{busy}");
+    }
+
+    #[test]
+    fn a_wrong_clock_is_named_with_its_remedy() {
+        let error = || {
+            let address = "127.0.0.1:1".parse().expect("an address");
+            let source = WireError::new(Code::ClockDifference, "");
+            let failures = vec![ClientError::Wire { address, source }, ClientError::Closed { address }];
+            NodePoolError::Exhausted { waited: Duration::from_secs(3), rounds: 1, failures }
+        };
+        let failure = Failure::from(error());
+        assert_eq!((failure.status, failure.code), (Status::Other, Some(Code::ClockDifference)));
+        assert!(failure.text.contains("timedatectl"), "{}", failure.text);
+        assert!(matches!(Delay::from(error()), Delay::NotYet(why) if why.contains("timedatectl")));
     }
 
     #[test]

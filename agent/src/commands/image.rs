@@ -1,6 +1,6 @@
 //! `keymesh-agent image`: encrypts disk images.
 
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use clap::Subcommand;
 use keymesh_agent::image;
@@ -62,11 +62,15 @@ fn encrypt(common: &Common, how: Encrypt) -> CommandResult {
     cryptsetup.check()?;
     let key = checked_key(&mut settings, &wanted)?;
     let out = out.unwrap_or_else(|| beside(&plain));
-    for (file, flag) in [(Some(&out), "--out"), (save.as_ref(), "--save")] {
-        if let Some(file) = file.filter(|file| file.symlink_metadata().is_ok()) {
-            let text = format!("{} already exists; name another file with {flag}", file.display());
-            return Err(Failure::new(Status::Refused, text));
+    if out.symlink_metadata().is_ok() {
+        let text = format!("{} already exists; name another file with --out", out.display());
+        return Err(Failure::new(Status::Refused, text));
+    }
+    if let Some(save) = &save {
+        if path::absolute(save).ok() == path::absolute(&out).ok() {
+            return Err(Failure::new(Status::Usage, "--save and --out name the same file; name two files"));
         }
+        recovery::check_new(save)?;
     }
     let image = image::Image::prepare(&plain, &out, partition)?;
     let (number, size) = (image.partition(), image.size);

@@ -2,9 +2,12 @@
 //!
 //! The package contains all other files. Initramfs images of later kernels include the agent automatically.
 
-use std::fs;
-use std::path::Path;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use keymesh_agent::volume::root::fstab;
 
 use super::failure::{Failure, Status};
 
@@ -69,6 +72,11 @@ impl Tool {
         }
     }
 
+    /// The name of that file while the agent is being removed. The tools ignore hidden files.
+    fn removed_switch(self) -> PathBuf {
+        Path::new(self.switch().0).with_file_name(".keymesh-removed")
+    }
+
     /// Returns the installed tool if the agent's package is installed, too.
     pub fn ready() -> Result<Self, Failure> {
         let tool = Self::find()?;
@@ -101,18 +109,35 @@ pub fn switch_on(tool: Tool) -> Result<bool, Failure> {
     Ok(is_new)
 }
 
-fn write(path: &str, text: &str) -> Result<(), Failure> {
-    let path = Path::new(path);
-    let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(path, text));
-    written.map_err(|error| Failure::other(format!("cannot write {}: {error}", path.display())))?;
-    readable(path).map_err(|error| Failure::other(format!("cannot write {}: {error}", path.display())))
+/// Excludes the agent from every initramfs built from now on. Returns the configuration files that included it, also
+/// those of an earlier call after which no [`rebuild`] has succeeded.
+pub fn switch_off() -> Result<Vec<&'static str>, Failure> {
+    for tool in Tool::ALL {
+        let ((switch, _), removed) = (tool.switch(), tool.removed_switch());
+        match fs::rename(switch, &removed).and_then(|()| sync_folder(&removed)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(Failure::other(format!("cannot remove {switch}: {error}")));
+            }
+            _ => {}
+        }
+    }
+    Ok(being_removed())
 }
 
-/// Makes a configuration file readable for all users, because this process creates files that only their owner can
-/// read.
-fn readable(path: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::PermissionsExt as _;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o644))
+/// Returns the configuration files that are removed, although the initramfs may still contain the agent.
+pub fn being_removed() -> Vec<&'static str> {
+    Tool::ALL.into_iter().filter(|tool| tool.removed_switch().exists()).map(|tool| tool.switch().0).collect()
+}
+
+/// Writes the file atomically, because an empty one would include the agent's key in an image that all users can read.
+fn write(path: &str, text: &str) -> Result<(), Failure> {
+    let path = Path::new(path);
+    let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fstab::replace(path, text));
+    written.map_err(|error| Failure::other(format!("cannot write {}: {error}", path.display())))
+}
+
+fn sync_folder(file: &Path) -> io::Result<()> {
+    File::open(file.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
 /// Rebuilds the initramfs of all kernels.
@@ -127,5 +152,12 @@ pub fn rebuild(tool: Tool) -> Result<(), Failure> {
     // Show its output on standard error, because standard output is for this program's result.
     command.stdin(Stdio::null()).stdout(Stdio::from(std::io::stderr()));
     let status = command.status().map_err(|error| failed(error.to_string()))?;
-    if status.success() { Ok(()) } else { Err(failed(status.to_string())) }
+    if !status.success() {
+        return Err(failed(status.to_string()));
+    }
+    for removed in Tool::ALL.map(Tool::removed_switch).iter().filter(|removed| removed.exists()) {
+        let done = fs::remove_file(removed).and_then(|()| sync_folder(removed));
+        done.map_err(|error| Failure::other(format!("cannot remove {}: {error}", removed.display())))?;
+    }
+    Ok(())
 }

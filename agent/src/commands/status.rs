@@ -10,12 +10,16 @@ use keymesh_agent::node_pool::{NodePoolError, Times};
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::system;
 use keymesh_wire::api::NodeInfo;
+use keymesh_wire::time::Millis;
 use serde_json::json;
 
 use super::failure::Status;
 use super::options::Common;
 use super::report::{CommandResult, Report};
 use super::settings::Settings;
+
+/// Difference between this machine's clock and a node's that causes a warning.
+const CLOCK_WARNING: Millis = Millis::seconds(10);
 
 /// Queries every configured node. If the service runs, its status of this machine's access follows.
 pub fn nodes(common: &Common) -> CommandResult {
@@ -40,7 +44,10 @@ pub fn nodes(common: &Common) -> CommandResult {
         std::thread::spawn(move || {
             let asked = Client::connect(address, &trust, within).and_then(|mut client| {
                 let card = client.members().and_then(|members| members.node(&client.node())).cloned();
-                Ok((client.get_json::<NodeInfo>("/v1/node")?, card, client.connected_in()))
+                let (asked, info) = (system::wall(), client.get_json::<NodeInfo>("/v1/node")?);
+                // The node has read its clock between these two times.
+                let here = info.time.max(asked).min(system::wall());
+                Ok((info, card, client.connected_in(), here))
             });
             // The receiver below outlives all senders, so this cannot fail.
             let _ = sender.send((place, address, asked));
@@ -52,8 +59,13 @@ pub fn nodes(common: &Common) -> CommandResult {
     let (mut text, mut nodes, mut reached) = (String::new(), Vec::new(), 0);
     for (_, address, asked) in answers {
         match asked {
-            Ok((info, card, took)) => {
+            Ok((info, card, took, here)) => {
                 reached += 1;
+                let difference = here.distance(info.time);
+                settings.warn((difference > CLOCK_WARNING).then(|| {
+                    let way = if here > info.time { "ahead of" } else { "behind" };
+                    format!("this machine's clock is {difference} {way} that of {address}, which can prevent releases")
+                }));
                 let (name, zone) = card.map_or_else(Default::default, |card| (card.name, card.zone));
                 let ms = took.as_secs_f64() * 1000.0;
                 let _ = writeln!(text, "{address:<22} {name:<12} {zone:<20} {ms:>8.1} ms  {}", info.version);

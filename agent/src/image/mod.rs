@@ -13,7 +13,7 @@ pub mod gpt;
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use keymesh_client::atomic_file::AtomicFile;
@@ -21,10 +21,10 @@ use keymesh_client::data_key::DataKey;
 use keymesh_client::programs;
 use keymesh_client::recovery;
 
-use crate::device;
 use crate::luks::Cryptsetup;
 use crate::volume::key_slots::KeySlotEditor;
-use crate::volume::{Token, VolumeError, complete_volume};
+use crate::volume::{Token, VolumeError, complete_volume, disk};
+use crate::{device, shell, space};
 use gpt::{GptError, Partition, Table};
 
 /// Growth of the encrypted part: `cryptsetup` needs twice the 16 MiB of the header while it moves the data.
@@ -40,7 +40,6 @@ const OTHER_FORMATS: [(&[u8], &str); 4] =
 /// An image whose content is copied to a file and ready to be encrypted.
 #[derive(Debug)]
 pub struct Image {
-    plain: PathBuf,
     disk: Option<Disk>,
     /// The file system to encrypt, with space for the header.
     part: AtomicFile,
@@ -72,8 +71,8 @@ impl Image {
         (&file).take(32).read_to_end(&mut start).map_err(io("read"))?;
         if let Some((_, format)) = OTHER_FORMATS.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(unfit(format!(
-                "is an image in {format} format; convert it first: qemu-img convert -O raw '{}' disk.img",
-                plain.display()
+                "is an image in {format} format; convert it first: qemu-img convert -O raw {} disk.img",
+                shell::quoted(plain)
             )));
         }
         let size = file.seek(SeekFrom::End(0)).map_err(io("read"))?;
@@ -86,6 +85,15 @@ impl Image {
                 let partition = choose(&table.partitions(), number).map_err(unfit)?;
                 Some(Disk { file: file.try_clone().map_err(io("read"))?, table, partition })
             }
+            None if device::partition_table(plain).as_deref() == Some("dos")
+                && device::file_system(plain).is_none() =>
+            {
+                return Err(unfit(
+                    "has a DOS partition table (MBR), but only GUID partition tables are supported; build the image \
+                     with one, or convert a copy with `sgdisk --mbrtogpt` and install its boot loader again"
+                        .into(),
+                ));
+            }
             None if number.is_some() => {
                 return Err(unfit("has no GUID partition table, so --partition cannot be used".into()));
             }
@@ -95,6 +103,11 @@ impl Image {
 
         let write = |source| VolumeError::Io { volume: target.to_owned(), doing: "write", source };
         let (part, copy) = AtomicFile::create(target).map_err(write)?;
+        // Encrypted data has no holes. A partition exists twice until it is copied into its disk.
+        let needed = (size + GROWTH / 2).saturating_mul(if disk.is_some() { 2 } else { 1 });
+        if let Some(what) = space::lacking(part.path(), needed) {
+            return Err(VolumeError::Unfit { volume: target.to_owned(), what: what.into() });
+        }
         copy_range(&file, at, &copy, 0, size).map_err(write)?;
         let file_system = device::file_system(part.path());
         if file_system.is_none() {
@@ -112,7 +125,7 @@ impl Image {
             ));
         }
         copy.set_len(size + GROWTH).map_err(write)?;
-        Ok(Self { plain: plain.to_owned(), disk, part, file_system, size })
+        Ok(Self { disk, part, file_system, size })
     }
 
     /// Returns the number of the partition to encrypt, if the image is a disk with partitions.
@@ -134,10 +147,11 @@ impl Image {
         target: &Path,
         hand_over: impl FnOnce(&recovery::Passphrase) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (part, with_path) = (self.part.path(), |error: VolumeError| error.with_path(&self.plain));
+        let (part, with_path) = (self.part.path(), |error: VolumeError| error.with_path(target));
         let make = || -> Result<recovery::Passphrase, VolumeError> {
             cryptsetup.encrypt(part, key, uuid)?;
             complete_volume(cryptsetup, part, key, token)?;
+            disk::record_size(cryptsetup, part);
             let change = KeySlotEditor::begin(cryptsetup, part)?;
             let passphrase = recovery::Passphrase::random(&mut keymesh_client::system::randomness());
             let slot = change.add_recovery(&key.into(), &passphrase)?;
@@ -150,6 +164,8 @@ impl Image {
             Some(disk) => disk.with(&self.part, target).map_err(write)?,
             None => self.part,
         };
+        // A full disk may be reported only now. The passphrase must not be shown for an image that will not exist.
+        File::open(complete.path()).and_then(|file| file.sync_all()).map_err(write)?;
         hand_over(&passphrase)?;
         Ok(complete.place().map_err(write)?)
     }

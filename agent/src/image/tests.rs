@@ -1,5 +1,6 @@
 use std::fs;
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 
 use keymesh_snapshots::assert_snapshot;
 
@@ -105,5 +106,10 @@ fn rejects_images_that_are_empty_or_would_not_boot() {
     let empty = told(&other, None);
     cryptsetup().format(&other, &key(1, 32)).expect("formatted");
     let encrypted = told(&other, None);
-    assert_snapshot!("unusable-images", without_boot, no_partition, other_format, empty, encrypted);
+    let file = File::create(&other).expect("a file");
+    let entry = [0x80, 0, 1, 0, 0x83, 0xff, 0xff, 0xff, 0, 8, 0, 0, 0, 0x80, 0, 0];
+    file.write_all_at(&entry, 446).and_then(|()| file.write_all_at(&[0x55, 0xaa], 510)).expect("written");
+    file.set_len(32 << 20).expect("a size");
+    let dos = told(&other, Some(1));
+    assert_snapshot!("unusable-images", without_boot, no_partition, other_format, empty, encrypted, dos);
 }

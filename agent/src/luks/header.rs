@@ -12,6 +12,8 @@ use std::path::Path;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use super::marks::{Purpose, RECOVERY_ROUNDS};
+
 /// Size of the binary part of a header, which precedes its JSON.
 const BINARY: usize = 4096;
 
@@ -23,9 +25,6 @@ const SIZES: std::ops::RangeInclusive<u32> = 14..=22;
 
 /// Key slots and tokens are numbered from 0 to 31.
 const MAX_NUMBERS: u8 = 32;
-
-/// Key derivation rounds of slots for random keys, such as those of keymesh.
-const MIN_ROUNDS: u64 = 1000;
 
 /// An error that prevents reading a header.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +39,10 @@ pub enum HeaderError {
     )]
     Luks1,
     /// Both copies are damaged.
-    #[error("has a damaged LUKS2 header ({0}); try `cryptsetup repair`")]
+    #[error(
+        "has two damaged copies of its LUKS2 header ({0}); do not format it, and restore a backup of the header \
+         with `cryptsetup luksHeaderRestore`"
+    )]
     Damaged(String),
 }
 
@@ -72,6 +74,8 @@ pub struct KeySlot {
     pub is_quick: bool,
     /// True if `cryptsetup` tries this slot before others.
     pub is_preferred: bool,
+    /// The purpose for which the agent added the slot, if it has a mark.
+    pub purpose: Option<Purpose>,
     /// Offset and length of the slot's area.
     area: (u64, u64),
 }
@@ -92,14 +96,16 @@ impl Header {
             // If the first copy is damaged, its size is unknown, so try all possible positions.
             Err(_) => SIZES
                 .map(|bits| Copy::read(&mut file, 1 << bits))
-                .find(Result::is_ok)
+                .min_by_key(|copy| (copy.is_err(), !matches!(copy, Err(HeaderError::Damaged(_)))))
                 .unwrap_or(Err(HeaderError::NotLuks)),
         };
         let newest = match (first, second) {
             (Ok(first), Ok(second)) if second.sequence > first.sequence => second,
             (Ok(first), _) => first,
             (Err(_), Ok(second)) => second,
-            (Err(error), Err(_)) => return Err(error),
+            (Err(HeaderError::NotLuks), Err(error @ HeaderError::Damaged(_))) | (Err(error), Err(_)) => {
+                return Err(error);
+            }
         };
         newest.parse()
     }
@@ -202,9 +208,10 @@ impl KeySlot {
         let derivation = slot["kdf"]["type"].as_str().unwrap_or_default().to_owned();
         let rounds = slot["kdf"]["iterations"].as_u64();
         Self {
-            is_quick: derivation == "pbkdf2" && rounds.is_some_and(|rounds| rounds <= MIN_ROUNDS),
+            is_quick: derivation == "pbkdf2" && rounds.is_some_and(|rounds| rounds <= RECOVERY_ROUNDS),
             derivation,
             is_preferred: slot["priority"] == 2,
+            purpose: Purpose::of(slot),
             area: (number(&slot["area"]["offset"]), number(&slot["area"]["size"])),
         }
     }

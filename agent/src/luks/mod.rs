@@ -9,10 +9,12 @@
 //!
 //! This works with `cryptsetup` 2.1 and later. Headers are read directly from the disk ([`header`]).
 
+mod error;
 pub mod header;
+pub mod marks;
 mod pipes;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -23,8 +25,11 @@ use keymesh_wire::secret::SecretBytes;
 use serde_json::Value;
 
 use crate::passphrase::Passphrase;
+use crate::space;
 use crate::volume::roles;
-use header::{Header, HeaderError};
+pub use error::LuksError;
+use header::Header;
+use marks::Purpose;
 
 /// The Debian package that contains the program.
 pub const PACKAGE: &str = "cryptsetup-bin";
@@ -35,6 +40,12 @@ const NO_SLOT_OPENS: i32 = 2;
 /// Options for a fast key derivation, for passphrases that are random keys.
 const QUICK: [&str; 2] = ["--pbkdf=pbkdf2", "--pbkdf-force-iterations=1000"];
 
+/// The actions that need more space in a volume's file.
+const NEED_SPACE: [&str; 3] = ["luksFormat", "luksAddKey", "reencrypt"];
+
+/// A disk with fewer free bytes counts as full.
+const FULL: u64 = 1 << 20;
+
 /// The header's `subsystem` field while a volume is being created.
 const UNFINISHED: &str = "keymesh-unfinished";
 
@@ -43,58 +54,6 @@ const SECOND_HEADER: u64 = 16 * 1024;
 
 /// Offset of the `subsystem` field in a LUKS2 header.
 const SUBSYSTEM: usize = 208;
-
-/// An error of creating, reading or opening a volume.
-#[derive(Debug, thiserror::Error)]
-pub enum LuksError {
-    #[error("`cryptsetup` is not installed; on Debian: apt-get install {PACKAGE}")]
-    Missing,
-    /// The program cannot store tokens, which volumes need so that they can be opened.
-    #[error(
-        "this `cryptsetup` cannot store the token that names a volume's key; install version 2.1 or later. \
-         Nothing was written"
-    )]
-    TooOld,
-    /// The program could not be started, or its pipes failed.
-    #[error("cannot run `cryptsetup {doing}`: {source}")]
-    Run {
-        /// The `cryptsetup` action.
-        doing: &'static str,
-        source: io::Error,
-    },
-    /// The key opens no key slot.
-    #[error(
-        "{volume}: the key or passphrase opens none of its key slots; `keymesh-agent volume status` shows what they \
-         are for"
-    )]
-    WrongKey { volume: PathBuf },
-    #[error("{volume}: `cryptsetup {doing}` failed with status {status}: {said}")]
-    Failed {
-        volume: PathBuf,
-        /// The `cryptsetup` action.
-        doing: &'static str,
-        /// The exit status, or the negative number of the signal that ended it.
-        status: i32,
-        /// The program's error message.
-        said: String,
-    },
-    /// The header cannot be read.
-    #[error("{volume} {source}")]
-    Header { volume: PathBuf, source: HeaderError },
-}
-
-impl LuksError {
-    /// Returns the same error for another path, because temporary names mean nothing to users.
-    pub(crate) fn with_path(mut self, path: &Path) -> Self {
-        match &mut self {
-            Self::WrongKey { volume } | Self::Failed { volume, .. } | Self::Header { volume, .. } => {
-                path.clone_into(volume);
-            }
-            Self::Missing | Self::TooOld | Self::Run { .. } => {}
-        }
-        self
-    }
-}
 
 /// A secret that opens key slots: a data key, its text form, or a passphrase.
 #[derive(Clone)]
@@ -195,8 +154,7 @@ impl Cryptsetup {
     /// # Errors
     /// [`LuksError`].
     pub fn encrypt(&self, volume: &Path, key: &DataKey, uuid: Option<&str>) -> Result<(), LuksError> {
-        let mut command = self.encryption();
-        command.args(uuid.map(|uuid| format!("--uuid={uuid}"))).arg("--").arg(volume);
+        let mut command = self.encryption(volume, uuid)?;
         self.run("reencrypt", volume, &mut command, Some(&key.into()))?;
         Ok(())
     }
@@ -207,11 +165,7 @@ impl Cryptsetup {
     /// # Errors
     /// [`LuksError`].
     pub fn begin_encryption(&self, blank: &Path, by: &Credential<'_>, uuid: &str) -> Result<(), LuksError> {
-        let mut command = self.encryption();
-        command.arg("--init-only").arg(format!("--uuid={uuid}")).arg("--").arg(blank);
-        // The program creates a temporary file in its working directory.
-        command.current_dir(blank.parent().unwrap_or(Path::new("/")));
-        self.run("reencrypt", blank, &mut command, Some(by))?;
+        self.run("reencrypt", blank, self.encryption(blank, Some(uuid))?.arg("--init-only"), Some(by))?;
         Ok(())
     }
 
@@ -232,13 +186,20 @@ impl Cryptsetup {
         self.resume_encryption(name, by)
     }
 
-    fn encryption(&self) -> Command {
+    fn encryption(&self, file: &Path, uuid: Option<&str>) -> Result<Command, LuksError> {
+        let file = std::path::absolute(file).map_err(|source| LuksError::Run { doing: "reencrypt", source })?;
+        // The program creates a temporary file in its working directory, and fails if an interrupted run has left it.
+        let folder = file.parent().unwrap_or(Path::new("/"));
+        if let Some(uuid) = uuid {
+            let _ = fs::remove_file(folder.join(format!("LUKS2-temp-{uuid}.new")));
+        }
         let mut command = self.command("reencrypt");
         command.args(["--encrypt", "--reduce-device-size=32M"]);
         command.args(["--batch-mode", "--type=luks2", "--cipher=aes-xts-plain64", "--key-size=512"]);
         // Otherwise it is slower, and needs root for a lock against concurrent runs.
         command.args(["--resilience=none", "--disable-locks"]).args(QUICK).arg("--key-file=-");
-        command
+        command.args(uuid.map(|uuid| format!("--uuid={uuid}"))).arg(&file).current_dir(folder);
+        Ok(command)
     }
 
     /// Removes the unfinished mark from the header.
@@ -323,9 +284,35 @@ impl Cryptsetup {
         by: &Credential<'_>,
         new: &Credential<'_>,
     ) -> Result<(), LuksError> {
+        self.add_slot_with(&QUICK.map(str::to_owned), volume, number, by, new)
+    }
+
+    /// Adds a key slot like [`Cryptsetup::add_slot`], with the mark of this purpose.
+    ///
+    /// # Errors
+    /// [`LuksError`].
+    pub fn add_slot_for(
+        &self,
+        purpose: Purpose,
+        volume: &Path,
+        number: u8,
+        by: &Credential<'_>,
+        new: &Credential<'_>,
+    ) -> Result<(), LuksError> {
+        self.add_slot_with(&purpose.options(), volume, number, by, new)
+    }
+
+    fn add_slot_with(
+        &self,
+        options: &[String],
+        volume: &Path,
+        number: u8,
+        by: &Credential<'_>,
+        new: &Credential<'_>,
+    ) -> Result<(), LuksError> {
         let mut command = self.command("luksAddKey");
         // Given as files, both are read from pipes, and the key of `by` is derived once instead of twice.
-        command.args(["--batch-mode", "--key-file=/proc/self/fd/0"]).args(QUICK);
+        command.args(["--batch-mode", "--key-file=/proc/self/fd/0"]).args(options);
         command.arg(format!("--key-slot={number}")).arg("--").arg(volume);
         let run = |source| LuksError::Run { doing: "luksAddKey", source };
         let pipe = pipes::filled(&new.0).map_err(run)?;
@@ -556,6 +543,10 @@ impl Cryptsetup {
         let status = output.status.code().unwrap_or_else(|| -signal(&output));
         if status == NO_SLOT_OPENS && input.is_some() {
             return Err(LuksError::WrongKey { volume: volume.to_owned() });
+        }
+        // Its own messages, such as "Cannot wipe header", do not mention the space.
+        if NEED_SPACE.contains(&doing) && space::free(volume).is_some_and(|free| free < FULL) {
+            return Err(LuksError::NoSpace { volume: volume.to_owned() });
         }
         let printed: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(1000).collect();
         Err(LuksError::Failed { volume: volume.to_owned(), doing, status, said: printed })

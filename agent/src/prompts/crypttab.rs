@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::device::unescape;
+
 /// Path of the file in the running system and in dracut's images.
 pub const PATH: &str = "/etc/crypttab";
 
@@ -29,6 +31,13 @@ impl Entry {
     pub fn has(&self, option: &str) -> bool {
         self.options.iter().any(|found| found.split('=').next() == Some(option))
     }
+
+    /// Returns true if the entry names its device as the kernel does. Those names depend on the order in which disks
+    /// appear, so they can change at each boot.
+    pub fn has_unstable_name(&self) -> bool {
+        let name = self.volume.to_str().unwrap_or_default();
+        ["/dev/sd", "/dev/vd", "/dev/xvd", "/dev/nvme", "/dev/dm-"].iter().any(|start| name.starts_with(start))
+    }
 }
 
 /// Returns the entries of the file at `path`, or none if it cannot be read.
@@ -39,8 +48,8 @@ pub fn read(path: &Path) -> Vec<Entry> {
 fn parse(text: &str) -> Vec<Entry> {
     let entry = |line: &str| {
         let mut fields = line.split_whitespace();
-        let name = fields.next().filter(|name| !name.starts_with('#'))?.to_owned();
-        let volume = device(fields.next()?);
+        let name = unescape(fields.next().filter(|name| !name.starts_with('#'))?);
+        let volume = device(&unescape(fields.next()?));
         let key = fields.next().unwrap_or("none");
         let options: Vec<String> = fields.next().unwrap_or_default().split(',').map(str::to_owned).collect();
         let asks = matches!(key, "none" | "-") && !options.iter().any(|option| option.starts_with("keyscript="));
@@ -54,7 +63,7 @@ pub fn mounted(path: &Path) -> Vec<String> {
     let text = fs::read_to_string(path).unwrap_or_default();
     let name = |line: &str| {
         let mut fields = line.split_whitespace();
-        let name = fields.next()?.strip_prefix("/dev/mapper/")?.to_owned();
+        let name = unescape(fields.next()?.strip_prefix("/dev/mapper/")?);
         let is_manual = fields.nth(2).is_some_and(|options| options.split(',').any(|option| option == "noauto"));
         (!is_manual).then_some(name)
     };
@@ -69,15 +78,24 @@ pub(crate) fn device(name: &str) -> PathBuf {
         ("PARTUUID=", "/dev/disk/by-partuuid"),
         ("PARTLABEL=", "/dev/disk/by-partlabel"),
     ];
-    let by = folders
-        .iter()
-        .find_map(|(tag, folder)| Some(Path::new(folder).join(name.strip_prefix(tag)?.trim_matches('"'))));
+    // udev escapes spaces and slashes in the names of its links.
+    let link = |value: &str| value.trim_matches('"').replace(' ', r"\x20").replace('/', r"\x2f");
+    let by = folders.iter().find_map(|(tag, folder)| Some(Path::new(folder).join(link(name.strip_prefix(tag)?))));
     by.unwrap_or_else(|| name.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reads_names_with_spaces_and_recognises_unstable_ones() {
+        let entries = parse("a\\040b LABEL=Daten\\040Süd\nfile /srv/my\\040data.img\ndisk /dev/nvme1n1\n");
+        let read: Vec<_> = entries.iter().map(|entry| (entry.volume.to_str(), entry.has_unstable_name())).collect();
+        let label = Some(r"/dev/disk/by-label/Daten\x20Süd");
+        assert_eq!(read, [(label, false), (Some("/srv/my data.img"), false), (Some("/dev/nvme1n1"), true)]);
+        assert_eq!(entries[0].name, "a b");
+    }
 
     #[test]
     fn parses_volumes_and_detects_which_have_prompts() {

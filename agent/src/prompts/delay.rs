@@ -28,6 +28,9 @@ impl fmt::Display for Delay {
 
 impl From<NodePoolError> for Delay {
     fn from(error: NodePoolError) -> Self {
+        if let Some(why) = error.wrong_clock() {
+            return Self::NotYet(why.to_owned());
+        }
         match &error {
             NodePoolError::NoAddresses => Self::Here(error.to_string()),
             NodePoolError::Unresolved(_) => Self::Unreachable(error.to_string()),

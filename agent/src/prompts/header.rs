@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::luks::header::{Header, HeaderError};
+use crate::volume::disk;
 use crate::volume::roles::Roles;
 use crate::volume::root::plan::{self, Plan, Sealed};
 use crate::volume::token::{self, Token};
@@ -41,6 +42,7 @@ pub fn read(volume: &Path) -> Result<Option<MeshVolume>, String> {
     let tokens = token::in_header(volume, &header).map_err(|error| error.to_string())?;
     let takes_text = Roles::read(&header).text.is_some();
     if let Some((_, token)) = tokens.into_iter().next() {
+        disk::refuse_raid_member(volume).map_err(|error| error.to_string())?;
         return Ok(Some(MeshVolume { token, takes_text, recovery: None }));
     }
     // While `cryptsetup` encrypts a volume, its header cannot contain a token, so use the plan.

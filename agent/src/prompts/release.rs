@@ -121,6 +121,13 @@ impl Mesh {
         NodePool { candidates, trust, zone, times, memory, is_open: true }
     }
 
+    /// Gives the next attempt more time if no node responded in the one with these results. Returns the results.
+    fn adapt_attempt(&mut self, answers: Vec<Result<Passphrase, Delay>>) -> Vec<Result<Passphrase, Delay>> {
+        let is_silent = answers.iter().any(|answer| matches!(answer, Err(Delay::Unreachable(_))));
+        self.attempt = if is_silent { (self.attempt * 2).min(MAX_ATTEMPT) } else { FIRST_ATTEMPT };
+        answers
+    }
+
     fn prepare(&mut self) -> Result<(Config, PathBuf, MachineKey), Delay> {
         let here = |error: &dyn ToString| Delay::Here(error.to_string());
         let config = Config::read_if_there(&self.config).map_err(|error| here(&error))?;
@@ -158,7 +165,10 @@ impl Source for Mesh {
         let token = &requests[first].token;
         let identity = match key.for_requests(&self.pool(&config, &path, token), token.tenant) {
             Ok(identity) => identity,
-            Err(delay) => return requests.iter().map(|_| Err(delay.clone())).collect(),
+            Err(error) => {
+                let delay = Delay::from(error);
+                return self.adapt_attempt(requests.iter().map(|_| Err(delay.clone())).collect());
+            }
         };
         // A receipt does not change until its key is released.
         self.receipts.retain(|id, _| requests.iter().any(|request| request.id == *id));
@@ -207,10 +217,7 @@ impl Source for Mesh {
                 }
             }
         }
-        let answers: Vec<_> = answers.into_iter().flatten().collect();
-        let is_silent = answers.iter().any(|answer| matches!(answer, Err(Delay::Unreachable(_))));
-        self.attempt = if is_silent { (self.attempt * 2).min(MAX_ATTEMPT) } else { FIRST_ATTEMPT };
-        answers
+        self.adapt_attempt(answers.into_iter().flatten().collect())
     }
 
     fn instance(&mut self) -> Option<String> {

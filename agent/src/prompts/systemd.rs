@@ -127,15 +127,20 @@ fn parse(text: &str) -> Option<Question> {
     (!question.socket.as_os_str().is_empty() && question.volume.is_absolute()).then_some(question)
 }
 
-/// Decodes systemd's escapes (`\x20`). Device names have no others.
+/// Decodes the escapes of C in a prompt's id: `\\` for a backslash, `\303\274` for `ü`, and `\x20`.
 fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
+    let number = |digits: &[u8], radix| u8::from_str_radix(std::str::from_utf8(digits).ok()?, radix).ok();
     while let [first, tail @ ..] = rest {
-        let escaped = rest.strip_prefix(b"\\x").and_then(|digits| digits.get(..2));
-        let escaped = escaped.and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok());
-        bytes.push(escaped.unwrap_or(*first));
-        rest = if escaped.is_some() { &rest[4..] } else { tail };
+        let escaped = match rest {
+            [b'\\', letter @ (b'\\' | b'\'' | b'"'), ..] => Some((*letter, 2)),
+            [b'\\', b'x', high, low, ..] => number(&[*high, *low], 16).zip(Some(4)),
+            [b'\\', high, middle, low, ..] => number(&[*high, *middle, *low], 8).zip(Some(4)),
+            _ => None,
+        };
+        bytes.push(escaped.map_or(*first, |(byte, _)| byte));
+        rest = escaped.map_or(tail, |(_, length)| &rest[length..]);
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -165,6 +170,12 @@ mod tests {
         fs::write(&draft, text).expect("written");
         fs::rename(draft, folder.join(format!("ask.{name}"))).expect("renamed");
         socket
+    }
+
+    #[test]
+    fn decodes_spaces_and_umlauts_in_the_ids_of_prompts() {
+        assert_eq!(unescape(r"/srv/Daten S\303\274d\'s.img"), "/srv/Daten Süd's.img");
+        assert_eq!(unescape(r"/dev/disk/by-label/my\\x20disk"), r"/dev/disk/by-label/my\x20disk");
     }
 
     #[test]

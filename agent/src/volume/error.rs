@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use keymesh_wire::ids::KeyId;
 
 use crate::luks::LuksError;
+use crate::shell;
 
 /// An error of creating, changing or opening a volume.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +37,16 @@ pub enum VolumeError {
         /// The current use, and how to end it.
         by: String,
     },
+    /// The device is one member of the RAID that contains the volume.
+    #[error(
+        "{volume} is a member of a RAID ({kind}), and writing to it alone would make the members differ; start the array \
+         (mdadm --assemble --scan) and use that, or rescue data with `keymesh-agent volume open --read-only`"
+    )]
+    RaidMember {
+        volume: PathBuf,
+        /// The kind of RAID, as named by `blkid`.
+        kind: String,
+    },
     /// The volume cannot be used, or not in this way.
     #[error("{volume} {what}")]
     Unfit {
@@ -60,8 +71,8 @@ pub enum VolumeError {
     OtherKey { volume: PathBuf, key: KeyId },
     #[error(
         "{volume} does not open with the mesh's key, which was tried on {} as bytes and as text; open it with its \
-         recovery passphrase. To add the key again: cryptsetup token remove --token-id {token} {volume}, then \
-         keymesh-agent volume adopt", slots_in_words(.slots)
+         recovery passphrase. To add the key again: cryptsetup token remove --token-id {token} {}, then \
+         keymesh-agent volume adopt", slots_in_words(.slots), shell::path(.volume)
     )]
     WrongKey {
         volume: PathBuf,
@@ -71,7 +82,8 @@ pub enum VolumeError {
         slots: Vec<u8>,
     },
     #[error(
-        "the passphrase opens no key slot of {volume}{hint}; `keymesh-agent volume status --file {volume}` shows what opens it"
+        "the passphrase opens no key slot of {volume}{hint}; `keymesh-agent volume status --file {}` shows what opens it",
+        shell::path(.volume)
     )]
     Passphrase {
         volume: PathBuf,
@@ -125,6 +137,7 @@ impl VolumeError {
             | Self::Exists { volume, .. }
             | Self::Holds { volume, .. }
             | Self::InUse { volume, .. }
+            | Self::RaidMember { volume, .. }
             | Self::Unfit { volume, .. }
             | Self::NoToken { volume }
             | Self::Unfinished { volume }

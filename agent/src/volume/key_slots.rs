@@ -5,7 +5,8 @@
 //!
 //! The order is always the same: add new key slots and test them, add the tokens that name them, remove the old token,
 //! remove the old key slots. The old slots are recorded as retired ([`Roles`]) before the token that names them is
-//! removed. Otherwise an interruption in between would leave slots of unknown purpose.
+//! removed. Otherwise an interruption in between would leave slots of unknown purpose. New slots have a mark, in case
+//! no token names them yet ([`crate::luks::marks`]), and the next change of the same kind uses or removes them.
 
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom};
@@ -15,14 +16,17 @@ use keymesh_client::data_key::DataKey;
 use keymesh_client::recovery;
 use keymesh_wire::ids::VersionId;
 
+use super::disk;
 use super::error::VolumeError;
 use super::lock::Lock;
 use super::roles::{self, Roles};
 use super::slots::Forms;
 use super::token::{self, Token, TokenFields};
 use crate::luks::header::{Header, HeaderError, slots_of};
+use crate::luks::marks::Purpose;
 use crate::luks::{Credential, Cryptsetup, LuksError};
 use crate::passphrase::Passphrase;
+use crate::shell;
 #[doc(hidden)]
 pub use KeySlotEditor as Change;
 
@@ -46,8 +50,10 @@ pub enum Owner {
     Text,
     /// The recovery passphrase.
     Recovery,
-    /// An earlier key of the mesh, which the next `volume rotate` removes.
+    /// An earlier key or passphrase, which the next `volume rotate` removes.
     Retired,
+    /// A change that was interrupted before a token named the slot.
+    Unfinished(Purpose),
     /// Another program, given by the type of its token; or a passphrase or key file, which no token names.
     Other(Option<String>),
 }
@@ -65,7 +71,11 @@ pub fn owners(header: &Header) -> Vec<(u8, Owner)> {
         _ if roles.text == Some(number) => Owner::Text,
         _ if roles.recovery == Some(number) => Owner::Recovery,
         _ if roles.retired.contains(&number) => Owner::Retired,
-        other => Owner::Other(other.map(str::to_owned)),
+        Some(other) => Owner::Other(Some(other.to_owned())),
+        None => {
+            let purpose = header.slots[&number].purpose.filter(|_| !roles.slots().contains(&number));
+            purpose.map_or(Owner::Other(None), Owner::Unfinished)
+        }
     };
     header.slots.keys().map(|number| (*number, owner(*number))).collect()
 }
@@ -79,15 +89,17 @@ pub fn is_complete(volume: &Path, header: &Header, version: VersionId) -> bool {
         && token.slot().is_some()
         && roles.text.is_some()
         && roles.retired.is_empty()
+        && owners(header).iter().all(|(_, owner)| *owner != Owner::Unfinished(Purpose::Key))
         && header.tokens_of(roles::TYPE).count() == 1
 }
 
 /// Reads the header of a volume that the mesh should open. If that is impossible, the error says what to do.
 ///
 /// # Errors
-/// [`VolumeError::Unfit`], and errors of reading the header.
+/// [`VolumeError::Unfit`], [`VolumeError::RaidMember`], and errors of reading the header.
 pub fn adoptable(cryptsetup: &Cryptsetup, volume: &Path) -> Result<Header, VolumeError> {
-    let path = volume.display();
+    disk::refuse_raid_member(volume)?;
+    let path = shell::path(volume);
     let not = |what: String| Err(VolumeError::Unfit { volume: volume.to_owned(), what: what.into() });
     let header = match cryptsetup.header(volume) {
         Err(LuksError::Header { source: HeaderError::Luks1, .. }) => {
@@ -106,6 +118,9 @@ pub fn adoptable(cryptsetup: &Cryptsetup, volume: &Path) -> Result<Header, Volum
         }
         header => header?,
     };
+    if header.tokens_of(disk::TYPE).next().is_some() {
+        disk::refuse_short(volume, &header)?;
+    }
     let size = File::open(volume).and_then(|mut file| file.seek(SeekFrom::End(0)));
     if header.data_offset == 0 || size.is_ok_and(|size| size <= header.data_offset) {
         return not(
@@ -128,10 +143,7 @@ impl<'a> KeySlotEditor<'a> {
     /// # Errors
     /// [`VolumeError::Busy`] while another program changes the volume's key slots.
     pub fn begin(cryptsetup: &'a Cryptsetup, volume: &Path) -> Result<Self, VolumeError> {
-        let lock = Lock::take(volume);
-        let lock = lock.map_err(|source| VolumeError::Io { volume: volume.to_owned(), doing: "lock", source })?;
-        let lock = lock.ok_or_else(|| VolumeError::Busy { volume: volume.to_owned() })?;
-        Ok(Self { cryptsetup, volume: volume.to_owned(), _lock: lock })
+        Ok(Self { cryptsetup, volume: volume.to_owned(), _lock: Lock::of_key_slots(volume)? })
     }
 
     /// Adds key slots and tokens for `key`, and removes those of earlier keys of the mesh. `by` must already open the
@@ -161,13 +173,11 @@ impl<'a> KeySlotEditor<'a> {
         for (number, _) in old {
             self.cryptsetup.remove_token(&self.volume, number)?;
         }
-        for old in std::mem::take(&mut roles.retired) {
-            self.cryptsetup.remove_slot(&self.volume, old, &key.into())?;
-        }
-        self.set_roles(&roles)?;
+        self.remove_slots(&key.into(), |_, owner| matches!(owner, Owner::Retired | Owner::Unfinished(Purpose::Key)))?;
         // Test the way in which the volume will be opened.
         let (number, _) = token::read_token(self.cryptsetup, &self.volume)?;
         self.cryptsetup.test(&self.volume, key, &number)?;
+        disk::record_size_locked(self.cryptsetup, &self.volume);
         Ok(())
     }
 
@@ -214,6 +224,10 @@ impl<'a> KeySlotEditor<'a> {
                         );
                         return Err(VolumeError::Unfit { volume: self.volume.clone(), what: what.into() });
                     }
+                    // `cryptsetup` wipes a slot before it deletes it from the header, and can be interrupted in between.
+                    let mut roles = Roles::read(&self.header()?);
+                    roles.retired.insert(slot);
+                    self.set_roles(&roles)?;
                     self.cryptsetup.remove_slot(&self.volume, slot, &key.into())?;
                     removed.push(slot);
                 }
@@ -229,25 +243,35 @@ impl<'a> KeySlotEditor<'a> {
     /// # Errors
     /// [`VolumeError`].
     pub fn add_recovery(&self, by: &Credential<'_>, passphrase: &recovery::Passphrase) -> Result<u8, VolumeError> {
-        self.new_slot(&self.header()?, by, &passphrase.into())
+        self.new_slot(&self.header()?, Purpose::Recovery, by, &passphrase.into())
     }
 
-    /// Records that `slot` is for the recovery passphrase, and removes the slot of the previous one. `by` must open the
-    /// volume.
+    /// Records that `slot` is for the recovery passphrase, and removes the slots of the previous one and of
+    /// interrupted attempts. `by` must open the volume.
     ///
     /// # Errors
     /// [`VolumeError`].
     pub fn record_recovery(&self, by: &Credential<'_>, slot: u8) -> Result<(), VolumeError> {
-        let mut roles = Roles::read(&self.header()?);
+        let header = self.header()?;
+        let mut roles = Roles::read(&header);
         let before = roles.recovery.replace(slot).filter(|before| *before != slot);
         roles.retired.extend(before);
+        roles.retired.remove(&slot);
         self.set_roles(&roles)?;
-        if let Some(before) = before {
-            self.cryptsetup.remove_slot(&self.volume, before, by)?;
-            roles.retired.remove(&before);
-            self.set_roles(&roles)?;
+        // During a rotation, the old token is still in use, and boot prompts need its retired slot.
+        let is_rotating = header.tokens_of(token::TYPE).count() > 1;
+        self.remove_slots(by, |slot, owner| match owner {
+            Owner::Retired => !is_rotating || Some(slot) == before,
+            owner => *owner == Owner::Unfinished(Purpose::Recovery),
+        })
+    }
+
+    /// Removes the key slots that `is_unused` selects, and their roles. `by` must open another one.
+    fn remove_slots(&self, by: &Credential<'_>, is_unused: impl Fn(u8, &Owner) -> bool) -> Result<(), VolumeError> {
+        for (slot, _) in owners(&self.header()?).into_iter().filter(|(slot, owner)| is_unused(*slot, owner)) {
+            self.cryptsetup.remove_slot(&self.volume, slot, by)?;
         }
-        Ok(())
+        self.set_roles(&Roles::read(&self.header()?))
     }
 
     fn header(&self) -> Result<Header, VolumeError> {
@@ -259,7 +283,7 @@ impl<'a> KeySlotEditor<'a> {
         let header = self.header()?;
         let slot = match self.leftover_slot(&header, new)? {
             Some(slot) => slot,
-            None => self.new_slot(&header, by, new)?,
+            None => self.new_slot(&header, Purpose::Key, by, new)?,
         };
         // Boot programs and older agents try all slots in order, and those of passphrases take seconds each.
         let is_slow = header.slots.values().any(|slot| !slot.is_quick);
@@ -272,7 +296,9 @@ impl<'a> KeySlotEditor<'a> {
     /// Returns the key slot that `credential` opens, among those that an interrupted change may have left: made for a
     /// random key, and not belonging to the recovery passphrase or another program.
     fn leftover_slot(&self, header: &Header, credential: &Credential<'_>) -> Result<Option<u8>, VolumeError> {
-        let ours = |owner: &Owner| matches!(owner, Owner::Bytes | Owner::Text | Owner::Other(None));
+        let ours = |owner: &Owner| {
+            matches!(owner, Owner::Bytes | Owner::Text | Owner::Unfinished(Purpose::Key) | Owner::Other(None))
+        };
         let quick = owners(header).into_iter().filter(|(slot, owner)| ours(owner) && header.slots[slot].is_quick);
         for (slot, _) in quick {
             match self.cryptsetup.slot_of(&self.volume, credential, Some(slot)) {
@@ -285,7 +311,13 @@ impl<'a> KeySlotEditor<'a> {
         Ok(None)
     }
 
-    fn new_slot(&self, header: &Header, by: &Credential<'_>, new: &Credential<'_>) -> Result<u8, VolumeError> {
+    fn new_slot(
+        &self,
+        header: &Header,
+        purpose: Purpose,
+        by: &Credential<'_>,
+        new: &Credential<'_>,
+    ) -> Result<u8, VolumeError> {
         let full = |what| VolumeError::Full { volume: self.volume.clone(), what };
         if header.slot_room == 0 {
             return Err(full("another key slot"));
@@ -294,7 +326,7 @@ impl<'a> KeySlotEditor<'a> {
             return Err(full("another token"));
         }
         let slot = header.free_slot().ok_or_else(|| full("another key slot"))?;
-        self.cryptsetup.add_slot(&self.volume, slot, by, new)?;
+        self.cryptsetup.add_slot_for(purpose, &self.volume, slot, by, new)?;
         Ok(self.cryptsetup.slot_of(&self.volume, new, Some(slot))?)
     }
 

@@ -34,8 +34,22 @@ pub struct Mapping {
     pub suspended: bool,
     /// The device that contains the volume, or the file if that is used as a device.
     pub on: Option<PathBuf>,
+    /// True if its disk was detached by force. All access fails then, even after the disk is attached again.
+    pub is_detached: bool,
     /// The kernel's name, such as `dm-0`.
     pub(super) kernel: String,
+}
+
+impl Mapping {
+    /// Returns true if the volume was opened under this name. The device mapper replaces spaces, umlauts and other
+    /// special bytes in names by escapes such as `\x20`.
+    pub fn is_named(&self, name: &str) -> bool {
+        let escaped = |byte: u8| match byte.is_ascii_alphanumeric() || b"#+-.:=@_".contains(&byte) {
+            true => char::from(byte).to_string(),
+            false => format!("\\x{byte:02x}"),
+        };
+        self.name == name || self.name == name.bytes().map(escaped).collect::<String>()
+    }
 }
 
 /// A volume of the mesh.
@@ -67,7 +81,7 @@ impl Machine {
 
     /// Returns the open volume with this name.
     pub fn named(&self, name: &str) -> Option<Mapping> {
-        self.mappings().into_iter().find(|mapping| mapping.name == name)
+        self.mappings().into_iter().find(|mapping| mapping.is_named(name))
     }
 
     /// Returns the open volume with this id.
@@ -94,7 +108,7 @@ impl Machine {
                 is_same(&self.node(&slave), path) || file.is_some_and(|file| is_same(&file, path))
             })
         };
-        self.mappings().into_iter().find(|mapping| mapping.uuid == uuid && is_on(mapping))
+        self.mappings().into_iter().find(|mapping| mapping.uuid == uuid && !mapping.is_detached && is_on(mapping))
     }
 
     /// Returns the size of an open volume in bytes.
@@ -178,11 +192,13 @@ impl Machine {
         let id = self.attribute(kernel, "dm/uuid")?;
         let digits = id.strip_prefix("CRYPT-LUKS")?.split('-').nth(1).filter(|digits| digits.len() == 32)?;
         let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| digits.get(part).unwrap_or_default());
-        let on = self.slaves(kernel).next();
+        // The link to a detached disk leads nowhere, or is gone.
+        let on = self.slaves(kernel).find(|slave| self.sysfs(kernel).join("slaves").join(slave).exists());
         Some(Mapping {
             name: self.attribute(kernel, "dm/name")?,
             uuid: parts.join("-"),
             suspended: self.is_suspended(kernel),
+            is_detached: on.is_none(),
             on: on.map(|slave| self.backing_file(&slave).unwrap_or_else(|| self.device(&slave))),
             kernel: kernel.to_owned(),
         })

@@ -13,11 +13,12 @@ use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::data_key::DataKey;
 
 use super::error::VolumeError;
+use super::lock::Lock;
 use super::roles::Roles;
 use super::token::{Token, read_token};
-use crate::device;
 use crate::luks::Cryptsetup;
 use crate::passphrase::Passphrase;
+use crate::{device, space};
 #[doc(hidden)]
 pub use NewVolume as Place;
 
@@ -25,6 +26,9 @@ pub use NewVolume as Place;
 pub const MIN_BYTES: u64 = 17 * 1024 * 1024;
 #[doc(hidden)]
 pub use MIN_BYTES as LEAST_BYTES;
+
+/// Size of a new volume's header, with the area for key slots.
+const HEADER: u64 = 16 * 1024 * 1024;
 
 /// The key slot of a new volume for the key as text. Slot 0 is for the key's bytes.
 const TEXT_SLOT: u8 = 1;
@@ -39,6 +43,7 @@ pub struct NewVolume {
     path: PathBuf,
     /// The temporary file, if the volume is a new file.
     draft: Option<AtomicFile>,
+    overwrite: bool,
 }
 
 impl NewVolume {
@@ -52,8 +57,8 @@ impl NewVolume {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::prepare_new(path, size),
             Err(source) => Err(VolumeError::Io { volume: path.to_owned(), doing: "examine", source }),
             Ok(facts) if facts.is_file() || facts.file_type().is_block_device() => {
-                check_existing(path, facts.is_file(), overwrite)?;
-                Ok(Self { path: path.to_owned(), draft: None })
+                check_existing(path, overwrite)?;
+                Ok(Self { path: path.to_owned(), draft: None, overwrite })
             }
             Ok(_) => {
                 Err(VolumeError::Unfit { volume: path.to_owned(), what: "is neither a file nor a block device".into() })
@@ -77,7 +82,10 @@ impl NewVolume {
         }
         let (draft, file) = AtomicFile::create(path).map_err(io("create"))?;
         file.set_len(size).map_err(io("reserve space in"))?;
-        Ok(Self { path: path.to_owned(), draft: Some(draft) })
+        if let Some(what) = space::lacking(draft.path(), MIN_BYTES) {
+            return Err(VolumeError::Unfit { volume: path.to_owned(), what: what.into() });
+        }
+        Ok(Self { path: path.to_owned(), draft: Some(draft), overwrite: false })
     }
 
     /// Creates the volume: formats it for `key`, writes the token, tests both, and syncs the disk.
@@ -86,6 +94,11 @@ impl NewVolume {
     /// [`VolumeError`]; a new file then does not exist, and a device is marked as unfinished.
     pub fn format(self, cryptsetup: &Cryptsetup, key: &DataKey, token: &Token) -> Result<(), VolumeError> {
         let at = self.draft.as_ref().map_or(&*self.path, AtomicFile::path);
+        let _lock = Lock::of_key_slots(at)?;
+        if self.draft.is_none() {
+            // The key may have taken hours, for example because it needed approvals.
+            check_existing(at, self.overwrite)?;
+        }
         write(cryptsetup, at, key, token).map_err(|error| error.with_path(&self.path))?;
         let done = match self.draft {
             Some(draft) => draft.place(),
@@ -136,20 +149,24 @@ pub(crate) fn complete_volume(
 }
 
 /// Checks that an existing file or device may be turned into a volume.
-fn check_existing(path: &Path, is_file: bool, overwrite: bool) -> Result<(), VolumeError> {
+fn check_existing(path: &Path, overwrite: bool) -> Result<(), VolumeError> {
     let io = |doing| move |source| VolumeError::Io { volume: path.to_owned(), doing, source };
     let exists = |what| Err(VolumeError::Exists { volume: path.to_owned(), what });
     if let Some(by) = device::in_use(path).map_err(io("write to"))? {
         return Err(VolumeError::InUse { volume: path.to_owned(), by });
     }
-    if !overwrite && !Cryptsetup::find()?.is_unfinished(path).map_err(io("read"))? {
-        if is_luks(path).map_err(io("read"))? {
+    if !overwrite {
+        let found = if Cryptsetup::find()?.is_unfinished(path).map_err(io("read"))? {
+            // The mark can outlive an interruption: a new partition table does not overwrite the header's second copy.
+            device::contents_from(path, HEADER)
+        } else if is_luks(path).map_err(io("read"))? {
             return exists("is already a LUKS volume");
-        }
-        if is_file {
+        } else if path.is_file() {
             return exists("exists");
-        }
-        if let Some(found) = device::contents(path).map_err(io("read"))? {
+        } else {
+            device::contents(path)
+        };
+        if let Some(found) = found.map_err(io("read"))? {
             return Err(VolumeError::Holds { volume: path.to_owned(), found });
         }
     }

@@ -118,3 +118,18 @@ fn the_key_token_has_number_0_and_is_written_last() {
     cryptsetup.import_token_as(&path, Some(ROLES_TOKEN), &Roles::default().token()).expect("imported");
     assert!(cryptsetup.is_unfinished(&path).expect("read"));
 }
+
+#[test]
+fn keeps_data_that_was_written_after_an_interruption_or_while_the_key_was_requested() {
+    use std::os::unix::fs::FileExt as _;
+    let cryptsetup = cryptsetup();
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("disk");
+    blank(&path);
+    cryptsetup.format(&path, &key(1, 32)).expect("formatted");
+    let place = NewVolume::prepare(&path, 0, false).expect("nothing to lose");
+    let file = File::options().write(true).open(&path).expect("the file");
+    file.write_all_at(&[0; 512], 0).and_then(|()| file.write_all_at(b"rows", 20 << 20)).expect("written");
+    assert!(matches!(place.format(&cryptsetup, &key(2, 32), &token()), Err(VolumeError::Holds { .. })));
+    assert!(matches!(NewVolume::prepare(&path, 0, false), Err(VolumeError::Holds { .. })));
+}

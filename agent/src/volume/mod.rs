@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | [`make`] | creates a volume without overwriting data |
+//! | [`disk`] | refuses members of a RAID and disks that are too short |
 //! | [`token`] | the `keymesh` token: the key and the nodes to query |
 //! | [`receipt`] | the `keymesh-receipt` token, which exposes copies of the disk |
 //! | [`slots`] | opens a volume with any key slot that is not damaged |
@@ -15,6 +16,7 @@
 //! Each volume of the mesh has two key slots for its key: one for the bytes, and one for the same key as text
 //! ([`crate::passphrase`]), which boot prompts need.
 
+pub mod disk;
 mod error;
 pub mod key_slots;
 mod lock;

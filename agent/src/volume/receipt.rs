@@ -15,17 +15,15 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::Duration;
 
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::system;
 use keymesh_wire::request::Receipt;
 use serde_json::{Value, json};
 
-use super::lock::Lock;
+use super::lock::{Lock, patiently};
 use super::machine::Machine;
-use super::token;
+use super::{disk, token};
 use crate::luks::header::Header;
 use crate::luks::{Cryptsetup, LuksError};
 
@@ -35,9 +33,6 @@ pub const TYPE: &str = "keymesh-receipt";
 /// Upper limit of the counter. No volume is opened this often, so a higher count was forged to make the counter
 /// overflow.
 const MAX_COUNTER: u64 = 1 << 48;
-
-/// Number of attempts to get a lock that another agent has, and the delay between them.
-const LOCK_ATTEMPTS: (u32, Duration) = (40, Duration::from_millis(50));
 
 /// The receipts of a machine's volumes.
 #[derive(Debug, Default)]
@@ -54,10 +49,11 @@ impl History {
     }
 
     /// Writes the next receipt into the header of `volume`, and returns it. Returns `None` if the header cannot be
-    /// written; the machine then requests its key without a receipt.
+    /// written, or must not be because it is on a member of a RAID; the machine then requests its key without a receipt.
     pub fn write_next(&self, volume: &Path) -> Option<Receipt> {
         let cryptsetup = Cryptsetup::find().ok()?;
         let uuid = cryptsetup.header(volume).ok()?.uuid;
+        disk::refuse_raid_member(volume).ok()?;
         let _locks = lock(volume, &uuid)?;
         // A snapshot has the same id as its original, which may be open.
         let open: Vec<PathBuf> =
@@ -147,16 +143,7 @@ fn write_receipt(cryptsetup: &Cryptsetup, volume: &Path, receipt: &Receipt) -> R
 
 /// Locks the key slots of the volume at this path, and the receipts of all its copies.
 fn lock(volume: &Path, uuid: &str) -> Option<[Lock; 2]> {
-    let patiently = |take: &dyn Fn() -> io::Result<Option<Lock>>| {
-        (0..LOCK_ATTEMPTS.0).find_map(|_| {
-            let lock = take().ok()?;
-            if lock.is_none() {
-                thread::sleep(LOCK_ATTEMPTS.1);
-            }
-            lock
-        })
-    };
-    Some([patiently(&|| Lock::take(volume))?, patiently(&|| Lock::of_receipts(uuid))?])
+    Some([patiently(|| Lock::take(volume)).ok()??, patiently(|| Lock::of_receipts(uuid)).ok()??])
 }
 
 fn json_token(receipt: &Receipt) -> Value {

@@ -12,6 +12,7 @@ use super::roles::Roles;
 use super::token;
 use crate::luks::{Activation, Credential, Cryptsetup, LuksError};
 use crate::passphrase::Passphrase;
+use crate::shell;
 
 /// A data key in both forms that open key slots.
 pub struct Forms<'a> {
@@ -101,8 +102,8 @@ pub fn open(
         Err(error) => return Err(error.into()),
     }
     let damaged = forms.damaged(cryptsetup, volume)?;
+    let repair = format!("`keymesh-agent volume rotate --file {}` replaces it", shell::path(volume));
     let volume = volume.display();
-    let repair = format!("`keymesh-agent volume rotate --file {volume}` replaces it");
     let what = match &damaged[..] {
         [] if is_usual => return Ok(None),
         [] => "has lost a key slot of the mesh's key".to_owned(),

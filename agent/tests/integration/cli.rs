@@ -3,13 +3,15 @@
 use std::process::Command;
 use std::time::Duration;
 
-use keymesh_wire::api::{Enrol, Enrolled};
+use keymesh_wire::api::{Enrol, Enrolled, NodeInfo};
 use keymesh_wire::body::InstanceFacts;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::Code;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::request::EnrolmentRequest;
+use keymesh_wire::suite::LEVEL;
 use keymesh_wire::ticket::TicketFile;
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{Millis, WallTime};
 use serde_json::Value;
 
 use crate::fake::{self, FakeNode, Reply, identity};
@@ -120,4 +122,21 @@ fn creates_an_identity_once_and_suggests_that_if_it_is_missing() {
     assert_eq!(status(&agent.run(&["identity", "show", "--mesh", "ten_00"])), 2);
     let none = agent.run(&["status"]);
     assert_eq!(status(&none), 2, "{}", stderr(&none));
+}
+
+#[test]
+fn status_warns_if_the_clock_differs_from_a_nodes() {
+    let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a")]);
+    for (ahead, warnings) in [(0, 0), (3600, 1)] {
+        let statements = statements.clone();
+        let node = FakeNode::start(&identity(1), move |talk, call, body| match call {
+            "GET /v1/node" => {
+                let (node, time) = (NodeId::from_bytes([1; 32]), crate::system::wall().plus(Millis::seconds(ahead)));
+                Reply::ok(&NodeInfo { mesh, node, level: LEVEL, time, version: String::new() })
+            }
+            _ => talk.honest(call, body, &statements),
+        });
+        let (code, shown) = Agent::new(mesh, &[&node]).json(&["status"]);
+        assert_eq!((code, shown["warnings"].as_array().map(Vec::len)), (0, Some(warnings)), "{shown}");
+    }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::{Cryptsetup, LuksError};
+use keymesh_agent::shell;
 use keymesh_agent::volume::key_slots::{self, KeySlotEditor, Owner};
 use keymesh_agent::volume::{VolumeError, token};
 use keymesh_client::passphrase_input;
@@ -45,9 +46,10 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     let passphrase = read(file, options.key_file.as_deref())?;
     // Check the passphrase before requesting the key, so that a typing error causes no release.
     let found = opening(&cryptsetup, file, &passphrase);
-    let opening = match found {
+    let (slot, opening) = match found {
         // The command that removed the passphrase was interrupted afterwards, or runs a second time.
         Err(_) if complete.is_some() && options.remove_old && !has_others(&header) => {
+            settings.warn(only_the_mesh_opens(file, &header));
             let text = format!("{key} already opens {}, and no passphrase is left to remove", path(file));
             let json = json!({ "file": path_json(file), "key": key, "removed": [], "changed": false });
             return Ok(Report::new(text, json, settings.warnings));
@@ -66,13 +68,9 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
         let removed = slots.remove(&(&opening).into(), &got.key)?;
         text.push_str("\nthe passphrase no longer opens it");
         json["removed"] = removed.into();
-        if !opens_without_mesh(&key_slots::adoptable(&cryptsetup, file)?) {
-            settings.warn(vec![format!(
-                "without the mesh, nothing opens {0} any more; add a recovery passphrase: keymesh-agent volume recovery --file \
-                 {0}",
-                path(file)
-            )]);
-        }
+        settings.warn(only_the_mesh_opens(file, &cryptsetup.header(file)?));
+    } else if !cryptsetup.header(file)?.slots.contains_key(&slot) {
+        text.push_str("\nthe passphrase no longer opens it, because its key slot was retired");
     } else {
         text.push_str("\nthe passphrase still opens it; --remove-old removes it");
     }
@@ -102,9 +100,17 @@ fn has_others(header: &Header) -> bool {
     key_slots::owners(header).iter().any(|(_, owner)| matches!(owner, Owner::Other(_)))
 }
 
-fn opens_without_mesh(header: &Header) -> bool {
+/// Returns a warning if all key slots belong to the mesh.
+fn only_the_mesh_opens(file: &Path, header: &Header) -> Option<String> {
     let opens = |owner: &Owner| matches!(owner, Owner::Recovery | Owner::Other(_));
-    key_slots::owners(header).iter().any(|(_, owner)| opens(owner))
+    (!key_slots::owners(header).iter().any(|(_, owner)| opens(owner))).then(|| {
+        format!(
+            "without the mesh, nothing opens {} any more; add a recovery passphrase: keymesh-agent volume recovery \
+             --file {}",
+            path(file),
+            shell::path(file)
+        )
+    })
 }
 
 /// Reads a passphrase of the volume at `file`, from `key_file` or the terminal.
@@ -116,16 +122,17 @@ pub(super) fn read(file: &Path, key_file: Option<&Path>) -> Result<SecretBytes, 
     Ok(read?)
 }
 
-/// Returns the bytes that open the volume: the given passphrase, one of its other [`passphrase_input::spellings`], or the
-/// passphrase with a line end. `cryptsetup` includes the line end if it reads a passphrase from a file.
-pub(super) fn opening(cryptsetup: &Cryptsetup, file: &Path, given: &SecretBytes) -> Result<SecretBytes, Failure> {
+/// Returns a key slot and the bytes that open it: the given passphrase, one of its other
+/// [`passphrase_input::spellings`], or the passphrase with a line end. `cryptsetup` includes the line end if it reads a
+/// passphrase from a file.
+pub(super) fn opening(cryptsetup: &Cryptsetup, file: &Path, given: &SecretBytes) -> Result<(u8, SecretBytes), Failure> {
     let with_line_end = SecretBytes::build(given.len() + 1, |out| {
         out[..given.len()].copy_from_slice(given.expose_secret());
         out[given.len()] = b'\n';
     });
     for spelling in passphrase_input::spellings(given).into_iter().chain([with_line_end]) {
         match cryptsetup.slot_of(file, &(&spelling).into(), None) {
-            Ok(_) => return Ok(spelling),
+            Ok(slot) => return Ok((slot, spelling)),
             Err(LuksError::WrongKey { .. }) => {}
             Err(error) => return Err(error.into()),
         }

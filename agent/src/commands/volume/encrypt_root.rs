@@ -3,6 +3,7 @@
 //! The root is not touched until the mesh has released the key and the recovery passphrase was tested with the new
 //! header.
 
+mod repeat;
 mod resume;
 mod saved_plan;
 
@@ -12,30 +13,31 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_agent::config::KeyName;
-use keymesh_agent::keys::Class;
+use keymesh_agent::keys::{Class, ReleasedKey};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::crypttab;
 use keymesh_agent::quorum::RootPin;
 use keymesh_agent::volume::machine::Machine;
+use keymesh_agent::volume::root::ROOM;
 use keymesh_agent::volume::root::plan::{self, Plan, Sealed, Stage};
 use keymesh_agent::volume::root::survey::{Boot, HeaderSpace, Root};
-use keymesh_agent::volume::root::{ROOM, shrink};
 use keymesh_agent::volume::{Token, VolumeError};
 use keymesh_client::data_key::DataKey;
 use keymesh_client::recovery::Passphrase;
 use keymesh_client::system;
+use keymesh_wire::ids::KeyId;
 use keymesh_wire::request::Receipt;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::opener::{checked_key, fields};
-use super::recovery::hand_over;
+use super::recovery::{check_new, hand_over};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::initramfs::{self, Tool};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path_json, print_stderr};
 use crate::commands::settings::Settings;
-use saved_plan::{folder, unwritten, withdraw, write};
+use saved_plan::{delete, folder, unwritten, withdraw, write};
 
 /// Names under `/dev/mapper` for the root; the first free one is used.
 const NAMES: [&str; 3] = ["root", "cryptroot", "keymesh-root"];
@@ -107,9 +109,14 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
     let left = Plan::read(folder()).map_err(Failure::other)?;
     match left.map(|plan| (plan.stage, plan)) {
         Some((Stage::Prepared, _)) => {
-            return Err(refused("encryption is already prepared; restart the machine, or undo it with --undo"));
+            return Err(refused(
+                "encryption is already prepared; restart the machine. If you do not have the recovery passphrase, run \
+                 `keymesh-agent volume encrypt-root --undo` first, then this command again",
+            ));
         }
-        Some((Stage::Preparing, plan)) if !dry_run => return complete(tool, plan),
+        Some((Stage::Preparing, plan)) if !dry_run => {
+            return repeat::complete(settings, tool, &root, plan, wanted, save);
+        }
         Some((Stage::Withdrawn, _)) if !dry_run => {
             // An initramfs may still contain that plan, so rebuild it before deleting the files that the plan needs.
             print_stderr(&format!(
@@ -117,12 +124,13 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
                 tool.command()
             ));
             initramfs::rebuild(tool)?;
-            fs::remove_dir_all(folder()).map_err(unwritten)?;
+            delete()?;
         }
         Some(_) | None => {}
     }
     if let Some(save) = save {
         check_place(&root, save)?;
+        check_new(save)?;
     }
     let key = checked_key(&mut settings, wanted)?;
     settings.warn(root.plain_swap.as_ref().map(|swap| {
@@ -131,17 +139,10 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
             swap.display()
         )
     }));
-    let facts = json!({
-        "device": path_json(&root.partition.device),
-        "bytes": root.partition.bytes,
-        "grows": root.room == HeaderSpace::Behind,
-        "shrinks": root.room == HeaderSpace::Inside,
-        "moves_boot": matches!(root.boot, Boot::Inside(_)),
-    });
     let changes = describe(&root, tool);
     if dry_run {
         let text = format!("{changes}\nNothing was changed");
-        return Ok(Report::new(text, json!({ "changed": false, "root": facts }), settings.warnings));
+        return Ok(Report::new(text, json!({ "changed": false, "root": facts(&root) }), settings.warnings));
     }
     print_stderr(&changes);
 
@@ -159,6 +160,11 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
     }
     write(&plan)?;
     make_initramfs(tool, plan)?;
+    Ok(prepared(settings, &root, key, got, save))
+}
+
+/// Reports that the next restart encrypts the root.
+fn prepared(mut settings: Settings, root: &Root, key: KeyId, got: ReleasedKey, save: Option<&Path>) -> Report {
     let recovery = match save {
         Some(save) => {
             format!("The recovery passphrase is in {}. Copy it off this machine before you restart it", save.display())
@@ -169,20 +175,26 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
                 .to_owned()
         }
     };
-    let text = format!("{recovery}.\n{RESTART}");
     let mut json = release_json(key, &got);
     json["changed"] = true.into();
-    json["root"] = facts;
+    json["root"] = facts(root);
     json["saved"] = json!(save.map(path_json));
     settings.warn(got.warnings);
-    Ok(Report::new(text, json, settings.warnings))
+    Report::new(format!("{recovery}.\n{RESTART}"), json, settings.warnings)
 }
 
-/// Rejects a file for the recovery passphrase that exists, or that is on the disk that the passphrase opens.
+fn facts(root: &Root) -> Value {
+    json!({
+        "device": path_json(&root.partition.device),
+        "bytes": root.partition.bytes,
+        "grows": root.room == HeaderSpace::Behind,
+        "shrinks": root.room == HeaderSpace::Inside,
+        "moves_boot": matches!(root.boot, Boot::Inside(_)),
+    })
+}
+
+/// Rejects a file for the recovery passphrase that is on the disk that the passphrase opens.
 fn check_place(root: &Root, save: &Path) -> Result<(), Failure> {
-    if save.symlink_metadata().is_ok() {
-        return Err(refused(format!("{} already exists; name another file with --save", save.display())));
-    }
     let is_on_disk = Machine::default().would_store(&root.partition.disk, save);
     if is_on_disk.map_err(|error| refused(format!("cannot save to {}: {error}", save.display())))? {
         return Err(refused(format!(
@@ -203,20 +215,6 @@ fn make_initramfs(tool: Tool, plan: Plan) -> Result<(), Failure> {
         // After a failure, no initramfs may contain the plan, not even that of the next kernel.
         Err(error) => withdraw(plan).and(Err(error)),
     }
-}
-
-/// Completes a run that was interrupted after it had shown or saved the recovery passphrase.
-fn complete(tool: Tool, plan: Plan) -> CommandResult {
-    print_stderr(&format!(
-        "an earlier run was interrupted; rebuilding the initramfs with its plan ({})",
-        tool.command()
-    ));
-    make_initramfs(tool, plan)?;
-    let text = format!(
-        "The recovery passphrase is the one that the earlier run showed or saved. If you do not have it, run this with \
-         --undo and start again.\n{RESTART}"
-    );
-    Ok(Report::new(text, json!({ "changed": true }), Vec::new()))
 }
 
 /// Describes what will be changed, and when.
@@ -318,8 +316,7 @@ fn undo_preparation() -> CommandResult {
     print_stderr(&format!("rebuilding the initramfs without the plan ({}); this takes a while", tool.command()));
     withdraw(plan)?;
     initramfs::rebuild(tool)?;
-    fs::remove_dir_all(folder()).map_err(|error| Failure::other(format!("cannot remove {}: {error}", plan::FOLDER)))?;
-    shrink::clean_up(Path::new("/boot"));
+    delete()?;
     Ok(Report::new(
         "the root stays unencrypted, and the recovery passphrase is void",
         json!({ "changed": true }),

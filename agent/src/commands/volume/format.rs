@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::volume::{NewVolume, Token};
+use keymesh_agent::space;
+use keymesh_agent::volume::{NewVolume, Token, disk};
 use serde_json::json;
 
 use super::opener::{checked_key, fields};
@@ -25,8 +26,13 @@ pub(super) fn format(common: &Common, file: &Path, wanted: &WantedKey, size: u64
     };
     let token = Token::new(fields(&settings, key, &got)?);
     place.format(&cryptsetup, &got.key, &token)?;
+    disk::record_size(&cryptsetup, file);
+    let uuid = cryptsetup.header(file)?.uuid;
     let (shown_file, version, class) = (file.display(), got.version, got.class());
     let mut text = format!("formatted {shown_file}\n  key      {key}\n  version  {version}\n  class    {class}");
+    if !file.is_file() {
+        let _ = write!(text, "\n  device   /dev/disk/by-uuid/{uuid}");
+    }
     if let (Some(root), None) = (got.root, wanted.root_public) {
         let _ = write!(
             text,
@@ -36,6 +42,8 @@ pub(super) fn format(common: &Common, file: &Path, wanted: &WantedKey, size: u64
     let mut json = release_json(key, &got);
     json["file"] = path_json(file);
     json["token"] = json!(token);
+    json["uuid"] = uuid.into();
+    settings.warn(space::warning(file));
     settings.warn(got.warnings);
     Ok(Report::new(text, json, settings.warnings))
 }

@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::path::Path;
 
-use keymesh_agent::device;
 use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::volume::disk;
 use keymesh_agent::volume::machine::{Machine, Mapping};
+use keymesh_agent::{device, shell, space};
 use serde_json::json;
 
 use super::opener::Opener;
@@ -23,7 +24,11 @@ pub(super) fn grow(common: &Common, which: &OpenVolume, size: Option<u64>) -> Co
     let mapping = which.find(&machine)?;
     let file = which.file.as_ref().or(mapping.as_ref().and_then(|mapping| mapping.on.as_ref()));
     if let (Some(size), Some(file)) = (size, file) {
+        disk::refuse_raid_member(file)?;
+        // Zeros at the end would hide that data is missing there.
+        disk::refuse_short(file, &Cryptsetup::find()?.header(file)?)?;
         enlarge(file, size)?;
+        settings.warn(space::warning(file));
     }
     let Some(mapping) = mapping else {
         let file = which.file.as_deref().unwrap_or(Path::new(""));
@@ -35,6 +40,7 @@ pub(super) fn grow(common: &Common, which: &OpenVolume, size: Option<u64>) -> Co
     let got = Opener::get(&mut settings, &cryptsetup, &on)?.got;
     let before = size_of(&machine, &mapping)?;
     cryptsetup.resize(&mapping.name, &got.key)?;
+    disk::record_size(&cryptsetup, &on);
     let after = size_of(&machine, &mapping)?;
     settings.warn(got.warnings);
     let mut json = json!({ "name": mapping.name, "bytes": after, "bytes_before": before });
@@ -42,7 +48,7 @@ pub(super) fn grow(common: &Common, which: &OpenVolume, size: Option<u64>) -> Co
         Some((format, place)) => (Some(format), Some(path(&place))),
         None => (device::format(&device), None),
     };
-    let next = next_step(format.as_deref(), &path(&device), place.as_deref());
+    let next = next_step(format.as_deref(), &shell::path(&device), place.as_deref());
     json["next"] = next.clone().into();
     let text = match before == after {
         true => format!("{} already uses its whole device. If its content does not, {next}", path(&device)),
@@ -56,7 +62,7 @@ pub(super) fn grow(common: &Common, which: &OpenVolume, size: Option<u64>) -> Co
 fn next_step(format: Option<&str>, device: &str, place: Option<&str>) -> String {
     // These file systems can only grow while they are mounted.
     let mounted = |command: &str| match place {
-        Some(place) => format!("run: {command} '{place}'"),
+        Some(place) => format!("run: {command} {}", shell::quoted(place)),
         None => format!("mount it and run: {command} MOUNTPOINT"),
     };
     match format {

@@ -25,7 +25,7 @@ use opening::OpenVolume;
 pub enum Volume {
     /// Create a LUKS2 volume that a key of the mesh opens
     Format {
-        /// Create the volume in this file or block device
+        /// Create the volume in this file or block device; name a disk by its link in /dev/disk/by-id
         #[arg(long, value_name = "PATH")]
         file: PathBuf,
         #[command(flatten)]

@@ -4,11 +4,11 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keymesh_agent::config;
-use keymesh_agent::device;
+use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::{Activation, Cryptsetup};
 use keymesh_agent::volume::machine::{Machine, Mapping};
-use keymesh_agent::volume::{self, slots};
+use keymesh_agent::volume::{self, VolumeError, disk, slots};
+use keymesh_agent::{config, device, shell, space};
 use serde_json::json;
 
 use super::opener::Opener;
@@ -35,12 +35,15 @@ impl OpenVolume {
     pub(super) fn find(&self, machine: &Machine) -> Result<Option<Mapping>, Failure> {
         if let Some(file) = &self.file {
             let header = Cryptsetup::find()?.header(file)?;
-            return Ok(machine.opened_from(file, &header.uuid));
+            let is_its_rest = |mapping: &Mapping| mapping.is_detached && mapping.uuid == header.uuid;
+            return Ok(machine
+                .opened_from(file, &header.uuid)
+                .or_else(|| machine.mappings().into_iter().find(is_its_rest)));
         }
         let name = self.name.as_deref().unwrap_or_default();
         let name = name.strip_prefix("/dev/mapper/").unwrap_or(name);
         let missing = || {
-            let open: Vec<String> = machine.mappings().into_iter().map(|mapping| mapping.name).collect();
+            let open: Vec<String> = machine.mappings().into_iter().map(|mapping| shell::word(mapping.name)).collect();
             let open = if open.is_empty() {
                 "no volume is open".to_owned()
             } else {
@@ -58,45 +61,81 @@ pub(super) fn open(common: &Common, file: &Path, name: &str, how: Activation) ->
     let cryptsetup = Cryptsetup::find()?;
     let machine = Machine::default();
     let refused = |text: String| Err(Failure::new(Status::Refused, text));
-    match machine.opened_from(file, &cryptsetup.header(file)?.uuid) {
+    let header = checked_header(&mut settings, &cryptsetup, file, Some(name), how)?;
+    match machine.opened_from(file, &header.uuid) {
         Some(mapping) if mapping.suspended => {
-            let name = mapping.name;
             return refused(format!(
-                "{} is open as /dev/mapper/{name} and suspended; run `keymesh-agent volume resume {name}`",
-                path(file)
+                "{} and suspended; run {}",
+                is_open(file, &mapping.name),
+                resume_command(&mapping)
             ));
         }
-        Some(mapping) if mapping.name == name => {
-            let text = format!("{} is already open as /dev/mapper/{name}", path(file));
+        Some(mapping) if mapping.is_named(name) => {
+            note_use(&mut settings, &cryptsetup, file, how);
+            let text = format!("{} is already open as {}", path(file), path(&device_of(&mapping)));
             return Ok(Report::new(text, json!({ "file": path_json(file), "name": name }), settings.warnings));
         }
-        Some(mapping) => return refused(format!("{} is open as /dev/mapper/{}", path(file), mapping.name)),
+        Some(mapping) => return refused(format!("{} is open as {}", path(file), path(&device_of(&mapping)))),
         None => {}
     }
     if let Some(other) = machine.named(name) {
-        let on = other.on.map_or_else(String::new, |on| format!(", on {}", path(&on)));
-        return refused(format!("/dev/mapper/{name} is another volume{on}; use another name"));
+        let what = if other.uuid == header.uuid { "a copy of this volume" } else { "another volume" };
+        let on = other.on.as_ref().map_or_else(String::new, |on| format!(", on {}", path(on)));
+        return refused(format!("{} is {what}{on}; use another name", path(&device_of(&other))));
     }
-    let Opener { number, token, got } = Opener::get(&mut settings, &cryptsetup, file)?;
-    settings.warn(slots::open(&cryptsetup, file, Some(name), &got.key, &number, how)?);
-    volume::forget_interruption(&cryptsetup, file);
-    let mut json = release_json(token.key, &got);
-    json["file"] = path_json(file);
-    json["name"] = name.into();
-    settings.warn(got.warnings);
-    Ok(Report::new(format!("{} is open as /dev/mapper/{name}", path(file)), json, settings.warnings))
+    open_or_test(settings, &cryptsetup, file, Some(name), how)
 }
 
 /// Opens a volume, or tests whether its key opens it.
 pub(super) fn unlock(common: &Common, file: &Path, name: Option<&str>) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
-    let Opener { number, token, got } = Opener::get(&mut settings, &cryptsetup, file)?;
-    settings.warn(slots::open(&cryptsetup, file, name, &got.key, &number, Activation::default())?);
+    checked_header(&mut settings, &cryptsetup, file, name, Activation::default())?;
+    open_or_test(settings, &cryptsetup, file, name, Activation::default())
+}
+
+/// Reads the header of a volume that is to be opened, after checking that the whole volume is there and that no rest of
+/// a detached one has its name. A volume that is opened read-only need not be whole, so that its data can be rescued.
+fn checked_header(
+    settings: &mut Settings,
+    cryptsetup: &Cryptsetup,
+    file: &Path,
+    name: Option<&str>,
+    how: Activation,
+) -> Result<Header, Failure> {
+    let mut check = |checked: Result<(), VolumeError>| match checked {
+        Err(error) if how.read_only => {
+            settings.warn(Some(error.to_string()));
+            Ok(())
+        }
+        checked => checked,
+    };
+    check(disk::refuse_raid_member(file))?;
+    let header = cryptsetup.header(file)?;
+    check(disk::refuse_short(file, &header))?;
+    let machine = Machine::default();
+    for dead in machine.mappings().iter().filter(|mapping| mapping.is_detached) {
+        if name.is_some_and(|name| dead.is_named(name)) {
+            return Err(Failure::new(Status::Refused, detached(&machine, dead)));
+        }
+        settings.warn((dead.uuid == header.uuid).then(|| detached(&machine, dead)));
+    }
+    Ok(header)
+}
+
+fn open_or_test(
+    mut settings: Settings,
+    cryptsetup: &Cryptsetup,
+    file: &Path,
+    name: Option<&str>,
+    how: Activation,
+) -> CommandResult {
+    let Opener { number, token, got } = Opener::get(&mut settings, cryptsetup, file)?;
+    settings.warn(slots::open(cryptsetup, file, name, &got.key, &number, how)?);
     let text = match name {
         Some(name) => {
-            volume::forget_interruption(&cryptsetup, file);
-            format!("{} is open as /dev/mapper/{name}", file.display())
+            note_use(&mut settings, cryptsetup, file, how);
+            is_open(file, name)
         }
         None => format!("the key from {} opens {}", got.address, file.display()),
     };
@@ -105,6 +144,37 @@ pub(super) fn unlock(common: &Common, file: &Path, name: Option<&str>) -> Comman
     json["name"] = json!(name);
     settings.warn(got.warnings);
     Ok(Report::new(text, json, settings.warnings))
+}
+
+/// Notes in the header of an open volume that its whole device may contain data.
+fn note_use(settings: &mut Settings, cryptsetup: &Cryptsetup, file: &Path, how: Activation) {
+    if !how.read_only {
+        volume::forget_interruption(cryptsetup, file);
+        disk::record_size(cryptsetup, file);
+        settings.warn(space::warning(file));
+    }
+}
+
+/// Says that a volume is open, with its name as the device mapper spells it.
+fn is_open(file: &Path, name: &str) -> String {
+    let mapping = Machine::default().named(name);
+    format!("{} is open as /dev/mapper/{}", path(file), mapping.as_ref().map_or(name, |mapping| &mapping.name))
+}
+
+fn resume_command(mapping: &Mapping) -> String {
+    format!("`keymesh-agent volume resume {}`", shell::word(&mapping.name))
+}
+
+/// Explains what to do with a volume whose disk was detached while it was open.
+pub(super) fn detached(machine: &Machine, mapping: &Mapping) -> String {
+    let unmount = machine.mounted(mapping).map(|(_, place)| format!("umount {} && ", shell::path(place)));
+    format!(
+        "the disk of {} was detached while the volume was open, so it no longer works; run `{}keymesh-agent volume close \
+         {}`, then open it again and check its file system",
+        path(&device_of(mapping)),
+        unmount.unwrap_or_default(),
+        shell::word(&mapping.name)
+    )
 }
 
 /// Closes a volume. Succeeds if it is already closed.
@@ -133,9 +203,9 @@ pub(super) fn suspend(common: &Common, which: &OpenVolume) -> CommandResult {
         machine.suspend(&Cryptsetup::find()?, &mapping, &needed)?;
     }
     let text = format!(
-        "{} is suspended; programs that use it wait until you run `keymesh-agent volume resume {}`",
+        "{} is suspended; programs that use it wait until you run {}",
         path(&device_of(&mapping)),
-        mapping.name
+        resume_command(&mapping)
     );
     Ok(Report::new(text, json!({ "name": mapping.name, "suspended": true }), settings.warnings))
 }
@@ -144,11 +214,11 @@ pub(super) fn suspend(common: &Common, which: &OpenVolume) -> CommandResult {
 pub(super) fn resume(common: &Common, which: &OpenVolume) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let Some(mapping) = which.find(&Machine::default())? else { return Ok(closed(which, settings)) };
-    let text = format!("{} is active", path(&device_of(&mapping)));
+    let (on, text) = (device_below(&mapping)?, format!("{} is active", path(&device_of(&mapping))));
     if !mapping.suspended {
         return Ok(Report::new(text, json!({ "name": mapping.name, "suspended": false }), settings.warnings));
     }
-    let (cryptsetup, on) = (Cryptsetup::find()?, device_below(&mapping)?);
+    let cryptsetup = Cryptsetup::find()?;
     let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, &on)?;
     cryptsetup.resume(&mapping.name, &got.key)?;
     let mut json = release_json(token.key, &got);
@@ -182,6 +252,5 @@ pub(super) fn device_of(mapping: &Mapping) -> PathBuf {
 
 /// Returns the device or file that contains an open volume.
 pub(super) fn device_below(mapping: &Mapping) -> Result<PathBuf, Failure> {
-    let missing = || format!("cannot find the device that contains {}", path(&device_of(mapping)));
-    mapping.on.clone().ok_or_else(|| Failure::other(missing()))
+    mapping.on.clone().ok_or_else(|| Failure::other(detached(&Machine::default(), mapping)))
 }

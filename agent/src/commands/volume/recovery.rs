@@ -4,7 +4,9 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::volume::key_slots::{self, KeySlotEditor};
+use keymesh_agent::luks::header::Header;
+use keymesh_agent::luks::marks::Purpose;
+use keymesh_agent::volume::key_slots::{self, KeySlotEditor, Owner};
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::roles::Roles;
 use keymesh_agent::volume::slots::Forms;
@@ -56,24 +58,13 @@ pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> Comma
         )));
     }
     // An earlier run may have been interrupted after it saved the passphrase.
-    let saved = match &options.save {
-        Some(save) if save.symlink_metadata().is_ok() => Some(saved_before(&cryptsetup, file, save)?),
-        _ => None,
-    };
+    let saved = options.save.as_deref().map(|save| saved_before(&cryptsetup, file, save)).transpose()?.flatten();
     let saved_slot = saved.as_ref().map(|(slot, _)| *slot);
-    match (Roles::read(&header).recovery, &options.save) {
-        (Some(slot), _) if !options.replace && saved_slot != Some(slot) => {
-            let text = "already has a recovery passphrase in key slot";
-            let text = format!("{} {text} {slot}; replace it with --replace", path(file));
-            return Err(Failure::new(Status::Refused, text));
-        }
-        (Some(slot), Some(save)) if options.replace && saved_slot == Some(slot) => return Err(exists(save)),
-        _ => {}
-    }
+    check_replacement(file, &header, options, saved_slot)?;
     let by = match &options.key_file {
         Some(key_file) => {
             let given = adopt::read(file, Some(key_file))?;
-            let opening = adopt::opening(&cryptsetup, file, &given)?;
+            let (_, opening) = adopt::opening(&cryptsetup, file, &given)?;
             settings.warn(adopt::line_end_hint(&given, &opening));
             ExistingSecret::Passphrase(opening)
         }
@@ -92,6 +83,8 @@ pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> Comma
         }
     };
     let slots = KeySlotEditor::begin(&cryptsetup, file)?;
+    // Another agent may have added a recovery passphrase while this one waited for the key.
+    check_replacement(file, &cryptsetup.header(file)?, options, saved_slot)?;
     let (slot, passphrase) = match saved {
         Some(saved) => saved,
         None => {
@@ -123,16 +116,57 @@ pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> Comma
     Ok(Report::new(text, json, settings.warnings))
 }
 
-/// Returns the passphrase in `save` and the key slot that it opens, if it is a recovery passphrase of this volume.
-fn saved_before(cryptsetup: &Cryptsetup, file: &Path, save: &Path) -> Result<(u8, Passphrase), Failure> {
-    let text = passphrase_input::from_file(save).map_err(|_| exists(save))?;
-    let passphrase = Passphrase::read(&text).map_err(|_| exists(save))?;
-    let slot = cryptsetup.slot_of(file, &(&passphrase).into(), None).map_err(|_| exists(save))?;
-    Ok((slot, passphrase))
+/// Refuses to replace a recovery passphrase without `--replace`, and to call the current one a replacement. `saved` is
+/// the key slot that the passphrase in the file of `--save` opens.
+fn check_replacement(file: &Path, header: &Header, options: &Options, saved: Option<u8>) -> Result<(), Failure> {
+    let is_replaced =
+        |(slot, owner): &(u8, Owner)| *owner == Owner::Retired && header.slots[slot].purpose == Some(Purpose::Recovery);
+    let is_interrupted = key_slots::owners(header).iter().any(is_replaced);
+    match (Roles::read(header).recovery, &options.save) {
+        (Some(slot), _) if !options.replace && saved != Some(slot) => {
+            let text = "already has a recovery passphrase in key slot";
+            Err(Failure::new(Status::Refused, format!("{} {text} {slot}; replace it with --replace", path(file))))
+        }
+        (Some(slot), Some(save)) if options.replace && saved == Some(slot) && !is_interrupted => Err(exists(save)),
+        _ => Ok(()),
+    }
 }
 
-fn exists(save: &Path) -> Failure {
+/// Returns the passphrase in `save` and the key slot that it opens, or `None` if the file does not exist. Refuses a file
+/// with other content than a recovery passphrase of this volume that is not being removed.
+fn saved_before(cryptsetup: &Cryptsetup, file: &Path, save: &Path) -> Result<Option<(u8, Passphrase)>, Failure> {
+    let Some(passphrase) = read_saved(save)? else { return Ok(None) };
+    let slot = cryptsetup.slot_of(file, &(&passphrase).into(), None).map_err(|_| exists(save))?;
+    if Roles::read(&cryptsetup.header(file)?).retired.contains(&slot) {
+        return Err(exists(save));
+    }
+    Ok(Some((slot, passphrase)))
+}
+
+/// Returns the recovery passphrase in the file `save`, or `None` if that does not exist and can be created.
+pub(super) fn read_saved(save: &Path) -> Result<Option<Passphrase>, Failure> {
+    if save.symlink_metadata().is_err() {
+        return check_new(save).map(|()| None);
+    }
+    let text = save.is_file().then(|| passphrase_input::from_file(save).ok()).flatten();
+    text.and_then(|text| Passphrase::read(&text).ok()).map(Some).ok_or_else(|| exists(save))
+}
+
+/// Checks that `save` can be created, so that a mistake causes no release and no change.
+pub(in crate::commands) fn check_new(save: &Path) -> Result<(), Failure> {
+    if save.symlink_metadata().is_ok() {
+        return Err(exists(save));
+    }
+    AtomicFile::create(save).map(drop).map_err(|error| unwritten(Some(save), &error))
+}
+
+pub(super) fn exists(save: &Path) -> Failure {
     Failure::new(Status::Refused, format!("{} already exists; name another file with --save", path(save)))
+}
+
+fn unwritten(save: Option<&Path>, error: &io::Error) -> Failure {
+    let to = save.map_or("standard output".to_owned(), path);
+    Failure::other(format!("cannot write the recovery passphrase to {to}: {error}"))
 }
 
 /// Saves a new recovery passphrase to the file `save`, or shows it on standard output.
@@ -141,10 +175,7 @@ pub(in crate::commands) fn hand_over(save: Option<&Path>, passphrase: &Passphras
         Some(save) => write_new(save, passphrase),
         None => show(passphrase),
     };
-    handed_over.map_err(|error| {
-        let to = save.map_or("standard output".to_owned(), path);
-        Failure::other(format!("cannot write the recovery passphrase to {to}: {error}"))
-    })
+    handed_over.map_err(|error| unwritten(save, &error))
 }
 
 /// Writes the passphrase to a new file that only its owner can read. It has no line end, so that the file can be a key

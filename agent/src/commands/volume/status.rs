@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use keymesh_agent::keys::Class;
 use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::luks::marks::Purpose;
 use keymesh_agent::prompts::header;
+use keymesh_agent::shell;
 use keymesh_agent::volume::key_slots::{self, Owner};
 use keymesh_agent::volume::machine::{Found, Machine};
 use keymesh_agent::volume::root::plan;
@@ -16,6 +18,7 @@ use keymesh_wire::ids::VersionId;
 use serde_json::{Value, json};
 
 use super::opener::{configure, newest, next_receipt};
+use super::opening::detached;
 use crate::commands::failure::{Failure, Status};
 use crate::commands::options::Common;
 use crate::commands::report::{CommandResult, Report, path, path_json, texts};
@@ -90,7 +93,7 @@ fn describe_volume(
     let header = cryptsetup.header(file)?;
     let mapping = Machine::default().opened_from(file, &header.uuid);
     let newest = newest(&token)?;
-    let mut text = path(file);
+    let (mut text, argument) = (path(file), shell::path(file));
     if let Some(mapping) = &mapping {
         let suspended = if mapping.suspended { ", suspended" } else { "" };
         let _ = write!(text, ", open as /dev/mapper/{}{suspended}", mapping.name);
@@ -98,7 +101,7 @@ fn describe_volume(
     let _ = write!(text, "\n  key      {}\n  version  {}", token.key, token.key_version);
     match &newest {
         Some(Newest { version, .. }) if *version != token.key_version => {
-            let _ = write!(text, "\n  newer    {version}; run `keymesh-agent volume rotate --file {}`", path(file));
+            let _ = write!(text, "\n  newer    {version}; run `keymesh-agent volume rotate --file {argument}`");
         }
         Some(_) => text.push_str(", the newest"),
         None => {}
@@ -111,11 +114,11 @@ fn describe_volume(
     for (slot, owner) in &owners {
         let _ = write!(text, "\n  slot {slot:<3} {}", owner_text(owner));
         if is_damaged(slot, owner) == Some(true) {
-            let _ = write!(text, ", damaged; `keymesh-agent volume rotate --file {}` replaces it", path(file));
+            let _ = write!(text, ", damaged; `keymesh-agent volume rotate --file {argument}` replaces it");
         }
     }
     if !owners.iter().any(|(_, owner)| *owner == Owner::Recovery) {
-        let _ = write!(text, "\n  no recovery passphrase; run `keymesh-agent volume recovery --file {}`", path(file));
+        let _ = write!(text, "\n  no recovery passphrase; run `keymesh-agent volume recovery --file {argument}`");
     }
     text.push('\n');
     let slots: Vec<Value> =
@@ -157,7 +160,11 @@ fn owner_text(owner: &Owner) -> String {
         Owner::Bytes => "the mesh's key".to_owned(),
         Owner::Text => "the mesh's key as text, for boot prompts".to_owned(),
         Owner::Recovery => "the recovery passphrase".to_owned(),
-        Owner::Retired => "an earlier key of the mesh; `volume rotate` removes it".to_owned(),
+        Owner::Retired => "an earlier key or passphrase; `volume rotate` removes it".to_owned(),
+        Owner::Unfinished(Purpose::Key) => {
+            "left by an interrupted `volume adopt` or `volume rotate`; run it again".to_owned()
+        }
+        Owner::Unfinished(Purpose::Recovery) => "left by an interrupted `volume recovery`; run it again".to_owned(),
         Owner::Other(None) => "another passphrase or key file".to_owned(),
         Owner::Other(Some(kind)) => format!("another: {kind}"),
     }
@@ -169,6 +176,7 @@ fn slot_json(slot: u8, owner: &Owner, damaged: Option<bool>) -> Value {
         Owner::Text => ("key-text", None),
         Owner::Recovery => ("recovery", None),
         Owner::Retired => ("retired", None),
+        Owner::Unfinished(_) => ("unfinished", None),
         Owner::Other(token) => ("other", token.as_ref()),
     };
     json!({ "slot": slot, "owner": name, "token": token, "damaged": damaged })
@@ -176,7 +184,10 @@ fn slot_json(slot: u8, owner: &Owner, damaged: Option<bool>) -> Value {
 
 /// Returns the mesh's volumes on this machine, and a message for the case that there are none.
 fn find(settings: &mut Settings) -> (Vec<Found>, String) {
-    let (found, unread) = Machine::default().volumes();
+    let machine = Machine::default();
+    let dead = machine.mappings().into_iter().filter(|mapping| mapping.is_detached);
+    settings.warn(dead.map(|mapping| detached(&machine, &mapping)));
+    let (found, unread) = machine.volumes();
     let Some(first) = unread.first() else {
         return (found, "no device of this machine contains a volume of the mesh".to_owned());
     };

@@ -102,7 +102,12 @@ impl Space {
         }
         let table = Table::read(disk)?;
         if table.label != "gpt" {
-            return Err(format!("{why} {} has no GUID partition table; create the partition manually", disk.display()));
+            return Err(format!(
+                "{why} {} has a partition table of the type {}, and the agent adds partitions only to a GUID partition \
+                 table; create the partition manually, and mount it at /boot",
+                disk.display(),
+                table.label
+            ));
         }
         table.space(bytes).map(|(start, is_made)| Self { disk: disk.to_owned(), start, is_made }).map_err(|most| {
             format!(

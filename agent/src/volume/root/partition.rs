@@ -14,6 +14,10 @@ const SECTOR: u64 = 512;
 /// Size of the area at the end of a disk that contains the second copy of a partition table.
 pub(super) const RESERVED: u64 = 1 << 20;
 
+/// The reason for refusing an encrypted root. A power cut may have deleted its recovery passphrase from `/run`.
+const ENCRYPTED: &str = "is encrypted already; if you do not have its recovery passphrase, create a new one with \
+    `keymesh-agent volume recovery --replace`";
+
 /// A partition of a disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
@@ -44,9 +48,7 @@ impl Partition {
         if at.join("dm/uuid").exists() {
             let kind = fs::read_to_string(at.join("dm/uuid")).unwrap_or_default();
             let is_encrypted = kind.starts_with("CRYPT-");
-            return Err(
-                if is_encrypted { "is encrypted already" } else { "is on LVM or another device mapper" }.to_owned()
-            );
+            return Err(if is_encrypted { ENCRYPTED } else { "is on LVM or another device mapper" }.to_owned());
         }
         if !at.join("partition").exists() {
             return Err("is not on a partition of a disk".to_owned());
@@ -65,14 +67,16 @@ impl Partition {
         let end = next.unwrap_or(disk_size.saturating_sub(RESERVED / SECTOR));
         let links = fs::read_dir("/dev/disk/by-partuuid").ok()?.flatten();
         let id = links.into_iter().find(|link| link.path().canonicalize().is_ok_and(|real| real == device))?;
+        let (id, number) = (id.file_name().into_string().ok()?, number(at, "partition")?.try_into().ok()?);
+        let end = if is_logical(&id, number) { 0 } else { end };
         Some(Self {
-            id: id.file_name().into_string().ok()?,
+            id,
             start: start * SECTOR,
             bytes: size * SECTOR,
             free: end.saturating_sub(start + size) * SECTOR,
             disk: Path::new("/dev").join(disk.file_name()?),
             disk_bytes: disk_size * SECTOR,
-            number: number(at, "partition")?.try_into().ok()?,
+            number,
             device,
         })
     }
@@ -96,6 +100,12 @@ impl Partition {
             self.device.display()
         ))
     }
+}
+
+/// Returns true for a logical partition of a DOS table, whose ids look like `1a2b3c4d-05`. It cannot grow, because the
+/// extended partition around it would have to grow, too.
+fn is_logical(id: &str, number: u32) -> bool {
+    id.split('-').count() == 2 && number > 4
 }
 
 /// Returns the sysfs directory of a block device.
@@ -125,4 +135,15 @@ pub(super) fn run_accepting(good: &[i32], program: &str, arguments: &[&str], inp
         return Ok(text(&output.stdout));
     }
     Err(fail(format!("{} {} ({})", text(&output.stdout), text(&output.stderr), output.status)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_dos_tables_have_logical_partitions() {
+        assert!(is_logical("1a2b3c4d-05", 5));
+        assert!(!is_logical("1a2b3c4d-04", 4) && !is_logical("0e8b6c3a-6a52-4e0c-9a0c-6f1d1f4c2b11", 5));
+    }
 }

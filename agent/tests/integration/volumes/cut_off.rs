@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use data_encoding::BASE64URL_NOPAD;
@@ -108,4 +109,75 @@ fn the_next_run_keeps_a_recovery_passphrase_that_was_saved() {
     assert_eq!(code, 1, "a new passphrase must not overwrite the old one: {refused}");
     assert!(opens(&file, &saved));
     assert_eq!(setup.owners(&file), ["key", "key-text", "recovery"]);
+}
+
+#[test]
+fn a_repeated_replacement_leaves_only_the_new_recovery_passphrase() {
+    let setup = Setup::new();
+    let (agent, fresh) = (&setup.agent, setup.formatted("fresh"));
+    let [file, old, new] = ["data.img", "old", "new"].map(|name| agent.path(name));
+    assert_eq!(agent.json(&["volume", "recovery", "--file", &fresh, "--save", &old]).0, 0);
+    let replace = ["volume", "recovery", "--file", &file, "--save", &new, "--replace"];
+    for step in 1.. {
+        fs::copy(&fresh, &file).and_then(|_| fs::write(agent.path("changes"), "")).expect("written");
+        let _ = fs::remove_file(&new);
+        if stand_in::run(agent, &KILLER.replace("STEP", &step.to_string()), &replace).status.success() {
+            assert!(step > 5, "{step}");
+            break;
+        }
+        assert!(!setup.owners(&file).contains(&"other".to_owned()), "after step {step}");
+        // The command refuses the existing file if nothing is left to do.
+        let (code, again) = agent.json(&replace);
+        assert!(code == 0 || code == 1, "after step {step}: {again}");
+        assert_eq!(setup.owners(&file), ["key", "key-text", "recovery"], "after step {step}");
+        let works = [&old, &new].map(|saved| opens(&file, &fs::read(saved).expect("a passphrase")));
+        assert_eq!(works, [false, true], "after step {step}");
+    }
+}
+
+#[test]
+fn slots_of_interrupted_commands_are_removed_and_those_of_users_are_kept() {
+    let setup = Setup::new();
+    let (agent, file) = (&setup.agent, setup.formatted("data.img"));
+    let (rotate, recovery) = (["volume", "rotate", "--file", &file], ["volume", "recovery", "--file", &file]);
+    let after_new_slot = r#"./real "$@" || exit; [ "$1" != luksAddKey ] || kill -9 $PPID"#;
+    setup.newest.store(2, Ordering::Relaxed);
+    for words in [rotate, recovery] {
+        assert_eq!(stand_in::run(agent, after_new_slot, &words).status.signal(), Some(9));
+    }
+    // A key file with the same quick derivation as the agent's slots.
+    let [by, own] = [("by", [1; 32]), ("own", [9; 32])]
+        .map(|(name, bytes)| fs::write(agent.path(name), bytes).map(|()| agent.path(name)).expect("written"));
+    let mut add = Command::new("/usr/sbin/cryptsetup");
+    add.args(["luksAddKey", "--pbkdf=pbkdf2", "--pbkdf-force-iterations=1000", "--hash=sha384"]);
+    assert!(add.args(["--key-file", &by, &file, &own]).status().expect("it runs").success());
+    assert_eq!(setup.owners(&file), ["key", "key-text", "unfinished", "unfinished", "other"]);
+
+    // The version of the interrupted rotation is never used.
+    setup.newest.store(3, Ordering::Relaxed);
+    assert_eq!([rotate, recovery].map(|words| agent.run(&words).status.code()), [Some(0); 2]);
+    assert_eq!(setup.owners(&file), ["recovery", "other", "key", "key-text"]);
+    assert_eq!([1, 2, 3, 9].map(|byte| opens(&file, &[byte; 32])), [false, false, true, true]);
+}
+
+#[test]
+fn an_interrupted_encryption_of_an_image_never_succeeds_without_its_recovery_passphrase() {
+    let setup = Setup::new();
+    let [plain, out, save] = ["plain.img", "out.img", "recovery"].map(|name| setup.agent.path(name));
+    assert!(Command::new("/usr/sbin/mke2fs").args(["-q", &plain, "2M"]).output().expect("it runs").status.success());
+    let (key, uuid) = (key(), "0e8b6c3a-6a52-4e0c-9a0c-6f1d1f4c2b11");
+    let encrypt = ["image", "encrypt", &plain, "--key", &key, "--uuid", uuid, "--out", &out, "--save"];
+    let encrypt = |save| [&encrypt[..], &[save]].concat();
+    assert_eq!(setup.agent.json(&encrypt(&out)).0, 2);
+    assert_eq!((setup.agent.json(&encrypt("/no/such/folder")).0, setup.releases()), (5, 0));
+    let temporary = format!("LUKS2-temp-{uuid}.new");
+    let while_encrypting = format!(r#"[ "$1" = reencrypt ] || exec ./real "$@"; : >{temporary}; kill -9 $PPID"#);
+    assert_eq!(stand_in::run(&setup.agent, &while_encrypting, &encrypt(&save)).status.signal(), Some(9));
+    let (code, done) = setup.agent.json(&encrypt(&save));
+    assert!(code == 0 && opens(&out, &fs::read(&save).expect("a passphrase")), "{done}");
+    // A power cut leaves only one of the two files.
+    for (lost, kept) in [(&save, &out), (&out, &save)] {
+        fs::write(kept, "").and_then(|()| fs::remove_file(lost)).expect("changed");
+        assert_eq!(setup.agent.json(&encrypt(&save)).0, 1);
+    }
 }

@@ -1,8 +1,10 @@
-//! Tests volumes in plain files with the real `cryptsetup`. Tests that need device-mapper are in [`open`], and tests of
-//! interruptions in [`cut_off`].
+//! Tests volumes in plain files with the real `cryptsetup`. Tests that need device-mapper are in [`open`], tests of
+//! interruptions in [`cut_off`] and [`root`], and tests of unusable disks in [`bad_disks`].
 
+mod bad_disks;
 mod cut_off;
 mod open;
+mod root;
 mod stand_in;
 
 use std::fs;
@@ -50,6 +52,14 @@ impl Setup {
 
     fn releases(&self) -> usize {
         self.node.bodies("POST /v1/release").len()
+    }
+
+    /// Creates a volume of the mesh with 32 MiB.
+    fn formatted(&self, name: &str) -> String {
+        let file = self.agent.path(name);
+        let (code, made) = self.agent.json(&["volume", "format", "--file", &file, "--key", &key(), "--size", "32M"]);
+        assert_eq!(code, 0, "{made}");
+        file
     }
 
     /// Creates an ordinary volume, which `correct horse` opens.
@@ -293,4 +303,25 @@ fn commands_for_open_volumes_report_errors() {
     assert_eq!(setup.releases(), releases + 1);
     let (code, listed): (i32, Value) = agent.json(&["volume", "list"]);
     assert!(code == 0 && listed["volumes"].is_array(), "{listed}");
+}
+
+#[test]
+fn printed_commands_work_for_names_with_spaces_and_umlauts() {
+    let setup = Setup::new();
+    let (agent, file) = (&setup.agent, setup.formatted("Jörg's Daten Süd.img"));
+    let follow = |printed: &[u8], start: &str| {
+        let printed = String::from_utf8_lossy(printed);
+        let command = printed.split('`').find_map(|part| part.strip_prefix(&format!("keymesh-agent volume {start}")));
+        let script = format!("\"$0\" --config \"$1\" volume {start}{}", command.expect("a command"));
+        let mut shell = Command::new("sh");
+        let output = shell.args(["-c", &script, env!("CARGO_BIN_EXE_keymesh-agent"), &agent.configure()]).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{script}: {output:?}");
+    };
+    setup.newest.store(2, Ordering::Relaxed);
+    let shown = agent.run(&["volume", "status", "--check", "--file", &file]).stdout;
+    follow(&shown, "rotate");
+    follow(&shown, "recovery");
+    let wrong = ["volume", "recovery", "--replace", "--key-file", &agent.configure(), "--file", &file];
+    follow(&agent.run(&wrong).stderr, "status");
+    assert!(opens(&file, &[2; 32]) && setup.owners(&file).contains(&"recovery".to_owned()));
 }

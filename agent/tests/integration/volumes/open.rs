@@ -1,6 +1,8 @@
 //! Tests open volumes with a stand-in for the kernel's device-mapper: a `cryptsetup` that checks keys with the real
 //! one, and records what is open in the directory of block devices.
 
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::process::Output;
 
 use serde_json::Value;
@@ -8,7 +10,7 @@ use serde_json::Value;
 use super::{Setup, stand_in};
 use crate::support::{key, status, stderr};
 
-const DEVICE_MAPPER: &str = r#"
+pub(super) const DEVICE_MAPPER: &str = r#"
 # The volume and the name come last, or the name alone.
 for word; do volume=$last last=$word; done
 device=block/dm-0
@@ -21,7 +23,7 @@ case "$1" in
 open)
     opens "$volume" || exit
     mkdir -p $device/dm $device/slaves/file block/file/loop
-    echo "$last" > $device/dm/name
+    printf '%s\n' "$last" | sed 's/ /\\x20/g; s/ü/\\xc3\\xbc/g' > $device/dm/name
     echo 0 > $device/dm/suspended
     echo 253:0 > $device/dev
     echo "CRYPT-LUKS2-$(./real luksUUID "$volume" | tr -d -)-$last" > $device/dm/uuid
@@ -73,4 +75,27 @@ fn opens_suspends_resumes_enlarges_and_closes_a_volume() {
     succeeds(&["volume", "rotate", "--file", &file]);
     assert_eq!(succeeds(&["volume", "close", "data"])["open"], false);
     assert_eq!(succeeds(&["volume", "close", "--file", &file])["open"], false, "closing twice must succeed");
+}
+
+#[test]
+fn the_rest_of_a_detached_volume_is_named_and_can_be_closed() {
+    let setup = Setup::new();
+    let (agent, file, name) = (&setup.agent, setup.formatted("data.img"), "Daten Süd");
+    let run = |words: &[&str]| stand_in::run(agent, DEVICE_MAPPER, &[&["volume"], words].concat());
+    let open = ["open", "--file", &file, name];
+    for close in [&["close", name][..], &["close", "--file", &file]] {
+        // The second of these finds the volume under the name that the kernel has for it.
+        assert_eq!([status(&run(&open)), status(&run(&open))], [0, 0]);
+        let disk = agent.path("block/dm-0/slaves/file");
+        fs::remove_dir(&disk).and_then(|()| symlink("../../gone", &disk)).expect("detached");
+        let releases = setup.releases();
+        for (words, code) in
+            [(&open[..], 1), (&["unlock", "--file", &file, name], 1), (&["resume", name], 5), (&["list"], 0)]
+        {
+            let output = run(words);
+            assert!(status(&output) == code && stderr(&output).contains("volume close"), "{words:?}: {output:?}");
+        }
+        assert_eq!((status(&run(close)), setup.releases()), (0, releases));
+        assert!(!fs::exists(agent.path("block/dm-0")).expect("known"));
+    }
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::instance::{Instance, Launch};
 use keymesh_testnet::loop_device::LoopDevice;
 use keymesh_testnet::packages;
 use keymesh_testnet::ready_mesh::ReadyMesh;
@@ -118,8 +119,9 @@ fn volumes_work_on_realistic_machines() {
     the_class_of_a_key_is_detected(&fixture);
     unusual_names_and_outputs_work_or_are_explained(&fixture);
     the_configuration_can_be_used_from_every_directory(&fixture);
-    // This comes last, because the service is not restarted.
+    // These come last, because the service is not restarted, and a copy causes an alarm.
     an_instance_works_without_its_metadata_service(&fixture);
+    a_copy_of_the_agents_files_gets_no_key_on_another_machine(&fixture);
 }
 
 fn existing_data_on_a_device_is_named_and_not_changed(fixture: &Fixture) {
@@ -150,13 +152,24 @@ fn existing_data_on_a_device_is_named_and_not_changed(fixture: &Fixture) {
         run("cryptsetup", &[&format[..], &[file.as_os_str(), passphrase.as_os_str()]].concat());
         patch(0, &[0; 4096])(file);
     };
+    let lost_table = |file: &Path| {
+        let options = words(&["-q", "-L", "payroll", "-E", "offset=1048576,nodiscard"]);
+        run("mkfs.ext4", &[&options[..], &[file.as_os_str(), OsStr::new("40M")]].concat());
+    };
+    let lost_start = |file: &Path| {
+        make("mkfs.ext4", &["-q"])(file);
+        patch(0, vec![0; 1 << 20].leak())(file);
+    };
     type Fill<'a> = &'a dyn Fn(&Path);
-    let cases: [(&str, Fill, &str); 7] = [
+    let cases: [(&str, Fill, &str); 10] = [
         ("ext4", &make("mkfs.ext4", &["-q", "-L", "payroll"]), "a file system (ext4) labelled `payroll`"),
         ("swap", &make("mkswap", &["-q"]), "swap space"),
         ("raid", &raid, "a part of a RAID or volume group (linux_raid_member)"),
         ("partitions", &partitions, "a partition table (dos)"),
         ("damaged", &damaged, "a LUKS volume"),
+        ("lost-table", &lost_table, "a file system (ext4) labelled `payroll` at byte 1048576"),
+        ("lost-start", &lost_start, "ext4) at byte"),
+        ("far", &patch(41 << 20, b"rows and rows"), "at byte 42991616"),
         ("raw", &patch(8192, b"rows and rows"), "data without a signature"),
         (
             "luks",
@@ -504,6 +517,28 @@ fn an_instance_works_without_its_metadata_service(fixture: &Fixture) {
     let ticket = fixture.prepared.instance.ticket().as_os_str();
     let enrol = fixture.agent(&[&words(&["--wait", "1", "enrol", "--ticket"])[..], &[ticket]].concat());
     fails(&enrol, 5, &["retrying", "token"]);
+}
+
+fn a_copy_of_the_agents_files_gets_no_key_on_another_machine(fixture: &Fixture) {
+    let (net, tenant) = (&fixture.prepared.net, &fixture.prepared.tenant.id);
+    let id = "i-0ccccccccccccccc3";
+    let launch = Launch { name: "copy", id, zone: "eu-west-1a", launcher: "deploy", tenant, nodes: &net.all() };
+    let second = Instance::launch(net, launch).expect("another machine");
+    let cloud = second.metadata_address().expect("its metadata service").to_string();
+    let (old, new) = (fixture.path("original.img"), fixture.path("copy.img"));
+    succeeds(&fixture.format(&old, &[]));
+    let (old, key) = (old.to_str().expect("a name"), fixture.key.as_str());
+    for command in [
+        &["volume", "format", "--key", key, "--file", new.to_str().expect("a name")][..],
+        &["volume", "unlock", "--test", "--file", old],
+        &["volume", "rotate", "--file", old],
+        &["volume", "recovery", "--file", old],
+        &["key", "get", key, "--reveal"],
+    ] {
+        let output = fixture.agent(&words(&[&["--metadata", &cloud], command].concat()));
+        fails(&output, 1, &[&fixture.prepared.instance.subject]);
+    }
+    assert!(!new.exists());
 }
 
 #[test]

@@ -15,11 +15,11 @@ use keymesh_agent::prompts::crypttab;
 use keymesh_agent::volume::TokenFields;
 use keymesh_agent::volume::key_slots::KeySlotEditor;
 use keymesh_agent::volume::machine::Machine;
-use keymesh_agent::volume::root::plan::{self, Plan};
-use keymesh_agent::volume::root::{fstab, shrink};
+use keymesh_agent::volume::root::fstab;
+use keymesh_agent::volume::root::plan::Plan;
 use serde_json::json;
 
-use super::saved_plan::{folder, withdraw};
+use super::saved_plan::{delete, folder, unseal, withdraw};
 use crate::commands::failure::Failure;
 use crate::commands::initramfs::{self, Tool};
 use crate::commands::key::get;
@@ -47,10 +47,7 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     let device = fs::canonicalize(plan.device())
         .map_err(|error| Failure::other(format!("{}: {error}", plan.device().display())))?;
     let got = key(common, &plan, &device);
-    let unfit = || {
-        Failure::other(format!("the key {} cannot decrypt the recovery passphrase in {}", plan.token.key, plan::FOLDER))
-    };
-    let passphrase = plan.recovery.open(&got.key, &plan.uuid).ok_or_else(unfit)?;
+    let passphrase = unseal(&plan, &got.key)?;
     if !cryptsetup.header(&device)?.requirements.is_empty() {
         print_stderr(&format!("encrypting {} while it is in use", device.display()));
         cryptsetup.resume_encryption(&mapping.name, &(&passphrase).into())?;
@@ -73,8 +70,7 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     // The header is complete now. Delete the plan only after the initramfs was rebuilt without it.
     withdraw(plan)?;
     initramfs::rebuild(Tool::ready()?)?;
-    shrink::clean_up(Path::new("/boot"));
-    fs::remove_dir_all(folder()).map_err(|error| Failure::other(format!("cannot remove {}: {error}", plan::FOLDER)))?;
+    delete()?;
     let text = format!("{} is encrypted; the mesh and the recovery passphrase open it", device.display());
     Ok(Report::new(text, json!({ "encrypted": true }), Vec::new()))
 }

@@ -1,8 +1,12 @@
 //! The files of the plan to encrypt the root.
 
+use std::fs;
 use std::path::Path;
 
 use keymesh_agent::volume::root::plan::{self, Plan, Stage};
+use keymesh_agent::volume::root::shrink;
+use keymesh_client::data_key::DataKey;
+use keymesh_wire::secret::SecretBytes;
 
 use crate::commands::failure::Failure;
 
@@ -18,6 +22,21 @@ pub fn write(plan: &Plan) -> Result<(), Failure> {
 /// initramfs that contains the plan.
 pub fn withdraw(plan: Plan) -> Result<(), Failure> {
     write(&Plan { stage: Stage::Withdrawn, ..plan })
+}
+
+/// Deletes the files of a plan that no initramfs contains. The plan comes last, so that a repeated command finds it.
+pub fn delete() -> Result<(), Failure> {
+    shrink::clean_up(Path::new("/boot"));
+    // The header has a key slot for the recovery passphrase.
+    let _ = fs::remove_file(folder().join(plan::HEADER));
+    fs::remove_dir_all(folder()).map_err(|error| Failure::other(format!("cannot remove {}: {error}", plan::FOLDER)))
+}
+
+/// Returns the recovery passphrase in a plan.
+pub fn unseal(plan: &Plan, key: &DataKey) -> Result<SecretBytes, Failure> {
+    plan.recovery.open(key, &plan.uuid).ok_or_else(|| {
+        Failure::other(format!("the key {} cannot decrypt the recovery passphrase in {}", plan.token.key, plan::FOLDER))
+    })
 }
 
 pub fn unwritten(error: std::io::Error) -> Failure {
