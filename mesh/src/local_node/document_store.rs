@@ -301,6 +301,11 @@ impl DocumentStore {
         self.lacking.insert(id, (document.state().clone(), lacking));
     }
 
+    /// Returns the ciphertexts of a document's live keys that this node lacks, if there are any.
+    pub(crate) fn missing_of_keys(&self, document: &DocumentId) -> Option<&BTreeSet<BlobHash>> {
+        self.lacking.get(document).map(|(_, lacking)| lacking).filter(|lacking| !lacking.is_empty())
+    }
+
     fn wants_blob(&self, document: &DocumentId, hash: &BlobHash) -> bool {
         self.documents.get(document).and_then(Document::tenant).is_some_and(|tenant| tenant.wants_blob(hash))
     }

@@ -29,8 +29,8 @@ const MAX_STATEMENTS: usize = 1024;
 const COPIED: Millis = Millis::seconds(3600);
 
 impl LocalNode {
-    /// Handles statements submitted by a client. If a statement is malformed or a ciphertext is missing, nothing of the
-    /// submission is kept.
+    /// Handles statements submitted by a client. If a statement is malformed, a ciphertext is missing or a change of
+    /// keys is refused, nothing of the submission is kept.
     pub(crate) fn submit(
         &mut self,
         envelopes: &[Vec<u8>],
@@ -52,6 +52,7 @@ impl LocalNode {
         let (statements, stranger) = self.without_strangers(statements);
         self.check_accounts(&statements, &blobs, cx.now.wall)?;
         self.check_ciphertexts(&statements, &blobs)?;
+        self.check_key_changes(&statements)?;
         self.check_seals(&statements)?;
         self.check_quotas(&statements)?;
         self.check_assignments(&statements)?;
@@ -106,7 +107,7 @@ impl LocalNode {
         match (lone, reason) {
             (Some(lone), _) => format!("{id} does not propose a valid root: {lone}"),
             (None, Some(reason)) => format!("{id} is an invalid accusation: {reason}"),
-            (None, None) => format!("the author of {id} has no right to it"),
+            (None, None) => no_right(id),
         }
     }
 
@@ -264,6 +265,11 @@ impl LocalNode {
         }
         Ok(left)
     }
+}
+
+/// Returns the reason for the refusal of a statement whose author lacks a right.
+pub(super) fn no_right(id: &StatementId) -> String {
+    format!("the author of {id} has no right to it")
 }
 
 /// Returns true if only nodes sign such statements. A client passes them on, and does not decide whether they count.

@@ -14,6 +14,7 @@ mod hardware;
 mod header_copies;
 mod incoming;
 mod ingest;
+mod key_changes;
 mod new_tenants;
 mod partial_uploads;
 mod views;

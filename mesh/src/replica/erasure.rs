@@ -4,7 +4,7 @@
 //!   Each node then confirms this with a signed statement. One statement covers many keys, and there is at most one a
 //!   minute for a document.
 //! - The capsules of a retired root are erased as soon as too few shares of it are left.
-//! - The attributes of a key are erased as soon as the newer ones that replaced them are final.
+//! - The attributes of a key are erased as soon as the newer ones that replaced them are final and on this node.
 //! - The copy of a volume's header is erased as soon as it is replaced or removed, and with the ciphertexts of its key.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
 use crate::gossip::Inventory;
 use crate::local_node::LocalNode;
-use crate::state::tenant::{DESTROY_DELAY, Root};
+use crate::state::tenant::{DESTROY_DELAY, Key, Root};
 use crate::state::{DocumentState, TenantState};
 use crate::step::{Context, Write};
 use crate::view::TenantView;
@@ -35,6 +35,8 @@ pub(crate) struct Erasures {
     dated_ahead: BTreeMap<(DocumentId, KeyId), BootTime>,
     /// When the next erasures of a document may be confirmed.
     unconfirmed: BTreeMap<DocumentId, BootTime>,
+    /// Keys whose replaced attributes are kept, because this node lacks the newest ones.
+    spared: BTreeMap<DocumentId, BTreeSet<KeyId>>,
 }
 
 impl Erasures {
@@ -58,11 +60,40 @@ impl Erasures {
         if !closed.is_empty() {
             Self::erase_capsules(node, document, tenant, &closed, cx);
         }
-        let obsolete = tenant.obsolete_since(known);
+        let obsolete = self.replaced_attributes(node, document, tenant, known);
         if !obsolete.is_empty() {
             Self::erase_ciphertexts(node, document, &obsolete, cx);
         }
         Self::erase_header_copies(node, document, tenant, tenant.replaced_headers_since(known), cx);
+    }
+
+    /// Returns the replaced attributes to erase now. Those of a key whose newest attributes are missing here stay,
+    /// because no node may have the newest ones, and clients could then not use the key.
+    fn replaced_attributes(
+        &mut self,
+        node: &LocalNode,
+        document: DocumentId,
+        tenant: &TenantState,
+        known: Option<&TenantState>,
+    ) -> BTreeSet<BlobHash> {
+        let mut obsolete = tenant.obsolete_since(known);
+        let mut keys = self.spared.remove(&document).unwrap_or_default();
+        let missing = node.document_store.missing_of_keys(&document);
+        let is_missing = |key: &Key| missing.zip(key.attributes).is_some_and(|(all, newest)| all.contains(&newest));
+        if !obsolete.is_empty() && missing.is_some() {
+            keys.extend(tenant.keys.iter().filter(|(_, key)| is_missing(key)).map(|(id, _)| *id));
+        }
+        for (id, key) in keys.into_iter().filter_map(|id| Some((id, tenant.keys.get(&id)?))) {
+            if is_missing(key) {
+                for hash in key.all_attributes() {
+                    obsolete.remove(&hash);
+                }
+                self.spared.entry(document).or_default().insert(id);
+            } else {
+                obsolete.extend(key.all_attributes().filter(|hash| tenant.is_obsolete(hash)));
+            }
+        }
+        obsolete
     }
 
     /// Erases ciphertexts of keys whose destruction has waited long enough, and no others. Ciphertexts named by a

@@ -2,7 +2,8 @@
 
 use keymesh_wire::api::Submitted;
 use keymesh_wire::body::{
-    BlockMessage, BlockStatement, Body, KeyState, KeyStateChange, NewAttributes, NewNamespace, Restore,
+    BlockMessage, BlockStatement, Body, KeyState, KeyStateChange, NewAttributes, NewNamespace, NewVersion, Restore,
+    Role, RoleRevocation, Scope,
 };
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
@@ -262,6 +263,70 @@ fn a_node_erases_attributes_once_newer_ones_are_final() {
     assert!(erased(&mesh).is_empty());
     mesh.agree_on_block(2);
     assert_eq!(erased(&mesh), [old.0]);
+}
+
+#[test]
+fn a_node_keeps_replaced_attributes_until_it_has_the_newest_ones() {
+    let mut mesh = TestMesh::new();
+    mesh.agree_on_block(1);
+    let (key, keyring) = (mesh.key, mesh.keyring);
+    let [old, new] = [b"old", b"new"].map(|attributes| (BlobHash::of(attributes), attributes.to_vec()));
+    mesh.tenant.sign("ann", &Body::SetAttributes(NewAttributes { key, keyring, record: old.0 }));
+    mesh.blobs.push(old.clone());
+    mesh.tenant.sign("ann", &Body::SetAttributes(NewAttributes { key, keyring, record: new.0 }));
+    mesh.agree_on_block(2);
+    let erases = |step: &Step| {
+        step.batch.writes.iter().any(|write| matches!(write, Write::EraseBlob { hash, .. } if *hash == old.0))
+    };
+    let (mut node, step) = mesh.start("n2");
+    assert!(!erases(&step));
+    let statements = vec![signed_by_ann(&mesh, &revoke("i-1")).bytes().to_vec()];
+    let input = Input::Submit { statements, blobs: vec![new.1], reply: ReplyTo(1) };
+    assert!(erases(&node.step(NOW, &mut rng(), input)));
+}
+
+/// Submits a change of the test mesh's key. Returns the result, and true if the node stored the statement.
+fn change_key(mesh: &TestMesh, author: &str, parents: Vec<StatementId>, body: &Body) -> (Result<(), Code>, bool) {
+    let statement = signed(&identity(author), body, Some(mesh.tenant.document()), parents, 9_000);
+    let (statements, blobs) = (vec![statement.bytes().to_vec()], vec![b"content".to_vec()]);
+    let step = mesh.node("n2").step(NOW, &mut rng(), Input::Submit { statements, blobs, reply: ReplyTo(1) });
+    let is_stored = written(&step).contains(&statement.id());
+    (reply(step).map(drop).map_err(|error| error.code), is_stored)
+}
+
+fn another_version(mesh: &TestMesh) -> Body {
+    let mut version = version("another");
+    version.ciphertext = BlobHash::of(b"content");
+    Body::AddVersion(NewVersion { key: mesh.key, keyring: mesh.keyring, version })
+}
+
+#[test]
+fn a_refused_change_of_a_key_is_not_stored_so_it_cannot_count_later() {
+    let mut mesh = TestMesh::new();
+    let (key, keyring, scope) = (mesh.key, mesh.keyring, Scope::Tenant);
+    mesh.tenant.sign("ann", &grant("gateway", Role::KeyMaker, scope));
+    mesh.agree_on_block(1);
+    let before = mesh.tenant.heads();
+    let revocation = RoleRevocation { principal: who("gateway"), role: Role::KeyMaker, scope };
+    mesh.tenant.sign("ann", &Body::RevokeGrant(revocation));
+    let attributes = Body::SetAttributes(NewAttributes { key, keyring, record: BlobHash::of(b"content") });
+    let state = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated });
+    for body in [&another_version(&mesh), &attributes, &state] {
+        let result = change_key(&mesh, "gateway", mesh.tenant.heads(), body);
+        assert_eq!(result, (Err(Code::NotAuthorised), false), "{}", body.kind());
+    }
+    assert_eq!(change_key(&mesh, "gateway", before, &attributes), (Ok(()), true), "late statements are kept");
+}
+
+#[test]
+fn admins_cannot_replace_the_value_of_a_client() {
+    let mut mesh = TestMesh::new();
+    mesh.agree_on_block(1);
+    let rotate = |mesh: &TestMesh| change_key(mesh, "ann", mesh.tenant.heads(), &another_version(mesh));
+    assert_eq!(rotate(&mesh), (Ok(()), true));
+    let set = NewAttributes { key: mesh.key, keyring: mesh.keyring, record: BlobHash::of(b"attributes") };
+    mesh.tenant.sign("ann", &Body::SetAttributes(set));
+    assert_eq!(rotate(&mesh), (Err(Code::NotAuthorised), false));
 }
 
 #[test]

@@ -289,7 +289,7 @@ pub struct KeyQuery {
     pub after: Option<KeyId>,
     /// The maximum number of entries, 1 to [`PAGE_ENTRIES`].
     pub limit: Option<usize>,
-    /// True to include the keys' encrypted attributes.
+    /// True to include the keys' encrypted attributes, and to show only what the node has the ciphertexts of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attributes: Option<bool>,
 }
@@ -312,9 +312,15 @@ pub struct KeyEntry {
     pub erased_by: BTreeMap<NodeId, WallTime>,
     /// The versions, ordered by their signed times, oldest first.
     pub versions: Vec<VersionEntry>,
-    /// The encrypted attributes that gateways stored, if the query asks for them and the node has them.
+    /// The newest encrypted attributes that gateways stored and the node has, if the query asks for them.
     #[serde(default, with = "base64_option", skip_serializing_if = "Option::is_none")]
     pub attributes: Option<Vec<u8>>,
+    /// The number of versions that are left out because the node lacks their ciphertexts, if the query asks for attributes.
+    #[serde(default, skip_serializing_if = "is_none_counted")]
+    pub missing_versions: usize,
+    /// True if the key's attributes were replaced at least once and the node has none of them, if the query asks for them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub missing_attributes: bool,
 }
 
 impl Entry for KeyEntry {

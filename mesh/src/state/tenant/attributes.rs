@@ -6,8 +6,9 @@
 //! others, it helps only until the next block, whose time then limits the date.
 //!
 //! Nodes erase replaced attributes once the newer ones are final. Until then, a denial of their author can void these, and
-//! the earlier ones count again.
+//! the earlier ones count again. A node that lacks the ciphertext of the newest attributes shows the earlier ones.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use keymesh_wire::ids::BlobHash;
@@ -15,7 +16,7 @@ use keymesh_wire::ids::BlobHash;
 use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
 
-/// The ciphertexts of a key's earlier attributes.
+/// The ciphertexts of a key's earlier attributes. Each list starts with the newest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EarlierAttributes {
     /// Those that can count again.
@@ -37,9 +38,14 @@ pub(super) fn fold_attributes(
     let last_final = last(graph, authority, &finals);
     let mut kept: BTreeSet<BlobHash> = open.iter().map(|(_, hash)| *hash).chain(last_final).collect();
     let finals: BTreeSet<BlobHash> = finals.iter().map(|(_, hash)| *hash).collect();
-    let obsolete: Vec<BlobHash> = finals.difference(&kept).copied().collect();
+    let obsolete: BTreeSet<BlobHash> = finals.difference(&kept).copied().collect();
     kept.remove(&newest);
-    let earlier = EarlierAttributes { kept: kept.into_iter().collect(), obsolete };
+    let mut order = set.to_vec();
+    order.sort_by_key(|(index, hash)| (authority.is_late(*index), Reverse(graph.entries()[*index].height()), *hash));
+    let in_order = |mut hashes: BTreeSet<BlobHash>| {
+        order.iter().map(|(_, hash)| *hash).filter(|hash| hashes.remove(hash)).collect()
+    };
+    let earlier = EarlierAttributes { kept: in_order(kept), obsolete: in_order(obsolete) };
     (Some(newest), (earlier != EarlierAttributes::default()).then(|| Box::new(earlier)))
 }
 

@@ -46,7 +46,12 @@ impl TenantState {
             DiffItem::Add(hash, _) | DiffItem::Update { new: (hash, _), .. } => Some(*hash),
             DiffItem::Remove(..) => None,
         });
-        new.filter(|hash| !self.wants_blob(hash)).collect()
+        new.filter(|hash| self.is_obsolete(hash)).collect()
+    }
+
+    /// Returns true if nodes must erase this ciphertext of attributes, because newer attributes replaced them.
+    pub fn is_obsolete(&self, hash: &BlobHash) -> bool {
+        self.indexes.obsolete.contains_key(hash) && !self.wants_blob(hash)
     }
 
     /// Returns true if both states erase the same keys at the same times.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use keymesh_wire::body::{Body, Credential, NewClient};
-use keymesh_wire::ids::{KeyringId, PrincipalId, StatementId};
+use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
@@ -86,6 +86,16 @@ impl TenantState {
     /// client, so that the client's limits and its revocation cannot be bypassed.
     pub fn is_gateway_of(&self, keyring: &KeyringId, machine: &PrincipalId) -> bool {
         self.gateways.get(keyring).is_some_and(|gateways| gateways.contains(machine))
+    }
+
+    /// Returns true if only a client can replace a key's value: the client stored it through a gateway, or it is the
+    /// client's secret access key. With another value, the client could not use its data.
+    pub fn belongs_to_client(&self, id: &KeyId) -> bool {
+        let Some(key) = self.keys.get(id) else { return false };
+        let clients = self.clients.get(&key.keyring).into_iter().flat_map(BTreeMap::values);
+        let mut credentials = clients.flat_map(|client| &client.new.credentials);
+        key.attributes.is_some()
+            || credentials.any(|known| matches!(known, Credential::AccessKey { secret, .. } if secret == id))
     }
 
     /// Folds the clients.

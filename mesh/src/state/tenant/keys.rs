@@ -74,9 +74,13 @@ impl Key {
 
     /// Returns all ciphertexts of the key: those of its versions, and of its present and earlier attributes.
     pub fn ciphertexts(&self) -> impl Iterator<Item = BlobHash> {
+        self.versions.iter().map(|version| version.wrapped.ciphertext).chain(self.all_attributes())
+    }
+
+    /// Returns the ciphertexts of its present and earlier attributes, starting with the newest.
+    pub fn all_attributes(&self) -> impl Iterator<Item = BlobHash> {
         let earlier = self.earlier_attributes.iter().flat_map(|earlier| earlier.kept.iter().chain(&earlier.obsolete));
-        let versions = self.versions.iter().map(|version| &version.wrapped.ciphertext);
-        versions.chain(&self.attributes).chain(earlier).copied()
+        self.attributes.iter().chain(earlier).copied()
     }
 
     /// Returns the ciphertexts of the attributes that nodes keep as long as the key is not destroyed.

@@ -142,6 +142,20 @@ fn attributes_from_the_other_side_of_a_partition_restore_no_false_ones() {
 }
 
 #[test]
+fn earlier_attributes_are_listed_starting_with_the_newest() {
+    let mut fixture = Fixture::new();
+    let records = ["one", "two", "three", "four", "five", "six"];
+    for record in records {
+        fixture.set("honest", record);
+        if record == "three" {
+            fixture.agree_on_block();
+        }
+    }
+    let listed: Vec<BlobHash> = now(&fixture.builder).keys[&fixture.key].all_attributes().collect();
+    assert_eq!(listed, records.into_iter().rev().map(blob).collect::<Vec<_>>());
+}
+
+#[test]
 fn replaced_attributes_do_not_count_again_when_their_date_comes() {
     let mut fixture = Fixture::new();
     let heads = fixture.builder.heads();

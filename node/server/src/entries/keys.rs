@@ -26,7 +26,7 @@ pub fn page(state: &TenantState, query: &KeyQuery) -> Result<Page<KeyEntry, KeyI
     page_with(state, &Ciphertexts::default(), query)
 }
 
-/// Like [`page`], with the attributes that are among `blobs` if the query asks for them.
+/// Like [`page`]. If the query asks for attributes, the entries show only content that is among `blobs`.
 ///
 /// # Errors
 /// As [`page`].
@@ -37,11 +37,8 @@ pub fn page_with(
 ) -> Result<Page<KeyEntry, KeyId>, WireError> {
     let limit = limit(query.limit)?;
     let entry = |id: &KeyId, key: &Key| {
-        let wanted = key.attributes.as_ref().filter(|_| query.attributes == Some(true));
-        KeyEntry {
-            attributes: wanted.and_then(|hash| blobs.get(hash)).map(|bytes| bytes.to_vec()),
-            ..entry(state, id, key)
-        }
+        let entry = entry(state, id, key);
+        if query.attributes == Some(true) { with_content(entry, key, blobs) } else { entry }
     };
     if let Some(keyring) = query.keyring.filter(|keyring| !state.keyrings.contains_key(keyring)) {
         return Err(WireError::new(Code::NotFound, format!("the tenant has no keyring {keyring}")));
@@ -74,6 +71,18 @@ pub fn page_with(
         query.keyring.map_or_else(|| state.keyrings.contains_key(&key.keyring), |keyring| key.keyring == keyring)
     };
     Ok(super::page(limit, keys.map(|(id, key)| (*id, is_asked(key).then(|| entry(id, key)))), bytes))
+}
+
+/// Returns an entry for gateways: with attributes, and without the changes whose ciphertexts this node lacks. These may
+/// still be in flight, or exist nowhere.
+fn with_content(mut entry: KeyEntry, key: &Key, blobs: &Ciphertexts) -> KeyEntry {
+    entry.attributes = key.all_attributes().find_map(|hash| blobs.get(&hash)).map(|bytes| bytes.to_vec());
+    if key.state != KeyState::Destroyed {
+        entry.versions.retain(|version| blobs.contains_key(&version.wrapped.ciphertext));
+        entry.missing_versions = key.versions.len() - entry.versions.len();
+        entry.missing_attributes = entry.attributes.is_none() && key.earlier_attributes.is_some();
+    }
+    entry
 }
 
 /// Returns the keys of a keyring that have this name.
@@ -115,6 +124,8 @@ fn entry(state: &TenantState, id: &KeyId, key: &Key) -> KeyEntry {
         erased_by: state.erasures.get(id).map(|erased| (**erased).clone()).unwrap_or_default(),
         versions: key.versions.iter().map(version).collect(),
         attributes: None,
+        missing_versions: 0,
+        missing_attributes: false,
     }
 }
 

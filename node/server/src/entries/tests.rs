@@ -162,6 +162,22 @@ fn attributes_are_listed_if_the_query_asks_for_them_and_the_node_has_them() {
 }
 
 #[test]
+fn gateways_see_no_version_whose_ciphertext_the_node_lacks() {
+    let mut document = begin();
+    with_keys(&mut document, 1);
+    let listed = |blobs: &Ciphertexts, attributes| {
+        let query = KeyQuery { attributes, ..KeyQuery::default() };
+        let entry = keys::page_with(state(&document), blobs, &query).expect("a page").entries.remove(0);
+        (entry.versions.len(), entry.missing_versions)
+    };
+    let ciphertexts = state(&document).keys.values().flat_map(|key| key.ciphertexts());
+    let held: Ciphertexts = ciphertexts.map(|hash| (hash, Arc::<[u8]>::from(b"sealed".as_slice()))).collect();
+    assert_eq!(listed(&held, Some(true)), (1, 0));
+    assert_eq!(listed(&Ciphertexts::default(), Some(true)), (0, 1));
+    assert_eq!(listed(&Ciphertexts::default(), None), (1, 0), "admins see every version");
+}
+
+#[test]
 fn a_state_made_from_an_overview_gets_its_clients_separately() {
     let mut document = begin();
     let keyring = with_keys(&mut document, 1);
