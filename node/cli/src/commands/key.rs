@@ -6,6 +6,7 @@
 pub mod adopt;
 pub mod expire;
 pub mod max_age;
+pub mod of_clients;
 pub mod rotate;
 
 use std::path::PathBuf;
@@ -93,7 +94,8 @@ Examples:
 --due rotates every key that has reached its maximum age (`keymesh key max-age`), and every key that an expelled node or
 person could read: a node that was displaced, left the mesh or lost the right to lease, or an admin who was removed. If
 necessary, it first opens a new generation and waits until a lessee has attested it. You can interrupt and repeat it. Old
-versions remain, for data that was encrypted with them.")]
+versions remain, for data that was encrypted with them. Keys that clients of gateways stored are only listed, because only
+these clients can replace them.")]
     Rotate(Rotate),
     /// Propose a maximum age of keys; reports, metrics and `keymesh status` name keys that reach it
     #[command(after_help = "\
@@ -380,6 +382,7 @@ fn rotate(env: &Env, text: &str, material: &Material, caution: Caution) -> Resul
     if state > KeyState::Suspended {
         return Err(CliError::usage(format!("key {text} is {}", state_word(state))).hint("create a new key instead"));
     }
+    of_clients::check_rotation(&mut changes.held, &id)?;
     let (mut changes, Recipient { generation, .. }) = generation::ready(env, changes, &keyring.to_string(), caution)?;
     let version = wrap(&mut changes, (keyring, generation), id, material)?;
     let version_id = version.version;

@@ -8,6 +8,7 @@ use keymesh_wire::name::new_name;
 use keymesh_wire::text::trim_copied;
 use serde::Serialize;
 
+use crate::commands::key::of_clients;
 use crate::error::{CliError, ErrorKind};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
@@ -183,6 +184,9 @@ pub struct Rename {
     /// New name
     #[arg(value_parser = new_name)]
     name: String,
+    /// Rename a key even if clients of gateways find it by its name
+    #[arg(long)]
+    force: bool,
 }
 
 /// Renames a namespace, keyring or key.
@@ -196,6 +200,9 @@ fn rename_in(env: &Env, part: PartialTenant, rename: &Rename) -> Result<Output, 
     if let Named::Key(id) = object
         && let Some(keyring) = changes.held.tenant().keys.get(&id).map(|key| key.keyring)
     {
+        if !rename.force {
+            of_clients::check_renaming(&mut changes.held, &id)?;
+        }
         changes.held.load_named(keyring, &rename.name)?;
     }
     if let Some(other) = neighbour(changes.held.tenant(), object, &rename.name) {

@@ -285,6 +285,23 @@ impl PartialTenant {
         self.load(&KeyQuery { keyring: Some(keyring), name: Some(name.to_owned()), ..KeyQuery::default() })
     }
 
+    /// Loads what shows whether a key belongs to a client of gateways: its attributes, and the clients.
+    pub fn load_owner(&mut self, id: &KeyId) -> Result<(), CliError> {
+        let tenant = self.tenant();
+        let keyring = tenant.keys.get(id).and_then(|key| tenant.keyrings.get(&key.keyring));
+        if !tenant.is_at_level_3() || !keyring.is_some_and(|keyring| keyring.class == CustodyClass::Quorum) {
+            return Ok(());
+        }
+        let known = tenant.keys.get(id).map(|key| Key::clone(key));
+        self.load(&KeyQuery { id: Some(id.to_string()), attributes: Some(true), ..KeyQuery::default() })?;
+        // That entry lacks the versions whose ciphertexts are missing.
+        if let (Some(state), Some(known)) = (self.state.as_mut(), known) {
+            let attributes = state.keys.get(id).and_then(|key| key.attributes);
+            state.put_key(*id, Some(Key { attributes, ..known }));
+        }
+        self.load_clients()
+    }
+
     /// Loads the keys of one keyring, or all keys.
     pub fn load_keys(&mut self, keyring: Option<KeyringId>) -> Result<(), CliError> {
         self.load(&KeyQuery { keyring, ..KeyQuery::default() })

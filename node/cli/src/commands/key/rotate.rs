@@ -5,7 +5,8 @@
 //! repeated at any point: keys that already have a new version are not due any more. Old versions remain and are released by
 //! their ids. In the terms of NIST SP 800-57 they are deactivated: they decrypt existing data but encrypt nothing new.
 //!
-//! Keys with imported material are only listed, because only their owner can provide another version.
+//! Keys with imported material and keys of gateways' clients are only listed, because only their owners can provide another
+//! version.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use keymesh_wire::ids::{KeyId, KeyringId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Serialize, Serializer};
 
-use crate::commands::key;
+use crate::commands::key::{self, of_clients};
 use crate::error::CliError;
 use crate::report::generations::{self, Members, Readiness};
 use crate::report::keys::DueReport;
@@ -67,6 +68,8 @@ struct Plan {
     others: usize,
     /// Other keys, whose material was imported.
     imported: Vec<KeyId>,
+    /// Other keys, which belong to clients of gateways.
+    of_clients: Vec<KeyId>,
 }
 
 impl Plan {
@@ -102,6 +105,8 @@ impl Plan {
             }
             if !is_mine {
                 plan.others += 1;
+            } else if tenant.belongs_to_client(id) {
+                plan.of_clients.push(*id);
             } else if key.newest().is_some_and(|newest| newest.wrapped.origin.is_some()) {
                 plan.imported.push(*id);
             } else {
@@ -129,10 +134,10 @@ impl Plan {
         }
         batch
     }
+}
 
-    fn imported(&self, tenant: &TenantState) -> Vec<ImportedKey> {
-        self.imported.iter().map(|key| ImportedKey { key: *key, path: key_path(tenant, key) }).collect()
-    }
+fn listed(keys: &[KeyId], tenant: &TenantState) -> Vec<ListedKey> {
+    keys.iter().map(|key| ListedKey { key: *key, path: key_path(tenant, key) }).collect()
 }
 
 /// Returns the time at which the newest version of a key reached an age, if it did before `now`.
@@ -207,7 +212,8 @@ pub fn rotate(env: &Env, mut changes: ChangeSet, which: &Which, bytes: KeyBytes)
         left: left.keys(),
         due_for_others: left.others,
         waiting: waiting(tenant, &left, &members),
-        imported: left.imported(tenant),
+        imported: listed(&left.imported, tenant),
+        of_clients: listed(&left.of_clients, tenant),
     })
 }
 
@@ -230,7 +236,8 @@ fn foreseen(tenant: &TenantState, plan: &Plan, members: &Members, names: &Names)
         due: plan.keys(),
         due_for_others: plan.others,
         keyrings: keyrings.collect(),
-        imported: plan.imported(tenant),
+        imported: listed(&plan.imported, tenant),
+        of_clients: listed(&plan.of_clients, tenant),
     }
 }
 
@@ -244,7 +251,9 @@ struct RotationPlan {
     due_for_others: usize,
     keyrings: Vec<PlannedKeyring>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    imported: Vec<ImportedKey>,
+    imported: Vec<ListedKey>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    of_clients: Vec<ListedKey>,
 }
 
 /// A keyring with keys that are due.
@@ -277,15 +286,15 @@ impl PlannedKey {
     }
 }
 
-/// A key that is due and whose material was imported.
+/// A key that is due and whose next version only its owner can provide.
 #[derive(Debug, Serialize)]
-struct ImportedKey {
+struct ListedKey {
     key: KeyId,
     path: String,
 }
 
 /// Returns a line about keys that need new material from their owner, if there are any.
-fn describe_imported(imported: &[ImportedKey]) -> Option<String> {
+fn describe_imported(imported: &[ListedKey]) -> Option<String> {
     let first = imported.first()?;
     Some(format!(
         "{} due, but only you can provide the material: keymesh key rotate {} --import FILE{}",
@@ -293,6 +302,13 @@ fn describe_imported(imported: &[ImportedKey]) -> Option<String> {
         first.path,
         if imported.len() > 1 { "; --json lists all" } else { "" }
     ))
+}
+
+/// Returns a line about keys that only clients of gateways can replace, if there are any.
+fn describe_of_clients(keys: &[ListedKey]) -> Option<String> {
+    let (first, due) = (&keys.first()?.path, count(keys.len(), "key"));
+    let more = if keys.len() > 1 { "; --json lists all" } else { "" };
+    Some(format!("{due} of gateways' clients due, such as {first}; {}{more}", of_clients::OWN_WAYS))
 }
 
 /// Serialises what a rotation does first in a keyring.
@@ -319,10 +335,11 @@ impl Render for RotationPlan {
             lines.push(format!("{path}: {} would be rotated{target}", count(keys.len(), "key")));
             lines.extend(keys.iter().map(|key| format!("  {}: {}", key.path, key.describe())));
         }
-        if lines.is_empty() && self.imported.is_empty() {
+        if lines.is_empty() && self.imported.is_empty() && self.of_clients.is_empty() {
             lines.push("no key is due".to_owned());
         }
         lines.extend(describe_imported(&self.imported));
+        lines.extend(describe_of_clients(&self.of_clients));
         lines.extend(due_for_others(self.due_for_others));
         lines.join("\n")
     }
@@ -347,7 +364,9 @@ pub struct RotationReport {
     #[serde(serialize_with = "as_ids")]
     waiting: Vec<WaitingKeyring>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    imported: Vec<ImportedKey>,
+    imported: Vec<ListedKey>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    of_clients: Vec<ListedKey>,
 }
 
 /// A key's new version.
@@ -394,14 +413,19 @@ impl RotationReport {
 
     /// Returns true if no selected key is left.
     pub fn is_complete(&self) -> bool {
-        self.left == 0 && self.due_for_others == 0 && self.imported.is_empty()
+        self.left == 0 && self.due_for_others == 0 && !self.waits_for_owners()
+    }
+
+    /// Returns true if keys are left whose next version only their owners can provide.
+    fn waits_for_owners(&self) -> bool {
+        !self.imported.is_empty() || !self.of_clients.is_empty()
     }
 }
 
 impl Render for RotationReport {
     fn text(&self, _: &View) -> String {
         let (rotated, opened) = (self.rotated.len(), self.opened.len());
-        let mut lines = vec![match (rotated, self.waiting.is_empty() && self.imported.is_empty()) {
+        let mut lines = vec![match (rotated, self.waiting.is_empty() && !self.waits_for_owners()) {
             (0, true) => "no key is due".to_owned(),
             _ => format!("{} rotated, {} opened", count(rotated, "key"), count(opened, "generation")),
         }];
@@ -416,12 +440,13 @@ impl Render for RotationReport {
             lines.push(format!("  {} of {path} {why}", count(*keys, "key")));
         }
         lines.extend(describe_imported(&self.imported).map(|line| format!("  {line}")));
+        lines.extend(describe_of_clients(&self.of_clients).map(|line| format!("  {line}")));
         lines.extend(due_for_others(self.due_for_others).map(|line| format!("  {line}")));
         lines.join("\n")
     }
 
     fn is_bad(&self) -> bool {
-        self.left > 0 || !self.imported.is_empty()
+        self.left > 0 || self.waits_for_owners()
     }
 }
 
@@ -462,7 +487,8 @@ mod tests {
         let actions = [Readiness::Current(generation(2)), Readiness::Awaited(generation(2)), Readiness::None];
         let keyrings = actions.map(keyring).into();
         let imported = Vec::new();
-        let plan = RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, imported };
+        let plan =
+            RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, imported, of_clients: Vec::new() };
         assert_matches("key-rotate-plan", &plan);
     }
 
@@ -476,8 +502,9 @@ mod tests {
             action: None,
             keys: vec![PlannedKey { key, path: path.clone(), rotate_due: None, too_old_since }],
         };
-        let (keyrings, imported) = (vec![keyring], vec![ImportedKey { key, path }]);
-        let plan = RotationPlan { dry_run: true, due: 1, due_for_others: 0, keyrings, imported };
+        let (keyrings, imported) = (vec![keyring], vec![ListedKey { key, path }]);
+        let plan =
+            RotationPlan { dry_run: true, due: 1, due_for_others: 0, keyrings, imported, of_clients: Vec::new() };
         assert_matches("key-rotate-old-plan", &plan);
     }
 
@@ -497,6 +524,7 @@ mod tests {
             due_for_others: 1,
             waiting: vec![waiting],
             imported: Vec::new(),
+            of_clients: Vec::new(),
         };
         assert!(report.is_bad());
         assert_matches("key-rotate-due", &report);

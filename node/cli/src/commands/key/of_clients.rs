@@ -1,0 +1,55 @@
+//! Protects the keys that clients of gateways find by their names, or whose values they chose.
+
+use std::collections::BTreeMap;
+
+use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::Lookup;
+use keymesh_wire::body::{ClientProtocol, KeyState, NewClient};
+use keymesh_wire::gateway::INDEX_KEY;
+use keymesh_wire::ids::KeyId;
+
+use crate::error::CliError;
+use crate::session::partial_tenant::PartialTenant;
+use crate::text::names::key_path;
+
+/// How clients replace their values.
+pub const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
+                            `keymesh client add --new-secret` for an access key";
+
+/// Returns an error if only a client may replace the value of this key.
+pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), CliError> {
+    part.load_owner(id)?;
+    if !part.tenant().belongs_to_client(id) {
+        return Ok(());
+    }
+    let path = key_path(part.tenant(), id);
+    Err(CliError::usage(format!("key {path} belongs to a client of gateways, which could not use another value"))
+        .hint(OWN_WAYS))
+}
+
+/// Returns an error if clients would not find their data after this key is renamed.
+pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), CliError> {
+    if let Some(keyring) = part.tenant().keys.get(id).map(|key| key.keyring) {
+        part.load_named(keyring, INDEX_KEY)?;
+    }
+    part.load_owner(id)?;
+    if !is_found_by_name(part.tenant(), id) {
+        return Ok(());
+    }
+    let path = key_path(part.tenant(), id);
+    Err(CliError::usage(format!("clients of gateways find key {path} by its name, and would miss their data"))
+        .hint("rename it in the client, or pass --force to restore the name that the client expects"))
+}
+
+fn is_found_by_name(tenant: &TenantState, id: &KeyId) -> bool {
+    let Some(key) = tenant.keys.get(id).filter(|key| key.state < KeyState::Deactivated) else { return false };
+    let is_only_index = tenant.find_key(key.keyring, INDEX_KEY) == Lookup::One(*id);
+    // AWS stores the name of its key.
+    let needs_name = |client: &NewClient| {
+        is_only_index
+            || client.index == Some(*id)
+            || (client.protocol == ClientProtocol::Xks && client.keys.contains(id))
+    };
+    let mut clients = tenant.clients.get(&key.keyring).into_iter().flat_map(BTreeMap::values);
+    key.attributes.is_some() || clients.any(|client| needs_name(&client.new))
+}
