@@ -45,6 +45,10 @@ tests:
         values: 0+100x1600
       - series: keymesh_gateway_requests_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="refused"}
         values: 0+1x1600
+      - series: keymesh_gateway_writes_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="ok"}
+        values: 0+10x1600
+      - series: keymesh_gateway_writes_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="unknown"}
+        values: 0+1x1600
       - { series: 'keymesh_gateway_client_end_seconds{job="keymesh-gateway",instance="g1",client="db"}', values: 9999999x1600 }
       - { series: 'keymesh_gateway_certificate_end_seconds{job="keymesh-gateway",instance="g1"}', values: 9999999x1600 }
     promql_expr_test:
@@ -284,6 +288,10 @@ tests:
         values: 0+10x200
       - series: keymesh_gateway_requests_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="unavailable"}
         values: 0+10x200
+      - series: keymesh_gateway_writes_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="ok"}
+        values: 5x200
+      - series: keymesh_gateway_writes_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="unavailable"}
+        values: 0+1x200
       - series: keymesh_gateway_client_end_seconds{job="keymesh-gateway",instance="g1",client="db",keyring="ring_00"}
         values: 96000x200
       - series: keymesh_gateway_certificate_end_seconds{job="keymesh-gateway",instance="g1",protocol="kmip",listener="0"}
@@ -310,6 +318,11 @@ tests:
           - exp_labels: { severity: warning, instance: g1 }
             exp_annotations:
               summary: More than 5 % of the requests to g1 fail; its log and the audit log say why
+      - alertname: KeymeshGatewayWritesFail
+        eval_time: 160m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: g1 }
+            exp_annotations: { summary: Most writes through g1 fail; its log says why }
       - alertname: KeymeshGatewayClientEnds
         eval_time: 160m
         exp_alerts:

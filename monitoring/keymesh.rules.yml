@@ -209,6 +209,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "More than 5 % of the requests to {{ $labels.instance }} fail; its log and the audit log say why"
+      # Writes need more custodians than reads, and are too rare to show in the share of all requests.
+      - alert: KeymeshGatewayWritesFail
+        expr: >-
+          sum by (instance) (rate(keymesh_gateway_writes_total{job="keymesh-gateway",outcome=~"refused|unavailable|unknown"}[15m]))
+          > 0.5 * sum by (instance) (rate(keymesh_gateway_writes_total{job="keymesh-gateway"}[15m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most writes through {{ $labels.instance }} fail; its log says why"
       - alert: KeymeshGatewayClientEnds
         expr: keymesh_gateway_client_end_seconds{job="keymesh-gateway"} - time() < 30 * 86400
         for: 1h

@@ -22,7 +22,7 @@ use crate::cipher::fixed::{self, Metadata, SelectedKey, Selector};
 use crate::cipher::{mac, sealed};
 use crate::service::{
     ATTRIBUTE_BYTES, Caller, Encrypted, FixedSize, Gaps, Health, Item, KeyService, KeyTest, NewObject, NewValue,
-    Object, ObjectVersion, RegisteredClient, Reply, ServiceError, VALUE_BYTES, Value, check_length,
+    Object, ObjectTest, ObjectVersion, RegisteredClient, Reply, ServiceError, VALUE_BYTES, Value, check_length,
 };
 
 /// The tenant of the service.
@@ -63,6 +63,10 @@ struct State {
     health: Health,
     failure: Option<ServiceError>,
     requests: Vec<String>,
+    /// True if the outcome of the next creation is unknown.
+    leaves_creation_open: bool,
+    /// The last object whose creation had an unknown outcome.
+    open_creation: Option<KeyId>,
 }
 
 #[derive(Debug)]
@@ -84,6 +88,8 @@ impl MemoryService {
             health: Health::Serving,
             failure: None,
             requests: Vec::new(),
+            leaves_creation_open: false,
+            open_creation: None,
         };
         Arc::new(Self { state: Mutex::new(state), root: Secret32::random(&mut randomness()) })
     }
@@ -107,6 +113,18 @@ impl MemoryService {
     /// Makes all later calls fail with this error, until it is called with `None`.
     pub fn fail(&self, failure: Option<ServiceError>) {
         self.lock().failure = failure;
+    }
+
+    /// Makes the next creation succeed, but end with [`ServiceError::OutcomeUnknown`].
+    pub fn leave_next_creation_open(&self) {
+        self.lock().leaves_creation_open = true;
+    }
+
+    /// Loses the attributes of the objects with this name.
+    pub fn lose_attributes(&self, name: &str) {
+        for stored in self.lock().objects.values_mut().filter(|stored| stored.object.name == name) {
+            (stored.object.attributes, stored.object.gaps.attributes) = (Vec::new(), true);
+        }
     }
 
     /// Returns the calls so far, each as `METHOD ARGUMENT`: the object's name, or the machine's for Tang.
@@ -267,6 +285,10 @@ impl MemoryService {
         stored.add(new.value.into_bytes());
         let object = stored.object.clone();
         state.objects.insert(key, stored);
+        if std::mem::take(&mut state.leaves_creation_open) {
+            state.open_creation = Some(key);
+            return Err(ServiceError::OutcomeUnknown(NO_ANSWER.to_owned()));
+        }
         Ok(object)
     }
 
@@ -379,6 +401,15 @@ impl KeyService for MemoryService {
         reply(self.create_now(caller, new))
     }
 
+    fn resume_creation<'a>(&'a self, caller: &'a Caller, is_repeated: ObjectTest) -> Reply<'a, Option<Object>> {
+        let mut state = self.lock();
+        let open =
+            state.objects_of(caller).find(|object| state.open_creation == Some(object.key) && is_repeated(object));
+        let open = open.cloned();
+        state.open_creation.take_if(|_| open.is_some());
+        reply(Ok(open))
+    }
+
     fn add_version<'a>(
         &'a self,
         caller: &'a Caller,
@@ -396,7 +427,7 @@ impl KeyService for MemoryService {
                 return Err(ServiceError::Conflict);
             }
             stored.add(value.into_bytes());
-            stored.object.attributes = attributes;
+            (stored.object.attributes, stored.object.gaps.attributes) = (attributes, false);
             Ok(stored.object.clone())
         }))
     }
@@ -405,7 +436,7 @@ impl KeyService for MemoryService {
         reply(self.begin_with("set_attributes", caller, key, ClientOperation::Write).and_then(|mut state| {
             check_length("the attributes", attributes.len(), ATTRIBUTE_BYTES)?;
             let stored = state.object_mut(caller, key)?;
-            stored.object.attributes = attributes;
+            (stored.object.attributes, stored.object.gaps.attributes) = (attributes, false);
             Ok(stored.object.clone())
         }))
     }

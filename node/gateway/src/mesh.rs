@@ -5,8 +5,10 @@
 //! | How are nodes reached? | `connections.rs` |
 //! | Who are the custodians? | `custodians.rs` |
 //! | Which clients does this gateway serve? | `clients.rs` |
+//! | Can clients read? | `health.rs` |
 //! | What does each operation check and do? | `operations.rs` |
-//! | What is in a keyring, and how does it change? | `objects.rs`, `survey.rs`, `names.rs`; `changes.rs` |
+//! | What is in a keyring? | `objects.rs`, `stored.rs`, `survey.rs`, `names.rs` |
+//! | How does it change, and what is the outcome of a change? | `creations.rs`, `changes.rs`; `submissions.rs` |
 //! | Which key encrypts attributes? | `records.rs`, `index_keys.rs` |
 //! | How do custodians use a key for this gateway? | `requests.rs`, `openings.rs`, `tang.rs` |
 //! | How is data encrypted? | `encryption.rs`, `values.rs`, `current.rs`; for external key stores, `derived_keys.rs` |
@@ -14,11 +16,13 @@
 mod changes;
 mod clients;
 mod connections;
+mod creations;
 mod current;
 mod custodians;
 mod derived_keys;
 mod encryption;
 mod error;
+mod health;
 mod index_keys;
 mod names;
 mod objects;
@@ -26,13 +30,15 @@ mod openings;
 mod operations;
 mod records;
 mod requests;
+mod stored;
+mod submissions;
 mod survey;
 mod tang;
 mod values;
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keymesh_agent::node_pool::NodePool;
@@ -51,11 +57,12 @@ use self::current::CurrentVersions;
 use self::custodians::{Custodians, Keyring};
 use self::derived_keys::DerivedKeys;
 use self::encryption::Encryption;
+use self::health::HealthState;
 use self::objects::{LIST_AGE, Objects};
 use self::requests::Requests;
 use crate::service::{
-    Caller, Encrypted, FixedSize, Health, Item, KeyService, KeyTest, NewObject, NewValue, Object, RegisteredClient,
-    Reply, ServiceError, Value,
+    Caller, Encrypted, FixedSize, Health, Item, KeyService, KeyTest, NewObject, NewValue, Object, ObjectTest,
+    RegisteredClient, Reply, ServiceError, Value,
 };
 
 /// Calls of clients at a time. Others wait for their turn, because calls that share the threads equally would all end too
@@ -88,6 +95,7 @@ pub struct MeshService {
     objects: Arc<Objects>,
     encryption: Arc<Encryption>,
     derived: DerivedKeys,
+    health: Mutex<HealthState>,
     turns: Semaphore,
 }
 
@@ -108,18 +116,22 @@ impl MeshService {
         let objects = Arc::new(objects);
         let encryption = Arc::new(Encryption::new(objects.clone(), current));
         let derived = DerivedKeys::new(requests);
-        Ok(Self { tenant, custodians, clients, objects, encryption, derived, turns: Semaphore::new(MAX_CALLS) })
-    }
-
-    /// Reads the list of clients once.
-    pub async fn read_clients(&self) {
-        self.clients.refresh().await;
+        Ok(Self {
+            tenant,
+            custodians,
+            clients,
+            objects,
+            encryption,
+            derived,
+            health: Mutex::new(HealthState::new()),
+            turns: Semaphore::new(MAX_CALLS),
+        })
     }
 
     /// Reads the list of clients every few seconds, and forgets the secrets of those that have ended. Never returns.
     pub async fn follow_clients(&self) {
         loop {
-            self.clients.refresh().await;
+            self.read_clients().await;
             let clients = self.clients.all();
             let is_registered = |keyring: &KeyringId, name: &str| {
                 clients.iter().any(|client| client.keyring == *keyring && client.name == name)
@@ -190,7 +202,7 @@ impl KeyService for MeshService {
     }
 
     fn health(&self) -> Health {
-        self.clients.health()
+        self.last_health()
     }
 
     fn find<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>> {
@@ -207,6 +219,10 @@ impl KeyService for MeshService {
 
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {
         Box::pin(self.in_turn(self.create_for(caller, new)))
+    }
+
+    fn resume_creation<'a>(&'a self, caller: &'a Caller, is_repeated: ObjectTest) -> Reply<'a, Option<Object>> {
+        Box::pin(self.in_turn(self.resume_creation_for(caller, is_repeated)))
     }
 
     fn add_version<'a>(

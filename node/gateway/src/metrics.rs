@@ -22,27 +22,42 @@ const OUTCOMES: [&str; 9] =
 
 /// The number of requests by protocol and outcome.
 #[derive(Debug, Default)]
-pub struct Metrics(Mutex<BTreeMap<(ClientProtocol, &'static str), u64>>);
+pub struct Metrics {
+    requests: Counter,
+    /// The requests that change something. They need more custodians than others.
+    writes: Counter,
+}
 
 impl Metrics {
+    /// Writes the counters in the format of Prometheus.
+    pub fn write(&self, out: &mut String) {
+        self.requests.write(out, "requests", "Requests of clients, by protocol and outcome.");
+        self.writes.write(out, "writes", "Requests of clients that change something, by protocol and outcome.");
+    }
+}
+
+#[derive(Debug, Default)]
+struct Counter(Mutex<BTreeMap<(ClientProtocol, &'static str), u64>>);
+
+impl Counter {
     fn count<T>(&self, protocol: ClientProtocol, result: &Result<T, ServiceError>) {
         let outcome = result.as_ref().map_or_else(outcome, |_| "ok");
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry((protocol, outcome)).or_default() += 1;
     }
 
-    /// Writes the counters in the format of Prometheus, also those without requests. Otherwise Prometheus would not notice
-    /// the first request, because it compares values.
-    pub fn write(&self, out: &mut String) {
-        out.push_str("# HELP keymesh_gateway_requests_total Requests of clients, by protocol and outcome.\n");
-        out.push_str("# TYPE keymesh_gateway_requests_total counter\n");
+    /// Writes all values, also those without requests. Otherwise Prometheus would not notice the first request, because it
+    /// compares values.
+    fn write(&self, out: &mut String, name: &str, help: &str) {
+        // Writing to a String cannot fail.
+        let _ =
+            writeln!(out, "# HELP keymesh_gateway_{name}_total {help}\n# TYPE keymesh_gateway_{name}_total counter");
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for protocol in ClientProtocol::KNOWN {
             for outcome in OUTCOMES {
                 let count = counts.get(&(*protocol, outcome)).copied().unwrap_or_default();
-                // Writing to a String cannot fail.
                 let _ = writeln!(
                     out,
-                    "keymesh_gateway_requests_total{{protocol=\"{protocol}\",outcome=\"{outcome}\"}} {count}"
+                    "keymesh_gateway_{name}_total{{protocol=\"{protocol}\",outcome=\"{outcome}\"}} {count}"
                 );
             }
         }
@@ -76,10 +91,18 @@ impl<S: KeyService> MeteredService<S> {
     fn counted<'a, T: Send + 'a>(&'a self, caller: &'a Caller, reply: Reply<'a, T>) -> Reply<'a, T> {
         Box::pin(async move {
             let result = reply.await;
-            self.metrics.count(caller.client.protocol, &result);
+            self.metrics.requests.count(caller.client.protocol, &result);
             if let Err(error @ (ServiceError::Unavailable(_) | ServiceError::Refused)) = &result {
                 tracing::debug!(client = caller.client.name, %error, "a request failed");
             }
+            result
+        })
+    }
+
+    fn counted_write<'a, T: Send + 'a>(&'a self, caller: &'a Caller, reply: Reply<'a, T>) -> Reply<'a, T> {
+        Box::pin(async move {
+            let result = self.counted(caller, reply).await;
+            self.metrics.writes.count(caller.client.protocol, &result);
             result
         })
     }
@@ -111,12 +134,17 @@ impl<S: KeyService> KeyService for MeteredService<S> {
     }
 
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {
-        self.counted(caller, self.service.create(caller, new))
+        self.counted_write(caller, self.service.create(caller, new))
     }
 
     fn resume_creation<'a>(&'a self, caller: &'a Caller, is_repeated: ObjectTest) -> Reply<'a, Option<Object>> {
-        // It is a part of a creation, which is counted.
-        self.service.resume_creation(caller, is_repeated)
+        Box::pin(async move {
+            match self.service.resume_creation(caller, is_repeated).await {
+                // A creation follows, which is counted.
+                Ok(None) => Ok(None),
+                result => self.counted_write(caller, Box::pin(std::future::ready(result))).await,
+            }
+        })
     }
 
     fn add_version<'a>(
@@ -127,11 +155,11 @@ impl<S: KeyService> KeyService for MeteredService<S> {
         value: NewValue,
         attributes: Vec<u8>,
     ) -> Reply<'a, Object> {
-        self.counted(caller, self.service.add_version(caller, key, last, value, attributes))
+        self.counted_write(caller, self.service.add_version(caller, key, last, value, attributes))
     }
 
     fn set_attributes<'a>(&'a self, caller: &'a Caller, key: KeyId, attributes: Vec<u8>) -> Reply<'a, Object> {
-        self.counted(caller, self.service.set_attributes(caller, key, attributes))
+        self.counted_write(caller, self.service.set_attributes(caller, key, attributes))
     }
 
     fn read<'a>(&'a self, caller: &'a Caller, key: KeyId, version: Option<VersionId>) -> Reply<'a, Value> {
@@ -139,7 +167,7 @@ impl<S: KeyService> KeyService for MeteredService<S> {
     }
 
     fn set_state<'a>(&'a self, caller: &'a Caller, key: KeyId, state: KeyState) -> Reply<'a, ()> {
-        self.counted(caller, self.service.set_state(caller, key, state))
+        self.counted_write(caller, self.service.set_state(caller, key, state))
     }
 
     fn current_version<'a>(&'a self, caller: &'a Caller, key: KeyId) -> Reply<'a, VersionId> {
@@ -213,10 +241,14 @@ mod tests {
         assert_eq!(metered.find(&caller, "disk").await, Ok(None));
         service.fail(Some(ServiceError::Throttled));
         assert_eq!(metered.find(&caller, "disk").await, Err(ServiceError::Throttled));
+        service.fail(Some(ServiceError::OutcomeUnknown(String::new())));
+        assert!(metered.set_attributes(&caller, KeyId::from_bytes([1; 32]), Vec::new()).await.is_err());
         let mut text = String::new();
         metrics.write(&mut text);
         assert!(text.contains("{protocol=\"kmip\",outcome=\"ok\"} 2\n"), "{text}");
         assert!(text.contains("{protocol=\"kmip\",outcome=\"throttled\"} 1\n"), "{text}");
+        assert!(text.contains("writes_total{protocol=\"kmip\",outcome=\"unknown\"} 1\n"), "{text}");
+        assert!(text.contains("writes_total{protocol=\"kmip\",outcome=\"ok\"} 0\n"), "{text}");
         assert!(text.contains("{protocol=\"vault\",outcome=\"ok\"} 0\n"), "{text}");
     }
 }

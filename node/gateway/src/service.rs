@@ -319,7 +319,7 @@ pub trait KeyService: Send + Sync + 'static {
 
     fn health(&self) -> Health;
 
-    /// Returns the object with exactly this name.
+    /// Returns the object with exactly this name, as enough custodians know it now.
     fn find<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>>;
 
     /// Returns all objects that the client may use, ordered by name. They can be a few seconds old, except that a caller
@@ -363,7 +363,7 @@ pub trait KeyService: Send + Sync + 'static {
     /// Replaces an object's attributes.
     fn set_attributes<'a>(&'a self, caller: &'a Caller, key: KeyId, attributes: Vec<u8>) -> Reply<'a, Object>;
 
-    /// Returns a version of an object's value, or the newest.
+    /// Returns a version of an object's value, or the newest that is not foreign.
     fn read<'a>(&'a self, caller: &'a Caller, key: KeyId, version: Option<VersionId>) -> Reply<'a, Value>;
 
     /// Changes the state of an object. [`KeyState::Destroyed`] hides the object immediately and proposes to erase it, which

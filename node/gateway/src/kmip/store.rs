@@ -7,6 +7,10 @@
 //! present names are in its record. If another object had the name before, ` (2)` and so on follows it in the mesh. All
 //! gateways try the same names in the same order, so of two objects with one name that are created at the same time,
 //! one fails.
+//!
+//! A client that repeats a creation whose outcome was unknown gets the first object, if it has a name.
+
+mod lost_records;
 
 use std::sync::Arc;
 
@@ -16,7 +20,8 @@ use keymesh_wire::body::KeyState;
 use keymesh_wire::secret::SecretBytes;
 use sha2::{Digest as _, Sha256};
 
-use super::enums::ResultReason;
+use super::attributes;
+use super::enums::{ObjectType, ResultReason};
 use super::failure::Failure;
 use super::objects::{ObjectId, Record, Stored};
 use crate::locks::Locks;
@@ -24,6 +29,8 @@ use crate::service::{Caller, KeyService, NewObject, NewValue, OBJECT_NAME_BYTES,
 
 /// The maximum number of earlier objects with one name.
 const MAX_EARLIER: usize = 100;
+/// The start of the mesh's names for objects that have none in KMIP.
+const UNNAMED: &str = "unnamed-";
 
 /// The objects of one client.
 #[derive(Clone, Copy)]
@@ -44,14 +51,19 @@ impl Store<'_> {
     pub async fn object(&self, id: ObjectId) -> Result<Stored, Failure> {
         let has_id = |object: &Arc<Object>| ObjectId::of(&object.key) == id;
         let known = self.service.list(self.caller).await?.into_iter().find(has_id);
-        let present = match known {
-            Some(known) => {
-                let present = self.service.find(self.caller, &known.name).await?;
-                present.filter(|present| present.key == known.key).map(Arc::new)
-            }
-            None => self.service.list_now(self.caller).await?.into_iter().find(has_id),
+        let named = match known {
+            Some(known) if !known.gaps.attributes => self.service.find(self.caller, &known.name).await?.map(Arc::new),
+            Some(_) | None => None,
         };
-        let present = present.and_then(Stored::new);
+        // Another object can have the same name in the mesh.
+        let present = match named.filter(has_id) {
+            None => self.service.list_now(self.caller).await?.into_iter().find(has_id),
+            named => named,
+        };
+        let present = match present {
+            Some(object) if object.gaps.attributes => Some(lost_records::recover(self, object).await?),
+            present => present.and_then(Stored::new),
+        };
         present.ok_or_else(|| Failure::new(ResultReason::ItemNotFound, format!("there is no object {id}")))
     }
 
@@ -59,12 +71,16 @@ impl Store<'_> {
     /// objects of the mesh.
     pub async fn select(&self, select: impl Fn(Vec<Stored>) -> Vec<Stored> + Send) -> Result<Vec<Stored>, Failure> {
         let known = self.service.list(self.caller).await?;
-        let found = select(known.into_iter().filter_map(Stored::new).collect());
+        let found = select(known.into_iter().filter_map(lost_records::as_listed).collect());
         if !found.is_empty() {
             return Ok(found);
         }
         let present = self.service.list_now(self.caller).await?;
-        Ok(select(present.into_iter().filter_map(Stored::new).collect()))
+        let found = select(present.iter().cloned().filter_map(lost_records::as_listed).collect());
+        if found.is_empty() {
+            lost_records::check_none(&present)?;
+        }
+        Ok(found)
     }
 
     /// Creates an object. It fails if an object other than `except` has one of its names.
@@ -77,6 +93,11 @@ impl Store<'_> {
         record.changed = self.now;
         let attributes = record.to_bytes()?;
         let names: Vec<&str> = record.attributes.names().collect();
+        if !names.is_empty()
+            && let Some(first) = self.first_attempt(&record, value).await?
+        {
+            return Ok(first);
+        }
         self.check_names(&names, except).await?;
         let first = names.first().map_or_else(unnamed, |name| mesh_name(name));
         for earlier in 0..MAX_EARLIER {
@@ -98,6 +119,21 @@ impl Store<'_> {
         Err(ServiceError::NameTaken.into())
     }
 
+    /// Returns the object that this client requested before in the same way, without learning the outcome.
+    async fn first_attempt(&self, record: &Record, value: &SecretBytes) -> Result<Option<Stored>, Failure> {
+        let wanted = as_requested(record.clone());
+        let is_repeated = move |object: &Object| {
+            Record::from_bytes(&object.attributes).is_some_and(|first| as_requested(first) == wanted)
+        };
+        let Some(first) = self.service.resume_creation(self.caller, Arc::new(is_repeated)).await? else {
+            return Ok(None);
+        };
+        // Any random key will do. Other values are the client's own, or belong to the other half of a pair.
+        let is_any = record.is(ObjectType::Template) || (record.is(ObjectType::SymmetricKey) && !record.is_registered);
+        let is_same = is_any || self.service.read(self.caller, first.key, None).await?.bytes.ct_eq(value);
+        Ok(Stored::new(Arc::new(first)).filter(|_| is_same))
+    }
+
     /// Returns an error if an object other than `except` has one of these names now. Another gateway may have created it
     /// a moment ago.
     pub async fn check_names(&self, names: &[&str], except: Option<ObjectId>) -> Result<(), Failure> {
@@ -105,7 +141,7 @@ impl Store<'_> {
             return Ok(());
         }
         let objects = self.service.list_now(self.caller).await?;
-        let is_taken = objects.into_iter().filter_map(Stored::new).any(|object| {
+        let is_taken = objects.into_iter().filter_map(lost_records::as_listed).any(|object| {
             Some(object.id) != except && object.record.attributes.names().any(|name| names.contains(&name))
         });
         if is_taken { Err(ServiceError::NameTaken.into()) } else { Ok(()) }
@@ -121,7 +157,7 @@ impl Store<'_> {
         let mut stored = self.object(id).await?;
         let before = stored.record.clone();
         let result = change(&mut stored)?;
-        if stored.record != before {
+        if stored.record != before || stored.object.gaps.attributes {
             stored.record.changed = self.now;
             let attributes = stored.record.to_bytes()?;
             self.service.set_attributes(self.caller, stored.object.key, attributes).await?;
@@ -134,9 +170,16 @@ impl Store<'_> {
     }
 }
 
+/// Returns a record without what differs between two equal requests: the digest, and dates that follow from the time.
+fn as_requested(mut record: Record) -> Record {
+    record.attributes.remove(attributes::DIGEST);
+    record.attributes.remove(attributes::ACTIVATION_DATE);
+    Record { changed: 0, ..record }
+}
+
 /// Returns a name for an object that has none in KMIP.
 fn unnamed() -> String {
-    format!("unnamed-{}", HEXLOWER.encode(&random_bytes::<8>()))
+    format!("{UNNAMED}{}", HEXLOWER.encode(&random_bytes::<8>()))
 }
 
 /// Returns an object's name in the mesh, with enough space for a number after it.

@@ -1,112 +1,37 @@
-//! Creates and changes objects, by statements that this gateway signs.
+//! Changes objects, by statements that this gateway signs.
 //!
 //! A change is complete once enough custodians have stored it that every later survey finds it. Two gateways that change
 //! the same object at the same time therefore notice it: each first stores its change, then surveys the custodians, and
 //! withdraws if it finds another one. At most one of them succeeds.
+//!
+//! Every change can also fail with [`ServiceError::OutcomeUnknown`] ([`super::submissions`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use keymesh_client::client::Session;
-use keymesh_client::error::ClientError;
 use keymesh_client::system::{random_bytes, random_fraction, randomness, wall};
 use keymesh_custody::hardware::StoredCapsule;
-use keymesh_wire::api::{Submit, Submitted};
-use keymesh_wire::body::{
-    Body, KeyOrigin, KeyState, KeyStateChange, NewAttributes, NewKey, NewVersion, WrappedVersion, key_id,
-};
-use keymesh_wire::entries::Parents;
-use keymesh_wire::error::Code;
-use keymesh_wire::gateway::INDEX_KEY;
-use keymesh_wire::ids::{BlobHash, KeyId, Nonce, StatementId, VersionId};
+use keymesh_wire::body::{Body, KeyOrigin, KeyState, KeyStateChange, NewAttributes, NewVersion, WrappedVersion};
+use keymesh_wire::ids::{KeyId, StatementId, VersionId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::secret::SecretBytes;
-use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::custodians::Keyring;
-use super::names::key_name;
-use super::objects::{Objects, Stored, TIMEOUT};
+use super::index_keys::no_index;
+use super::objects::Objects;
 use super::records::Record;
 use super::requests::WantedVersion;
+use super::stored::Stored;
+use super::submissions::{Changes, unknown};
 use super::survey::{SurveyedVersion, withdrawal_of};
-use crate::service::{Caller, NewObject, NewValue, Object, ServiceError};
+use crate::service::{Caller, Gaps, NewValue, Object, ServiceError};
 
-/// The number of times that a gateway tries to create an object that another one creates, too.
-const CREATE_ATTEMPTS: usize = 3;
 /// The longest pause after two gateways added a version at the same time.
 const CONFLICT_DELAY: Duration = Duration::from_millis(400);
-/// Time in which a node must receive the statements that a new one builds on.
-const PARENTS_DELAY: Duration = Duration::from_millis(1500);
-
-/// Statements that belong together, with their ciphertexts.
-#[derive(Debug, Default)]
-struct Changes {
-    bodies: Vec<(WallTime, Body)>,
-    ciphertexts: Vec<Vec<u8>>,
-}
-
-impl Changes {
-    fn ciphertext(&mut self, bytes: Vec<u8>) -> BlobHash {
-        let hash = BlobHash::of(&bytes);
-        self.ciphertexts.push(bytes);
-        hash
-    }
-}
 
 impl Objects {
-    /// Creates an object.
-    ///
-    /// # Errors
-    /// [`ServiceError::NameTaken`], [`ServiceError::Refused`], [`ServiceError::Unavailable`].
-    pub async fn create(
-        &self,
-        caller: &Caller,
-        keyring: &Keyring,
-        new: &NewObject,
-    ) -> Result<Arc<Stored>, ServiceError> {
-        for attempt in 0..CREATE_ATTEMPTS {
-            if !self.named(caller, keyring, &new.name).await?.is_empty() {
-                break;
-            }
-            let key = self.create_once(caller, keyring, new).await?;
-            let mut found = self.named(caller, keyring, &new.name).await?;
-            let own = found.iter().position(|stored| stored.object.key == key).map(|place| found.swap_remove(place));
-            let own = own.map(Arc::new);
-            match own {
-                Some(own) if found.is_empty() => {
-                    self.changed(&keyring.id, key, Some(own.clone()));
-                    return Ok(own);
-                }
-                Some(own) => self.hide(caller, keyring, &own).await?,
-                None => return Err(ServiceError::Unavailable("the custodians do not show the new object".to_owned())),
-            }
-            // Both gateways may have withdrawn. Then the one that waits for a shorter time succeeds.
-            tokio::time::sleep(Duration::from_millis(400 * attempt as u64 + 200).mul_f64(random_fraction())).await;
-        }
-        Err(ServiceError::NameTaken)
-    }
-
-    async fn create_once(&self, caller: &Caller, keyring: &Keyring, new: &NewObject) -> Result<KeyId, ServiceError> {
-        let (document, nonce) = (self.document, Nonce::from_bytes(random_bytes()));
-        let key = key_id(&document, &self.connections.identity().principal(), &nonce);
-        let (time, mut changes) = (wall(), Changes::default());
-        let version = self.seal(&mut changes, keyring, key, &new.value)?;
-        let record = Record {
-            name: new.name.clone(),
-            time,
-            version: version.version,
-            is_hidden: false,
-            attributes: new.attributes.clone(),
-        };
-        let name = key_name(&new.name);
-        changes.bodies.push((time, Body::CreateKey(NewKey { nonce, keyring: keyring.id, name, version })));
-        self.set_record(&mut changes, caller, keyring, key, &record).await?;
-        self.submit(keyring, changes).await?;
-        Ok(key)
-    }
-
     /// Adds a version of an object's value and replaces its attributes.
     ///
     /// # Errors
@@ -121,6 +46,7 @@ impl Objects {
         value: &NewValue,
         attributes: Vec<u8>,
     ) -> Result<Arc<Stored>, ServiceError> {
+        self.submissions.complete_earlier(keyring).await?;
         let before = self.get(caller, keyring, key).await?;
         ensure_active(&before)?;
         if last.is_some_and(|last| last != before.newest().version) {
@@ -131,18 +57,32 @@ impl Objects {
         let added = version.version;
         let time = wall().max(before.newest().time.plus(Millis(1)));
         changes.bodies.push((time, Body::AddVersion(NewVersion { key, keyring: keyring.id, version })));
-        self.submit(keyring, changes).await?;
-        let now = self.get_during_change(caller, keyring, key).await?;
-        let known: BTreeSet<VersionId> = before.versions.iter().map(|version| version.version).collect();
-        let is_other = |version: &SurveyedVersion| version.version != added && !known.contains(&version.version);
-        if last.is_some() && now.versions.iter().any(is_other) {
-            self.withdraw(keyring, key, added, now.newest().time).await?;
-            self.changed(&keyring.id, key, None);
-            // Both gateways may have withdrawn. Then the one that waits for a shorter time succeeds.
-            tokio::time::sleep(CONFLICT_DELAY.mul_f64(random_fraction())).await;
-            return Err(ServiceError::Conflict);
+        // Without the index key, the record could not follow the version.
+        self.index(caller, keyring).await?.ok_or_else(|| no_index(keyring))?;
+        self.submissions.begin(keyring, changes).await?;
+        let completion = async {
+            let now = self.get_during_change(caller, keyring, key).await?;
+            if now.version(Some(added)).is_none() {
+                return Err(ServiceError::Unavailable("the custodians do not show the new version".to_owned()));
+            }
+            let known: BTreeSet<VersionId> = before.versions.iter().map(|version| version.version).collect();
+            let is_other = |version: &SurveyedVersion| version.version != added && !known.contains(&version.version);
+            if last.is_some() && now.versions.iter().any(is_other) {
+                self.withdraw(keyring, key, added, now.newest().time).await?;
+                return Ok(None);
+            }
+            let (record, mut changes) = (Record { attributes, ..record_of(&now) }, Changes::default());
+            self.set_record(&mut changes, caller, keyring, key, &record).await?;
+            self.submissions.resume(keyring, changes).await?;
+            Ok(Some(self.replaced(keyring, &now, record)))
+        };
+        if let Some(stored) = completion.await.map_err(unknown)? {
+            return Ok(stored);
         }
-        self.replace_record(caller, keyring, &now, Record { attributes, ..record_of(&now) }).await
+        self.changed(&keyring.id, key, None);
+        // Both gateways may have withdrawn. Then the one that waits for a shorter time succeeds.
+        tokio::time::sleep(CONFLICT_DELAY.mul_f64(random_fraction())).await;
+        Err(ServiceError::Conflict)
     }
 
     /// Replaces an object's attributes.
@@ -156,8 +96,12 @@ impl Objects {
         key: KeyId,
         attributes: Vec<u8>,
     ) -> Result<Arc<Stored>, ServiceError> {
+        self.submissions.complete_earlier(keyring).await?;
         let stored = self.get(caller, keyring, key).await?;
-        self.replace_record(caller, keyring, &stored, Record { attributes, ..record_of(&stored) }).await
+        let (record, mut changes) = (Record { attributes, ..record_of(&stored) }, Changes::default());
+        self.set_record(&mut changes, caller, keyring, key, &record).await?;
+        self.submissions.begin(keyring, changes).await?;
+        Ok(self.replaced(keyring, &stored, record))
     }
 
     /// Changes the state of an object. [`KeyState::Destroyed`] hides it; only admins can have its ciphertexts erased.
@@ -172,25 +116,33 @@ impl Objects {
         key: KeyId,
         state: KeyState,
     ) -> Result<(), ServiceError> {
+        self.submissions.complete_earlier(keyring).await?;
         let stored = self.get(caller, keyring, key).await?;
         let present = stored.object.state;
         if state == KeyState::Destroyed {
-            return self.hide(caller, keyring, &stored).await;
+            self.submissions.begin(keyring, self.hiding(caller, keyring, &stored).await?).await?;
+            self.changed(&keyring.id, key, None);
+            return Ok(());
         }
         if state <= present {
             return if state == present { Ok(()) } else { Err(ServiceError::NotActive(present)) };
         }
         let mut changes = Changes::default();
         changes.bodies.push((wall(), Body::SetKeyState(KeyStateChange { key, keyring: keyring.id, state })));
-        self.submit(keyring, changes).await?;
+        self.submissions.begin(keyring, changes).await?;
         let object = Object { state, ..(*stored.object).clone() };
         let changed = Stored { object: Arc::new(object), ..(*stored).clone() };
         self.changed(&keyring.id, key, Some(Arc::new(changed)));
         Ok(())
     }
 
-    /// Deactivates an object and hides it from clients.
-    async fn hide(&self, caller: &Caller, keyring: &Keyring, stored: &Stored) -> Result<(), ServiceError> {
+    /// Returns the statements that deactivate an object and hide it from clients.
+    pub(super) async fn hiding(
+        &self,
+        caller: &Caller,
+        keyring: &Keyring,
+        stored: &Stored,
+    ) -> Result<Changes, ServiceError> {
         let key = stored.object.key;
         let (time, mut changes) = (next_time(stored), Changes::default());
         if stored.object.state < KeyState::Deactivated {
@@ -199,9 +151,7 @@ impl Objects {
         }
         let record = Record { is_hidden: true, time, ..record_of(stored) };
         self.set_record(&mut changes, caller, keyring, key, &record).await?;
-        self.submit(keyring, changes).await?;
-        self.changed(&keyring.id, key, None);
-        Ok(())
+        Ok(changes)
     }
 
     /// Withdraws a version that this gateway has just added.
@@ -217,28 +167,19 @@ impl Objects {
         let by = self.seal_as(&mut changes, keyring, key, withdrawal_of(&version), &value)?;
         let time = wall().max(newest.plus(Millis(1)));
         changes.bodies.push((time, Body::AddVersion(NewVersion { key, keyring: keyring.id, version: by })));
-        self.submit(keyring, changes).await
+        self.submissions.resume(keyring, changes).await
     }
 
-    async fn replace_record(
-        &self,
-        caller: &Caller,
-        keyring: &Keyring,
-        stored: &Stored,
-        record: Record,
-    ) -> Result<Arc<Stored>, ServiceError> {
-        let (key, mut changes) = (stored.object.key, Changes::default());
-        let record = Record { time: next_time(stored), ..record };
-        self.set_record(&mut changes, caller, keyring, key, &record).await?;
-        self.submit(keyring, changes).await?;
-        let object = Object { attributes: record.attributes.clone(), ..(*stored.object).clone() };
-        let changed = Stored { object: Arc::new(object), record: Some(record), ..stored.clone() };
-        let changed = Arc::new(changed);
-        self.changed(&keyring.id, key, Some(changed.clone()));
-        Ok(changed)
+    /// Notes that this gateway has replaced an object's record, and returns the object.
+    fn replaced(&self, keyring: &Keyring, stored: &Stored, record: Record) -> Arc<Stored> {
+        let gaps = Gaps { attributes: false, ..stored.object.gaps };
+        let object = Object { attributes: record.attributes.clone(), gaps, ..(*stored.object).clone() };
+        let changed = Arc::new(Stored { object: Arc::new(object), record: Some(record), ..stored.clone() });
+        self.changed(&keyring.id, stored.object.key, Some(changed.clone()));
+        changed
     }
 
-    async fn set_record(
+    pub(super) async fn set_record(
         &self,
         changes: &mut Changes,
         caller: &Caller,
@@ -246,17 +187,14 @@ impl Objects {
         key: KeyId,
         record: &Record,
     ) -> Result<(), ServiceError> {
-        let Some(index) = self.index(caller, keyring).await? else {
-            tracing::error!(keyring = %keyring.id, "the keyring has no key `{INDEX_KEY}`; register its client again");
-            return Err(ServiceError::Unavailable(format!("the keyring has no key `{INDEX_KEY}`")));
-        };
+        let index = self.index(caller, keyring).await?.ok_or_else(|| no_index(keyring))?;
         let record = changes.ciphertext(record.seal(&key, &index));
         let time = changes.bodies.last().map_or_else(wall, |(time, _)| *time);
         changes.bodies.push((time, Body::SetAttributes(NewAttributes { key, keyring: keyring.id, record })));
         Ok(())
     }
 
-    fn seal(
+    pub(super) fn seal(
         &self,
         changes: &mut Changes,
         keyring: &Keyring,
@@ -291,44 +229,6 @@ impl Objects {
         // The client decides when another version is needed.
         let origin = Some(KeyOrigin::Imported);
         Ok(WrappedVersion { version, generation: 0, ciphertext, opened, origin })
-    }
-
-    /// Signs the changes and sends them to the custodians, until enough have stored them.
-    async fn submit(&self, keyring: &Keyring, changes: Changes) -> Result<(), ServiceError> {
-        let (document, quorums) = (self.document, &keyring.root.quorums);
-        let path = format!("/v1/documents/{document}/parents");
-        let parents = move |session: &mut Session| session.get_json::<Parents>(&path);
-        let Parents { mut parents } = self.connections.first(quorums.members(), TIMEOUT, parents).await?;
-        let mut statements = Vec::with_capacity(changes.bodies.len());
-        for (time, body) in &changes.bodies {
-            let signed = CheckedStatement::sign(body, Some(document), parents, *time, self.connections.identity());
-            let signed = signed.map_err(|error| ServiceError::Invalid(format!("statement: {error}")))?;
-            parents = vec![signed.id()];
-            statements.push(signed.bytes().to_vec());
-        }
-        let submission = Arc::new(Submit { statements, blobs: changes.ciphertexts });
-        let send = move |session: &mut Session| send(session, &submission);
-        let enough = |nodes: &BTreeSet<_>| quorums.can_store(nodes);
-        let answers = self.connections.gather(quorums.members(), TIMEOUT, enough, send).await;
-        if quorums.can_store(&answers.nodes()) {
-            return Ok(());
-        }
-        tracing::warn!(keyring = %keyring.id, "too few custodians stored a change: {}", answers.failures());
-        Err(answers.error(&quorums.members(), enough))
-    }
-}
-
-/// Sends statements to a node. If it has not received their parents yet, repeats it for a short time.
-fn send(session: &mut Session, submission: &Submit) -> Result<Submitted, ClientError> {
-    let (started, mut pause) = (Instant::now(), Duration::from_millis(20));
-    loop {
-        match session.post_json("/v1/statements", submission) {
-            Err(error) if error.code() == Some(Code::Malformed) && started.elapsed() < PARENTS_DELAY => {
-                std::thread::sleep(pause);
-                pause *= 2;
-            }
-            sent => return sent,
-        }
     }
 }
 

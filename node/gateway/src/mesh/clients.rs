@@ -1,4 +1,4 @@
-//! The clients that are registered for this gateway, and whether custodians serve it.
+//! The clients that are registered for this gateway.
 //!
 //! A client counts if enough custodians return the same registration that one of them is honest. The list is read every few
 //! seconds and kept on disk, so that a gateway that starts without a connection still knows its clients.
@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write as _};
-use std::mem::{self, Discriminant};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -24,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::connections::Connections;
 use super::custodians::Custodians;
-use crate::service::{Health, RegisteredClient, ServiceError};
+use crate::service::{RegisteredClient, ServiceError};
 
 /// Interval at which the clients are read.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,9 +46,6 @@ pub struct GatewayClients {
 struct State {
     list: ClientList,
     clients: Vec<Arc<RegisteredClient>>,
-    health: Health,
-    /// The kind of health that was logged last.
-    logged: Option<Discriminant<Health>>,
     /// When the names of keys were last read.
     named: Option<Instant>,
 }
@@ -107,8 +103,7 @@ impl GatewayClients {
             Err(error) => return Err(error),
         };
         let list = if list.document == Some(document) { list } else { ClientList::default() };
-        let health = Health::Unreachable { reason: "the gateway has just started".to_owned() };
-        let state = Mutex::new(State { clients: list.registered(), list, health, logged: None, named: None });
+        let state = Mutex::new(State { clients: list.registered(), list, named: None });
         Ok(Self { connections, custodians, document, path, state })
     }
 
@@ -136,43 +131,16 @@ impl GatewayClients {
         entry.map(|known| known.keys.iter().copied().collect()).unwrap_or_default()
     }
 
-    pub fn health(&self) -> Health {
-        self.lock().health.clone()
-    }
-
     /// Returns the time at which the custodians last confirmed the list.
     pub fn confirmed(&self) -> WallTime {
         self.lock().list.confirmed
     }
 
     /// Reads the clients again.
-    pub async fn refresh(&self) {
-        let health = match self.read().await {
-            Ok(list) => {
-                self.replace(list).await;
-                Health::Serving
-            }
-            Err(ServiceError::Refused) => Health::Rejected {
-                reason:
-                    "the custodians refuse this machine; enrol it (keymesh-agent enrol) and register a client for it \
-                         (keymesh client add)"
-                        .to_owned(),
-            },
-            Err(error) => Health::Unreachable { reason: error.to_string() },
-        };
-        let mut state = self.lock();
-        let kind = mem::discriminant(&health);
-        if state.logged.replace(kind) != Some(kind) {
-            match &health {
-                Health::Serving => tracing::info!(clients = state.clients.len(), "custodians serve this gateway"),
-                Health::Unreachable { reason } => tracing::warn!("custodians cannot be reached: {reason}"),
-                Health::Rejected { reason } => tracing::error!("{reason}"),
-            }
-        }
-        state.health = health;
-    }
-
-    async fn read(&self) -> Result<ClientList, ServiceError> {
+    ///
+    /// # Errors
+    /// [`ServiceError::Refused`]; [`ServiceError::Unavailable`], also if too few custodians answered to open keys.
+    pub async fn refresh(&self) -> Result<(), ServiceError> {
         let custody = self.custodians.refresh().await?;
         let quorums: BTreeMap<KeyringId, &RootQuorums> =
             custody.keyrings.iter().map(|(id, keyring)| (*id, &keyring.root.quorums)).collect();
@@ -183,7 +151,8 @@ impl GatewayClients {
         let path = format!("/v1/documents/{}/clients", self.document);
         let read = move |session: &mut Session| session.get_json::<Clients>(&path);
         let enough = |nodes: &BTreeSet<NodeId>| quorums.values().all(|quorums| quorums.can_survey(nodes));
-        let answers = self.connections.gather(members.clone(), TIMEOUT, enough, read).await;
+        let can_serve = |nodes: &BTreeSet<NodeId>| enough(nodes) && quorums.values().all(|all| all.can_open(nodes));
+        let answers = self.connections.gather(members.clone(), TIMEOUT, can_serve, read).await;
         if !enough(&answers.nodes()) {
             return Err(answers.error(&members, enough));
         }
@@ -210,7 +179,8 @@ impl GatewayClients {
             clients.extend(entry.filter(|entry| entry.client.gateways.contains(&own)));
         }
         let names = self.names(&clients, &quorums).await;
-        Ok(ClientList { document: Some(self.document), confirmed: wall(), clients, names })
+        self.replace(ClientList { document: Some(self.document), confirmed: wall(), clients, names }).await;
+        if can_serve(&answers.nodes()) { Ok(()) } else { Err(answers.error(&members, can_serve)) }
     }
 
     /// Returns the names of the keys to which clients are restricted. Protocols find the keys by them. Custodians decide by the
@@ -303,6 +273,8 @@ mod tests {
             erased_by: BTreeMap::new(),
             versions: Vec::new(),
             attributes: None,
+            missing_versions: 0,
+            missing_attributes: false,
         };
         let name = |shown: [&str; 3]| {
             name_of(members.iter().copied().zip(shown.map(|name| vec![key(name)])).collect(), &quorums)

@@ -123,7 +123,13 @@ mod tests {
     const KEY: KeyId = KeyId::from_bytes([1; 32]);
 
     fn version(time: u64, byte: u8) -> SurveyedVersion {
-        SurveyedVersion { time: WallTime(time), height: 0, version: VersionId::from_bytes([byte; 16]), root: None }
+        SurveyedVersion {
+            time: WallTime(time),
+            height: 0,
+            version: VersionId::from_bytes([byte; 16]),
+            root: None,
+            is_generated: true,
+        }
     }
 
     #[test]

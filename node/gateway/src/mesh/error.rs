@@ -50,7 +50,7 @@ impl From<RequestError> for ServiceError {
         match error.code() {
             _ if error.is_refusal() => Self::Refused,
             Some(Code::Throttled) => Self::Throttled,
-            Some(Code::NotFound) => Self::NotFound,
+            // One node alone cannot prove that something does not exist.
             _ => Self::Unavailable(error.to_string()),
         }
     }
@@ -72,6 +72,7 @@ mod tests {
         assert_eq!(translated(Code::Refused), ServiceError::Refused);
         assert_eq!(translated(Code::Throttled), ServiceError::Throttled);
         assert!(matches!(translated(Code::QuorumUnavailable), ServiceError::Unavailable(_)));
+        assert!(matches!(translated(Code::NotFound), ServiceError::Unavailable(_)));
         assert!(matches!(translated(Code::Malformed), ServiceError::Unavailable(_)));
         assert!(matches!(RequestError::Busy.into(), ServiceError::Unavailable(_)));
     }

@@ -17,7 +17,7 @@ use keymesh_wire::ids::{KeyId, KeyringId, VersionId};
 use super::current::CurrentVersions;
 use super::custodians::Keyring;
 use super::names::is_index;
-use super::objects::Objects;
+use super::objects::{Objects, TIMEOUT};
 use super::records::IndexKey;
 use super::survey::{Survey, SurveyedKey, SurveyedVersion};
 use crate::service::{Caller, ServiceError};
@@ -86,6 +86,19 @@ impl Objects {
         Ok(Some(index))
     }
 
+    /// Lets the custodians open the caller's index key again, to see whether they can.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unavailable`], [`ServiceError::Refused`], [`ServiceError::Throttled`]; [`ServiceError::NotFound`] if
+    /// there is no such key.
+    pub async fn try_index(&self, caller: &Caller) -> Result<(), ServiceError> {
+        let keyring = self.custodians.keyring(&caller.client.keyring).await?;
+        let keys = self.index_keys(&keyring).await?.keys;
+        let index = self.indexes.select(keys, caller.client.index).ok_or(ServiceError::NotFound)?;
+        let wanted = self.wanted(&keyring, index.key, index.versions.last().ok_or(ServiceError::NotFound)?).await?;
+        self.requests.open(caller, &wanted, ClientOperation::Read, TIMEOUT).await.map(drop)
+    }
+
     /// Returns these versions of the keyring's index keys. Those that do not exist are missing, because a false record can
     /// name any version.
     pub(super) async fn indexes(
@@ -111,10 +124,15 @@ impl Objects {
                 found.insert(version.version, self.open_index(caller, keyring, key, &version).await?);
             }
         }
-        match survey.is_settled || found.len() == needed.len() {
-            true => Ok(found),
-            // Without its record, an object would not exist for clients.
-            false => Err(ServiceError::Unavailable(format!("the custodians do not agree about the key {INDEX_KEY}"))),
+        // Without its record, an object would not exist for clients.
+        if found.len() == needed.len() {
+            Ok(found)
+        } else if !survey.is_settled {
+            Err(ServiceError::Unavailable(format!("the custodians do not agree about the key {INDEX_KEY}")))
+        } else if self.indexes.select(survey.keys, caller.client.index).is_none() {
+            Err(no_index(keyring))
+        } else {
+            Ok(found)
         }
     }
 
@@ -147,6 +165,15 @@ impl Objects {
     }
 }
 
+/// Returns the error for a keyring without the index key that its client needs.
+pub fn no_index(keyring: &Keyring) -> ServiceError {
+    tracing::error!(
+        keyring = %keyring.id,
+        "the keyring has no key `{INDEX_KEY}`; restore its name if it was renamed, or else register the client again"
+    );
+    ServiceError::Unavailable(format!("the keyring has no key `{INDEX_KEY}`"))
+}
+
 #[cfg(test)]
 mod tests {
     use keymesh_wire::body::KeyState;
@@ -155,8 +182,13 @@ mod tests {
     use super::*;
 
     fn index_key(byte: u8, time: u64) -> SurveyedKey {
-        let version =
-            SurveyedVersion { time: WallTime(time), height: 0, version: VersionId::from_bytes([byte; 16]), root: None };
+        let version = SurveyedVersion {
+            time: WallTime(time),
+            height: 0,
+            version: VersionId::from_bytes([byte; 16]),
+            root: None,
+            is_generated: true,
+        };
         SurveyedKey {
             key: KeyId::from_bytes([byte; 32]),
             names: [INDEX_KEY.to_owned()].into(),
@@ -164,6 +196,7 @@ mod tests {
             versions: vec![version],
             late: BTreeSet::new(),
             records: BTreeSet::new(),
+            gaps: Default::default(),
         }
     }
 

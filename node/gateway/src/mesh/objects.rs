@@ -3,6 +3,7 @@
 //! Lists are kept in memory for a few seconds, and include every change that this gateway has made. An object that is not
 //! there is always looked for again: clients create new keys if something does not exist.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,20 +14,22 @@ use keymesh_client::query::query;
 use keymesh_client::system::wall;
 use keymesh_wire::body::KeyState;
 use keymesh_wire::entries::{KeyEntry, KeyQuery, Page};
-use keymesh_wire::gateway::INDEX_KEY;
+use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{DocumentId, KeyId, KeyringId, NodeId, VersionId};
-use keymesh_wire::time::Millis;
 
 use super::connections::Connections;
+use super::creations::OpenCreations;
 use super::current::CurrentVersions;
 use super::custodians::{Custodians, Keyring};
 use super::index_keys::IndexKeys;
-use super::names::{has_hash, is_index, key_name};
+use super::names::{is_index, key_name};
 use super::records::{Record, index_version};
 use super::requests::{Requests, WantedVersion};
-use super::survey::{Survey, SurveyedKey, SurveyedVersion};
+use super::stored::Stored;
+use super::submissions::Submissions;
+use super::survey::{Survey, SurveyedVersion};
 use super::values::Values;
-use crate::service::{Caller, Gaps, Object, ObjectVersion, ServiceError};
+use crate::service::{Caller, Object, ServiceError};
 
 /// Time limit for reading objects.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,63 +43,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_millis(1500);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Time that further custodians have for an answer, in addition to twice the time that the first ones took.
 const EXTRA_TIME: Duration = Duration::from_millis(500);
-/// Time for which a version without a record can belong to a change in progress.
-const CHANGE_TIME: Millis = Millis(3000);
 /// The maximum number of objects that a gateway reads from one keyring.
 const MAX_OBJECTS: usize = 100_000;
-
-/// An object with what only the gateway needs.
-#[derive(Debug, Clone)]
-pub struct Stored {
-    pub object: Arc<Object>,
-    /// The versions with their roots, in the same order.
-    pub versions: Vec<SurveyedVersion>,
-    /// Versions that encrypt nothing new.
-    pub late: BTreeSet<VersionId>,
-    /// Absent for a key that users created.
-    pub record: Option<Record>,
-}
-
-impl Stored {
-    /// Combines an object's key with its record; `None` if the object no longer exists for clients.
-    fn new(surveyed: SurveyedKey, record: Option<Record>) -> Option<Self> {
-        let plain = surveyed.names.iter().find(|name| *name != INDEX_KEY && !has_hash(name));
-        let name = record.as_ref().map(|record| &record.name).or(plain)?.clone();
-        let created = surveyed.versions.first()?.time;
-        let version =
-            |known: &SurveyedVersion| ObjectVersion { version: known.version, created: known.time, is_foreign: false };
-        let object = Object {
-            key: surveyed.key,
-            name,
-            state: surveyed.state,
-            created,
-            versions: surveyed.versions.iter().map(version).collect(),
-            attributes: record.as_ref().map(|record| record.attributes.clone()).unwrap_or_default(),
-            gaps: Gaps::default(),
-        };
-        let is_gone = surveyed.state == KeyState::Destroyed || record.as_ref().is_some_and(|record| record.is_hidden);
-        (!is_gone).then(|| Self { object: Arc::new(object), versions: surveyed.versions, late: surveyed.late, record })
-    }
-
-    /// Returns the newest version.
-    pub fn newest(&self) -> SurveyedVersion {
-        *self.versions.last().expect("an object has a version")
-    }
-
-    /// Returns the newest version that no gateway may still withdraw.
-    pub fn newest_settled(&self) -> SurveyedVersion {
-        let settled = self.record.as_ref().filter(|_| self.is_in_progress());
-        let settled = settled.and_then(|record| self.versions.iter().find(|known| known.version == record.version));
-        settled.copied().unwrap_or_else(|| self.newest())
-    }
-
-    /// Returns true if a gateway has probably added a version and not written its record yet.
-    fn is_in_progress(&self) -> bool {
-        let newest = self.newest();
-        self.record.as_ref().is_some_and(|record| record.version != newest.version)
-            && wall().distance(newest.time) < CHANGE_TIME
-    }
-}
 
 /// The objects of all keyrings that this gateway uses.
 #[derive(Debug)]
@@ -108,6 +56,8 @@ pub struct Objects {
     pub document: DocumentId,
     lists: Mutex<BTreeMap<KeyringId, Arc<List>>>,
     pub(super) indexes: IndexKeys,
+    pub(super) submissions: Submissions,
+    pub(super) open_creations: OpenCreations,
 }
 
 /// The objects of one keyring.
@@ -124,6 +74,8 @@ struct Content {
     objects: BTreeMap<KeyId, Arc<Stored>>,
     /// The number of changes by this gateway, so that an older list does not replace them.
     changes: u64,
+    /// The names by which clients found objects whose records are lost.
+    recovered_names: BTreeMap<KeyId, String>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -140,7 +92,8 @@ impl Objects {
     ) -> Self {
         let values = Values::new(requests.clone());
         let (lists, indexes) = (Mutex::default(), IndexKeys::new(current));
-        Self { connections, custodians, requests, values, document, lists, indexes }
+        let (submissions, open_creations) = (Submissions::new(connections.clone(), document), OpenCreations::default());
+        Self { connections, custodians, requests, values, document, lists, indexes, submissions, open_creations }
     }
 
     fn list(&self, keyring: &KeyringId) -> Arc<List> {
@@ -168,8 +121,11 @@ impl Objects {
         };
         let asked = KeyQuery { keyring: Some(keyring.id), attributes: Some(true), ..KeyQuery::default() };
         let started = Instant::now();
-        // In a busy keyring, a statement is always in flight.
+        // In a busy keyring, a statement is always in flight. So only the existence of objects has to be certain.
         let survey = self.survey_until_settled(keyring, &asked).await?;
+        if let Some(key) = survey.undecided.first() {
+            return Err(ServiceError::Unavailable(format!("the custodians do not agree whether {key} exists")));
+        }
         let objects = self.assemble(caller, keyring, survey).await?;
         let objects: BTreeMap<KeyId, Arc<Stored>> =
             objects.into_iter().map(|stored| (stored.object.key, Arc::new(stored))).collect();
@@ -183,20 +139,17 @@ impl Objects {
         Ok(objects.into_iter().chain(newer).collect::<BTreeMap<_, _>>().into_values().collect())
     }
 
-    /// Returns the object with this name, if it is in a recent list.
-    pub fn listed(&self, keyring: &KeyringId, name: &str) -> Option<Arc<Stored>> {
-        let list = self.list(keyring);
-        let content = lock(&list.content);
-        content.read.filter(|read| read.elapsed() < LIST_AGE)?;
-        content.objects.values().find(|stored| stored.object.name == name).cloned()
-    }
-
-    /// Returns the objects with this name, according to enough custodians. Several exist only while gateways create them at
-    /// the same time.
+    /// Returns the objects with this name, according to enough custodians. Several exist while gateways create them at
+    /// the same time, or if a creation with an unknown outcome arrives after a retry. The one that was written last is first.
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
-    pub async fn named(&self, caller: &Caller, keyring: &Keyring, name: &str) -> Result<Vec<Stored>, ServiceError> {
+    pub async fn named(
+        &self,
+        caller: &Caller,
+        keyring: &Keyring,
+        name: &str,
+    ) -> Result<Vec<Arc<Stored>>, ServiceError> {
         let asked = KeyQuery {
             keyring: Some(keyring.id),
             name: Some(key_name(name)),
@@ -204,8 +157,13 @@ impl Objects {
             ..KeyQuery::default()
         };
         let mut found = self.read(caller, keyring, &asked, CHANGE_TIMEOUT).await?;
+        for stored in found.iter_mut().filter(|stored| stored.object.gaps.attributes) {
+            lock(&self.list(&keyring.id).content).recovered_names.insert(stored.object.key, name.to_owned());
+            set_name(stored, name);
+        }
         found.retain(|stored| stored.object.name == name);
-        Ok(found)
+        found.sort_by_key(|stored| Reverse(stored.record.as_ref().map(|record| record.time)));
+        Ok(found.into_iter().map(Arc::new).collect())
     }
 
     /// Returns an object, according to enough custodians. Waits for a short time if another gateway is changing it.
@@ -280,7 +238,7 @@ impl Objects {
         }
     }
 
-    /// Returns a version of an object, or the newest, with the root that it is sealed to.
+    /// Returns a version of an object, or the newest that is not foreign, with the root that it is sealed to.
     ///
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::NotActive`], [`ServiceError::Refused`], [`ServiceError::Unavailable`].
@@ -291,17 +249,13 @@ impl Objects {
         key: KeyId,
         version: Option<VersionId>,
     ) -> Result<WantedVersion, ServiceError> {
-        let find = |stored: &Stored| {
-            let mut versions = stored.versions.iter().rev();
-            versions.find(|known| version.is_none_or(|version| version == known.version)).copied()
-        };
         let known = self.known(caller, keyring, key).await?;
-        let (stored, found) = match find(&known) {
+        let (stored, found) = match known.version(version) {
             Some(found) if known.object.state == KeyState::Active => (known, Some(found)),
             // The version may be new, or the key active again.
             _ => {
                 let stored = self.get(caller, keyring, key).await?;
-                let found = find(&stored);
+                let found = stored.version(version);
                 (stored, found)
             }
         };
@@ -351,7 +305,8 @@ impl Objects {
     }
 
     /// Repeats a query until the custodians agree, for at most [`AGREEMENT_TIMEOUT`]. The repetitions ask so many that a
-    /// dishonest one cannot keep the result open.
+    /// dishonest one cannot keep the result open. Keys that appear in the meantime are not undecided: they are newer than
+    /// the query.
     pub(super) async fn survey_until_settled(
         &self,
         keyring: &Keyring,
@@ -365,8 +320,10 @@ impl Objects {
             tokio::time::sleep(pause).await;
             pause *= 2;
             // If too few answer now, the present result stays.
-            let next = self.survey(keyring, asked, within, |nodes| quorums.can_settle(nodes)).await;
-            survey = next.unwrap_or(survey);
+            let enough = |nodes: &BTreeSet<NodeId>| quorums.can_settle(nodes) && quorums.can_store(nodes);
+            if let Ok(next) = self.survey(keyring, asked, within, enough).await {
+                survey = Survey { undecided: &next.undecided & &survey.undecided, ..next };
+            }
         }
         Ok(survey)
     }
@@ -400,7 +357,13 @@ impl Objects {
             let record = key.records.iter().filter_map(open).max_by_key(|record| record.written(now));
             Stored::new(key, record)
         });
-        Ok(assembled.collect())
+        let mut objects: Vec<Stored> = assembled.collect();
+        for stored in objects.iter_mut().filter(|stored| stored.object.gaps.attributes) {
+            if let Some(name) = lock(&self.list(&keyring.id).content).recovered_names.get(&stored.object.key) {
+                set_name(stored, name);
+            }
+        }
+        Ok(objects)
     }
 
     /// Forgets the keyrings that have no clients any more.
@@ -410,11 +373,20 @@ impl Objects {
     }
 }
 
+fn set_name(stored: &mut Stored, name: &str) {
+    stored.object = Arc::new(Object { name: name.to_owned(), ..(*stored.object).clone() });
+}
+
 /// Reads all pages of keys.
 fn read_pages(session: &mut Session, path: &str, first: &KeyQuery) -> Result<Vec<KeyEntry>, ClientError> {
     let (mut asked, mut entries) = (first.clone(), Vec::new());
     loop {
-        let page: Page<KeyEntry, KeyId> = session.get_json(&query(path, &asked))?;
+        let page: Page<KeyEntry, KeyId> =
+            session.get_json(&query(path, &asked)).map_err(|error| match error.code() {
+                // Keyrings are never removed. Nodes hide one from a gateway that has no client in it any more.
+                Some(Code::NotFound) => ClientError::Wire { address: error.address(), source: WireError::refused() },
+                _ => error,
+            })?;
         entries.extend(page.entries);
         asked.after = page.next;
         if asked.after.is_none() {
@@ -424,46 +396,5 @@ fn read_pages(session: &mut Session, path: &str, first: &KeyQuery) -> Result<Vec
             let what = format!("the keyring has more than {MAX_OBJECTS} keys, which is too many for a gateway");
             return Err(ClientError::Useless { address: session.client().address(), what, passing: false });
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use keymesh_wire::time::WallTime;
-
-    use super::*;
-
-    #[test]
-    fn a_version_that_may_still_be_withdrawn_is_not_settled() {
-        let version = |number: u8, time| SurveyedVersion {
-            time,
-            height: u64::from(number),
-            version: VersionId::from_bytes([number; 16]),
-            root: None,
-        };
-        let stored = |second: SurveyedVersion, recorded: Option<&SurveyedVersion>| {
-            let first = version(1, WallTime(1));
-            let record = recorded.map(|recorded| Record {
-                name: "orders".into(),
-                time: first.time,
-                version: recorded.version,
-                is_hidden: false,
-                attributes: Vec::new(),
-            });
-            let surveyed = SurveyedKey {
-                key: KeyId::from_bytes([3; 32]),
-                names: ["orders".into()].into(),
-                state: KeyState::Active,
-                versions: vec![first, second],
-                late: BTreeSet::new(),
-                records: BTreeSet::new(),
-            };
-            Stored::new(surveyed, record).expect("it exists").newest_settled()
-        };
-        let (first, new, old) = (version(1, WallTime(1)), version(2, wall()), version(2, WallTime(2)));
-        assert_eq!(stored(new, Some(&first)), first, "another gateway is just adding the second version");
-        assert_eq!(stored(new, Some(&new)), new, "its record is written");
-        assert_eq!(stored(old, Some(&first)), old, "an admin added it long ago");
-        assert_eq!(stored(new, None), new, "a key without a record is changed only by admins");
     }
 }

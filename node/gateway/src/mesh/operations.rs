@@ -10,22 +10,18 @@ use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::secret::SecretBytes;
 
 use super::MeshService;
-use super::objects::{Stored, TIMEOUT};
+use super::objects::TIMEOUT;
+use super::stored::Stored;
 use crate::cipher::fixed::{ADDITIONAL_BYTES, Metadata, SelectedKey};
 use crate::service::{
-    ATTRIBUTE_BYTES, Caller, Encrypted, FixedSize, Item, KeyTest, NewObject, NewValue, Object, ServiceError,
-    VALUE_BYTES, Value, check_length,
+    ATTRIBUTE_BYTES, Caller, Encrypted, FixedSize, Item, KeyTest, NewObject, NewValue, Object, ObjectTest,
+    ServiceError, VALUE_BYTES, Value, check_length,
 };
 
 impl MeshService {
     pub(super) async fn find_for(&self, caller: &Caller, name: &str) -> Result<Option<Object>, ServiceError> {
         let keyring = self.permitted_keyring(caller, &[]).await?;
         let keys = self.clients.keys_of(&caller.client);
-        if let Some(stored) = self.objects.listed(&keyring.id, name)
-            && is_visible(caller, &keys, &stored)
-        {
-            return Ok(Some((*stored.object).clone()));
-        }
         let found = self.objects.named(caller, &keyring, name).await?;
         let visible = found.iter().find(|stored| is_visible(caller, &keys, stored));
         match visible {
@@ -58,6 +54,16 @@ impl MeshService {
         Ok((*stored.object).clone())
     }
 
+    pub(super) async fn resume_creation_for(
+        &self,
+        caller: &Caller,
+        is_repeated: ObjectTest,
+    ) -> Result<Option<Object>, ServiceError> {
+        let keyring = self.permitted_keyring(caller, &[ClientOperation::Write]).await?;
+        let stored = self.objects.resume_creation(caller, &keyring, is_repeated).await?;
+        Ok(stored.map(|stored| (*stored.object).clone()))
+    }
+
     pub(super) async fn add_version_for(
         &self,
         caller: &Caller,
@@ -71,7 +77,10 @@ impl MeshService {
         let keyring = self.permitted_keyring(caller, &[ClientOperation::Write]).await?;
         self.ensure_key_permitted(caller, &key)?;
         let stored = self.objects.add_version(caller, &keyring, key, last, &value, attributes).await?;
-        self.encryption.added(caller, &keyring, key, stored.newest(), value.bytes()).await?;
+        // The version is stored in any case, and the gateway finds it when it next looks for a newer one.
+        if let Err(error) = self.encryption.added(caller, &keyring, key, stored.newest(), value.bytes()).await {
+            tracing::warn!(%key, %error, "the new version of a key does not encrypt data yet");
+        }
         Ok((*stored.object).clone())
     }
 
@@ -97,12 +106,19 @@ impl MeshService {
         let operation = caller.client.operation_to_read(key).ok_or(ServiceError::Refused)?;
         let keyring = self.permitted_keyring(caller, &[operation]).await?;
         self.ensure_key_permitted(caller, &key)?;
-        let version = match caller.client.has_secret_in(key) {
-            true => {
-                let stored = self.objects.get(caller, &keyring, key).await?;
-                Some(only_version(&stored)?)
+        let version = match (version, caller.client.protocol) {
+            _ if caller.client.has_secret_in(key) => {
+                Some(only_version(&*self.objects.get(caller, &keyring, key).await?)?)
             }
-            false => version,
+            // The value of a KMIP object never changes, but earlier releases let admins add versions.
+            (None, ClientProtocol::Kmip) => {
+                self.objects.known(caller, &keyring, key).await?.versions.first().map(|first| first.version)
+            }
+            // Another gateway may have replaced the secret since this one read it.
+            (None, ClientProtocol::Vault) => {
+                self.objects.get(caller, &keyring, key).await?.version(None).map(|newest| newest.version)
+            }
+            _ => version,
         };
         let wanted = self.objects.version(caller, &keyring, key, version).await?;
         let bytes = self.objects.requests.open(caller, &wanted, operation, TIMEOUT).await?;
@@ -227,7 +243,8 @@ impl MeshService {
 /// be one that another gateway is creating, or that users created for their machines.
 fn is_visible(caller: &Caller, keys: &BTreeSet<KeyId>, stored: &Stored) -> bool {
     let has_records = matches!(caller.client.protocol, ClientProtocol::Kmip | ClientProtocol::Vault);
-    keys.contains(&stored.object.key) || (keys.is_empty() && (stored.record.is_some() || !has_records))
+    let had_record = stored.record.is_some() || stored.object.gaps.attributes;
+    keys.contains(&stored.object.key) || (keys.is_empty() && (had_record || !has_records))
 }
 
 /// Returns the version of a client's secret access key. Everyone who creates keys in the keyring could add another one, and
@@ -262,6 +279,7 @@ mod tests {
                 height: 0,
                 version: VersionId::from_bytes([*byte; 16]),
                 root: None,
+                is_generated: true,
             };
             let object = Object {
                 key: KeyId::from_bytes([1; 32]),

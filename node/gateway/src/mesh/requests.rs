@@ -27,6 +27,7 @@ use keymesh_wire::suite::Suite;
 
 use super::connections::Connections;
 use super::custodians::{Custodians, Root};
+use super::health::Doubts;
 use crate::service::{Caller, ServiceError};
 
 /// A version of a key, as the custodians know it.
@@ -44,6 +45,7 @@ pub struct WantedVersion {
 pub struct Requests {
     pub mesh: MeshId,
     pub tenant: TenantId,
+    pub doubts: Doubts,
     connections: Connections,
     custodians: Arc<Custodians>,
     publics: Publics,
@@ -81,7 +83,7 @@ struct Signed {
 
 impl Requests {
     pub fn new(mesh: MeshId, tenant: TenantId, connections: Connections, custodians: Arc<Custodians>) -> Self {
-        Self { mesh, tenant, connections, custodians, publics: Publics::default() }
+        Self { mesh, tenant, doubts: Doubts::default(), connections, custodians, publics: Publics::default() }
     }
 
     /// Asks the custodians to do `task` with a version, and combines their answers.
@@ -99,7 +101,9 @@ impl Requests {
         let signed = Arc::new(self.sign(caller, wanted, task));
         let nodes = self.custodians.all().await?.nodes.clone();
         let work = move |session: &mut Session| signed.exchange(session, &combine);
-        Ok(self.connections.first(nodes, within, work).await?)
+        let result = self.connections.first(nodes, within, work).await.map_err(ServiceError::from);
+        self.doubts.note(&caller.client, &result);
+        result
     }
 
     fn sign(&self, caller: &Caller, wanted: &WantedVersion, task: GatewayTask) -> Signed {

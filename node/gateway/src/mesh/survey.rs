@@ -5,6 +5,9 @@
 //! would know. Otherwise the survey is not settled, and the caller asks again, because a statement reaches all nodes within
 //! milliseconds. The same holds for sealed records, because former gateways could make false ones ([`super::records`]).
 //!
+//! Nodes leave out versions and records whose ciphertexts they lack. A key without any is absent or damaged only if as many
+//! custodians say so as store a change, because some may still be receiving the ciphertexts.
+//!
 //! A gateway that finds a concurrent change withdraws its own version, with another version whose id follows from the
 //! first. Nodes never remove versions, so a withdrawal cannot be lost.
 
@@ -16,6 +19,8 @@ use keymesh_wire::entries::{KeyEntry, VersionEntry};
 use keymesh_wire::ids::{KeyId, NodeId, RootId, VersionId};
 use keymesh_wire::time::WallTime;
 use sha2::{Digest as _, Sha256};
+
+use crate::service::Gaps;
 
 /// A key, as far as its facts count.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +34,7 @@ pub struct SurveyedKey {
     pub late: BTreeSet<VersionId>,
     /// The sealed records that may be the present one.
     pub records: BTreeSet<Vec<u8>>,
+    pub gaps: Gaps,
 }
 
 /// A version of a key.
@@ -40,12 +46,15 @@ pub struct SurveyedVersion {
     pub version: VersionId,
     /// The root that it is sealed to; absent for the one that the keyring was created under.
     pub root: Option<RootId>,
+    /// True if the command line generated its value. Gateways store theirs as imported.
+    pub is_generated: bool,
 }
 
 impl From<&VersionEntry> for SurveyedVersion {
     fn from(entry: &VersionEntry) -> Self {
-        let WrappedVersion { version, opened, .. } = entry.wrapped;
-        Self { time: entry.time, height: entry.height, version, root: opened.map(RootId::from) }
+        let WrappedVersion { version, opened, origin, .. } = entry.wrapped;
+        let (time, height, root) = (entry.time, entry.height, opened.map(RootId::from));
+        Self { time, height, version, root, is_generated: origin.is_none() }
     }
 }
 
@@ -55,6 +64,8 @@ pub struct Survey {
     pub keys: Vec<SurveyedKey>,
     /// True if it is certain for each reported fact whether it counts.
     pub is_settled: bool,
+    /// The keys that may exist, although they or their records are missing in `keys`.
+    pub undecided: BTreeSet<KeyId>,
 }
 
 impl Survey {
@@ -67,10 +78,15 @@ impl Survey {
                 reports.entry(entry.key).or_default().push((*node, entry));
             }
         }
-        let mut survey = Self { keys: Vec::new(), is_settled: true };
+        let mut survey = Self { is_settled: true, ..Self::default() };
         for (key, reports) in reports {
             let mut facts = Facts { asked: &asked, reports: &reports, quorums, is_settled: true };
-            survey.keys.extend(facts.key(key));
+            let found = facts.key(key);
+            let is_whole = |key: &SurveyedKey| !key.versions.is_empty() && !key.records.is_empty();
+            if !facts.is_settled && !found.as_ref().is_some_and(is_whole) {
+                survey.undecided.insert(key);
+            }
+            survey.keys.extend(found);
             survey.is_settled &= facts.is_settled;
         }
         survey
@@ -117,7 +133,15 @@ impl Facts<'_> {
             |entry: &KeyEntry, id| entry.versions.iter().any(|known| known.late && known.wrapped.version == id);
         let late = late.into_iter().filter(|id| self.holds(|entry| is_late(entry, *id))).collect();
         let (state, records) = (state.unwrap_or(KeyState::Active), self.records());
-        Some(SurveyedKey { key, names, state, versions, late, records })
+        let most = entries().map(|entry| entry.versions.len().saturating_add(entry.missing_versions)).max();
+        let gaps = Gaps {
+            versions: most.unwrap_or_default().saturating_sub(versions.len()),
+            attributes: records.is_empty() && self.holds(|entry| entry.missing_attributes),
+        };
+        if gaps.attributes || (versions.is_empty() && entries().any(|entry| entry.missing_versions > 0)) {
+            self.is_settled &= self.quorums.can_store(self.asked);
+        }
+        Some(SurveyedKey { key, names, state, versions, late, records, gaps })
     }
 
     /// Returns the records that count. If that is open, or if none does, returns all: an object without its record would not
@@ -185,6 +209,8 @@ mod tests {
             erased_by: BTreeMap::new(),
             versions: (1u64..).zip(versions).map(version).collect(),
             attributes: None,
+            missing_versions: 0,
+            missing_attributes: false,
         }
     }
 
@@ -235,9 +261,24 @@ mod tests {
     #[test]
     fn a_key_is_absent_only_if_enough_custodians_lack_it() {
         let key = vec![entry(&[version(1)], KeyState::Active)];
-        assert_eq!(survey(&[key.clone(), vec![], vec![]]), Survey { keys: Vec::new(), is_settled: false });
-        assert_eq!(survey(&[key, vec![], vec![], vec![]]), Survey { keys: Vec::new(), is_settled: true });
+        let undecided = BTreeSet::from([key[0].key]);
+        assert_eq!(survey(&[key.clone(), vec![], vec![]]), Survey { keys: Vec::new(), is_settled: false, undecided });
+        assert_eq!(survey(&[key, vec![], vec![], vec![]]), Survey { is_settled: true, ..Survey::default() });
         assert!(survey(&[vec![], vec![], vec![]]).is_settled);
+    }
+
+    #[test]
+    fn content_counts_as_lost_only_if_as_many_custodians_lack_it_as_store_a_change() {
+        let without_version = KeyEntry { missing_versions: 1, ..entry(&[], KeyState::Active) };
+        let without_record = KeyEntry { missing_attributes: true, ..entry(&[version(1)], KeyState::Active) };
+        for (entry, gaps) in [
+            (without_version, Gaps { versions: 1, attributes: false }),
+            (without_record, Gaps { versions: 0, attributes: true }),
+        ] {
+            assert_eq!(survey(&vec![vec![entry.clone()]; 3]).undecided, BTreeSet::from([entry.key]));
+            let confirmed = survey(&vec![vec![entry]; 4]);
+            assert_eq!((confirmed.is_settled, confirmed.keys[0].gaps), (true, gaps));
+        }
     }
 
     #[test]
@@ -269,6 +310,6 @@ mod tests {
     fn a_withdrawn_version_disappears_with_its_withdrawal() {
         let withdrawn = entry(&[version(1), version(2), withdrawal_of(&version(2)), version(3)], KeyState::Active);
         let settled = survey(&[vec![withdrawn.clone()], vec![withdrawn]]);
-        assert_eq!(versions(&settled), [version(1), version(3)]);
+        assert_eq!((versions(&settled), settled.keys[0].gaps.versions), (vec![version(1), version(3)], 2));
     }
 }

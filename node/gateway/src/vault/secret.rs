@@ -2,7 +2,7 @@
 //!
 //! The mesh identifies versions by random ids and can add one that no client was told about, for example after a request
 //! that timed out. So the attributes assign each number to one id, and only versions after the last known one get new
-//! numbers. A number thus never changes its value.
+//! numbers. A number thus never changes its value. Random bytes that an admin added get no number.
 
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::rfc3339;
@@ -44,7 +44,11 @@ pub(super) struct NumberedVersion {
 impl Secret {
     /// Reads the secret that an object contains.
     pub(super) fn of(object: &Object) -> Result<Self, Failure> {
-        let Record::Versioned(stored) = Record::of(object)? else { return Err(record::wrong_kind(object)) };
+        // If the attributes are lost, all versions count as new ones.
+        let lost =
+            Versioned { latest: 0, versions: Vec::new(), settings: Settings::default(), updated: object.created };
+        let record = if object.gaps.attributes { Record::Versioned(lost) } else { Record::of(object)? };
+        let Record::Versioned(stored) = record else { return Err(record::wrong_kind(object)) };
         let Some(newest) = object.versions.last() else { return Err(record::wrong_kind(object)) };
         let place = |id: VersionId| object.versions.iter().position(|known| known.version == id);
         let mut versions = Vec::new();
@@ -55,7 +59,8 @@ impl Secret {
         for (number, version) in (first..).zip(&stored.versions) {
             let at = match version.value {
                 ValueRef::Is(id) => place(id),
-                ValueRef::After(id) => place(id).map(|at| at + 1),
+                // The previous version may be lost.
+                ValueRef::After(id) => place(id).map(|at| at + 1).or(Some(next).filter(|_| object.gaps.versions > 0)),
                 ValueRef::First => Some(0),
             };
             // A version can arrive later than the attributes that mention it.
@@ -64,7 +69,7 @@ impl Secret {
             let (deleted, destroyed) = (version.deleted, version.destroyed);
             versions.push(NumberedVersion { number, value: known.version, created: known.created, deleted, destroyed });
         }
-        for known in &object.versions[next..] {
+        for known in object.versions[next..].iter().filter(|known| !known.is_foreign) {
             latest += 1;
             let (value, created) = (known.version, known.created);
             versions.push(NumberedVersion { number: latest, value, created, deleted: None, destroyed: false });
@@ -87,7 +92,12 @@ impl Secret {
             deleted: version.deleted,
             destroyed: version.destroyed,
         };
-        let versions = self.versions.iter().map(stored).collect();
+        // The place in the list determines the number, so a lost version keeps its place.
+        let lost =
+            record::Version { value: ValueRef::Is(VersionId::from_bytes([0; 16])), deleted: None, destroyed: true };
+        let numbers = self.versions.first().into_iter().flat_map(|oldest| oldest.number..=self.latest);
+        let kept = |number| self.versions.iter().find(|version| version.number == number);
+        let versions = numbers.map(|number| kept(number).map_or_else(|| lost.clone(), stored)).collect();
         Versioned { latest: self.latest, versions, settings: self.settings.clone(), updated: now }
     }
 
@@ -233,6 +243,34 @@ mod tests {
         let early = secret(&object(&[1, 2], record));
         assert_eq!((numbers(&early), early.latest), (vec![(1, 1), (2, 2)], 2));
         assert_eq!(numbers(&secret(&object(&[1, 2, 3], early.record(NOW)))), vec![(1, 1), (2, 2), (3, 3)]);
+    }
+
+    #[test]
+    fn random_bytes_of_an_admin_are_no_version() {
+        let mut rotated = object(&[1, 9], Secret::first_record(1, Settings::default(), NOW));
+        rotated.versions[1].is_foreign = true;
+        let found = secret(&rotated);
+        assert_eq!((numbers(&found), found.latest), (vec![(1, 1)], 1));
+        assert_eq!(numbers(&secret(&object(&[1, 9, 2], found.record_with_new_version(NOW)))), vec![(1, 1), (2, 2)]);
+    }
+
+    #[test]
+    fn the_other_versions_keep_their_numbers_if_one_is_lost() {
+        let record = Secret::first_record(1, Settings::default(), NOW);
+        let record = secret(&object(&[1, 2], record)).record_with_new_version(NOW);
+        let mut damaged = object(&[1, 3], record);
+        damaged.gaps.versions = 1;
+        let found = secret(&damaged);
+        assert_eq!(numbers(&found), vec![(1, 1), (3, 3)]);
+        let written = object(&[1, 3, 4], found.record_with_new_version(NOW));
+        assert_eq!(numbers(&secret(&written)), vec![(1, 1), (3, 3), (4, 4)]);
+    }
+
+    #[test]
+    fn all_versions_can_be_read_if_the_attributes_are_lost() {
+        let mut damaged = object(&[1, 2], Secret::first_record(1, Settings::default(), NOW));
+        (damaged.attributes, damaged.gaps.attributes) = (Vec::new(), true);
+        assert_eq!(numbers(&secret(&damaged)), vec![(1, 1), (2, 2)]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod clients;
 mod failures;
 mod mounts;
 mod refusals;
+mod versions;
 
 use std::sync::Arc;
 

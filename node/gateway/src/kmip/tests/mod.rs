@@ -8,6 +8,7 @@ mod encoding;
 mod failures;
 mod lifecycle;
 mod templates;
+mod writes;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

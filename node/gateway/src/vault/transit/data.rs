@@ -150,8 +150,8 @@ async fn decrypt_items(call: &Call<'_>, key: &Key, fields: &[Fields]) -> Result<
 fn sealed_data(key: &Key, ciphertext: &str) -> Result<SecretBytes, String> {
     let text = ciphertext.strip_prefix("vault:v").ok_or("invalid ciphertext: no prefix")?;
     let (number, encoded) = text.split_once(':').ok_or("invalid ciphertext: wrong number of fields")?;
-    if number.parse::<u32>().is_err() {
-        return Err("invalid ciphertext: version number could not be decoded".to_owned());
+    if key.is_too_new(number.parse().map_err(|_| "invalid ciphertext: version number could not be decoded")?) {
+        return Err("invalid ciphertext: version is too new".to_owned());
     }
     let data = base64(encoded).ok_or("invalid ciphertext: could not decode base64")?;
     let version = SealedData::from_bytes(data.expose_secret()).ok_or("invalid ciphertext: not from keymesh")?.version;

@@ -34,6 +34,9 @@ impl Key {
     /// Returns the key with this name.
     pub(super) async fn find(call: &Call<'_>, mount: &str, name: &str) -> Result<Option<Self>, Failure> {
         let Some(object) = call.find(&object_name(mount, name)).await? else { return Ok(None) };
+        if object.gaps.attributes {
+            return Ok(Some(Self { object, settings: new_settings(None)? }));
+        }
         match Record::of(&object)? {
             Record::Key(settings) => Ok(Some(Self { object, settings })),
             Record::Plain | Record::Versioned(_) => Err(wrong_kind(&object)),
@@ -89,6 +92,11 @@ impl Key {
 
     fn min_decryption(&self) -> usize {
         self.settings.min_decryption.and_then(|version| self.number(version)).unwrap_or(1)
+    }
+
+    /// Returns true if no version can ever have had this number.
+    pub(super) fn is_too_new(&self, number: u32) -> bool {
+        number as usize > self.latest().saturating_add(self.object.gaps.versions)
     }
 
     /// Returns true if a version is too old to decrypt.

@@ -1,0 +1,148 @@
+//! An object, made of its key and its record.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keymesh_client::system::wall;
+use keymesh_wire::body::KeyState;
+use keymesh_wire::gateway::INDEX_KEY;
+use keymesh_wire::ids::VersionId;
+use keymesh_wire::time::Millis;
+
+use super::names::has_hash;
+use super::records::Record;
+use super::survey::{SurveyedKey, SurveyedVersion};
+use crate::service::{Object, ObjectVersion};
+
+/// Time for which a version without a record can belong to a change in progress.
+const CHANGE_TIME: Millis = Millis(3000);
+
+/// An object with what only the gateway needs.
+#[derive(Debug, Clone)]
+pub struct Stored {
+    pub object: Arc<Object>,
+    /// The versions with their roots, in the same order.
+    pub versions: Vec<SurveyedVersion>,
+    /// Versions that encrypt nothing new.
+    pub late: BTreeSet<VersionId>,
+    /// Absent for a key that users created, and if it is lost.
+    pub record: Option<Record>,
+}
+
+impl Stored {
+    /// Combines an object's key with its record; `None` if the object no longer exists for clients.
+    pub fn new(surveyed: SurveyedKey, record: Option<Record>) -> Option<Self> {
+        // If the record is lost, only the key's name is left.
+        let is_usable = |name: &&String| *name != INDEX_KEY && (surveyed.gaps.attributes || !has_hash(name));
+        let name = record.as_ref().map(|record| &record.name).or(surveyed.names.iter().find(is_usable))?.clone();
+        let SurveyedVersion { time: created, is_generated, .. } = *surveyed.versions.first()?;
+        let is_of_client = !is_generated && (record.is_some() || surveyed.gaps.attributes);
+        let version = |known: &SurveyedVersion| ObjectVersion {
+            version: known.version,
+            created: known.time,
+            is_foreign: is_of_client && known.is_generated,
+        };
+        let object = Object {
+            key: surveyed.key,
+            name,
+            state: surveyed.state,
+            created,
+            versions: surveyed.versions.iter().map(version).collect(),
+            attributes: record.as_ref().map(|record| record.attributes.clone()).unwrap_or_default(),
+            gaps: surveyed.gaps,
+        };
+        let is_gone = surveyed.state == KeyState::Destroyed || record.as_ref().is_some_and(|record| record.is_hidden);
+        (!is_gone).then(|| Self { object: Arc::new(object), versions: surveyed.versions, late: surveyed.late, record })
+    }
+
+    /// Returns the newest version.
+    pub fn newest(&self) -> SurveyedVersion {
+        *self.versions.last().expect("an object has a version")
+    }
+
+    /// Returns a version, or the newest that is not foreign.
+    pub fn version(&self, wanted: Option<VersionId>) -> Option<SurveyedVersion> {
+        let is_wanted = |known: &ObjectVersion| wanted.map_or(!known.is_foreign, |wanted| wanted == known.version);
+        self.object.versions.iter().rposition(is_wanted).and_then(|place| self.versions.get(place)).copied()
+    }
+
+    /// Returns the newest version that no gateway may still withdraw.
+    pub fn newest_settled(&self) -> SurveyedVersion {
+        let settled = self.record.as_ref().filter(|_| self.is_in_progress());
+        let settled = settled.and_then(|record| self.versions.iter().find(|known| known.version == record.version));
+        settled.copied().unwrap_or_else(|| self.newest())
+    }
+
+    /// Returns true if a gateway has probably added a version and not written its record yet.
+    pub fn is_in_progress(&self) -> bool {
+        let newest = self.newest();
+        self.record.as_ref().is_some_and(|record| record.version != newest.version)
+            && wall().distance(newest.time) < CHANGE_TIME
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::ids::KeyId;
+    use keymesh_wire::time::WallTime;
+
+    use super::*;
+    use crate::mesh::names::key_name;
+    use crate::service::Gaps;
+
+    fn version(number: u8, time: WallTime) -> SurveyedVersion {
+        let (height, version) = (u64::from(number), VersionId::from_bytes([number; 16]));
+        SurveyedVersion { time, height, version, root: None, is_generated: false }
+    }
+
+    fn key(versions: &[SurveyedVersion]) -> SurveyedKey {
+        SurveyedKey {
+            key: KeyId::from_bytes([3; 32]),
+            names: ["orders".into()].into(),
+            state: KeyState::Active,
+            versions: versions.to_vec(),
+            late: BTreeSet::new(),
+            records: BTreeSet::new(),
+            gaps: Gaps::default(),
+        }
+    }
+
+    fn stored(versions: &[SurveyedVersion], recorded: Option<&SurveyedVersion>) -> Stored {
+        let record = recorded.map(|recorded| Record {
+            name: "orders".into(),
+            time: WallTime(1),
+            version: recorded.version,
+            is_hidden: false,
+            attributes: Vec::new(),
+        });
+        Stored::new(key(versions), record).expect("it exists")
+    }
+
+    #[test]
+    fn a_version_that_may_still_be_withdrawn_is_not_settled() {
+        let (first, new, old) = (version(1, WallTime(1)), version(2, wall()), version(2, WallTime(2)));
+        let settled = |second, recorded| stored(&[first, second], recorded).newest_settled();
+        assert_eq!(settled(new, Some(&first)), first, "another gateway is just adding the second version");
+        assert_eq!(settled(new, Some(&new)), new, "its record is written");
+        assert_eq!(settled(old, Some(&first)), old, "an admin added it long ago");
+        assert_eq!(settled(new, None), new, "a key without a record is changed only by admins");
+    }
+
+    #[test]
+    fn random_bytes_of_an_admin_do_not_replace_the_value_of_a_client() {
+        let (own, rotated) =
+            (version(1, WallTime(1)), SurveyedVersion { is_generated: true, ..version(2, WallTime(2)) });
+        let of_client = stored(&[own, rotated], Some(&own));
+        assert_eq!(of_client.version(None), Some(own));
+        assert_eq!(of_client.version(Some(rotated.version)), Some(rotated), "it may have encrypted data");
+        assert_eq!(stored(&[own, rotated], None).version(None), Some(rotated), "an admin imported this key");
+    }
+
+    #[test]
+    fn an_object_whose_record_is_lost_still_exists() {
+        let hashed = SurveyedKey { names: [key_name("Disk 1")].into(), ..key(&[version(1, WallTime(1))]) };
+        assert!(Stored::new(hashed.clone(), None).is_none(), "its first record has not arrived yet");
+        let gaps = Gaps { attributes: true, versions: 0 };
+        assert_eq!(Stored::new(SurveyedKey { gaps, ..hashed }, None).expect("it exists").object.gaps, gaps);
+    }
+}
