@@ -19,6 +19,8 @@ use crate::testnet::{TIMEOUT, Testnet};
 
 /// The name of the file with the settings.
 pub const FILE: &str = "clients.env";
+/// The name of the client for Kubernetes.
+pub const CLUSTER_CLIENT: &str = "api-servers";
 /// The machine in Tang's URLs.
 const MACHINE: &str = "web-1";
 /// The highest limit of uses per hour, so that load tests are possible.
@@ -35,7 +37,7 @@ struct Registration {
 const STORAGE: Registration = Registration { keyring: "payments/storage", name: "storage", protocol: "kmip" };
 const BACKUPS: Registration = Registration { keyring: "payments/backups", name: "backups", protocol: "kmip" };
 const SHOP: Registration = Registration { keyring: "payments/shop", name: "shop", protocol: "vault" };
-const CLUSTER: Registration = Registration { keyring: "payments/kube", name: "api-servers", protocol: "kms-v2" };
+const CLUSTER: Registration = Registration { keyring: "payments/kube", name: CLUSTER_CLIENT, protocol: "kms-v2" };
 const DISKS: Registration = Registration { keyring: "payments/boot", name: "disks", protocol: "tang" };
 const ORDERS: Registration = Registration { keyring: "payments/aws", name: "orders", protocol: "xks" };
 

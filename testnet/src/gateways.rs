@@ -92,6 +92,32 @@ impl GatewayMachine {
     /// # Errors
     /// [`TestnetError::Ended`] with the last lines of the log if the gateway ends.
     pub fn start(&mut self, net: &Testnet, kms_client: &str) -> Result<(), TestnetError> {
+        self.spawn(net, kms_client, &[])?;
+        let monitoring = self.addresses.monitoring;
+        net.wait(&format!("service by {}", self.name), TIMEOUT, || {
+            self.process.as_mut().map(Process::expect_running).transpose()?;
+            Ok(has_health(monitoring, 200))
+        })?;
+        Ok(())
+    }
+
+    /// Waits until `/healthz` has this status.
+    ///
+    /// # Errors
+    /// [`TestnetError::Waited`].
+    pub fn wait_health(&self, net: &Testnet, status: u16) -> Result<(), TestnetError> {
+        let what = format!("status {status} from {}", self.name);
+        net.wait(&what, TIMEOUT, || Ok(has_health(self.addresses.monitoring, status))).map(drop)
+    }
+
+    /// Starts the gateway with these environment variables, without waiting for it. Ends a running one first.
+    ///
+    /// # Errors
+    /// [`TestnetError::NoProgram`], [`TestnetError::Io`].
+    pub fn spawn(&mut self, net: &Testnet, kms_client: &str, variables: &[(&str, &str)]) -> Result<(), TestnetError> {
+        if let Some(mut running) = self.process.take() {
+            running.kill();
+        }
         let program = &net.binaries.gateway;
         if !program.is_file() {
             return Err(TestnetError::NoProgram { program: "keymesh-gateway", path: program.clone() });
@@ -99,18 +125,9 @@ impl GatewayMachine {
         let config = self.instance.dir.join("gateway.toml");
         fs::write(&config, self.configuration(kms_client)?).map_err(TestnetError::io("write", &config))?;
         let mut command = Command::new(program);
-        command.arg("--config").arg(&config);
+        command.arg("--config").arg(&config).envs(variables.iter().copied());
         let log = net.dir.join("logs").join(format!("{}.log", self.name));
-        let process = self.process.insert(Process::spawn(self.name, command, &log)?);
-        let monitoring = self.addresses.monitoring;
-        net.wait(&format!("service by {}", self.name), TIMEOUT, || {
-            process.expect_running()?;
-            Ok(match get_plain(monitoring, "/healthz") {
-                Ok((200, _)) => Ok(()),
-                Ok((_, reason)) => Err(reason),
-                Err(error) => Err(error.to_string()),
-            })
-        })?;
+        self.process = Some(Process::spawn(self.name, command, &log)?);
         Ok(())
     }
 
@@ -130,4 +147,10 @@ impl GatewayMachine {
             self.kms_socket(),
         ))
     }
+}
+
+/// Returns what `/healthz` says if it has another status.
+fn has_health(monitoring: SocketAddr, expected: u16) -> Result<(), String> {
+    let (status, reason) = get_plain(monitoring, "/healthz").map_err(|error| error.to_string())?;
+    if status == expected { Ok(()) } else { Err(reason) }
 }

@@ -45,6 +45,26 @@ impl KmipClient {
     /// # Errors
     /// [`RequestError`].
     pub fn create(&self) -> Result<String, RequestError> {
+        self.create_with(None)
+    }
+
+    /// Creates an AES-256 key with a name and returns its id.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn create_named(&self, name: &str) -> Result<String, RequestError> {
+        self.create_with(Some(name))
+    }
+
+    /// Activates the key with this id.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn activate(&self, id: &str) -> Result<(), RequestError> {
+        self.send(Operation::Activate, |payload| payload.text(tags::UNIQUE_IDENTIFIER, id), |_| Ok(Some(())))
+    }
+
+    fn create_with(&self, name: Option<&str>) -> Result<String, RequestError> {
         let attributes = [
             ("Cryptographic Algorithm", Value::Enumeration(CryptographicAlgorithm::Aes.number())),
             ("Cryptographic Length", Value::Integer(256)),
@@ -58,6 +78,9 @@ impl KmipClient {
                         attribute.text(tags::ATTRIBUTE_NAME, name);
                         attribute.item(tags::ATTRIBUTE_VALUE, value);
                     });
+                }
+                if let Some(name) = name {
+                    write_name(template, name);
                 }
             });
         };
@@ -82,18 +105,17 @@ impl KmipClient {
         })
     }
 
-    /// Returns the number of objects with this name.
-    fn count_named(&self, name: &str) -> Result<usize, RequestError> {
-        let request = |payload: &mut Writer| {
-            payload.structure(tags::ATTRIBUTE, |attribute| {
-                attribute.text(tags::ATTRIBUTE_NAME, "Name");
-                attribute.structure(tags::ATTRIBUTE_VALUE, |value| {
-                    value.text(tags::NAME_VALUE, name);
-                    value.enumeration(tags::NAME_TYPE, 1);
-                });
-            });
-        };
-        self.send(Operation::Locate, request, |found| Ok(Some(found.all(tags::UNIQUE_IDENTIFIER).count())))
+    /// Returns the ids of the objects with this name.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn locate(&self, name: &str) -> Result<Vec<String>, RequestError> {
+        let text = |id: Value<'_>| if let Value::Text(id) = id { Some(id.to_owned()) } else { None };
+        self.send(
+            Operation::Locate,
+            |payload| write_name(payload, name),
+            |found| Ok(found.all(tags::UNIQUE_IDENTIFIER).map(text).collect()),
+        )
     }
 
     /// Sends a request with one operation. `read` returns what the caller needs from the response, or `None` if the response
@@ -149,6 +171,16 @@ impl KmipClient {
     }
 }
 
+fn write_name(writer: &mut Writer, name: &str) {
+    writer.structure(tags::ATTRIBUTE, |attribute| {
+        attribute.text(tags::ATTRIBUTE_NAME, "Name");
+        attribute.structure(tags::ATTRIBUTE_VALUE, |value| {
+            value.text(tags::NAME_VALUE, name);
+            value.enumeration(tags::NAME_TYPE, 1);
+        });
+    });
+}
+
 fn required(outer: Structure<'_>, tag: Tag) -> Result<Structure<'_>, RequestError> {
     let found = outer.structure(tag).ok().flatten();
     found.ok_or_else(|| RequestError::unexpected(format!("the response has no {tag}")))
@@ -171,7 +203,7 @@ impl ProtocolClient for KmipClient {
     }
 
     fn check(&self) -> Result<(), RequestError> {
-        match self.count_named("a name that no object has")? {
+        match self.locate("a name that no object has")?.len() {
             0 => Ok(()),
             found => Err(RequestError::unexpected(format!("{found} objects have a name that was never given"))),
         }

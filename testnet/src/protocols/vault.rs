@@ -13,7 +13,7 @@ use super::{ProtocolClient, RequestError};
 use crate::error::TestnetError;
 use crate::search::Needle;
 
-const SECRET: &str = "/v1/secret/data/shop/database";
+const SECRET: &str = "shop/database";
 /// A key of the transit engine, which the first encryption creates.
 const TRANSIT_KEY: &str = "shop";
 
@@ -52,6 +52,31 @@ impl VaultClient {
             }
             Ok(())
         })
+    }
+
+    /// Writes a password to the secret with this path, and returns the number of the new version.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn write(&self, path: &str, password: &str) -> Result<u64, RequestError> {
+        let written = self.use_secret("POST", path, Some(&json!({ "data": { "password": password } })))?;
+        written["version"].as_u64().ok_or_else(|| RequestError::unexpected("the write returned no version"))
+    }
+
+    /// Returns the number and the password of a secret's newest version.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn read(&self, path: &str) -> Result<(u64, String), RequestError> {
+        let read = self.use_secret("GET", path, None)?;
+        let found = read["metadata"]["version"].as_u64().zip(read["data"]["password"].as_str().map(str::to_owned));
+        found.ok_or_else(|| RequestError::unexpected("the secret has no password"))
+    }
+
+    /// Logs in, sends a request about a secret, and returns the data of the answer.
+    fn use_secret(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, RequestError> {
+        let answer = self.send((method, &format!("/v1/secret/data/{path}")), Some(&self.log_in()?), body)?;
+        Ok(succeeded(&answer)?["data"].take())
     }
 
     fn log_in(&self) -> Result<String, RequestError> {
@@ -100,12 +125,9 @@ impl ProtocolClient for VaultClient {
     }
 
     fn use_key(&self) -> Result<Vec<Needle>, RequestError> {
-        let token = self.log_in()?;
         let password = HEXLOWER.encode(&system::random_bytes::<16>());
-        let data = json!({ "data": { "password": password } });
-        succeeded(&self.send(("POST", SECRET), Some(&token), Some(&data))?)?;
-        let read = succeeded(&self.send(("GET", SECRET), Some(&token), None)?)?;
-        if read["data"]["data"]["password"] != password {
+        self.write(SECRET, &password)?;
+        if self.read(SECRET)?.1 != password {
             return Err(RequestError::unexpected("Vault's API returned another value than was written"));
         }
         let mut secrets = Needle::forms("a value of Vault's API", password.as_bytes());

@@ -1,6 +1,8 @@
 //! Clients of other products: each uses its keys through two gateways, also while nodes fail. Its uses are on record, no node
 //! ever has its secrets, and a revocation ends its access.
 
+mod failures;
+
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::process::Command;
@@ -11,10 +13,11 @@ use std::time::{Duration, Instant};
 use keymesh_wire::ids::PrincipalId;
 use serde_json::Value;
 
+use self::failures::{MISSING, OWN_KEYS, RESTORED, UNKNOWN, WRONG_CLOCK};
 use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::binaries;
-use crate::clients::{self, ClientSite};
+use crate::clients::{self, CLUSTER_CLIENT, ClientSite};
 use crate::error::{TestnetError, promised};
 use crate::protocols::{ProtocolClient, RequestError};
 use crate::report::Step;
@@ -43,7 +46,22 @@ impl ScenarioSteps for Clients {
     const NAME: &'static str = "clients";
     const ABOUT: &'static str = "clients of Kubernetes KMS, KMIP, Vault, Tang and AWS XKS use keys that no node ever has, until they are revoked";
     const PLACES: &'static [Place] = &THREE_CLOUDS;
-    const STEPS: &'static [Step<Self>] = &[GATEWAYS, USED, AUDITED, KILLED, PARTITIONED, PROGRAMS, NEVER_HELD, REVOKED];
+    const NEEDS: &'static [(&'static str, &'static str)] = &[("faketime", "faketime")];
+    const STEPS: &'static [Step<Self>] = &[
+        GATEWAYS,
+        USED,
+        AUDITED,
+        OWN_KEYS,
+        UNKNOWN,
+        MISSING,
+        RESTORED,
+        WRONG_CLOCK,
+        KILLED,
+        PARTITIONED,
+        PROGRAMS,
+        NEVER_HELD,
+        REVOKED,
+    ];
 
     fn new(net: Testnet) -> Self {
         Self { mesh: ScenarioMesh::new(net), site: None, secrets: Vec::new() }
@@ -277,12 +295,15 @@ const REVOKED: Step<Clients> = Step {
             let revoked = scenario.mesh.run_as_admin(&["client", "revoke", keyring, name])?;
             promised!(revoked.truth("/effective")?, "{name}: too few custodians know the revocation");
             let mut refusal = String::new();
-            // A gateway that does not know the revocation yet may report another error, but it never succeeds.
+            // A request can reach its client's time limit, but it never succeeds. Vault's API has none.
             scenario.mesh.net.wait(&format!("a refusal of {name}"), EQUAL, || match client.use_key() {
                 Ok(_) => Err(TestnetError::Unexpected(format!("{name} still uses its key"))),
                 Err(RequestError::Refused(said)) => {
                     refusal = said;
                     Ok(Ok(()))
+                }
+                Err(RequestError::Failed(error)) if entry.is_some_and(|entry| entry["protocol"] == "vault") => {
+                    Err(error)
                 }
                 Err(RequestError::Failed(error)) => Ok(Err(error.to_string())),
             })?;

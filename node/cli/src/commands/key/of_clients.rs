@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::session::partial_tenant::PartialTenant;
 use crate::text::names::key_path;
 
-/// How clients replace their values.
+/// The ways in which clients replace their values.
 pub const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
                             `keymesh client add --new-secret` for an access key";
 
