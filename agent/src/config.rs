@@ -13,6 +13,7 @@
 //! zone = "aws/eu-west-1a"                   # if absent, nodes are ordered by latency alone; "metadata" queries it
 //! metadata = "169.254.169.254:80"           # this is the default
 //! receipts = true                           # this is the default; set false for disks that are reset at each start
+//! header_copies = true                      # this is the default; set false to keep headers out of the mesh
 //!
 //! [keys]                                    # paths that can replace ids on the command line
 //! "payments/volumes/web-1" = "key_<64 hex digits>"
@@ -62,6 +63,8 @@ pub struct Config {
     pub metadata: Option<SocketAddr>,
     /// Disables receipts in volume headers, for disks that lose their changes at each start.
     pub without_receipts: bool,
+    /// Keeps commands from storing copies of headers in the mesh, unless that is their purpose.
+    pub without_header_copies: bool,
     /// Key ids by path.
     pub keys: BTreeMap<String, KeyId>,
 }
@@ -100,6 +103,7 @@ struct Raw {
     zone: Option<String>,
     metadata: Option<String>,
     receipts: Option<bool>,
+    header_copies: Option<bool>,
     #[serde(default)]
     keys: BTreeMap<String, String>,
 }
@@ -238,6 +242,7 @@ impl Config {
             zone: raw.zone,
             metadata: metadata.map_err(|error| form(format!("metadata: {error}")))?,
             without_receipts: raw.receipts == Some(false),
+            without_header_copies: raw.header_copies == Some(false),
             keys: raw.keys.into_iter().map(key).collect::<Result<_, _>>()?,
         })
     }

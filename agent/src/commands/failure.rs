@@ -118,6 +118,9 @@ impl From<KeyFileError> for Failure {
         {
             text.push_str("; create one with `keymesh-agent identity new`, or name it with --identity");
         }
+        if refused {
+            text.push_str(", or move the file away if its key was revoked or belongs to another machine");
+        }
         Self::new(if refused { Status::Refused } else { Status::Other }, text)
     }
 }

@@ -46,7 +46,7 @@ pub struct Common {
 }
 
 /// Selects a key.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct WantedKey {
     /// Get this key, given by id or by a path from the configuration
     #[arg(value_name = "KEY")]

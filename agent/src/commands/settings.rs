@@ -56,6 +56,7 @@ impl Settings {
             zone: common.zone.clone().or(file.zone),
             metadata: common.metadata.or(file.metadata),
             without_receipts: file.without_receipts,
+            without_header_copies: file.without_header_copies,
             keys: file.keys,
         };
         let wait = common.wait.map(|span| Duration::from_millis(span.0));

@@ -2,7 +2,7 @@
 //!
 //! It does not use `cryptsetup`, so the result does not depend on a version, and reading takes a fraction of a
 //! millisecond for each of many devices. Like `cryptsetup`, it uses the newer copy of the metadata whose checksum is
-//! valid. The format is defined in `lib/luks2/luks2.h` in cryptsetup's sources. Only `cryptsetup` changes headers.
+//! valid. The format is defined in `lib/luks2/luks2.h` in cryptsetup's sources. Only `cryptsetup` creates and changes headers.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -31,7 +31,7 @@ const MAX_NUMBERS: u8 = 32;
 pub enum HeaderError {
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
-    #[error("is not a LUKS volume")]
+    #[error("is not a LUKS volume; if it was one, do not format it, and try `keymesh-agent volume header restore`")]
     NotLuks,
     /// LUKS1 headers cannot contain tokens.
     #[error(
@@ -40,8 +40,8 @@ pub enum HeaderError {
     Luks1,
     /// Both copies are damaged.
     #[error(
-        "has two damaged copies of its LUKS2 header ({0}); do not format it, and restore a backup of the header \
-         with `cryptsetup luksHeaderRestore`"
+        "has two damaged copies of its LUKS2 header ({0}); do not format it. `keymesh-agent volume header restore` \
+         rebuilds the header if the mesh has a copy, and `cryptsetup luksHeaderRestore` restores a backup of your own"
     )]
     Damaged(String),
 }
@@ -86,28 +86,7 @@ impl Header {
     /// # Errors
     /// [`HeaderError`].
     pub fn read(path: &Path) -> Result<Self, HeaderError> {
-        let mut file = File::open(path)?;
-        let first = match Copy::read(&mut file, 0) {
-            Err(error @ (HeaderError::Luks1 | HeaderError::Io(_))) => return Err(error),
-            first => first,
-        };
-        let second = match &first {
-            Ok(first) => Copy::read(&mut file, first.size),
-            // If the first copy is damaged, its size is unknown, so try all possible positions.
-            Err(_) => SIZES
-                .map(|bits| Copy::read(&mut file, 1 << bits))
-                .min_by_key(|copy| (copy.is_err(), !matches!(copy, Err(HeaderError::Damaged(_)))))
-                .unwrap_or(Err(HeaderError::NotLuks)),
-        };
-        let newest = match (first, second) {
-            (Ok(first), Ok(second)) if second.sequence > first.sequence => second,
-            (Ok(first), _) => first,
-            (Err(_), Ok(second)) => second,
-            (Err(HeaderError::NotLuks), Err(error @ HeaderError::Damaged(_))) | (Err(error), Err(_)) => {
-                return Err(error);
-            }
-        };
-        newest.parse()
+        Metadata::newest(path)?.parse()
     }
 
     /// Returns the lowest free key slot number.
@@ -139,14 +118,40 @@ pub fn slots_of(token: &Value) -> Vec<u8> {
 }
 
 /// One of the two copies of a header, with a valid checksum.
-struct Copy {
+pub(super) struct Metadata {
     size: u64,
     sequence: u64,
-    uuid: String,
+    pub(super) uuid: String,
+    pub(super) label: String,
     json: Vec<u8>,
 }
 
-impl Copy {
+impl Metadata {
+    /// Reads the newer copy whose checksum is valid.
+    pub(super) fn newest(path: &Path) -> Result<Self, HeaderError> {
+        let mut file = File::open(path)?;
+        let first = match Self::read(&mut file, 0) {
+            Err(error @ (HeaderError::Luks1 | HeaderError::Io(_))) => return Err(error),
+            first => first,
+        };
+        let second = match &first {
+            Ok(first) => Self::read(&mut file, first.size),
+            // If the first copy is damaged, its size is unknown, so try all possible positions.
+            Err(_) => SIZES
+                .map(|bits| Self::read(&mut file, 1 << bits))
+                .min_by_key(|copy| (copy.is_err(), !matches!(copy, Err(HeaderError::Damaged(_)))))
+                .unwrap_or(Err(HeaderError::NotLuks)),
+        };
+        Ok(match (first, second) {
+            (Ok(first), Ok(second)) if second.sequence > first.sequence => second,
+            (Ok(first), _) => first,
+            (Err(_), Ok(second)) => second,
+            (Err(HeaderError::NotLuks), Err(error @ HeaderError::Damaged(_))) | (Err(error), Err(_)) => {
+                return Err(error);
+            }
+        })
+    }
+
     fn read(file: &mut File, at: u64) -> Result<Self, HeaderError> {
         let mut bytes = vec![0; BINARY];
         file.seek(SeekFrom::Start(at))?;
@@ -177,13 +182,20 @@ impl Copy {
         if bytes.len() as u64 != size || Sha256::digest(&bytes)[..] != checksum {
             return Err(HeaderError::Damaged("invalid checksum".to_owned()));
         }
-        Ok(Self { size, sequence, uuid, json: bytes.split_off(BINARY) })
+        Ok(Self { size, sequence, uuid, label: text(&bytes[24..72]), json: bytes.split_off(BINARY) })
+    }
+
+    pub(super) fn json(&self) -> Result<Value, HeaderError> {
+        serde_json::from_slice(&self.json[..self.json_length()])
+            .map_err(|error| HeaderError::Damaged(error.to_string()))
+    }
+
+    fn json_length(&self) -> usize {
+        self.json.iter().position(|byte| *byte == 0).unwrap_or(self.json.len())
     }
 
     fn parse(self) -> Result<Header, HeaderError> {
-        let end = self.json.iter().position(|byte| *byte == 0).unwrap_or(self.json.len());
-        let damaged = |what: String| HeaderError::Damaged(what);
-        let json: Value = serde_json::from_slice(&self.json[..end]).map_err(|error| damaged(error.to_string()))?;
+        let (json, end) = (self.json()?, self.json_length());
         let slots = numbered(&json["keyslots"]).map(|(number, slot)| (number, KeySlot::parse(slot))).collect();
         let offsets = json["segments"].as_object().into_iter().flatten().map(|(_, segment)| number(&segment["offset"]));
         let plain = json["segments"].as_object().into_iter().flatten().map(|(_, segment)| segment);
@@ -237,7 +249,7 @@ fn numbered(json: &Value) -> impl Iterator<Item = (u8, &Value)> {
 }
 
 /// Parses a number that the format stores as a string, because it can exceed a JSON number.
-fn number(json: &Value) -> u64 {
+pub(super) fn number(json: &Value) -> u64 {
     json.as_str().and_then(|digits| digits.parse().ok()).unwrap_or_default()
 }
 

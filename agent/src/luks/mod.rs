@@ -11,6 +11,7 @@
 
 mod error;
 pub mod header;
+pub mod layout;
 pub mod marks;
 mod pipes;
 

@@ -9,6 +9,7 @@
 //! | [`slots`] | opens a volume with any key slot that is not damaged |
 //! | [`roles`] | the `keymesh-slots` token: the purpose of the other key slots |
 //! | [`key_slots`] | adds or replaces a key: `adopt` and `rotate` |
+//! | [`header_copy`] | the copy of the header in the mesh, from which a destroyed one is rebuilt |
 //! | [`machine`] | finds volumes among the machine's devices, and which of them are open |
 //! | [`root`] | encrypts the root of a running machine in place |
 //! | `needed` | checks whether the system can run without an open volume |
@@ -18,6 +19,7 @@
 
 pub mod disk;
 mod error;
+pub mod header_copy;
 pub mod key_slots;
 mod lock;
 pub mod machine;

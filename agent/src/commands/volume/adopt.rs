@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::{Cryptsetup, LuksError};
 use keymesh_agent::shell;
+use keymesh_agent::volume::header_copy::HeaderCopy;
 use keymesh_agent::volume::key_slots::{self, KeySlotEditor, Owner};
 use keymesh_agent::volume::{VolumeError, token};
 use keymesh_client::passphrase_input;
@@ -12,6 +13,7 @@ use keymesh_client::recovery::{Mistyped, Passphrase};
 use keymesh_wire::secret::SecretBytes;
 use serde_json::json;
 
+use super::header::{keep_copy, remove_replaced};
 use super::opener::{checked_key, fields};
 use crate::commands::failure::Failure;
 use crate::commands::key::{get, release_json};
@@ -39,7 +41,11 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     }
     let complete = tokens.iter().find(|(_, token)| key_slots::is_complete(file, &header, token.key_version));
     if let Some((_, token)) = complete.filter(|(_, token)| token.key == key && !options.remove_old) {
-        let text = format!("{key} already opens {}; nothing was changed", path(file));
+        let text = format!(
+            "{key} already opens {}; nothing was changed\nto check the copy of its header: keymesh-agent volume status --check --file {}",
+            path(file),
+            shell::path(file)
+        );
         let json = json!({ "file": path_json(file), "key": key, "key_version": token.key_version, "changed": false });
         return Ok(Report::new(text, json, settings.warnings));
     }
@@ -59,10 +65,20 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     settings.warn(line_end_hint(&passphrase, &opening));
     let slots = KeySlotEditor::begin(&cryptsetup, file)?;
     let got = get(&mut settings, key, wanted)?;
+    // This comes first, because the header names the earlier key only until the new one is installed.
+    for (_, replaced) in tokens.iter().filter(|(_, token)| token.key != key) {
+        match HeaderCopy::read_by(&cryptsetup, file, &(&opening).into(), slot) {
+            Ok(copy) => remove_replaced(&mut settings, &copy, replaced),
+            // Such a volume cannot have a copy.
+            Err(VolumeError::Unfit { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     slots.install(&(&opening).into(), &got.key, fields(&settings, key, &got)?)?;
     let mut json = release_json(key, &got);
     json["file"] = path_json(file);
     json["changed"] = true.into();
+    json["header_copy"] = keep_copy(&mut settings, file, key, &got).into();
     let mut text = format!("{} is opened by {key}, version {}", path(file), got.version);
     if options.remove_old {
         let removed = slots.remove(&(&opening).into(), &got.key)?;

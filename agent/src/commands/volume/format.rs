@@ -8,6 +8,7 @@ use keymesh_agent::space;
 use keymesh_agent::volume::{NewVolume, Token, disk};
 use serde_json::json;
 
+use super::header::keep_copy;
 use super::opener::{checked_key, fields};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
@@ -43,6 +44,7 @@ pub(super) fn format(common: &Common, file: &Path, wanted: &WantedKey, size: u64
     json["file"] = path_json(file);
     json["token"] = json!(token);
     json["uuid"] = uuid.into();
+    json["header_copy"] = keep_copy(&mut settings, file, key, &got).into();
     settings.warn(space::warning(file));
     settings.warn(got.warnings);
     Ok(Report::new(text, json, settings.warnings))

@@ -4,6 +4,7 @@ mod adopt;
 mod encrypt_root;
 mod format;
 mod grow;
+mod header;
 pub(super) mod opener;
 mod opening;
 pub(super) mod recovery;
@@ -82,6 +83,9 @@ pub enum Volume {
         #[arg(long)]
         replace: bool,
     },
+    /// Store a volume's header in the mesh, or rebuild a destroyed one from there
+    #[command(subcommand)]
+    Header(header::Header),
     /// List the mesh's volumes on this machine; works offline
     List,
     /// Show what each key slot is for; works offline
@@ -162,6 +166,7 @@ pub fn run(common: &Common, command: Volume) -> CommandResult {
         Volume::Recovery { file, save, key_file, replace } => {
             recovery::recovery(common, &file, &recovery::Options { save, key_file, replace })
         }
+        Volume::Header(command) => header::run(common, command),
         Volume::List => status::list(common),
         Volume::Status { files, check } => status::status(common, &files, check),
         Volume::Open { file, name, read_only, discard } => {

@@ -8,6 +8,7 @@ use keymesh_agent::volume::key_slots::{self, KeySlotEditor};
 use keymesh_agent::volume::read_token;
 use keymesh_agent::volume::slots::Forms;
 
+use super::header::keep_copy;
 use super::opener::{configure, fields, next_receipt, wanted};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
@@ -40,6 +41,7 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     let complete = key_slots::is_complete(file, &header, got.version) && slots.is_sound(&got.key)?;
     json["changed"] = (!complete).into();
     if complete {
+        json["header_copy"] = keep_copy(&mut settings, file, token.key, &got).into();
         settings.warn(got.warnings);
         let text = format!("{} already has the newest version of its key, {}", path(file), got.version);
         return Ok(Report::new(text, json, settings.warnings));
@@ -56,6 +58,7 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
         nodes.addresses = configured.iter().map(|node| node.address).collect();
     }
     slots.install(&by, &got.key, nodes)?;
+    json["header_copy"] = keep_copy(&mut settings, file, token.key, &got).into();
     let text = format!("{} is opened by {}, version {}", path(file), token.key, got.version);
     settings.warn(old.into_iter().flat_map(|old| old.warnings));
     settings.warn(got.warnings);

@@ -17,6 +17,7 @@ use keymesh_agent::volume::{self, Token};
 use keymesh_wire::ids::VersionId;
 use serde_json::{Value, json};
 
+use super::header::{CopyState, check_copy};
 use super::opener::{configure, newest, next_receipt};
 use super::opening::detached;
 use crate::commands::failure::{Failure, Status};
@@ -120,6 +121,18 @@ fn describe_volume(
     if !owners.iter().any(|(_, owner)| *owner == Owner::Recovery) {
         let _ = write!(text, "\n  no recovery passphrase; run `keymesh-agent volume recovery --file {argument}`");
     }
+    let copy = newest.as_ref().and_then(|newest| newest.copy.as_ref());
+    let _ = match copy {
+        Some(CopyState::Current) => write!(text, "\n  the mesh has a copy of the header"),
+        Some(CopyState::Missing) => write!(
+            text,
+            "\n  the mesh has no current copy of the header; run `keymesh-agent volume header store --file {argument}`"
+        ),
+        Some(CopyState::Unknown(why)) => {
+            write!(text, "\n  cannot tell whether the mesh has a copy of the header: {why}")
+        }
+        None => Ok(()),
+    };
     text.push('\n');
     let slots: Vec<Value> =
         owners.iter().map(|(slot, owner)| slot_json(*slot, owner, is_damaged(slot, owner))).collect();
@@ -132,6 +145,7 @@ fn describe_volume(
         "key_version": token.key_version,
         "newest_version": newest.as_ref().map(|newest| newest.version),
         "slots": slots,
+        "header_copy": copy.and_then(CopyState::is_current),
     });
     Ok((text, json))
 }
@@ -142,6 +156,8 @@ struct Newest {
     /// Key slots that it should open but does not. `None` if the volume has an older version, so that nothing was
     /// tested.
     damaged: Option<Vec<u8>>,
+    /// The state of the copy of the header. `None` if the volume has an older version.
+    copy: Option<CopyState>,
 }
 
 fn ask_newest(common: &Common, cryptsetup: &Cryptsetup, file: &Path, token: &Token) -> Result<Newest, Failure> {
@@ -152,7 +168,8 @@ fn ask_newest(common: &Common, cryptsetup: &Cryptsetup, file: &Path, token: &Tok
     let got = newest(&mut settings, token, receipt)?;
     let is_in_use = got.version == token.key_version;
     let damaged = is_in_use.then(|| Forms::of(&got.key).damaged(cryptsetup, file)).transpose()?;
-    Ok(Newest { version: got.version, damaged })
+    let copy = is_in_use.then(|| check_copy(&mut settings, file, token.key, &got));
+    Ok(Newest { version: got.version, damaged, copy })
 }
 
 fn owner_text(owner: &Owner) -> String {

@@ -2,10 +2,12 @@
 //!
 //! Only a release opens a copy, so reading one writes no audit record. A change is a signed statement that names its agent.
 
+use std::sync::Arc;
+
 use keymesh_client::system::random_bytes;
 use keymesh_mesh::release::access_status;
 use keymesh_mesh::replica::Input;
-use keymesh_mesh::view::View;
+use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::api::Submitted;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::header_copy::{
@@ -19,7 +21,7 @@ use super::{Allowance, Caller, Node, served};
 use crate::clock;
 
 impl Node {
-    /// Stores or removes a copy, and returns once that is on disk.
+    /// Stores or removes a copy, and returns once that is on disk. Every enrolled agent may send the removal of a copy.
     ///
     /// # Errors
     /// [`WireError::refused`] if the caller may not use the key, [`Code::UpgradeRequired`] if the tenant's level is too
@@ -32,7 +34,25 @@ impl Node {
     ) -> Result<Submitted, WireError> {
         self.ensure_serving()?;
         self.spend(&allowance.statements, &self.shared.statements, 1)?;
-        ensure_access(&self.view(), caller, asked.tenant, asked.signed.change.key)?;
+        let (view, change) = (self.view(), &asked.signed.change);
+        if let Err(refusal) = ensure_access(&view, caller, asked.tenant, change.key) {
+            // A volume that changes to another key has to remove its copy, above all if the earlier key was revoked.
+            let tenant =
+                view.tenant(&caller.tenant).filter(|_| refusal.code == Code::Refused && change.ciphertext.is_none());
+            let is_enrolled = |tenant: &&Arc<TenantView>| {
+                let claim = tenant.tenant().claim_of(&caller.principal);
+                claim.is_some_and(|claim| tenant.tenant().denial_of(&caller.principal, &claim.facts.instance).is_none())
+            };
+            if !tenant
+                .filter(is_enrolled)
+                .ok_or(refusal)?
+                .tenant()
+                .header_copies
+                .contains_key(&(change.key, change.volume))
+            {
+                return Ok(Submitted { statements: Vec::new() });
+            }
+        }
         if asked.signed.change.agent != caller.principal {
             return Err(WireError::new(Code::Malformed, "the change names another agent than the session"));
         }

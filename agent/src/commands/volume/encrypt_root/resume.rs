@@ -26,6 +26,7 @@ use crate::commands::key::get;
 use crate::commands::options::Common;
 use crate::commands::report::{CommandResult, Report, print_stderr};
 use crate::commands::settings::Settings;
+use crate::commands::volume::header::keep_copy;
 use crate::commands::volume::opener::{configure, wanted};
 
 /// Maximum delay between two attempts to get the key.
@@ -67,12 +68,15 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     };
     change.install(&(&passphrase).into(), &got.key, fields)?;
     change.record_recovery(&(&got.key).into(), cryptsetup.slot_of(&device, &(&passphrase).into(), None)?)?;
+    let mut settings = Settings::read(common)?;
+    configure(&mut settings, &device, &plan.token)?;
+    let has_copy = keep_copy(&mut settings, &device, plan.token.key, &got);
     // The header is complete now. Delete the plan only after the initramfs was rebuilt without it.
     withdraw(plan)?;
     initramfs::rebuild(Tool::ready()?)?;
     delete()?;
     let text = format!("{} is encrypted; the mesh and the recovery passphrase open it", device.display());
-    Ok(Report::new(text, json!({ "encrypted": true }), Vec::new()))
+    Ok(Report::new(text, json!({ "encrypted": true, "header_copy": has_copy }), settings.warnings))
 }
 
 /// Gets the key, however long that takes. The machine is usable in the meantime.

@@ -1,0 +1,163 @@
+//! `volume header`: stores the copy of a volume's header in the mesh, and rebuilds a destroyed header from it.
+
+mod restore;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Subcommand;
+use keymesh_agent::keys::ReleasedKey;
+use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::node_pool::{NodePoolError, Times};
+use keymesh_agent::shell;
+use keymesh_agent::volume::Token;
+use keymesh_agent::volume::header_copy::HeaderCopy;
+use keymesh_agent::volume::header_copy::nodes::CopyStore;
+use keymesh_wire::error::Code;
+use keymesh_wire::ids::KeyId;
+use serde_json::json;
+
+use super::opener::Opener;
+use crate::commands::failure::Failure;
+use crate::commands::options::Common;
+use crate::commands::report::{CommandResult, Report, path, path_json};
+use crate::commands::settings::Settings;
+
+/// The time that a command with another purpose spends on the copy, unless the user set another time.
+const SIDE_WAIT: Duration = Duration::from_secs(10);
+
+/// The commands of `keymesh-agent volume header`.
+#[derive(Debug, Subcommand)]
+pub enum Header {
+    /// Store a copy of the header in the mesh; `format`, `adopt` and `rotate` do this, too
+    Store {
+        /// Copy the header of the volume in this file or block device
+        #[arg(long, value_name = "PATH")]
+        file: PathBuf,
+    },
+    /// Rebuild a destroyed header from its copy in the mesh; the data does not change
+    Restore(restore::Restore),
+    /// Remove the copy from the mesh, before you erase the header to destroy the data
+    Remove {
+        /// Remove the copy of the volume in this file or block device
+        #[arg(long, value_name = "PATH")]
+        file: PathBuf,
+    },
+}
+
+pub(super) fn run(common: &Common, command: Header) -> CommandResult {
+    let (file, removes) = match command {
+        Header::Restore(how) => return restore::restore(common, how),
+        Header::Store { file } => (file, false),
+        Header::Remove { file } => (file, true),
+    };
+    let mut settings = Settings::read(common)?;
+    let cryptsetup = Cryptsetup::find()?;
+    let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, &file)?;
+    let copy = HeaderCopy::read(&cryptsetup, &file, &got.key)?;
+    let store = copy_store(&mut settings, token.key, Times::default().total)?;
+    let changed = if removes { store.remove(&copy) } else { store.store(&copy, &got) }.map_err(failure)?;
+    let text = match (removes, changed) {
+        (false, true) => format!("the mesh has a copy of the header of {}", path(&file)),
+        (false, false) => format!("the mesh already has a copy of the header of {}", path(&file)),
+        (true, _) => format!(
+            "nodes erase the copy of the header of {} under {} as soon as they learn of this; earlier backups of the mesh \
+             keep it",
+            path(&file),
+            token.key
+        ),
+    };
+    settings.warn(got.warnings);
+    let json = json!({ "file": path_json(&file), "key": token.key, "header_copy": !removes, "changed": changed });
+    Ok(Report::new(text, json, settings.warnings))
+}
+
+/// Stores the copy of a volume that `got` opens, at the end of a command that changed the volume. Returns true if the mesh
+/// has it. The volume works without it, so a failure only becomes a warning.
+pub(super) fn keep_copy(settings: &mut Settings, file: &Path, key: KeyId, got: &ReleasedKey) -> bool {
+    if settings.config.without_header_copies {
+        return false;
+    }
+    let Err(failure) = with_copy(settings, file, key, got, CopyStore::store) else { return true };
+    settings.warn(Some(format!(
+        "the header was not copied to the mesh, so the data is lost if it is destroyed; run `keymesh-agent volume header \
+         store --file {}` later, or keep a backup from `cryptsetup luksHeaderBackup`. The reason: {}",
+        shell::path(file),
+        failure.text
+    )));
+    false
+}
+
+/// Removes the copy under a key that will no longer open the volume, because it would let that key open the data. `copy`
+/// identifies the volume.
+pub(super) fn remove_replaced(settings: &mut Settings, copy: &HeaderCopy, replaced: &Token) {
+    let is_here = (settings.config.mesh, settings.config.tenant) == (Some(replaced.mesh), Some(replaced.tenant));
+    let removed = match is_here {
+        true => copy_store(settings, replaced.key, SIDE_WAIT).and_then(|store| store.remove(copy).map_err(failure)),
+        false => Err(Failure::other("it belongs to another tenant")),
+    };
+    // Nodes and tenants that are too old have no copies.
+    if let Some(failure) =
+        removed.err().filter(|failure| !matches!(failure.code, Some(Code::NotFound | Code::UpgradeRequired)))
+    {
+        settings.warn(Some(format!(
+            "cannot remove the copy of the header under {}: {}. If there is one, that key can decrypt the volume until you \
+             destroy it",
+            replaced.key, failure.text
+        )));
+    }
+}
+
+/// What the mesh has for a volume.
+pub(super) enum CopyState {
+    Current,
+    /// It has no copy, or one under an earlier version of the key.
+    Missing,
+    /// The question failed for this reason.
+    Unknown(String),
+}
+
+impl CopyState {
+    pub(super) fn is_current(&self) -> Option<bool> {
+        match self {
+            Self::Current => Some(true),
+            Self::Missing => Some(false),
+            Self::Unknown(_) => None,
+        }
+    }
+}
+
+/// Returns what the mesh has for a volume that `got` opens.
+pub(super) fn check_copy(settings: &mut Settings, file: &Path, key: KeyId, got: &ReleasedKey) -> CopyState {
+    match with_copy(settings, file, key, got, CopyStore::has) {
+        Ok(true) => CopyState::Current,
+        Ok(false) => CopyState::Missing,
+        Err(failure) => CopyState::Unknown(failure.text),
+    }
+}
+
+/// Runs `work` with the copy of a volume that `got` opens.
+fn with_copy(
+    settings: &mut Settings,
+    file: &Path,
+    key: KeyId,
+    got: &ReleasedKey,
+    work: impl FnOnce(&CopyStore, &HeaderCopy, &ReleasedKey) -> Result<bool, NodePoolError>,
+) -> Result<bool, Failure> {
+    let copy = HeaderCopy::read(&Cryptsetup::find()?, file, &got.key)?;
+    work(&copy_store(settings, key, SIDE_WAIT)?, &copy, got).map_err(failure)
+}
+
+fn copy_store(settings: &mut Settings, key: KeyId, wait: Duration) -> Result<CopyStore, Failure> {
+    let (mesh, tenant, machine_key) = (settings.mesh()?, settings.tenant()?, settings.machine_key()?);
+    let pool = settings.pool(mesh, wait);
+    let agent = machine_key.for_requests(&pool, tenant)?;
+    Ok(CopyStore { pool, agent, tenant, key })
+}
+
+fn failure(error: NodePoolError) -> Failure {
+    let is_old = error.code() == Some(Code::NotFound);
+    let failure = Failure::from(error);
+    let text = "the nodes run a version without copies of headers; ask their operators to upgrade them";
+    if is_old { Failure { text: text.to_owned(), ..failure } } else { failure }
+}
