@@ -124,10 +124,14 @@ impl SeatPlan {
         if (1..=self.seats).contains(&seat) { 1 << (seat - 1) } else { 0 }
     }
 
-    /// Returns f_A(seat) for a set A.
-    fn weight(self, set: u64, seat: u8) -> Option<Scalar<P256>> {
-        let outside: Vec<u8> = (1..=self.seats).filter(|other| set & self.bit(*other) == 0).collect();
-        suite::lagrange_at::<P256>(seat, 0, &outside)
+    /// Returns f_A(seat) for each set A: the product of (j − seat) / j over the seats j outside A. All are expanded to the
+    /// denominator n!, because inversions are slow.
+    fn weights(self, sets: impl Iterator<Item = u64>, seat: u8) -> Option<Vec<Scalar<P256>>> {
+        let small = suite::small::<P256>;
+        let inverse = suite::invert::<P256>(&(1..=self.seats).map(small).product())?;
+        let factor =
+            |set: u64, other: u8| if set & self.bit(other) == 0 { small(other) - small(seat) } else { small(other) };
+        Some(sets.map(|set| (1..=self.seats).fold(inverse, |weight, other| weight * factor(set, other))).collect())
     }
 }
 
@@ -149,7 +153,7 @@ impl Seat {
         if sets.is_empty() || sets != plan.sets_of(seat) {
             return None;
         }
-        let weights = seeds.iter().map(|(set, _)| plan.weight(*set, seat)).collect::<Option<_>>()?;
+        let weights = plan.weights(seeds.iter().map(|(set, _)| *set), seat)?;
         Some(Seat { number: seat, seeds, weights })
     }
 

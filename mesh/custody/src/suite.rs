@@ -9,6 +9,7 @@
 //!
 //! The caller chooses the suite of a mesh; every encoding contains its [`Suite::SUITE_ID`].
 
+use std::ops::Add;
 use std::sync::OnceLock;
 
 use curve25519_dalek::traits::VartimeMultiscalarMul;
@@ -17,8 +18,10 @@ pub use frost_core::{Ciphersuite, Element, Scalar};
 use frost_core::{Field, Group};
 use sha2::{Digest, Sha512};
 
+pub(crate) use self::interpolation::{interpolate, lagrange_at, lagrange_at_zero};
 pub(crate) use self::p256::P256;
 
+mod interpolation;
 mod p256;
 
 /// The suite of roots: ristretto255 (RFC 9496) with SHA-512.
@@ -64,6 +67,12 @@ pub trait Suite: Ciphersuite {
     /// scalars, and copies of the points remain on the heap.
     fn public_sum(terms: &[(Scalar<Self>, Element<Self>)]) -> Element<Self> {
         terms.iter().fold(identity::<Self>(), |sum, (scalar, point)| sum + *point * *scalar)
+    }
+
+    /// Returns the sum of two public scalars times their points, which may be secret. Its duration does not depend on the
+    /// points, and no copy of them remains on the heap.
+    fn sum_of_two([one, other]: [(Scalar<Self>, &Element<Self>); 2]) -> Element<Self> {
+        *one.1 * one.0 + *other.1 * other.0
     }
 }
 
@@ -145,9 +154,14 @@ pub(crate) fn identity<C: Suite>() -> Element<C> {
 
 /// Converts a small public number to a scalar by doubling and adding, because the field trait offers no conversion.
 pub(crate) fn small<C: Suite>(n: u8) -> Scalar<C> {
-    (0..8).rev().fold(zero::<C>(), |acc, bit| {
-        let doubled = acc + acc;
-        if n >> bit & 1 == 1 { doubled + one::<C>() } else { doubled }
+    multiple(zero::<C>(), one::<C>(), n.into())
+}
+
+/// Returns `n` times a scalar or a point by doubling and adding. Its duration depends only on `n`.
+fn multiple<T: Copy + Add<Output = T>>(zero: T, value: T, n: u32) -> T {
+    (0..u32::BITS - n.leading_zeros()).rev().fold(zero, |sum, bit| {
+        let doubled = sum + sum;
+        if n >> bit & 1 == 1 { doubled + value } else { doubled }
     })
 }
 
@@ -181,10 +195,7 @@ pub(crate) fn power<C: Suite>(base: u8, exponent: u8) -> Scalar<C> {
 /// Returns `n`·`point` for a small public number by doubling and adding, an order of magnitude faster than with a full
 /// scalar.
 pub(crate) fn small_multiple<C: Suite>(point: Element<C>, n: u8) -> Element<C> {
-    (0..8 - n.leading_zeros()).rev().fold(identity::<C>(), |acc, bit| {
-        let doubled = acc + acc;
-        if n >> bit & 1 == 1 { doubled + point } else { doubled }
-    })
+    multiple(identity::<C>(), point, n.into())
 }
 
 /// Computes (−1)ⁱ·C(n, i) for i from 0 to n with Pascal's triangle.
@@ -197,31 +208,4 @@ pub(crate) fn alternating_binomials<C: Suite>(n: u8) -> Vec<Scalar<C>> {
         }
     }
     row
-}
-
-/// Returns the Lagrange coefficient at zero of `index` among `indexes`, which are distinct, non-zero and include
-/// `index`.
-pub(crate) fn lagrange_at_zero<C: Suite>(index: u8, indexes: &[u8]) -> Option<Scalar<C>> {
-    lagrange_at::<C>(0, index, indexes)
-}
-
-/// Returns the Lagrange coefficient of `index` at `place` instead of zero.
-pub(crate) fn lagrange_at<C: Suite>(place: u8, index: u8, indexes: &[u8]) -> Option<Scalar<C>> {
-    let (place, own) = (small::<C>(place), small::<C>(index));
-    let (mut numerator, mut denominator) = (one::<C>(), one::<C>());
-    for &other in indexes.iter().filter(|&&other| other != index) {
-        let other = small::<C>(other);
-        numerator = numerator * (other - place);
-        denominator = denominator * (other - own);
-    }
-    Some(numerator * invert::<C>(&denominator)?)
-}
-
-/// Returns the value at `place` of the polynomial of lowest degree, in the exponent, through `points`. Each point comes
-/// with its own place; these are distinct.
-pub(crate) fn interpolate<C: Suite>(place: u8, points: &[(u8, &Element<C>)]) -> Option<Element<C>> {
-    let places: Vec<u8> = points.iter().map(|(own, _)| *own).collect();
-    points
-        .iter()
-        .try_fold(identity::<C>(), |sum, (own, point)| Some(sum + **point * lagrange_at::<C>(place, *own, &places)?))
 }
