@@ -9,9 +9,10 @@ mod aside;
 mod machines;
 mod newest;
 mod parents;
+mod pivotal_ancestors;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
@@ -21,71 +22,10 @@ use smallvec::SmallVec;
 
 use crate::buckets::{self, BucketHash};
 use aside::Aside;
+pub use pivotal_ancestors::PivotalAncestors;
 
 /// A statement's position in the order of insertion.
 pub type Index = usize;
-
-/// A set of pivotal statements. Statements with the same pivotal ancestors share it, because a document has few pivotal
-/// statements and can have millions of others.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct PivotalAncestors(Arc<Vec<u64>>);
-
-impl FromIterator<usize> for PivotalAncestors {
-    fn from_iter<C: IntoIterator<Item = usize>>(columns: C) -> Self {
-        let mut set = Self::default();
-        columns.into_iter().for_each(|column| set.insert(column));
-        set
-    }
-}
-
-impl PivotalAncestors {
-    fn insert(&mut self, column: usize) {
-        let words = Arc::make_mut(&mut self.0);
-        if words.len() <= column / 64 {
-            words.resize(column / 64 + 1, 0);
-        }
-        words[column / 64] |= 1 << (column % 64);
-    }
-
-    pub(super) fn contains(&self, column: usize) -> bool {
-        self.0.get(column / 64).is_some_and(|word| word & (1 << (column % 64)) != 0)
-    }
-
-    /// Returns the column of the latest statement in this set.
-    fn latest(&self) -> Option<usize> {
-        let last = self.0.last()?.checked_ilog2()?;
-        Some((self.0.len() - 1) * 64 + last as usize)
-    }
-
-    /// Returns true if the two sets are one in memory.
-    #[cfg(test)]
-    pub(super) fn is_shared_with(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-
-    fn unite(&mut self, other: &Self) {
-        if Arc::ptr_eq(&self.0, &other.0) || other.beyond(self) == 0 {
-            return;
-        }
-        if self.beyond(other) == 0 {
-            *self = other.clone();
-            return;
-        }
-        let words = Arc::make_mut(&mut self.0);
-        if words.len() < other.0.len() {
-            words.resize(other.0.len(), 0);
-        }
-        for (word, more) in words.iter_mut().zip(other.0.iter()) {
-            *word |= more;
-        }
-    }
-
-    /// Returns the number of statements in this set that are not in `other`.
-    fn beyond(&self, other: &Self) -> u32 {
-        let others = other.0.iter().copied().chain(std::iter::repeat(0));
-        self.0.iter().zip(others).map(|(word, other)| (word & !other).count_ones()).sum()
-    }
-}
 
 /// A set of statements, by index; usually all ancestors of one or more statements.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -492,8 +432,7 @@ impl Graph {
 
     /// Returns true if two statements have the same pivotal ancestors.
     pub(super) fn has_same_past(&self, one: Index, other: Index) -> bool {
-        let (one, other) = (&self.entries[one].past, &self.entries[other].past);
-        one.beyond(other) == 0 && other.beyond(one) == 0
+        self.entries[one].past == self.entries[other].past
     }
 
     /// Returns true if a statement is pivotal and in this set.
@@ -568,7 +507,7 @@ impl Graph {
         }
     }
 
-    /// Returns the approximate memory for the pivotal ancestors of a new statement, in bytes.
+    /// Returns the memory for the pivotal ancestors of a new statement, in bytes, if its author chooses parents to waste it.
     pub fn ancestry_bytes(&self) -> usize {
         self.pasts.len() / 8
     }

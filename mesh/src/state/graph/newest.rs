@@ -23,8 +23,8 @@ impl PivotalSet {
     /// Removes all statements in `past`.
     fn remove(&mut self, past: &PivotalAncestors) {
         let mut has_zeros = false;
-        for (place, word) in self.0.iter_mut().take_while(|(place, _)| *place < past.0.len()) {
-            *word &= !past.0[*place];
+        for (place, word) in self.0.iter_mut().take_while(|(place, _)| *place < past.word_count()) {
+            *word &= !past.word(*place);
             has_zeros |= *word == 0;
         }
         if has_zeros {
@@ -71,14 +71,18 @@ impl Graph {
 
     /// Returns true if a statement builds on all of these.
     pub(crate) fn builds_on_all(&self, index: Index, earlier: &PivotalSet) -> bool {
-        let past = &self.entries[index].past.0;
-        earlier.0.iter().all(|(place, word)| past.get(*place).is_some_and(|past| past & word == *word))
+        let past = &self.entries[index].past;
+        earlier.0.iter().all(|(place, word)| past.word(*place) & word == *word)
     }
 
     /// Returns true if a statement builds on at least one of these.
     pub(crate) fn builds_on_any(&self, index: Index, earlier: &PivotalSet) -> bool {
-        let past = &self.entries[index].past.0;
-        earlier.0.iter().take_while(|(place, _)| *place < past.len()).any(|(place, word)| past[*place] & word != 0)
+        let past = &self.entries[index].past;
+        earlier
+            .0
+            .iter()
+            .take_while(|(place, _)| *place < past.word_count())
+            .any(|(place, word)| past.word(*place) & word != 0)
     }
 }
 
