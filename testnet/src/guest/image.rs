@@ -149,8 +149,10 @@ impl Builder<'_> {
             "version = 1\nmesh = \"{mesh}\"\ntenant = \"{}\"\nnodes = {doors:?}\nmetadata = \"http://{}\"\n",
             self.tenant, self.metadata
         );
+        // The initramfs does not move `/dev` to the root if udev ends before it has confirmed that it will.
         let init = format!(
-            "#!/bin/sh\nmount -t proc proc /proc\necho \"{ROOT_RUNS} on $(findmnt -no SOURCE /), \
+            "#!/bin/sh\nmount -t proc proc /proc\nmountpoint -q /dev || mount -t devtmpfs devices /dev\n\
+             echo \"{ROOT_RUNS} on $(findmnt -no SOURCE /), \
              $(cut -d' ' -f1 /proc/uptime) s after the kernel began\" >/dev/console\n\
              [ ! -b {SCRIPT} ] || sh {SCRIPT} >/dev/console 2>&1\necho b >/proc/sysrq-trigger\nsleep 60\n"
         );
