@@ -136,13 +136,12 @@ impl GatewayMachine {
     fn configuration(&self, kms_client: &str) -> Result<String, TestnetError> {
         let agent =
             fs::read_to_string(&self.instance.config).map_err(TestnetError::io("read", &self.instance.config))?;
-        let shared: Vec<&str> = agent.lines().filter(|line| !line.starts_with("metadata")).collect();
         let GatewayAddresses { kmip, vault, tang, xks, monitoring } = self.addresses;
         Ok(format!(
             "{}\nstate = {:?}\n[kms-v2]\nsocket = {:?}\nclient = \"{kms_client}\"\n[kmip]\nlisten = \"{kmip}\"\n\
              [vault]\nlisten = \"{vault}\"\n[tang]\nlisten = \"{tang}\"\n[xks]\nlisten = \"{xks}\"\n\
              [monitoring]\nlisten = \"{monitoring}\"\n",
-            shared.join("\n"),
+            agent.trim_end(),
             self.state(),
             self.kms_socket(),
         ))

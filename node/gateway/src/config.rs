@@ -45,6 +45,8 @@ pub struct Config {
     pub names: Vec<NodeName>,
     /// The key file of this machine's agent.
     pub identity: PathBuf,
+    /// The address of the cloud's metadata service, if it is not the usual one.
+    pub metadata: Option<SocketAddr>,
     /// The gateway's own zone.
     pub zone: Option<String>,
     /// The only root that the gateway may use.
@@ -112,6 +114,7 @@ struct Raw {
     #[serde(default)]
     nodes: Vec<toml::Spanned<String>>,
     identity: Option<PathBuf>,
+    metadata: Option<String>,
     zone: Option<String>,
     #[serde(default, deserialize_with = "text::typed_field")]
     root: Option<RootPin>,
@@ -272,12 +275,14 @@ impl Config {
         let kms =
             limited("kms-v2", raw.kms_v2).and_then(|tables| tables.into_iter().map(|raw| kms(folder, raw)).collect());
         let tang = limited("tang", raw.tang).map_err(form)?;
+        let metadata = raw.metadata.as_deref().map(agent::metadata_address).transpose();
         let config = Self {
             mesh: raw.mesh.or(agent.mesh).ok_or_else(|| missing("mesh"))?,
             tenant: raw.tenant.or(agent.tenant).ok_or_else(|| missing("tenant"))?,
             nodes,
             names,
             identity: raw.identity.map_or_else(|| identity(agent.identity), |identity| folder.join(identity)),
+            metadata: metadata.map_err(|error| form(format!("metadata: {error}")))?.or(agent.metadata),
             // `metadata` means that the agent asks its cloud for the zone.
             zone: raw.zone.or(agent.zone).filter(|zone| zone != "metadata"),
             root: raw.root,

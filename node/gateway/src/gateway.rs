@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keymesh_agent::address_cache::AddressCache;
+use keymesh_agent::machine_key::{CheckError, MachineKey};
 use keymesh_agent::node_pool::{NodePool, Times};
 use keymesh_client::client::Trust;
-use keymesh_client::keyfile::{self, KeyFileError, KeyKind};
+use keymesh_client::keyfile::KeyFileError;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::listeners::{Listeners, certificates, certified_names};
@@ -130,7 +131,7 @@ fn block_on<T>(work: impl Future<Output = Result<T, GatewayError>>) -> Result<T,
 }
 
 fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
-    let identity = keyfile::load(&config.identity, KeyKind::Agent).map_err(|error| match error {
+    let key = MachineKey::load(&config.identity, config.metadata).map_err(|error| match error {
         KeyFileError::Io { path, source, .. } if source.kind() == io::ErrorKind::NotFound => {
             GatewayError::NotEnrolled { path }
         }
@@ -149,6 +150,12 @@ fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
         is_open: true,
     };
     let (mesh, tenant, root) = (config.mesh, config.tenant, config.root);
-    let service = MeshService::new(MeshSettings { mesh, tenant, identity: Arc::new(identity), pool, root, state });
+    let identity = match key.for_requests(&pool, tenant) {
+        Ok(identity) => identity,
+        Err(CheckError::Copy(reason)) => return Err(GatewayError::NotServed(reason.to_string())),
+        // A gateway has to start while the mesh is down. A cloud that identifies machines would have responded.
+        Err(CheckError::Nodes(_)) => key.without_check().clone(),
+    };
+    let service = MeshService::new(MeshSettings { mesh, tenant, identity, pool, root, state });
     service.map(Arc::new).map_err(unusable)
 }

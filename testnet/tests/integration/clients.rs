@@ -9,7 +9,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::gateways::GatewayMachine;
 use keymesh_testnet::process::Process;
+use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
 
 /// The time in which all gateways have to answer.
@@ -37,4 +39,15 @@ fn gateways_answer_on_the_evaluation_mesh_and_nothing_of_it_remains() {
 
     assert!(mesh.stop(TIMEOUT), "it ignores SIGTERM");
     assert!(!settings.exists() && !Path::new(authority).exists());
+}
+
+#[test]
+fn a_gateway_does_not_start_with_the_key_of_another_machine() {
+    let ReadyMesh { net, tenant, .. } = &ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
+    let [mut copy, other] = GatewayMachine::enrol_two(net, tenant).expect("two machines");
+    let [own, cloud] = [&copy, &other].map(|machine| machine.instance.metadata_address().expect("a cloud").to_string());
+    let settings = fs::read_to_string(&copy.instance.config).expect("read");
+    fs::write(&copy.instance.config, settings.replace(&own, &cloud)).expect("written");
+    let error = copy.start(net, "kubernetes").expect_err("it is a copy").to_string();
+    assert!(error.contains(&copy.instance.subject), "{error}");
 }
