@@ -1,7 +1,7 @@
 //! Measures the protocols of a gateway, and compares two of them with other servers that the same clients can use.
 //!
-//! Each request has a new connection, as with most clients. Only AWS KMS keeps its connections, and so does its client
-//! here. [`pykmip`] and [`tangd`] have their keys on the local disk, and no custodian has to agree. Only one server is
+//! Each request has a new connection, as with most clients. AWS KMS keeps its connections while it is busy, and so
+//! does its client here for encryptions. [`pykmip`] and [`tangd`] have their keys on the local disk, and no custodian has to agree. Only one server is
 //! queried at a time.
 
 mod pykmip;
@@ -112,7 +112,14 @@ pub fn measure(
         cpus: thread::available_parallelism().map_or(1, usize::from),
         connections,
         seconds: length.as_secs(),
-        protocols: vec![bench.kmip()?, bench.tang()?, bench.xks()?, bench.kms()?, bench.vault()?],
+        protocols: vec![
+            bench.kmip()?,
+            bench.tang()?,
+            bench.xks()?,
+            bench.xks_decryption()?,
+            bench.kms()?,
+            bench.vault()?,
+        ],
     })
 }
 
@@ -156,6 +163,11 @@ impl GatewayBench {
         };
         let clients = (0..self.connections).map(connect).collect::<Result<_, _>>()?;
         Ok(ProtocolFigures { reconnects: false, ..self.turn("AWS XKS encrypt", clients)? })
+    }
+
+    fn xks_decryption(&self) -> Result<ProtocolFigures, BenchError> {
+        let client = self.site.settings.xks_client()?;
+        self.gateway("AWS XKS decrypt", &client.decryption()?)
     }
 
     fn kms(&self) -> Result<ProtocolFigures, BenchError> {

@@ -54,6 +54,31 @@ impl XksClient {
         Ok(XksConnection { client: self, stream: self.server.connect()? })
     }
 
+    /// Encrypts data, and returns a request that decrypts it over a new connection.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn decryption(&self) -> Result<impl Fn() -> Result<(), RequestError> + Sync, RequestError> {
+        let fields = encryption(&system::random_bytes::<32>());
+        let encrypted = self.call("encrypt", &fields)?;
+        Ok(move || self.decrypt(&encrypted, &fields))
+    }
+
+    /// Decrypts the response to an encryption with these `fields`, and compares the result with them.
+    fn decrypt(&self, encrypted: &Value, fields: &Value) -> Result<(), RequestError> {
+        let request = json!({
+            "encryptionAlgorithm": "AES_GCM",
+            "ciphertext": encrypted["ciphertext"],
+            "ciphertextMetadata": encrypted["ciphertextMetadata"],
+            "initializationVector": encrypted["initializationVector"],
+            "authenticationTag": encrypted["authenticationTag"],
+        });
+        if self.call("decrypt", &request)?["plaintext"] != fields["plaintext"] {
+            return Err(RequestError::unexpected("the gateway decrypted other data than it encrypted"));
+        }
+        Ok(())
+    }
+
     /// Calls an operation with the client's key over a new connection. `fields` contains its parameters.
     fn call(&self, operation: &str, fields: &Value) -> Result<Value, RequestError> {
         self.call_with(operation, fields, |target, signed, body| self.server.send(target, signed, Some(body)))
@@ -160,20 +185,7 @@ impl ProtocolClient for XksClient {
     fn use_key(&self) -> Result<Vec<Needle>, RequestError> {
         let data = system::random_bytes::<32>();
         let fields = encryption(&data);
-        let encrypted = self.call("encrypt", &fields)?;
-        let decrypted = self.call(
-            "decrypt",
-            &json!({
-                "encryptionAlgorithm": "AES_GCM",
-                "ciphertext": encrypted["ciphertext"],
-                "ciphertextMetadata": encrypted["ciphertextMetadata"],
-                "initializationVector": encrypted["initializationVector"],
-                "authenticationTag": encrypted["authenticationTag"],
-            }),
-        )?;
-        if decrypted["plaintext"] != fields["plaintext"] {
-            return Err(RequestError::unexpected("the gateway decrypted other data than it encrypted"));
-        }
+        self.decrypt(&self.call("encrypt", &fields)?, &fields)?;
         let mut secrets = Needle::forms("data of AWS KMS", &data);
         secrets.extend(Needle::forms("the secret of AWS's access key", self.secret.as_bytes()));
         Ok(secrets)
