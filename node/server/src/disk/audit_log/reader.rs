@@ -59,6 +59,8 @@ pub struct Records {
     file: Option<Open>,
     head: Head,
     torn: Option<TornTail>,
+    /// True if the reader follows a running writer. It reaches the end often, so it does not search the reserved space there.
+    follows: bool,
     ended: bool,
 }
 
@@ -95,7 +97,18 @@ impl Records {
             _ => (1, Head { seq: 0, chain_hash: frame::genesis(&log_id) }),
         };
         let (dir, archive) = (dir.to_path_buf(), archive.map(Path::to_path_buf));
-        let mut records = Self { dir, log_id, archived, archive, expected, file: None, head, torn: None, ended: false };
+        let mut records = Self {
+            dir,
+            log_id,
+            archived,
+            archive,
+            expected,
+            file: None,
+            head,
+            torn: None,
+            follows: false,
+            ended: false,
+        };
         records.check_names()?;
         records.file = records.open_file(number)?;
         if records.file.is_none() && number > 1 {
@@ -105,11 +118,22 @@ impl Records {
         Ok(records)
     }
 
-    /// Starts at file `number`. `head` is the log's state before it.
+    /// Starts at file `number`, to follow a running writer. `head` is the log's state before it.
     pub(super) fn open_at(dir: &Path, log_id: [u8; 32], number: u32, head: Head) -> Result<Self, DiskError> {
         let dir = dir.to_path_buf();
         let (archived, archive, expected) = (None, None, None);
-        let mut records = Self { dir, log_id, archived, archive, expected, file: None, head, torn: None, ended: false };
+        let mut records = Self {
+            dir,
+            log_id,
+            archived,
+            archive,
+            expected,
+            file: None,
+            head,
+            torn: None,
+            follows: true,
+            ended: false,
+        };
         records.file = records.open_file(number)?;
         Ok(records)
     }
@@ -260,7 +284,7 @@ impl Records {
                 }
                 None => {
                     let what = match what {
-                        None if !rest_is_empty(&path, offset)? => {
+                        None if !self.follows && !rest_is_empty(&path, offset)? => {
                             Some("only a later part of the write reached the disk".to_owned())
                         }
                         what => what,
