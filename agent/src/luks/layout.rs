@@ -14,7 +14,7 @@ use super::{Credential, Cryptsetup, LuksError, QUICK, pipes};
 /// The unit of offsets in options of `cryptsetup`, and of sector numbers in encryption, in bytes.
 pub const SECTOR: u64 = 512;
 
-/// Where the data of a volume starts and how it is encrypted, and the volume's names.
+/// The names of a volume, and the start and the encryption of its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub uuid: String,

@@ -108,7 +108,7 @@ pub(super) fn remove_replaced(settings: &mut Settings, copy: &HeaderCopy, replac
     }
 }
 
-/// What the mesh has for a volume.
+/// The state of a volume's copy in the mesh.
 pub(super) enum CopyState {
     Current,
     /// It has no copy, or one under an earlier version of the key.
@@ -127,7 +127,7 @@ impl CopyState {
     }
 }
 
-/// Returns what the mesh has for a volume that `got` opens.
+/// Returns the state of the copy of a volume that `got` opens.
 pub(super) fn check_copy(settings: &mut Settings, file: &Path, key: KeyId, got: &ReleasedKey) -> CopyState {
     match with_copy(settings, file, key, got, CopyStore::has) {
         Ok(true) => CopyState::Current,

@@ -33,7 +33,7 @@ const REMAINS: u64 = 32 * 1024;
 pub enum Match {
     /// Nothing on the disk shows it.
     None,
-    /// What remains of the header contains the volume's id.
+    /// The remains of the header contain the volume's id.
     Id,
     /// The volume's key decrypts data on the disk.
     Data,

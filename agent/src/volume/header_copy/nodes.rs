@@ -33,7 +33,7 @@ pub struct CopyStore {
     pub key: KeyId,
 }
 
-/// What the nodes have under a key.
+/// The result of a search for the copies under a key.
 #[derive(Debug, Default)]
 pub struct Found {
     /// The copies, the newest first.

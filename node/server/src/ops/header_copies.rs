@@ -1,4 +1,4 @@
-//! Copies of volumes' headers: agents store and read those of the keys that they may use.
+//! Copies of volumes' headers: agents store and read them under the keys that they may use.
 //!
 //! Only a release opens a copy, so reading one writes no audit record. A change is a signed statement that names its agent.
 

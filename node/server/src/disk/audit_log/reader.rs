@@ -96,19 +96,8 @@ impl Records {
             Some(archived) if archive.is_none() => (archived.files + 1, archived.head),
             _ => (1, Head { seq: 0, chain_hash: frame::genesis(&log_id) }),
         };
-        let (dir, archive) = (dir.to_path_buf(), archive.map(Path::to_path_buf));
-        let mut records = Self {
-            dir,
-            log_id,
-            archived,
-            archive,
-            expected,
-            file: None,
-            head,
-            torn: None,
-            follows: false,
-            ended: false,
-        };
+        let archive = archive.map(Path::to_path_buf);
+        let mut records = Self { archived, archive, expected, ..Self::new(dir, log_id, head) };
         records.check_names()?;
         records.file = records.open_file(number)?;
         if records.file.is_none() && number > 1 {
@@ -120,22 +109,14 @@ impl Records {
 
     /// Starts at file `number`, to follow a running writer. `head` is the log's state before it.
     pub(super) fn open_at(dir: &Path, log_id: [u8; 32], number: u32, head: Head) -> Result<Self, DiskError> {
-        let dir = dir.to_path_buf();
-        let (archived, archive, expected) = (None, None, None);
-        let mut records = Self {
-            dir,
-            log_id,
-            archived,
-            archive,
-            expected,
-            file: None,
-            head,
-            torn: None,
-            follows: true,
-            ended: false,
-        };
+        let mut records = Self { follows: true, ..Self::new(dir, log_id, head) };
         records.file = records.open_file(number)?;
         Ok(records)
+    }
+
+    fn new(dir: &Path, log_id: [u8; 32], head: Head) -> Self {
+        let (dir, archived, archive, expected) = (dir.to_path_buf(), None, None, None);
+        Self { dir, log_id, archived, archive, expected, file: None, head, torn: None, follows: false, ended: false }
     }
 
     /// Continues after the end was reached, with the records appended since.
