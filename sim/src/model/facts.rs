@@ -392,38 +392,7 @@ impl Reading<'_, '_> {
     }
 
     fn waiting(&self) -> BTreeSet<StatementId> {
-        let kinds = [
-            "add-admin",
-            "remove-admin",
-            "lift-suspension",
-            "propose-root",
-            "reshare-root",
-            "admit-node",
-            "remove-node",
-            "place-node",
-            "displace-node",
-            "grant",
-            "delegate",
-            "set-quota",
-            "set-max-age",
-            "set-policy",
-            "trust-evidence",
-            "set-key-state",
-            "declare-lost",
-            "lift",
-            "begin-history",
-            "set-endorsements",
-            "assign-roles",
-            "forget-instances",
-            "name-voters",
-            "name-holders",
-            "replace-root",
-            "retire-root",
-            "resume",
-            "restore",
-            "add-client",
-        ];
-        let known = kinds.into_iter().flat_map(|kind| self.rights.known_of(kind));
+        let known = self.log.kinds().flat_map(|kind| self.rights.known_of(kind));
         known.filter(|place| self.rights.waits(*place)).map(|place| self.log.id(place)).collect()
     }
 

@@ -175,6 +175,11 @@ impl StatementLog {
         one != other && !self.pasts[one].has(other) && !self.pasts[other].has(one)
     }
 
+    /// Returns the kinds of all statements.
+    pub fn kinds(&self) -> impl Iterator<Item = &'static str> + '_ {
+        self.kinds.keys().copied()
+    }
+
     /// Returns the statements of a kind.
     pub fn of_kind(&self, kind: &str) -> impl Iterator<Item = usize> + '_ {
         self.kinds.get(kind).into_iter().flatten().copied()
