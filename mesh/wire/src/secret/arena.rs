@@ -273,7 +273,31 @@ fn map_secret(bytes: usize) -> io::Result<NonNull<u8>> {
     })();
     // SAFETY: `fd` is ours and was not shared; the mapping remains valid after it is closed.
     unsafe { libc::close(fd) };
-    mapped
+    let start = mapped?;
+    if let Err(error) = touch_pages(start, bytes) {
+        // SAFETY: no part of the pages has been handed out.
+        unsafe { libc::munmap(start.as_ptr().cast(), bytes) };
+        return Err(error);
+    }
+    Ok(start)
+}
+
+/// Makes the kernel provide each page of a new mapping. Some kernels apply the limit on locked memory only then, and end a
+/// process with SIGBUS if it touches the page itself. A system call that writes to the page returns an error instead.
+fn touch_pages(start: NonNull<u8>, bytes: usize) -> io::Result<()> {
+    const SMALLEST_PAGE: usize = 4096;
+    for offset in (0..bytes).step_by(SMALLEST_PAGE) {
+        // SAFETY: `offset` is the start of a page of the mapping, so it is aligned and has space for the time. No part of
+        // the pages has been handed out. The C library's function would write the time without a system call.
+        unsafe {
+            let time = start.add(offset).cast::<libc::timespec>();
+            if libc::syscall(libc::SYS_clock_gettime, libc::CLOCK_MONOTONIC, time.as_ptr()) != 0 {
+                return Err(io::Error::last_os_error());
+            }
+            time.write_bytes(0, 1);
+        }
+    }
+    Ok(())
 }
 
 /// Maps ordinary pages and locks them.
