@@ -53,12 +53,7 @@ fn without_right(document: &Document, tenant: &TenantState, new: &[&CheckedState
     if new.iter().all(has_right) {
         return None;
     }
-    let mut with = document.clone();
-    for statement in new {
-        with.insert((*statement).clone());
-    }
-    with.refold();
-    new.iter().map(|statement| statement.id()).find(|id| with.is_invalid(id))
+    document.first_invalid(new)
 }
 
 /// Returns the reason for a refusal if a statement that no gateway signed replaces the value of a client.

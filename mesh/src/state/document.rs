@@ -17,7 +17,7 @@ use super::document_state::DocumentState;
 use super::fingerprint::Fingerprint;
 use super::graph::{Graph, Index, Insertion};
 use super::mesh::MeshState;
-use super::tenant::{FoldCache, TenantState, UnusableGeneration, check_seal};
+use super::tenant::{FoldCache, TenantState};
 use crate::accusation::AccusationRejected;
 use crate::buckets;
 
@@ -480,45 +480,6 @@ impl Document {
         self.fold_cache.doubt(id)
     }
 
-    /// Returns the first of these statements that would seal a key version to a generation that is not usable, if they
-    /// were added.
-    pub fn unfit_seal(&self, statements: &[&CheckedStatement]) -> Option<(StatementId, UnusableGeneration)> {
-        let new = || statements.iter().copied().filter(|statement| !self.graph.contains(&statement.id()));
-        if !new().any(seals) {
-            return None;
-        }
-        if !new().all(|statement| statement.body().is_some_and(Body::is_about_one_object)) {
-            return self.unfit_seal_among(new());
-        }
-        // Such statements do not affect the result, so they need not be added to a copy.
-        let (state, authority) = (self.tenant()?, self.authority());
-        let mut coming = BTreeMap::new();
-        for statement in new() {
-            let Some(past) = self.graph.past_with(statement.parents(), &coming) else { continue };
-            if let Err(unfit) = check_seal(state, &self.graph, &authority, statement, Viewpoint::With(&past)) {
-                return Some((statement.id(), unfit));
-            }
-            coming.insert(statement.id(), past);
-        }
-        None
-    }
-
-    /// Does the same for statements of which some create keyrings or generations, by adding them to a copy.
-    fn unfit_seal_among<'s>(
-        &self,
-        new: impl Iterator<Item = &'s CheckedStatement> + Clone,
-    ) -> Option<(StatementId, UnusableGeneration)> {
-        let mut with = self.clone();
-        new.clone().for_each(|statement| drop(with.insert(statement.clone())));
-        with.refold();
-        let (state, authority) = (with.tenant()?, with.authority());
-        new.filter(|statement| seals(statement)).find_map(|statement| {
-            let index = with.graph.index(&statement.id())?;
-            let unfit = check_seal(state, &with.graph, &authority, statement, Viewpoint::Before(index)).err()?;
-            Some((statement.id(), unfit))
-        })
-    }
-
     /// Returns everyone who has or had a right in this document: founders, admins, nodes and holders of roles. The
     /// rights of an author follow from the statement's ancestors, so a statement by anyone else cannot be valid.
     pub fn known_principals(&self) -> BTreeSet<PrincipalId> {
@@ -542,15 +503,6 @@ impl Document {
     /// Returns the evaluation of the statements, to ask who had the right to sign what.
     pub fn authority(&self) -> Authority<'_> {
         Authority::made(&self.graph, &self.judgement)
-    }
-}
-
-/// Returns true if a statement creates a key version that is sealed to a generation.
-fn seals(statement: &CheckedStatement) -> bool {
-    match statement.body() {
-        Some(Body::CreateKey(new)) => new.version.generation != 0,
-        Some(Body::AddVersion(new)) => new.version.generation != 0,
-        _ => false,
     }
 }
 

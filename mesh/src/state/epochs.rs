@@ -82,25 +82,24 @@ pub struct EpochLog<'g> {
 impl<'g> EpochLog<'g> {
     /// Collects the statements about every epoch of every root, if no custodian is lost.
     pub fn from_graph(graph: &'g Graph) -> BTreeMap<EpochRef, Self> {
-        Self::among(graph, &BTreeSet::new(), &BTreeSet::new(), |_| true)
+        Self::among(graph, &BTreeSet::new(), &BTreeSet::new(), graph.frame().iter().copied())
     }
 
     /// Like [`EpochLog::from_graph`], with what the tenant's admins decided about lost custodians.
     pub fn in_tenant(graph: &'g Graph, tenant: &TenantState) -> BTreeMap<EpochRef, Self> {
-        Self::among(graph, &tenant.lost, &tenant.recoveries, |_| true)
+        Self::among(graph, &tenant.lost, &tenant.recoveries, graph.frame().iter().copied())
     }
 
-    /// Collects the statements that `counts` selects. The custodians in `lost` have permanently lost their shares, and
+    /// Collects the statements about epochs among `counting`. The custodians in `lost` have permanently lost their shares, and
     /// `recoveries` are the proposals in effect in which recovery holders deal.
     pub fn among(
         graph: &'g Graph,
         lost: &BTreeSet<NodeId>,
         recoveries: &BTreeSet<StatementId>,
-        counts: impl Fn(Index) -> bool,
+        counting: impl Iterator<Item = Index>,
     ) -> BTreeMap<EpochRef, Self> {
         let mut all: BTreeMap<EpochRef, Self> = BTreeMap::new();
         let mut submitted: Vec<(StatementId, NodeId, &RecoveryDeal)> = Vec::new();
-        let counting = graph.frame().iter().copied().filter(|index| counts(*index));
         for entry in counting.map(|index| &graph.entries()[index]) {
             let (id, author) = (entry.statement.id(), entry.statement.author());
             match entry.statement.body() {

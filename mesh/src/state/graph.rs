@@ -430,9 +430,14 @@ impl Graph {
         column
     }
 
-    /// Returns true if two statements have the same pivotal ancestors.
-    pub(super) fn has_same_past(&self, one: Index, other: Index) -> bool {
-        self.entries[one].past == self.entries[other].past
+    /// Like [`Graph::column`], for a statement that need not be pivotal.
+    pub(super) fn pivotal_column(&self, index: Index) -> Option<usize> {
+        self.entries[index].column
+    }
+
+    /// Returns the pivotal ancestors of a statement.
+    pub(super) fn past(&self, index: Index) -> &PivotalAncestors {
+        &self.entries[index].past
     }
 
     /// Returns true if a statement is pivotal and in this set.
@@ -441,7 +446,7 @@ impl Graph {
     }
 
     /// Returns the pivotal ancestors of a new statement with these parents. If a parent is not in the graph either, it
-    /// must not be pivotal, and `coming` contains its pivotal ancestors. Returns `None` if a parent is unknown.
+    /// is left out, and `coming` contains its pivotal ancestors. Returns `None` if a parent is unknown.
     pub(super) fn past_with(
         &self,
         parents: &[StatementId],

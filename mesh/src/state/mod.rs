@@ -20,6 +20,7 @@ pub mod layout;
 pub mod mesh;
 mod proposals;
 mod restored;
+mod submissions;
 pub mod tenant;
 
 #[cfg(test)]

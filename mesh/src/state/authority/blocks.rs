@@ -20,7 +20,6 @@ mod effect;
 mod lost;
 mod votes;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -270,12 +269,6 @@ impl Blocks {
         self.settling.is_none_or(|block| self.since(index) <= block)
     }
 
-    /// Returns true if a statement is being evaluated: it is in the block that is being settled or, without one, in no
-    /// block.
-    pub(super) fn is_being_evaluated(&self, index: Index) -> bool {
-        self.since(index) == self.settling.unwrap_or(OPEN)
-    }
-
     /// Returns true if statements that widen rights wait for a block, which they do after the first one.
     fn widening_needs_block(&self) -> bool {
         self.settling.map_or(!self.is_empty(), |block| block > 1)
@@ -362,11 +355,10 @@ impl Authority<'_> {
 
     /// Returns the tenant's roots according to all statements that count now.
     pub(super) fn roots(&self) -> OrdMap<RootId, Root> {
-        let frame = self.graph.frame().iter().copied();
-        let counting: Vec<Index> =
-            frame.filter(|index| self.blocks.is_considered(*index) && self.is_effective(*index)).collect();
+        let considered = self.index.about_roots.iter().copied().filter(|index| self.blocks.is_considered(*index));
+        let counting: Vec<Index> = considered.clone().filter(|index| self.is_effective(*index)).collect();
         let (lost, recoveries) = (self.lost(), self.recoveries());
-        let logs = EpochLog::among(self.graph, &lost, &recoveries, |index| self.blocks.is_considered(index));
+        let logs = EpochLog::among(self.graph, &lost, &recoveries, considered);
         TenantState::roots_by(self.graph, &counting, &logs, &self.succession(), lost)
     }
 
@@ -374,6 +366,7 @@ impl Authority<'_> {
     pub(super) fn settle(&mut self, proposal: Index) {
         let new = self.make_final(proposal);
         let number = self.blocks.number();
+        self.held.to_mut().index.note_final(self.graph, number, &new);
         self.evaluate_open(&new, &new);
         self.take_effect(number, &new);
         // The block's statements were evaluated by the rules of its time. Only later ones follow those of a new level.
@@ -456,19 +449,20 @@ impl Authority<'_> {
             Viewpoint::Before(later) => {
                 usize::try_from(self.blocks.since(later)).unwrap_or(usize::MAX).saturating_sub(1).min(chain.len())
             }
-            Viewpoint::With(_) | Viewpoint::End => chain.len(),
+            Viewpoint::New(_, claimed) if self.as_claimed => return claimed,
+            Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => chain.len(),
         };
         chain[..blocks].last().map_or(WallTime(0), |block| block.time)
     }
 
     /// Returns true if a statement is kept although its author has lost the right to it: it creates or revokes
     /// something, and its author had the right according to its ancestors.
-    pub(super) fn is_late_work(&self, index: Index, statement: &CheckedStatement, body: &Body) -> bool {
+    pub(super) fn is_late_work(&self, statement: &CheckedStatement, body: &Body, at: Viewpoint<'_>) -> bool {
         if !body.rights().is_kept_late || !self.blocks.widening_needs_block() {
             return false;
         }
-        let claimed = Authority { graph: self.graph, held: Cow::Borrowed(&*self.held), as_claimed: true };
-        claimed.entitled(index, statement, body)
+        let claimed = Authority { as_claimed: true, ..Authority::made(self.graph, &self.held) };
+        claimed.entitled(statement, body, at)
     }
 }
 

@@ -12,17 +12,15 @@ use crate::state::layout::{is_enough_at, lone_provider};
 
 impl Authority<'_> {
     pub(super) fn is_met(&self, condition: Condition<'_>, author: &PrincipalId, at: Viewpoint<'_>) -> bool {
-        let is_root = |root: RootId| !self.committees(root, 0, at).is_empty();
+        let has_committee = |root: RootId, committee: u8| self.committees(root, committee, at).next().is_some();
+        let is_root = |root: RootId| has_committee(root, 0);
         match condition {
             Condition::Always => true,
             // Only admins can be suspended. Otherwise, one admin could void what nodes signed.
-            Condition::OtherAdmin(who) => who != *author && self.admins(at).contains(&who),
-            Condition::Members(nodes) => {
-                let members = self.members(at);
-                nodes.iter().all(|node| members.contains_key(node))
-            }
+            Condition::OtherAdmin(who) => who != *author && self.is_any_admin(&who, at),
+            Condition::Members(nodes) => nodes.iter().all(|node| self.is_member(node, at)),
             Condition::Root(root) => is_root(root),
-            Condition::Committee(of) => !self.committees(of.root, of.committee, at).is_empty(),
+            Condition::Committee(of) => has_committee(of.root, of.committee),
             Condition::Holders(set) => self.has_holders(&set, None, at),
             Condition::HolderDeal(deal) => self.has_holders(&deal.set, Some(deal.sharing.root), at),
             Condition::NewRoot(spec) => {
@@ -32,7 +30,7 @@ impl Authority<'_> {
             }
             Condition::NewCustodians(change) => {
                 let placed = self.placed(at);
-                !self.committees(change.sharing.root, change.sharing.committee, at).is_empty()
+                has_committee(change.sharing.root, change.sharing.committee)
                     && change.spec.members.iter().all(|member| placed.contains_key(member))
                     && self.is_sound(change, &placed, at)
                     && change
@@ -47,32 +45,31 @@ impl Authority<'_> {
 
     /// Returns true if `node` is placed, and is a member of a committee that was proposed for a root or a reshare.
     pub(super) fn is_custodian(&self, node: &NodeId, at: Viewpoint<'_>) -> bool {
-        let proposals = self.index.roots.iter().chain(&self.index.reshares);
-        let mut effective = proposals.filter(|proposal| self.effective(**proposal, at));
-        self.placed(at).contains_key(node)
-            && effective.any(|proposal| match self.graph.entries()[*proposal].statement.body() {
-                Some(Body::ProposeRoot(spec)) => spec.committees.iter().any(|c| c.members.contains(node)),
-                Some(Body::ReshareRoot(change)) => change.spec.members.contains(node),
-                _ => false,
-            })
+        let proposals = self.index.custodians.get(node).filter(|_| self.placement(node, at).is_some());
+        proposals.is_some_and(|proposals| self.in_effect(proposals, at).next().is_some())
     }
 
     /// Returns the committees whose members may have shares of one of a root's committees: the first one, and those of
     /// all valid proposals to reshare it. Returns none if the root is not in effect.
-    pub(super) fn committees(&self, root: RootId, committee: u8, at: Viewpoint<'_>) -> Vec<&CommitteeSpec> {
-        let Some(proposal) = self.graph.index(&root.into()) else { return Vec::new() };
-        let Some(Body::ProposeRoot(spec)) = self.graph.entries()[proposal].statement.body() else { return Vec::new() };
-        let Some(first) = spec.committees.get(usize::from(committee)).filter(|_| self.effective(proposal, at)) else {
-            return Vec::new();
+    pub(super) fn committees<'a>(
+        &'a self,
+        root: RootId,
+        committee: u8,
+        at: Viewpoint<'a>,
+    ) -> impl Iterator<Item = &'a CommitteeSpec> {
+        let proposal = self.graph.index(&root.into()).filter(|proposal| self.effective(*proposal, at));
+        let first = match proposal.and_then(|proposal| self.graph.entries()[proposal].statement.body()) {
+            Some(Body::ProposeRoot(spec)) => spec.committees.get(usize::from(committee)),
+            _ => None,
         };
-        let reshares = self.index.reshares.iter().filter(|index| self.valid[**index] && self.sees(at, **index));
-        let later = reshares.filter_map(|index| match self.graph.entries()[*index].statement.body() {
+        let reshares = self.index.reshares.iter().filter(move |index| self.valid[**index] && self.sees(at, **index));
+        let later = reshares.filter_map(move |index| match self.graph.entries()[*index].statement.body() {
             Some(Body::ReshareRoot(change)) if (change.sharing.root, change.sharing.committee) == (root, committee) => {
                 Some(&change.spec)
             }
             _ => None,
         });
-        std::iter::once(first).chain(later).collect()
+        first.map(|first| std::iter::once(first).chain(later)).into_iter().flatten()
     }
 
     /// Returns true if the admins named this set of recovery holders, for `root` if it is given.
@@ -95,8 +92,7 @@ impl Authority<'_> {
                 if place == change.sharing.committee {
                     return is_enough_at(provider, &change.spec, placed);
                 }
-                let committees = self.committees(change.sharing.root, place, at);
-                committees.into_iter().any(|spec| is_enough_at(provider, spec, placed))
+                self.committees(change.sharing.root, place, at).any(|spec| is_enough_at(provider, spec, placed))
             })
         })
     }

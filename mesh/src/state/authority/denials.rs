@@ -3,32 +3,40 @@
 //! From level 4 on, a removed or suspended admin has no right of any kind. A suspended one can only read the document, and
 //! propose and endorse removals of admins, so that a thief cannot suspend all others permanently.
 
-use keymesh_wire::body::{Body, Role, Scope};
+use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::kinds::Denial;
 use keymesh_wire::statement::CheckedStatement;
 
-use super::active_denial::{ActiveDenial, Revoked};
-use super::role_assignment::RoleAssignment;
+use super::active_denial::InForce;
+use super::role_assignment::{RoleAssignment, What};
 use super::viewpoint::Viewpoint;
 use super::{Authority, Rule};
 use crate::state::graph::Index;
 
+const DENIALS: [Denial; 3] = [Denial::Removal, Denial::Suspension, Denial::Displacement];
+
 impl Authority<'_> {
-    /// Activates the denials that are in effect and not lifted, and evaluates the `open` statements again. Returns
-    /// false if all of them were active already.
-    pub(super) fn enforce(&mut self, kind: Denial, denials: Vec<(Index, PrincipalId)>, open: &[Index]) -> bool {
-        let more: Vec<ActiveDenial> = denials
-            .into_iter()
-            .filter(|(index, _)| self.blocks.is_being_evaluated(*index) && !self.is_active(*index))
-            .filter(|(index, _)| self.effective(*index, Viewpoint::End))
-            .filter(|(index, who)| kind != Denial::Suspension || !self.is_lifted(*index, who, Viewpoint::End))
-            .map(|(denial, denied)| ActiveDenial { denial, kind, denied, past: self.graph.ancestors(denial) })
+    /// Activates the denials among the `open` statements that are in effect and not lifted, and evaluates these statements
+    /// again. Returns false if all of them were active already.
+    pub(super) fn enforce(&mut self, kind: Denial, open: &[Index]) -> bool {
+        let graph = self.graph;
+        let denied = |index: &Index| match (graph.entries()[*index].statement.body()?, kind) {
+            (Body::RemoveAdmin(who), Denial::Removal)
+            | (Body::SuspendAdmin(who), Denial::Suspension)
+            | (Body::DisplaceNode(who), Denial::Displacement) => Some((*index, (*who, kind))),
+            _ => None,
+        };
+        let more: Vec<(Index, (PrincipalId, Denial))> = (open.iter().filter_map(denied))
+            .filter(|(index, _)| !self.active_denials.contains(graph, *index) && self.is_effective(*index))
+            .filter(|(index, (who, _))| kind != Denial::Suspension || !self.is_lifted(*index, who, Viewpoint::End))
             .collect();
         if more.is_empty() {
             return false;
         }
-        self.active_denials.extend(more);
+        self.active_denials.add(graph, more, open, |active, author| {
+            DENIALS.iter().any(|kind| active.against(&(*author, *kind)).is_some())
+        });
         for index in open {
             self.void[*index] = self.is_void(*index);
         }
@@ -36,35 +44,36 @@ impl Authority<'_> {
         true
     }
 
-    /// Applies valid revocations of roles to statements outside their ancestors.
+    /// Applies the valid revocations of roles among the `open` statements to those outside their ancestors.
     pub(super) fn enforce_revocations(&mut self, open: &[Index]) {
-        let revocations = self.index.revoke_role.iter();
-        let valid = revocations.filter(|(index, _)| self.blocks.is_being_evaluated(*index) && self.valid[*index]);
-        self.revoked = valid
-            .map(|(index, what)| Revoked { revocation: *index, what: *what, past: self.graph.ancestors(*index) })
-            .collect();
-        if !self.revoked.is_empty() {
-            self.pass(open);
+        let revocation = |index: &Index| match self.graph.entries()[*index].statement.body()? {
+            Body::RevokeGrant(gone) if self.valid[*index] => Some((*index, (gone.principal, gone.role, gone.scope))),
+            _ => None,
+        };
+        let revocations: Vec<(Index, What)> = open.iter().filter_map(revocation).collect();
+        if revocations.is_empty() {
+            return;
         }
+        let mut revoked = InForce::default();
+        // The role of one person can depend on that of another.
+        revoked.add(self.graph, revocations, open, |_, author| self.index.roles_of(*author).next().is_some());
+        self.revoked = revoked;
+        self.pass(open);
     }
 
-    /// Returns true if a revocation prevents the statement at `at` from using the role that `grant` gave: the statement
-    /// is outside the revocation's ancestors, and its author had not seen the revocation either.
-    pub(super) fn is_cut_off(&self, grant: Index, what: (PrincipalId, Role, Scope), at: Viewpoint<'_>) -> bool {
-        let Viewpoint::Before(act) = at else { return false };
-        !self.as_claimed
-            && self.revoked.iter().any(|revoked| {
-                revoked.what == what
-                    && !self.graph.precedes(revoked.revocation, grant)
-                    && !revoked.past.contains(&act)
-                    && !self.graph.precedes(revoked.revocation, act)
-            })
+    /// Returns true if a revocation prevents the statement at `at` from using a role: the statement is outside the
+    /// revocation's ancestors, and neither its author nor that of the role had seen the revocation.
+    pub(super) fn is_cut_off(&self, given: &RoleAssignment, at: Viewpoint<'_>) -> bool {
+        let applies = !self.as_claimed && matches!(at, Viewpoint::Before(_) | Viewpoint::New(..));
+        let Some(revocations) = self.revoked.against(&given.what()).filter(|_| applies) else { return false };
+        let (concurrent, unseen) = (self.concurrent_with(&self.revoked, at), self.unseen_by(Some(given.index)));
+        revocations.columns(usize::MAX, |place| concurrent(place) & unseen(place)).next().is_some()
     }
 
     /// Returns true if the holder of a role is suspended as an admin, or was removed and the author of the role had not
     /// seen this.
     pub(super) fn is_of_denied_admin(&self, given: &RoleAssignment, at: Viewpoint<'_>) -> bool {
-        self.suspended(at).contains(&given.who) || self.is_removed_since(given.index, &given.who, at)
+        self.is_suspended(&given.who, at) || self.is_removed_since(given.index, &given.who, at)
     }
 
     /// Returns the roles that end when the document rises to level 4.
@@ -85,28 +94,34 @@ impl Authority<'_> {
 
     /// Returns true if `who` is an admin who is not suspended, a node, or the holder of a role.
     pub(super) fn has_any_right(&self, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
-        self.is_admin(who, at)
-            || self.placed(at).contains_key(who)
-            || self.roles_at(at).iter().any(|given| given.who == *who)
+        self.is_admin(who, at) || self.placement(who, at).is_some() || self.has_one_of(self.index.roles_of(*who), at)
     }
 
     pub(super) fn is_void(&self, index: Index) -> bool {
-        let statement = &self.graph.entries()[index].statement;
         index != 0
             && !self.is_irrevocable(index)
-            && self.active_denials.iter().any(|active| {
-                active.denied == statement.author()
-                    && active.voids(statement.body())
-                    && !self.is_spared(index, active.kind)
-                    && !active.past.contains(&index)
-                    && !self.effective(active.denial, Viewpoint::Before(index))
-            })
+            && self.is_voided(&self.graph.entries()[index].statement, Viewpoint::Before(index))
     }
 
-    /// Returns true if a denial does not void a statement yet, because of the document's level.
-    fn is_spared(&self, index: Index, denial: Denial) -> bool {
-        let is_copy = || matches!(self.graph.entries()[index].statement.body(), Some(Body::CopyGeneration(_)));
-        denial == Denial::Displacement && is_copy() && !self.has(Rule::DISPLACED_LESSEES_CONFIRM_NO_COPY)
+    /// Returns true if an active denial of its author voids the statement at `at`.
+    pub(super) fn is_voided(&self, statement: &CheckedStatement, at: Viewpoint<'_>) -> bool {
+        DENIALS.into_iter().any(|kind| {
+            let Some(denials) = self.active_denials.against(&(statement.author(), kind)) else { return false };
+            // The author may have seen a denial before it had its endorsements. Suspensions need none.
+            let past = self.past_at(at).filter(|_| kind != Denial::Suspension);
+            let concurrent = self.concurrent_with(&self.active_denials, at);
+            let may_void = |place| concurrent(place) | past.map_or(0, |past| past.word(place));
+            self.is_voided_by(statement.body(), kind)
+                && denials.columns(usize::MAX, may_void).any(|column| !self.effective(self.index.by_column[column], at))
+        })
+    }
+
+    /// Returns true if a kind of denial voids such statements at the document's level. Every kind voids unreadable ones.
+    fn is_voided_by(&self, body: Option<&Body>, denial: Denial) -> bool {
+        let is_spared = denial == Denial::Displacement
+            && matches!(body, Some(Body::CopyGeneration(_)))
+            && !self.has(Rule::DISPLACED_LESSEES_CONFIRM_NO_COPY);
+        !is_spared && body.is_none_or(|body| body.rights().voided_by >= Some(denial))
     }
 
     /// Returns true for removals of admins and declarations of lost custodians, and for their endorsements. No denial
@@ -117,9 +132,5 @@ impl Authority<'_> {
             Some(Body::Endorse(target)) => does(self.graph.get(target).and_then(CheckedStatement::body)),
             body => does(body),
         }
-    }
-
-    pub(super) fn is_active(&self, index: Index) -> bool {
-        self.active_denials.iter().any(|active| active.denial == index)
     }
 }

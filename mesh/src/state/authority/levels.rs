@@ -68,6 +68,8 @@ impl Rule {
     pub const RESTORES_MAY_LACK_DENIALS: Self = Self(Level(4));
     /// A removed or suspended admin has no roles either, and nobody can complete its open proposals.
     pub const DENIALS_END_ALL_RIGHTS: Self = Self(Level(4));
+    /// Only small keyrings list for each generation all earlier ones, and nodes compare only these lists.
+    pub const FEW_GENERATIONS_ARE_LISTED: Self = Self(Level(4));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 }

@@ -45,7 +45,9 @@
 mod active_denial;
 mod blocks;
 mod conditions;
+mod delegations;
 mod denials;
+mod equal_proposals;
 mod kinds;
 mod levels;
 mod remembered_chain;
@@ -54,6 +56,7 @@ mod rights;
 mod role_assignment;
 mod roles;
 mod rosters;
+mod series;
 mod succession;
 mod viewpoint;
 mod voters;
@@ -70,9 +73,11 @@ use keymesh_wire::statement::CheckedStatement;
 
 use super::graph::{Graph, Index};
 use crate::mutant::{self, Mutant};
-use active_denial::{ActiveDenial, Revoked};
-use kinds::{Kinds, content_hash, decides_over_others};
+use active_denial::InForce;
+use equal_proposals::Held;
+use kinds::{Kinds, decides_over_others};
 use remembered_chain::ChainStep;
+use role_assignment::What;
 
 pub use blocks::{Block, Blocks, FirstBlockTrust};
 pub use levels::{EVERY_DOCUMENT, Rule};
@@ -120,8 +125,8 @@ pub struct AuthorityState {
     settled: Vec<bool>,
     void: Vec<bool>,
     quarantined: BTreeSet<Index>,
-    active_denials: Vec<ActiveDenial>,
-    revoked: Vec<Revoked>,
+    active_denials: InForce<(PrincipalId, Denial)>,
+    revoked: InForce<What>,
     required: BTreeMap<Index, usize>,
     /// Statements that are kept although their authors have lost the right to them.
     late: BTreeSet<Index>,
@@ -148,7 +153,7 @@ impl AuthorityState {
 /// The evaluation of one document's statements.
 pub struct Authority<'g> {
     graph: &'g Graph,
-    held: Cow<'g, AuthorityState>,
+    held: Held<'g>,
     /// True while statements are evaluated only by the ancestors that they name, as if there were no blocks.
     as_claimed: bool,
 }
@@ -181,7 +186,7 @@ impl<'g> Authority<'g> {
     /// new block.
     pub fn extend(graph: &'g Graph, known: AuthorityState) -> (Self, BTreeSet<Index>) {
         let (from, to) = (known.valid.len(), graph.len());
-        let mut authority = Self { graph, held: Cow::Owned(known), as_claimed: false };
+        let mut authority = Self { graph, held: Held::new(Cow::Owned(known)), as_claimed: false };
         if from == 0 {
             authority.begin();
         }
@@ -228,7 +233,7 @@ impl<'g> Authority<'g> {
 
     /// Combines `graph` with the results that were computed for it.
     pub fn made(graph: &'g Graph, judgement: &'g AuthorityState) -> Self {
-        Self { graph, held: Cow::Borrowed(judgement), as_claimed: false }
+        Self { graph, held: Held::new(Cow::Borrowed(judgement)), as_claimed: false }
     }
 
     /// Returns the results alone, to continue from them later.
@@ -248,6 +253,7 @@ impl<'g> Authority<'g> {
             }
             _ => (Vec::new(), Vec::new(), usize::MAX),
         };
+        self.index.possible_admins = self.founders.iter().map(|founder| founder.principal).collect();
     }
 
     fn decides_over_others(&self, index: Index) -> bool {
@@ -326,14 +332,11 @@ impl<'g> Authority<'g> {
         self.held.to_mut().remember_first(new);
         let first = self.validity(open);
         self.fix(open, |authority, index| authority.is_irrevocable(index));
-        let removals = self.index.remove_admin.clone();
-        self.enforce(Denial::Removal, removals, open);
+        self.enforce(Denial::Removal, open);
         self.fix(open, |_, index| matches!(graph.entries()[index].statement.body(), Some(Body::SuspendAdmin(_))));
-        let suspensions = self.index.suspend.clone();
-        while self.enforce(Denial::Suspension, suspensions.clone(), open) {}
+        while self.enforce(Denial::Suspension, open) {}
         self.enforce_revocations(open);
-        let displacements = self.index.displace.clone();
-        self.enforce(Denial::Displacement, displacements, open);
+        self.enforce(Denial::Displacement, open);
         for ((index, was), is) in open.iter().zip(first).zip(self.validity(open)) {
             if (was.0 && !is.0) || (was.1 && !is.1) {
                 self.quarantined.insert(*index);
@@ -377,15 +380,19 @@ impl<'g> Authority<'g> {
             let graph = self.graph;
             let statement = &graph.entries()[index].statement;
             let Some(body) = statement.body().filter(|_| !self.settled[index]) else { continue };
+            let (at, mut required) = (Viewpoint::Before(index), 1);
             if body.endorsement_rule() != EndorsementRule::Single {
-                let at = Viewpoint::Before(index);
-                let alone = self.is_up_to_its_author(index, body) || self.is_founders_choice(statement, body);
-                let required = if alone { 1 } else { self.required_by(body, self.admins(at).len(), at) };
+                if !self.is_up_to_its_author(index, body) && !self.is_founders_choice(statement, body) {
+                    required = self.required_by(body, self.admins_before(index), at);
+                }
                 self.required.insert(index, required);
             }
-            let is_rightful = !self.void[index] && self.entitled(index, statement, body);
-            let is_late = !is_rightful && self.is_late_work(index, statement, body);
+            let is_rightful = !self.void[index] && self.entitled(statement, body, at);
+            let is_late = !is_rightful && self.is_late_work(statement, body, at);
             self.valid[index] = is_rightful || is_late;
+            if is_rightful || is_late {
+                self.index.note_valid(graph, index, required);
+            }
             if is_late {
                 self.late.insert(index);
             } else if !self.late.is_empty() {
@@ -462,8 +469,7 @@ impl<'g> Authority<'g> {
 
     /// Returns the admins who are not suspended.
     pub fn active_admins(&self) -> BTreeSet<PrincipalId> {
-        let suspended = self.suspended(Viewpoint::End);
-        self.admins(Viewpoint::End).into_iter().filter(|admin| !suspended.contains(admin)).collect()
+        self.all_admins().into_iter().filter(|admin| !self.is_suspended(admin, Viewpoint::End)).collect()
     }
 
     /// Returns all admins, including suspended ones.
@@ -473,7 +479,7 @@ impl<'g> Authority<'g> {
 
     /// Returns the number of admins, including suspended ones, that the author of a statement had seen.
     pub(super) fn admins_before(&self, index: Index) -> usize {
-        self.admins(Viewpoint::Before(index)).len()
+        self.index.possible_admins.iter().filter(|who| self.is_any_admin(who, Viewpoint::Before(index))).count()
     }
 
     /// Returns the number of admins that changes with the rule [`EndorsementRule::Endorsed`] need.
@@ -486,11 +492,6 @@ impl<'g> Authority<'g> {
         self.placed(Viewpoint::End)
     }
 
-    /// Returns the roles in effect.
-    pub fn roles_given(&self) -> Vec<&RoleAssignment> {
-        self.roles_at(Viewpoint::End)
-    }
-
     /// Returns the statement that created a keyring, if it is valid.
     pub fn keyring(&self, id: &KeyringId) -> Option<Index> {
         self.keyring_at(id, Viewpoint::End).map(|(index, _)| index)
@@ -498,25 +499,25 @@ impl<'g> Authority<'g> {
 
     /// Returns the statements in effect that took the right to lease from a node: displacements, and placements without
     /// the right.
-    pub(super) fn expulsions(&self, at: Viewpoint<'_>) -> Vec<(Index, NodeId)> {
-        let without = self.index.place.iter().filter(|(_, placement)| !placement.lessee);
-        let displaced = self.index.displace.iter().copied();
-        let all = displaced.chain(without.map(|(index, placement)| (*index, placement.node)));
-        all.filter(|(index, _)| self.effective(*index, at)).collect()
+    pub(super) fn expulsions(&self, node: &NodeId, at: Viewpoint<'_>) -> Vec<Index> {
+        let Some(history) = self.index.placements.get(node) else { return Vec::new() };
+        let is_without = |index: &Index| self.placement_in(*index).is_some_and(|placement| !placement.lessee);
+        self.in_effect(&history.taken, at).chain(self.in_effect(&history.given, at).filter(is_without)).collect()
     }
 
     /// Returns true if an admin was removed by a removal that the author of the statement at `made` had not seen.
     pub(super) fn is_removed_since(&self, made: Index, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
-        let removals = self.index.remove_admin.iter().filter(|(_, whom)| whom == who).map(|(index, _)| index);
-        self.denied(Some(made), removals, at)
+        self.index.admins.get(who).is_some_and(|history| self.denied(Some(made), &history.taken, at))
     }
 
     /// Returns true if `who` is an admin, even a suspended one, or may create keyrings in this namespace.
     pub(super) fn holds_namespace(&self, who: &PrincipalId, namespace: NamespaceId, at: Viewpoint<'_>) -> bool {
-        self.admins(at).contains(who) || self.may(who, Role::KeyringMaker, Scope::Namespace(namespace), at)
+        self.is_any_admin(who, at) || self.may(who, Role::KeyringMaker, Scope::Namespace(namespace), at)
     }
 
     fn sees(&self, at: Viewpoint<'_>, index: Index) -> bool {
+        #[cfg(test)]
+        crate::state::tests::growth::count_step();
         match at {
             Viewpoint::Before(later) => {
                 self.graph.precedes(index, later)
@@ -524,52 +525,42 @@ impl<'g> Authority<'g> {
                         && !mutant::is(Mutant::FormerAuthorCounts)
                         && self.blocks.since(index) < self.blocks.since(later))
             }
-            Viewpoint::With(past) => self.graph.is_in(index, past) || self.blocks.is_final(index),
+            Viewpoint::With(past) | Viewpoint::New(past, _) => {
+                self.graph.is_in(index, past) || (!self.as_claimed && self.blocks.is_final(index))
+            }
             Viewpoint::End => self.blocks.is_considered(index),
         }
     }
 
     fn support_at(&self, index: Index, at: Viewpoint<'_>) -> EndorsementStatus {
-        let author = |index: Index| self.graph.entries()[index].statement.author();
-        let signatures = self.signatures_for(index, at);
-        if let Some(support) = self.present_support(index, &signatures) {
-            return support;
-        }
-        let persons: BTreeSet<PrincipalId> = signatures.iter().map(|signature| author(*signature)).collect();
-        let required = self.required.get(&index).copied().unwrap_or(1);
-        EndorsementStatus { persons, required }
+        self.present_support(index, at).unwrap_or_else(|| EndorsementStatus {
+            persons: self.supporters(index, at, |_| true),
+            required: self.required.get(&index).copied().unwrap_or(1),
+        })
     }
 
-    /// Returns the proposal and its endorsements, and those of equal proposals that were signed on the same state. Leaves
-    /// out what was withdrawn.
-    fn signatures_for(&self, index: Index, at: Viewpoint<'_>) -> Vec<Index> {
-        let counts = |index: &Index| self.valid[*index] && self.sees(at, *index) && !self.is_withdrawn(*index, at);
-        let with_endorsements = |proposal: Index| {
-            let endorsements = self.index.endorse.get(&proposal).into_iter().flatten().copied();
-            std::iter::once(proposal).chain(endorsements.filter(counts))
-        };
+    /// Returns the authors of a proposal, of its endorsements, and of those of equal proposals. Leaves out what was withdrawn,
+    /// and signatures that `is_accepted` does not select.
+    fn supporters(
+        &self,
+        index: Index,
+        at: Viewpoint<'_>,
+        is_accepted: impl Fn(Index) -> bool,
+    ) -> BTreeSet<PrincipalId> {
         if self.is_withdrawn(index, at) {
-            return Vec::new();
+            return BTreeSet::new();
         }
-        let equal = self.equal_proposals(index).into_iter().filter(counts);
-        std::iter::once(index).chain(equal).flat_map(with_endorsements).collect()
+        let mut supporters = self.supporters_of_equal(index, at, &is_accepted);
+        let endorsements = self.index.endorse.get(&index).into_iter().flatten().copied();
+        let own = std::iter::once(index).chain(endorsements.filter(|endorsement| self.stands(*endorsement, at)));
+        let own = own.filter(|signature| is_accepted(*signature));
+        supporters.extend(own.map(|signature| self.graph.entries()[signature].statement.author()));
+        supporters
     }
 
-    /// Returns the pending proposals with the same content whose authors saw the same state. Those about roots do not add
-    /// up, because each of them would be carried out.
-    fn equal_proposals(&self, index: Index) -> Vec<Index> {
-        let body = self.graph.entries()[index].statement.body();
-        let counts = |body: &&Body| !matches!(body, Body::ProposeRoot(_) | Body::ReshareRoot(_));
-        let body =
-            body.filter(counts).filter(|_| self.has(Rule::EQUAL_PROPOSALS_ADD_UP) && !self.blocks.is_in_effect(index));
-        let Some(body) = body else {
-            return Vec::new();
-        };
-        let equal = self.index.equal.get(&content_hash(body)).filter(|equal| equal.len() > 1).into_iter().flatten();
-        let adds_up = |other: &&Index| {
-            **other != index && !self.blocks.is_in_effect(**other) && self.graph.has_same_past(index, **other)
-        };
-        equal.filter(adds_up).copied().collect()
+    /// Returns true if a proposal or an endorsement is valid, seen from `at`, and not withdrawn.
+    fn stands(&self, signature: Index, at: Viewpoint<'_>) -> bool {
+        self.sees(at, signature) && self.valid[signature] && !self.is_withdrawn(signature, at)
     }
 
     /// Returns true if the author withdrew a proposal or an endorsement while the proposal was pending.
@@ -606,7 +597,7 @@ impl AuthorityState {
 
     /// Resets these statements to their results of the first pass.
     fn reset_to_first_pass(&mut self, open: &[Index]) {
-        (self.active_denials, self.revoked) = (Vec::new(), Vec::new());
+        (self.active_denials, self.revoked) = (InForce::default(), InForce::default());
         for index in open {
             (self.settled[*index], self.void[*index]) = (false, false);
             self.valid[*index] = self.first.valid[*index];

@@ -4,101 +4,88 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{Body, EpochRef, Placement};
 use keymesh_wire::ids::{KeyringId, NamespaceId, NodeId, PrincipalId, StatementId};
-use keymesh_wire::kinds::{EndorsementRule, Signer};
+use keymesh_wire::kinds::{Denial, EndorsementRule, Signer};
 use keymesh_wire::statement::CheckedStatement;
 
 use super::{Authority, Rule, Viewpoint};
 use crate::mutant::{self, Mutant};
-use crate::state::graph::Index;
+use crate::state::graph::{Index, PivotalAncestors};
 
 impl Authority<'_> {
-    /// Returns true if one of `denials` is in effect at `at`, and the author of `gave`, which granted the right, had
-    /// not seen it.
-    pub(super) fn denied<'a>(
-        &self,
-        gave: Option<Index>,
-        mut denials: impl Iterator<Item = &'a Index>,
-        at: Viewpoint<'_>,
-    ) -> bool {
-        denials.any(|denial| {
-            let unseen = gave.is_none_or(|gave| !self.graph.precedes(*denial, gave));
-            unseen && self.effective(*denial, at)
-        })
+    pub(super) fn admins(&self, at: Viewpoint<'_>) -> BTreeSet<PrincipalId> {
+        self.index.possible_admins.iter().copied().filter(|who| self.is_any_admin(who, at)).collect()
     }
 
-    pub(super) fn admins(&self, at: Viewpoint<'_>) -> BTreeSet<PrincipalId> {
-        let removals_of = |principal: &PrincipalId| {
-            let principal = *principal;
-            self.index.remove_admin.iter().filter(move |(_, who)| *who == principal).map(|(index, _)| index)
-        };
-        let founders = self.founders.iter().map(|founder| (None, founder.principal));
-        let added = self.index.add_admin.iter().filter(|(index, _)| self.effective(*index, at));
-        founders
-            .chain(added.map(|(index, principal)| (Some(*index), *principal)))
-            .filter(|(gave, principal)| {
-                mutant::is(Mutant::RemovedAdminStays) || !self.denied(*gave, removals_of(principal), at)
-            })
-            .map(|(_, principal)| principal)
-            .collect()
+    /// Returns true if a principal is an admin, even a suspended one.
+    pub(super) fn is_any_admin(&self, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
+        let is_founder = || self.founders.iter().any(|founder| founder.principal == *who);
+        let Some(history) = self.index.admins.get(who) else { return is_founder() };
+        if mutant::is(Mutant::RemovedAdminStays) {
+            return is_founder() || self.in_effect(&history.given, at).next().is_some();
+        }
+        (is_founder() && !self.denied(None, &history.taken, at)) || self.undenied(history, at).next().is_some()
+    }
+
+    pub(super) fn is_admin(&self, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
+        self.is_any_admin(who, at) && !self.is_suspended(who, at)
     }
 
     /// Returns the number of admins that changes with the rule [`EndorsementRule::Endorsed`] need: the latest value or,
     /// of several concurrent ones, the highest.
     pub(super) fn endorsements_at(&self, at: Viewpoint<'_>) -> usize {
-        let set = self.index.endorsements.iter().filter(|(index, _)| self.effective(*index, at));
-        let latest = self.graph.newest(set, |(index, _)| *index);
-        latest.into_iter().map(|(_, number)| usize::from(*number)).max().unwrap_or(self.endorsements)
+        let number = |index: Index| match self.graph.entries()[index].statement.body() {
+            Some(Body::SetEndorsements(number)) => Some(usize::from(*number)),
+            _ => None,
+        };
+        let latest = self.newest_in_effect(&self.index.endorsements, at);
+        latest.into_iter().filter_map(number).max().unwrap_or(self.endorsements)
     }
 
-    pub(super) fn suspended(&self, at: Viewpoint<'_>) -> BTreeSet<PrincipalId> {
-        let suspensions = self.index.suspend.iter().filter(|(index, principal)| {
-            self.valid[*index] && self.sees(at, *index) && !self.is_lifted(*index, principal, at)
-        });
-        suspensions.map(|(_, principal)| *principal).collect()
+    pub(super) fn is_suspended(&self, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
+        let Some(history) = self.index.suspensions.get(who) else { return false };
+        let active = self.active_denials.against(&(*who, Denial::Suspension)).filter(|_| at == Viewpoint::End);
+        let since_lift = self.unseen_by(self.in_effect(&history.given, at).next());
+        let may_last = |place| since_lift(place) | active.map_or(0, |active| active.word(place));
+        self.valid_among(&history.taken, at, may_last).any(|suspension| !self.is_lifted(suspension, who, at))
     }
 
-    pub(super) fn is_lifted(&self, suspension: Index, principal: &PrincipalId, at: Viewpoint<'_>) -> bool {
-        if at == Viewpoint::End && self.is_active(suspension) {
+    pub(super) fn is_lifted(&self, suspension: Index, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
+        if at == Viewpoint::End && self.active_denials.contains(self.graph, suspension) {
             return false;
         }
-        let author = self.graph.entries()[suspension].statement.author();
-        let lifted = |(lift, who): &(Index, PrincipalId)| {
-            who == principal && self.graph.precedes(suspension, *lift) && self.effective(*lift, at)
-        };
-        let fell = |(removal, who): &(Index, PrincipalId)| {
-            *who == author && self.effective(*removal, at) && !self.effective(*removal, Viewpoint::Before(suspension))
-        };
-        self.index.lift.iter().any(lifted) || self.index.remove_admin.iter().any(fell)
+        let lifts = self.index.suspensions.get(who).into_iter().flat_map(|history| self.in_effect(&history.given, at));
+        let author = self.index.admins.get(&self.graph.entries()[suspension].statement.author());
+        let mut removals = author.into_iter().flat_map(|history| self.in_effect(&history.taken, at));
+        lifts.take_while(|lift| *lift > suspension).any(|lift| self.graph.precedes(suspension, lift))
+            || removals.any(|removal| !self.effective(removal, Viewpoint::Before(suspension)))
     }
 
     pub(super) fn placed(&self, at: Viewpoint<'_>) -> BTreeMap<NodeId, Placement> {
-        let displacements_of = |node: &NodeId| {
-            let displacements =
-                self.index.displace.iter().filter(|(index, who)| who == node && self.effective(*index, at));
-            self.graph.pivotal_set(displacements.map(|(index, _)| *index))
-        };
-        let mut later: BTreeMap<NodeId, Vec<(Index, &Placement)>> = BTreeMap::new();
-        for (index, placement) in self.index.place.iter().filter(|(index, _)| self.effective(*index, at)) {
-            later.entry(placement.node).or_default().push((*index, placement));
-        }
-        let first = self.placed.iter().filter(|placement| !later.contains_key(&placement.node));
-        let first = first.filter(|placement| displacements_of(&placement.node).is_empty());
-        let mut placed: BTreeMap<NodeId, Placement> =
-            first.map(|placement| (placement.node, placement.clone())).collect();
-        for (node, placements) in later {
-            let displacements = displacements_of(&node);
-            let latest = self.graph.newest(placements, |(index, _)| *index).into_iter();
-            let standing = latest.filter(|(index, _)| self.graph.builds_on_all(*index, &displacements));
-            // Of concurrent placements, the one with the highest statement id counts, so that all nodes agree.
-            let last = standing.max_by_key(|(index, _)| self.graph.entries()[*index].statement.id());
-            placed.extend(last.map(|(_, placement)| (node, placement.clone())));
-        }
-        placed.retain(|node, _| !self.blocks.restores().left_behind().contains(node));
-        placed
+        let nodes = self.placed.iter().map(|placement| &placement.node).chain(self.index.placements.keys());
+        nodes.filter_map(|node| Some((*node, self.placement(node, at)?.clone()))).collect()
     }
 
-    pub(super) fn is_admin(&self, principal: &PrincipalId, at: Viewpoint<'_>) -> bool {
-        self.admins(at).contains(principal) && !self.suspended(at).contains(principal)
+    /// Returns the placement of a node that is in effect.
+    pub(super) fn placement(&self, node: &NodeId, at: Viewpoint<'_>) -> Option<&Placement> {
+        if self.blocks.restores().left_behind().contains(node) {
+            return None;
+        }
+        let first = || self.placed.iter().rfind(|placement| placement.node == *node);
+        let Some(history) = self.index.placements.get(node) else { return first() };
+        let latest = self.newest_in_effect(&history.given, at);
+        if latest.is_empty() {
+            return first().filter(|_| !self.denied(None, &history.taken, at));
+        }
+        let standing = latest.into_iter().filter(|index| !self.denied(Some(*index), &history.taken, at));
+        // Of concurrent placements, the one with the highest statement id counts, so that all nodes agree.
+        self.placement_in(standing.max_by_key(|index| self.graph.entries()[*index].statement.id())?)
+    }
+
+    pub(super) fn placement_in(&self, index: Index) -> Option<&Placement> {
+        match self.graph.entries()[index].statement.body() {
+            Some(Body::PlaceNode(placement)) => Some(placement),
+            _ => None,
+        }
     }
 
     /// Returns the statement that created a keyring, and its namespace. If an author used the same nonce several times,
@@ -115,22 +102,25 @@ impl Authority<'_> {
     }
 
     /// Returns true if the author had the right to this statement according to its ancestors.
-    pub(super) fn entitled(&self, index: Index, statement: &CheckedStatement, body: &Body) -> bool {
+    pub(super) fn entitled(&self, statement: &CheckedStatement, body: &Body, at: Viewpoint<'_>) -> bool {
         let (author, rights) = (statement.author(), body.rights());
-        self.is_in_use(body)
-            && self.may_sign(&author, rights.signer, index)
-            && self.is_met(rights.condition, &author, Viewpoint::Before(index))
+        self.is_in_use(body) && self.may_sign(&author, rights.signer, at) && self.is_met(rights.condition, &author, at)
     }
 
-    fn may_sign(&self, who: &PrincipalId, signer: Signer<'_>, index: Index) -> bool {
-        let at = Viewpoint::Before(index);
-        let has_share = |of: EpochRef| {
-            self.committees(of.root, of.committee, at).into_iter().any(|committee| committee.members.contains(who))
-        };
+    /// Returns true if a statement about a key that is not in the graph would be valid there, at least as a late one.
+    pub(in crate::state) fn would_be_valid(&self, statement: &CheckedStatement, past: &PivotalAncestors) -> bool {
+        let (Some(body), at) = (statement.body(), Viewpoint::New(past, statement.time())) else { return false };
+        (!self.is_voided(statement, at) && self.entitled(statement, body, at)) || self.is_late_work(statement, body, at)
+    }
+
+    fn may_sign(&self, who: &PrincipalId, signer: Signer<'_>, at: Viewpoint<'_>) -> bool {
+        let index = if let Viewpoint::Before(index) = at { Some(index) } else { None };
+        let has_share =
+            |of: EpochRef| self.committees(of.root, of.committee, at).any(|committee| committee.members.contains(who));
         match signer {
-            Signer::Founder => index == 0 && self.founders.iter().any(|founder| founder.principal == *who),
+            Signer::Founder => index == Some(0) && self.founders.iter().any(|founder| founder.principal == *who),
             Signer::Admin => self.is_admin(who, at),
-            Signer::AnyAdmin => self.admins(at).contains(who),
+            Signer::AnyAdmin => self.is_any_admin(who, at),
             Signer::Operator => !self.is_tenant() && self.is_admin(who, at),
             Signer::TenantAdmin => self.is_tenant() && self.is_admin(who, at),
             Signer::TenantAdminOr(role) => {
@@ -139,17 +129,17 @@ impl Authority<'_> {
                     && (self.is_admin(who, at) || self.is_permitted_by(role, who, at))
             }
             Signer::Approver(keyring) => self.may_approve_in(who, &keyring, at),
-            Signer::Endorser(proposal) => self.may_endorse(who, &proposal, index),
-            Signer::Withdrawer(signature) => self.may_withdraw(who, &signature, index),
-            Signer::Node => self.placed(at).contains_key(who),
-            Signer::Lessee => self.placed(at).get(who).is_some_and(|placement| placement.lessee),
+            Signer::Endorser(proposal) => index.is_some_and(|index| self.may_endorse(who, &proposal, index)),
+            Signer::Withdrawer(signature) => index.is_some_and(|index| self.may_withdraw(who, &signature, index)),
+            Signer::Node => self.placement(who, at).is_some(),
+            Signer::Lessee => self.placement(who, at).is_some_and(|placement| placement.lessee),
             Signer::Enroller if self.has(Rule::ENROLLERS_VOTE) => {
-                self.blocks.enrollers().contains(who) && self.placed(at).contains_key(who)
+                self.blocks.enrollers().contains(who) && self.placement(who, at).is_some()
             }
             Signer::Enroller | Signer::Custodian => self.is_custodian(who, at),
             Signer::Voter if self.is_voter(who) => true,
-            Signer::Voter if self.is_tenant() => self.placed(at).contains_key(who),
-            Signer::Voter => self.members(at).contains_key(who),
+            Signer::Voter if self.is_tenant() => self.placement(who, at).is_some(),
+            Signer::Voter => self.is_member(who, at),
             Signer::ShareHolder(of) => has_share(of),
             Signer::ShareHolderOrAdmin(of) => has_share(of) || self.is_admin(who, at),
         }
@@ -163,7 +153,7 @@ impl Authority<'_> {
             return false;
         }
         self.valid[proposal]
-            && if body.is_open_to_suspended() { self.admins(at).contains(who) } else { self.is_admin(who, at) }
+            && if body.is_open_to_suspended() { self.is_any_admin(who, at) } else { self.is_admin(who, at) }
     }
 
     /// Returns true if `who` may withdraw a proposal or an endorsement.

@@ -6,6 +6,9 @@ use keymesh_wire::time::WallTime;
 
 use crate::state::graph::{Graph, Index};
 
+/// The holder, role and scope, by which a revocation names a role.
+pub(super) type What = (PrincipalId, Role, Scope);
+
 /// A role that a statement grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoleAssignment {
@@ -49,8 +52,7 @@ impl RoleAssignment {
         }
     }
 
-    /// Returns the holder, role and scope, by which a revocation names the role.
-    pub(super) fn what(&self) -> (PrincipalId, Role, Scope) {
+    pub(super) fn what(&self) -> What {
         (self.who, self.role, self.scope)
     }
 }

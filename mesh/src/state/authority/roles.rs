@@ -8,7 +8,8 @@ use keymesh_wire::body::{Body, EvidenceRoot, Role, Scope};
 use keymesh_wire::ids::{BlobHash, KeyringId, PrincipalId};
 use keymesh_wire::kinds::{RoleRule, Signer};
 
-use super::role_assignment::RoleAssignment;
+use super::delegations::Delegations;
+use super::role_assignment::{RoleAssignment, What};
 use super::viewpoint::Viewpoint;
 use super::{Authority, Rule};
 use crate::evidence::has_same_signer;
@@ -20,95 +21,44 @@ pub fn includes(role: Role, other: Role) -> bool {
     role == other || (role == Role::NamespaceAdmin && matches!(other, Role::KeyringMaker | Role::KeyMaker))
 }
 
+/// Returns the roles that permit everything that `role` permits.
+pub(super) fn including(role: Role) -> impl Iterator<Item = Role> {
+    let wider = Some(Role::NamespaceAdmin).filter(|wider| *wider != role && includes(*wider, role));
+    std::iter::once(role).chain(wider)
+}
+
 impl Authority<'_> {
-    /// Returns the roles in effect at `at`.
-    pub(super) fn roles_at(&self, at: Viewpoint<'_>) -> Vec<&RoleAssignment> {
-        let (mut delegated, mut in_effect): (Vec<&RoleAssignment>, Vec<&RoleAssignment>) =
-            self.standing_roles(at).partition(|given| self.is_delegated(given.index));
-        // A delegated role is later than the role that it depends on.
-        let place = |given: &&RoleAssignment| {
-            let entry = &self.graph.entries()[given.index];
-            (self.blocks.since(given.index), entry.height(), entry.statement.id(), given.role)
-        };
-        delegated.sort_by_key(place);
-        for given in delegated {
-            if self.delegator_still_has(given, &in_effect) {
-                in_effect.push(given);
+    /// Returns true if a role is neither revoked nor expired, and its holder was neither removed nor suspended as an admin.
+    /// Does not check whether its delegator still has it.
+    pub(super) fn is_standing(&self, given: &RoleAssignment, at: Viewpoint<'_>) -> bool {
+        let is_revoked = || {
+            let Some(history) = self.index.role_histories.get(&given.what()) else { return false };
+            if mutant::is(Mutant::GrantBeatsRevoke) {
+                return self.in_effect(&history.taken, at).any(|gone| self.graph.precedes(given.index, gone));
             }
-        }
-        in_effect
-    }
-
-    /// Returns the roles that are neither revoked nor expired, and whose holders were neither removed nor suspended as
-    /// admins. Does not check whether their delegators still have them.
-    fn standing_roles(&self, at: Viewpoint<'_>) -> impl Iterator<Item = &RoleAssignment> {
-        let denials_end_roles = self.has(Rule::DENIALS_END_ALL_RIGHTS);
-        self.index.roles.iter().filter(move |given| {
-            let revocations = self.index.revoke_role.iter().filter(|(_, what)| *what == given.what());
-            let revocations = revocations
-                .filter(|(gone, _)| !mutant::is(Mutant::GrantBeatsRevoke) || self.graph.precedes(given.index, *gone));
-            self.effective(given.index, at)
-                && !self.denied(Some(given.index), revocations.map(|(index, _)| index), at)
-                && !self.is_cut_off(given.index, given.what(), at)
-                && (!denials_end_roles || !self.is_of_denied_admin(given, at))
-                && given.until.is_none_or(|until| self.time_at(at) < until)
-        })
-    }
-
-    /// Returns true if a delegator granted the role, and not an admin.
-    fn is_delegated(&self, index: Index) -> bool {
-        self.graph.entries()[index].statement.body().is_some_and(|body| self.is_up_to_its_author(index, body))
-    }
-
-    /// Returns true if the delegator still has the role itself, according to `holding`.
-    fn delegator_still_has(&self, given: &RoleAssignment, in_effect: &[&RoleAssignment]) -> bool {
-        let has = |role: Role| self.delegators_roles(given, in_effect).any(|other| includes(other.role, role));
-        has(Role::Delegator) && has(given.role) && !self.has_launchers_name(given, in_effect)
-    }
-
-    /// Returns the roles of the delegator on which a delegated role depends.
-    fn delegators_roles<'r>(
-        &self,
-        given: &RoleAssignment,
-        in_effect: &'r [&RoleAssignment],
-    ) -> impl Iterator<Item = &'r RoleAssignment> {
-        let giver = self.graph.entries()[given.index].statement.author();
-        let scopes = self.scopes(given.scope, Viewpoint::Before(given.index)).unwrap_or_default();
-        // Earlier delegated roles count, but not later ones. Otherwise, two delegators could keep each other's roles
-        // alive.
-        let counts = move |other: &&RoleAssignment| {
-            other.who == giver
-                && scopes.contains(&other.scope)
-                && (self.sees(Viewpoint::Before(given.index), other.index) || !self.is_delegated(other.index))
+            self.denied(Some(given.index), &history.taken, at)
         };
-        in_effect.iter().copied().filter(counts).collect::<Vec<_>>().into_iter()
+        self.effective(given.index, at) && !is_revoked() && self.lasts(given, at)
     }
 
-    /// Returns true if a delegated launcher would have the name of another launcher, which policies may trust.
-    fn has_launchers_name(&self, given: &RoleAssignment, in_effect: &[&RoleAssignment]) -> bool {
-        let name = |given: &RoleAssignment| given.name(self.graph);
-        self.has(Rule::LAUNCHER_NAMES_ARE_UNIQUE)
-            && given.role == Role::Launcher
-            && in_effect
-                .iter()
-                .any(|other| other.role == Role::Launcher && other.who != given.who && name(other) == name(given))
+    /// Returns the standing assignments of a role, the latest first.
+    pub(super) fn standing<'a>(&'a self, what: What, at: Viewpoint<'a>) -> impl Iterator<Item = &'a RoleAssignment> {
+        let history = self.index.role_histories.get(&what).into_iter();
+        let assignments = history.flat_map(move |history| self.undenied(history, at));
+        assignments.filter_map(move |index| self.index.role(index, what.1)).filter(move |given| self.lasts(given, at))
     }
 
-    /// Returns the person who answers for the holder of a role: the first one in the chain of delegations, whom the
-    /// admins chose.
-    pub(in crate::state) fn sponsor(&self, given: &RoleAssignment, in_effect: &[&RoleAssignment]) -> PrincipalId {
-        let mut given = given;
-        while self.is_delegated(given.index) && !mutant::is(Mutant::SponsorCountedTwice) {
-            // Each step leads to a role that was assigned earlier, so this ends.
-            let earlier = |other: &&RoleAssignment| {
-                other.index != given.index && includes(other.role, given.role) && other.who != given.who
-            };
-            match self.delegators_roles(given, in_effect).find(earlier) {
-                Some(other) => given = other,
-                None => break,
-            }
-        }
-        given.who
+    /// Returns true if a role stands, apart from the revocations that `at` sees.
+    fn lasts(&self, given: &RoleAssignment, at: Viewpoint<'_>) -> bool {
+        given.until.is_none_or(|until| self.time_at(at) < until)
+            && !self.is_cut_off(given, at)
+            && !(self.has(Rule::DENIALS_END_ALL_RIGHTS) && self.is_of_denied_admin(given, at))
+    }
+
+    /// Returns true if one of these roles is in effect.
+    pub(super) fn has_one_of(&self, roles: impl Iterator<Item = What>, at: Viewpoint<'_>) -> bool {
+        let mut delegations = Delegations::at(self, at);
+        roles.flat_map(|what| self.standing(what, at)).any(|given| delegations.is_in_effect(given))
     }
 
     /// Returns all scopes that contain a place, including its own, or `None` if one of them does not exist at `at`.
@@ -145,16 +95,15 @@ impl Authority<'_> {
     /// Like [`Authority::may`], but admins need the role, too.
     fn holds(&self, who: &PrincipalId, role: Role, place: Scope, at: Viewpoint<'_>) -> bool {
         let Some(scopes) = self.scopes(place, at) else { return false };
-        let is_there = |scope: &Scope| scopes.contains(scope) || mutant::is(Mutant::ScopeIgnored);
-        let fits = |given: &RoleAssignment| given.who == *who && includes(given.role, role) && is_there(&given.scope);
-        let fitting: Vec<&RoleAssignment> = self.standing_roles(at).filter(|given| fits(given)).collect();
-        fitting.iter().any(|given| !self.is_delegated(given.index))
-            || (!fitting.is_empty() && self.roles_at(at).into_iter().any(fits))
+        if mutant::is(Mutant::ScopeIgnored) {
+            return self.has_one_of(self.index.roles_of(*who).filter(|what| includes(what.1, role)), at);
+        }
+        self.has_one_of(scopes.into_iter().flat_map(|scope| including(role).map(move |role| (*who, role, scope))), at)
     }
 
     /// Returns true if `who` may approve releases in a keyring. Admins need a role for this, too.
     pub(super) fn may_approve_in(&self, who: &PrincipalId, keyring: &KeyringId, at: Viewpoint<'_>) -> bool {
-        self.keyring_at(keyring, at).is_some() && self.holds(who, Role::Approver, Scope::Keyring(*keyring), at)
+        self.holds(who, Role::Approver, Scope::Keyring(*keyring), at)
     }
 
     /// Returns true if the place exists to which a role for a statement belongs.
@@ -166,7 +115,10 @@ impl Authority<'_> {
                     let created = self.index.namespaces.get(&namespace);
                     created.is_some_and(|(index, _)| self.valid[*index] && self.sees(at, *index))
                 }
-                Scope::Keyring(keyring) => self.keyring_at(&keyring, at).is_some(),
+                Scope::Keyring(keyring) => {
+                    let mut made = self.index.keyrings.get(&keyring).into_iter().flatten();
+                    made.any(|(index, _)| self.sees(at, *index) && self.valid[*index])
+                }
             },
             RoleRule::PolicyMaker(_) | RoleRule::Renewer(_) | RoleRule::Grantor(_) => true,
         }
@@ -187,34 +139,34 @@ impl Authority<'_> {
     }
 
     /// Returns true if only `who` granted a role, and not as an admin.
-    fn is_only_grantor(&self, who: &PrincipalId, what: (PrincipalId, Role, Scope), at: Viewpoint<'_>) -> bool {
-        let same = self.index.roles.iter().filter(|given| given.what() == what && self.effective(given.index, at));
-        let same: Vec<Index> = same.map(|given| given.index).collect();
+    fn is_only_grantor(&self, who: &PrincipalId, what: What, at: Viewpoint<'_>) -> bool {
+        let Some(history) = self.index.role_histories.get(&what) else { return false };
+        // All assignments by someone who never was an admin are delegated.
+        let delegated = self.index.assigned_by.get(who).filter(|_| !self.index.possible_admins.contains(who));
+        let mut others = self.in_effect_among(&history.given, at, |place| !delegated.map_or(0, |own| own.word(place)));
         let is_theirs =
-            |index: &Index| self.graph.entries()[*index].statement.author() == *who && self.is_delegated(*index);
-        !same.is_empty() && same.iter().all(is_theirs)
+            |index: Index| self.graph.entries()[index].statement.author() == *who && self.is_delegated(index);
+        self.in_effect(&history.given, at).next().is_some() && others.all(is_theirs)
     }
 
     /// Returns true if `who` may trust a certificate because the tenant trusts another one of the same signer. An admin
     /// has to decide about a certificate that was distrusted once.
     fn may_renew(&self, who: &PrincipalId, new: &EvidenceRoot, at: Viewpoint<'_>) -> bool {
-        let distrusts = |certificate: &[u8]| {
-            let hash = BlobHash::of(certificate);
-            let of_it =
-                self.index.distrust.iter().filter(move |(index, gone)| *gone == hash && self.effective(*index, at));
-            of_it.map(|(index, _)| index)
+        let is_distrusted = |certificate: &[u8], trusted: Option<Index>| {
+            let distrusts = self.index.distrust.get(&BlobHash::of(certificate));
+            distrusts.is_some_and(|distrusts| self.denied(trusted, distrusts, at))
         };
-        let renews = |index: &Index| match self.graph.entries()[*index].statement.body() {
+        let renews = |index: Index| match self.graph.entries()[index].statement.body() {
             Some(Body::TrustEvidence(old)) => {
                 old.kind == new.kind
                     && has_same_signer(&old.certificate, &new.certificate)
-                    && distrusts(&old.certificate).all(|distrust| self.graph.precedes(*distrust, *index))
+                    && !is_distrusted(&old.certificate, Some(index))
             }
             _ => false,
         };
         self.holds(who, Role::CertificateRenewer, Scope::Tenant, at)
-            && distrusts(&new.certificate).next().is_none()
-            && self.index.trust.iter().any(|index| self.effective(*index, at) && renews(index))
+            && !is_distrusted(&new.certificate, None)
+            && self.in_effect(&self.index.trust, at).any(renews)
     }
 
     /// Returns true if a proposal needs no endorsement, because its author acts by a role and not as an admin.

@@ -95,9 +95,6 @@ impl Authority<'_> {
 
     /// Returns true if another root replaced this one, as seen from `at`.
     pub(super) fn is_replaced(&self, root: &RootId, at: Viewpoint<'_>) -> bool {
-        self.index.succession.iter().any(|index| {
-            let body = self.graph.entries()[*index].statement.body();
-            matches!(body, Some(Body::ReplaceRoot(new)) if new.root == *root) && self.effective(*index, at)
-        })
+        self.index.replacements.get(root).is_some_and(|all| self.in_effect(all, at).next().is_some())
     }
 }

@@ -62,19 +62,20 @@ impl Authority<'_> {
 
     /// Returns the members of the mesh, each with the statement that admitted it.
     pub(super) fn members(&self, at: Viewpoint<'_>) -> BTreeMap<NodeId, Index> {
-        let removals_of = |node: NodeId| {
-            let removals = self.index.remove_node.iter().filter(move |(_, who)| *who == node);
-            removals.map(|(index, _)| index)
+        let first = |node: &NodeId| {
+            self.admissions(node, at).min_by_key(|index| (self.blocks.since(*index), self.id_of(*index)))
         };
-        let admitted = self.index.admit.iter().filter(|(index, _)| self.effective(*index, at));
-        let present = admitted.filter(|(_, node)| !self.blocks.restores().left_behind().contains(node));
-        let standing = present.filter(|(index, node)| !self.denied(Some(*index), removals_of(*node), at));
-        let mut members: BTreeMap<NodeId, Index> = BTreeMap::new();
-        for (index, node) in standing {
-            let first = members.entry(*node).or_insert(*index);
-            *first = std::cmp::min_by_key(*first, *index, |index| (self.blocks.since(*index), self.id_of(*index)));
-        }
-        members
+        self.index.memberships.keys().filter_map(|node| Some((*node, first(node)?))).collect()
+    }
+
+    pub(super) fn is_member(&self, node: &NodeId, at: Viewpoint<'_>) -> bool {
+        self.admissions(node, at).next().is_some()
+    }
+
+    /// Returns the statements by which a node is a member of the mesh.
+    fn admissions<'a>(&'a self, node: &NodeId, at: Viewpoint<'a>) -> impl Iterator<Item = Index> {
+        let history = self.index.memberships.get(node).filter(|_| !self.blocks.restores().left_behind().contains(node));
+        history.into_iter().flat_map(move |history| self.undenied(history, at))
     }
 
     /// Returns the voters of the mesh after the last block, without those in `lost`.
@@ -158,12 +159,13 @@ impl Authority<'_> {
 
     /// Returns the removals of a node in effect, unless it was admitted again.
     pub(in crate::state) fn removals_of(&self, node: &NodeId) -> Vec<Index> {
-        let is_in_effect = |(index, who): &&(Index, NodeId)| who == node && self.effective(*index, Viewpoint::End);
-        let removals = self.index.remove_node.iter().filter(is_in_effect);
-        let is_readmitted = |removal: Index| {
-            self.index.admit.iter().filter(is_in_effect).any(|(index, _)| self.graph.precedes(removal, *index))
-        };
-        removals.map(|(index, _)| *index).filter(|index| !is_readmitted(*index)).collect()
+        let Some(history) = self.index.memberships.get(node) else { return Vec::new() };
+        let admissions = self.newest_in_effect(&history.given, Viewpoint::End);
+        let is_readmitted = |removal: &Index| admissions.iter().any(|index| self.graph.precedes(*removal, *index));
+        let mut removals: Vec<Index> =
+            self.in_effect(&history.taken, Viewpoint::End).filter(|removal| !is_readmitted(removal)).collect();
+        removals.reverse();
+        removals
     }
 
     /// Returns true if a node votes on the next block.

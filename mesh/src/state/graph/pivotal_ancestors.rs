@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 /// A set of pivotal statements. Statements with the same pivotal ancestors share it, because a document has few pivotal
 /// statements and can have millions of others.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct PivotalAncestors(Arc<Words>);
 
 /// One bit for each column, in words of 64. Each set has only one such form.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct Words {
     /// The number of words up to the last one that is not zero.
     len: usize,
@@ -29,7 +29,7 @@ impl FromIterator<usize> for PivotalAncestors {
 
 impl PivotalAncestors {
     /// Returns the bits of the 64 columns from `place * 64` on.
-    pub(super) fn word(&self, place: usize) -> u64 {
+    pub(in crate::state) fn word(&self, place: usize) -> u64 {
         match self.0.find(place) {
             Ok(found) => self.0.partial[found].1,
             Err(_) if place < self.0.len => u64::MAX,
@@ -38,7 +38,7 @@ impl PivotalAncestors {
     }
 
     /// Returns the number of words. All further ones are zero.
-    pub(super) fn word_count(&self) -> usize {
+    pub(in crate::state) fn word_count(&self) -> usize {
         self.0.len
     }
 

@@ -251,9 +251,9 @@ impl TenantState {
         self.policies.clear();
         self.evidence_roots.clear();
         let given = authority.roles_given();
-        for role in &given {
+        for (role, sponsor) in given.iter().zip(authority.sponsors(&given)) {
             let Some(name) = role.name(graph) else { continue };
-            let sponsor = authority.has(Rule::SPONSORS).then(|| authority.sponsor(role, &given));
+            let sponsor = authority.has(Rule::SPONSORS).then_some(sponsor);
             self.grants.insert(GrantedRole {
                 principal: role.who,
                 role: role.role,

@@ -18,6 +18,8 @@
 //! A lessee that accuses falsely only makes keys due. Taking its right to lease away makes its accusations ineffective.
 //! The members of the mesh are listed in another document, so callers pass them in where they matter.
 
+mod order;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{Body, CustodyClass, Generation, GenerationRef, KeyState, NewGeneration, Role, Scope};
@@ -45,7 +47,8 @@ pub struct GenerationState {
     pub accused_by: BTreeSet<NodeId>,
     /// The creator and lessees that were expelled after they could read it.
     pub expelled: BTreeSet<PrincipalId>,
-    /// The generations that its author had seen when opening it.
+    /// The generations that its author had seen when opening it. In a large keyring, only those that decide which one is
+    /// current.
     pub after: BTreeSet<GenerationRef>,
     /// The root that its capsule is sealed to, if that is not the keyring's present one.
     #[serde(skip_serializing_if = "is_default")]
@@ -122,7 +125,7 @@ impl Keyring {
     }
 
     pub fn generation(&self, id: &GenerationRef) -> Option<&GenerationState> {
-        self.generations.iter().find(|generation| generation.id == *id)
+        self.generations.binary_search_by_key(id, |generation| generation.id).ok().map(|place| &self.generations[place])
     }
 
     /// Returns the generation that new versions are sealed to. `is_member` tells who belongs to the mesh.
@@ -133,7 +136,7 @@ impl Keyring {
     /// Returns the generation that will be current once a lessee attests it, unless a current one was opened after it.
     pub fn awaited(&self, is_member: impl Fn(&NodeId) -> bool) -> Option<&GenerationState> {
         let newest = self.newest(|generation| generation.is_sound(&is_member))?;
-        (!newest.is_attested() && !self.is_superseded(newest, &is_member)).then_some(newest)
+        (!newest.is_attested()).then_some(newest)
     }
 
     /// Returns the number of the next generation.
@@ -141,17 +144,11 @@ impl Keyring {
         self.generations.iter().map(|generation| generation.id.number).max().unwrap_or(0).saturating_add(1)
     }
 
-    fn is_superseded(&self, generation: &GenerationState, is_member: &impl Fn(&NodeId) -> bool) -> bool {
-        let fit = |other: &GenerationState| other.is_attested() && other.is_sound(is_member);
-        self.generations.iter().any(|other| other.after.contains(&generation.id) && fit(other))
-    }
-
     /// Returns the newest generation that `fits`: one that no other such generation was opened after, or the one with
     /// the lowest id if there are several.
     fn newest(&self, fits: impl Fn(&GenerationState) -> bool) -> Option<&GenerationState> {
         let fitting: Vec<&GenerationState> = self.generations.iter().filter(|generation| fits(generation)).collect();
-        let newest = fitting.iter().filter(|one| !fitting.iter().any(|other| other.after.contains(&one.id))).copied();
-        newest.min_by_key(|generation| generation.id.opened)
+        order::newest(&fitting)
     }
 }
 
@@ -206,7 +203,7 @@ impl TenantState {
     }
 
     pub(super) fn fold_generations(&mut self, graph: &Graph, authority: &Authority<'_>) {
-        let record = Record::of(graph, authority);
+        let (record, mut expulsions) = (Record::of(graph, authority), Expulsions::at(graph, authority, Viewpoint::End));
         let ids: Vec<KeyringId> = self.keyrings.keys().copied().collect();
         for id in &ids {
             let Some(keyring) = self.keyrings.get(id) else { continue };
@@ -221,6 +218,7 @@ impl TenantState {
             let copied = record.copied.get(id).into_iter().flatten();
             let copied = copied.filter(|(.., new)| originals.contains(&new.generation.public));
             all.extend(copied.map(|new| Made::later(new, first_root, true)));
+            all.sort_by_key(|made| made.id);
             let state = |made: &Made<'_>| {
                 let creator = graph.entries()[made.index].statement.author();
                 let mut readings = record.read.get(&made.id).cloned().unwrap_or_default();
@@ -232,10 +230,6 @@ impl TenantState {
                 let vouched_by = vouching.map(|(_, lessee)| *lessee).collect();
                 let accusers = record.accused.get(&made.id).cloned().unwrap_or_default();
                 let may_lease = |node: &&NodeId| self.nodes.get(*node).is_some_and(|placement| placement.lessee);
-                // Only openings precede each other; nothing depends on the position of a copy.
-                let seen = all
-                    .iter()
-                    .filter(|other| !made.is_copy && !other.is_copy && graph.precedes(other.index, made.index));
                 let maker = Some((made.index, creator)).filter(|_| !made.is_copy);
                 GenerationState {
                     id: made.id,
@@ -244,16 +238,17 @@ impl TenantState {
                     lessees,
                     accused_by: accusers.iter().filter(may_lease).copied().collect(),
                     accusers,
-                    expelled: expelled(graph, authority, maker, keyring.namespace, &readings, Viewpoint::End),
-                    after: seen.map(|other| other.id).collect(),
+                    expelled: expulsions.expelled(maker, keyring.namespace, &readings),
+                    after: BTreeSet::new(),
                     root: Some(made.root).filter(|root| *root != keyring.root),
                     is_copy: made.is_copy,
                     vouched_by,
                 }
             };
             let mut generations: Vec<GenerationState> = all.iter().map(state).collect();
-            generations.sort_by_key(|generation| generation.id);
             share_taint(&mut generations);
+            let statements: Vec<Index> = all.iter().map(|made| made.index).collect();
+            order::list_earlier(graph, authority, &statements, &mut generations);
             if let Some(keyring) = self.keyrings.get_mut(id) {
                 keyring.generations = generations;
             }
@@ -337,27 +332,45 @@ impl<'g> Record<'g> {
     }
 }
 
-/// Returns the creator and lessees of a generation that were expelled, as seen from `at`. `maker` is the creator with the
-/// statement that opened the generation.
-fn expelled(
-    graph: &Graph,
-    authority: &Authority<'_>,
-    maker: Option<(Index, PrincipalId)>,
-    namespace: NamespaceId,
-    readings: &[(Index, NodeId)],
-    at: Viewpoint<'_>,
-) -> BTreeSet<PrincipalId> {
-    let expulsions = authority.expulsions(at);
-    let gone = readings.iter().filter(|(reading, lessee)| {
-        expulsions.iter().any(|(expulsion, whom)| whom == lessee && !graph.precedes(*expulsion, *reading))
-    });
-    let mut expelled: BTreeSet<PrincipalId> = gone.map(|(_, lessee)| *lessee).collect();
-    if let Some((made, creator)) = maker
-        && (authority.is_removed_since(made, &creator, at) || !authority.holds_namespace(&creator, namespace, at))
-    {
-        expelled.insert(creator);
+/// The expulsions of lessees and creators that one viewpoint sees.
+struct Expulsions<'a> {
+    graph: &'a Graph,
+    authority: &'a Authority<'a>,
+    at: Viewpoint<'a>,
+    of_lessees: BTreeMap<NodeId, Vec<Index>>,
+}
+
+impl<'a> Expulsions<'a> {
+    fn at(graph: &'a Graph, authority: &'a Authority<'a>, at: Viewpoint<'a>) -> Self {
+        Self { graph, authority, at, of_lessees: BTreeMap::new() }
     }
-    expelled
+
+    /// Returns the latest statements that expelled a lessee. A statement that builds on these builds on all others.
+    fn of_lessee(&mut self, lessee: NodeId) -> &[Index] {
+        let latest = || self.graph.newest(self.authority.expulsions(&lessee, self.at), |index| *index);
+        self.of_lessees.entry(lessee).or_insert_with(latest)
+    }
+
+    /// Returns the creator and lessees of a generation that were expelled. `maker` is the creator with the statement that
+    /// opened the generation.
+    fn expelled(
+        &mut self,
+        maker: Option<(Index, PrincipalId)>,
+        namespace: NamespaceId,
+        readings: &[(Index, NodeId)],
+    ) -> BTreeSet<PrincipalId> {
+        let Self { graph, authority, at, .. } = *self;
+        let gone = readings.iter().filter(|(reading, lessee)| {
+            self.of_lessee(*lessee).iter().any(|expulsion| !graph.precedes(*expulsion, *reading))
+        });
+        let mut expelled: BTreeSet<PrincipalId> = gone.map(|(_, lessee)| *lessee).collect();
+        if let Some((made, creator)) = maker
+            && (authority.is_removed_since(made, &creator, at) || !authority.holds_namespace(&creator, namespace, at))
+        {
+            expelled.insert(creator);
+        }
+        expelled
+    }
 }
 
 /// Checks that the version in a statement is sealed to a usable generation, given what its author had seen (`at`).
@@ -368,11 +381,14 @@ fn expelled(
 /// - A generation without an attestation, or under a replaced root, is refused if another one is current. On the side of a
 ///   partition without a quorum, nobody can attest the first generation of a new keyring, but its keys have to wait for the
 ///   quorum anyway.
+///
+/// The statements in `submission` are not evaluated yet. They can open and attest the generation, and give its creator a role.
 pub(in crate::state) fn check_seal(
     state: &TenantState,
     graph: &Graph,
     authority: &Authority<'_>,
     statement: &CheckedStatement,
+    submission: &[&CheckedStatement],
     at: Viewpoint<'_>,
 ) -> Result<(), UnusableGeneration> {
     let (keyring_id, version) = match statement.body() {
@@ -381,26 +397,48 @@ pub(in crate::state) fn check_seal(
         _ => return Ok(()),
     };
     let Some(keyring) = state.keyrings.get(&keyring_id) else { return Ok(()) };
-    if matches!(keyring.class, CustodyClass::Quorum) {
+    if matches!(keyring.class, CustodyClass::Quorum) || version.generation == 0 {
         return Ok(());
     }
-    let generation = keyring.generation(&version.sealed_to(keyring_id)).filter(|generation| !generation.is_copy);
-    let generation = generation.ok_or(UnusableGeneration::Unknown)?;
+    let id = version.sealed_to(keyring_id);
+    let known = keyring.generation(&id).filter(|generation| !generation.is_copy);
+    let submitted = || submission.iter().filter_map(|other| Some((*other, other.body()?)));
+    let opens = |(other, body): (&CheckedStatement, &Body)| match body {
+        Body::OpenGeneration(new) if Some(other.id()) == id.opened => {
+            let root = new.root.or(keyring.first_root).filter(|root| *root != keyring.root);
+            ((new.keyring, new.generation.number) == (id.keyring, id.number)).then(|| (other.author(), root))
+        }
+        _ => None,
+    };
+    let origin = known.map(|known| (known.creator, known.root)).or_else(|| submitted().find_map(opens));
+    let (creator, root) = origin.ok_or(UnusableGeneration::Unknown)?;
     let has_better = || keyring.current(|_| true).is_some();
-    if let Some(root) = generation.root.filter(|_| has_better()) {
+    if let Some(root) = root.filter(|_| has_better()) {
         return Err(UnusableGeneration::Replaced { root });
     }
-    if !generation.is_attested() && has_better() {
+    let attests = |(other, body): (&CheckedStatement, &Body)| {
+        matches!(body, Body::AttestGeneration(attested) if *attested == id)
+            && other.author() != creator
+            && state.nodes.get(&other.author()).is_some_and(|placement| placement.lessee)
+    };
+    if !known.is_some_and(GenerationState::is_attested) && !submitted().any(attests) && has_better() {
         return Err(UnusableGeneration::Unattested);
     }
-    let made = match generation.id.opened {
+    let Some(known) = known else { return Ok(()) };
+    let made = match id.opened {
         Some(opened) => graph.index(&opened),
         None => authority.keyring(&keyring_id),
     };
-    let Some(made) = made else { return Err(UnusableGeneration::Unknown) };
-    let record = Record::of(graph, authority);
-    let readings = record.read.get(&generation.id).map(Vec::as_slice).unwrap_or_default();
-    let maker = Some((made, generation.creator));
-    let expelled = expelled(graph, authority, maker, keyring.namespace, readings, at);
-    expelled.into_iter().next().map_or(Ok(()), |who| Err(UnusableGeneration::Expelled { who }))
+    let made = made.ok_or(UnusableGeneration::Unknown)?;
+    let mut expulsions = Expulsions::at(graph, authority, at);
+    // Finding the attestations takes time, and most lessees are never expelled.
+    let has_expelled = known.lessees.iter().any(|lessee| !expulsions.of_lessee(*lessee).is_empty());
+    let readings = has_expelled.then(|| Record::of(graph, authority).read.remove(&id)).flatten().unwrap_or_default();
+    let mut expelled = expulsions.expelled(Some((made, creator)), keyring.namespace, &readings).into_iter();
+    let regains_role = |who: &PrincipalId| {
+        *who == creator
+            && !authority.is_removed_since(made, who, at)
+            && submitted().any(|(_, body)| body.references().empowers.contains(who))
+    };
+    expelled.find(|who| !regains_role(who)).map_or(Ok(()), |who| Err(UnusableGeneration::Expelled { who }))
 }

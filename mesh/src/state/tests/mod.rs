@@ -19,6 +19,7 @@ mod forgotten;
 mod generate;
 mod generations;
 mod golden;
+pub(super) mod growth;
 mod halts;
 mod histories;
 mod idle;

@@ -4,6 +4,8 @@
 //! after which enough of the current admins support it, each with a signature that is at most [`FRESH`] old. Proposals
 //! that restrict rights are counted before those that widen them, until no further one has enough support.
 
+use std::collections::BTreeSet;
+
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::limits;
@@ -65,17 +67,18 @@ impl Authority<'_> {
             body.is_some_and(is_included) && self.support_at(*index, Viewpoint::End).suffices()
         };
         let agreed: Vec<Index> = self.blocks.waiting.iter().copied().filter(is_due).collect();
+        let graph = self.graph;
         for index in &agreed {
             self.blocks.waiting.remove(index);
             self.blocks.effect.insert(*index, number);
+            self.index.back(graph, *index);
         }
         self.update_admins();
         !agreed.is_empty()
     }
 
     fn update_admins(&mut self) {
-        let suspended = self.suspended(Viewpoint::End);
-        let admins = self.admins(Viewpoint::End).into_iter().map(|admin| (admin, suspended.contains(&admin)));
+        let admins = self.all_admins().into_iter().map(|admin| (admin, self.is_suspended(&admin, Viewpoint::End)));
         self.blocks.admins = admins.collect();
     }
 
@@ -140,7 +143,7 @@ impl Authority<'_> {
                 Viewpoint::Before(later) if !self.as_claimed => {
                     *block < self.blocks.since(later) || (*block == 1 && self.graph.precedes(index, later))
                 }
-                Viewpoint::Before(_) | Viewpoint::With(_) | Viewpoint::End => true,
+                Viewpoint::Before(_) | Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => true,
             });
         }
         let waits = self.blocks.widening_needs_block()
@@ -148,13 +151,12 @@ impl Authority<'_> {
         (waits && !mutant::is(Mutant::GrantActsPending)).then_some(false)
     }
 
-    /// Returns the support for a proposal among the admins after the last block. `signatures` are the proposal and its
-    /// endorsements. Returns `None` if the admins at the time of the proposal count: before the first block, and for
-    /// proposals that are in effect already.
+    /// Returns the support for a proposal among the admins after the last block. Returns `None` if the admins at the time of
+    /// the proposal count: before the first block, and for proposals that are in effect already.
     pub(in crate::state::authority) fn present_support(
         &self,
         index: Index,
-        signatures: &[Index],
+        at: Viewpoint<'_>,
     ) -> Option<EndorsementStatus> {
         if !self.blocks.widening_needs_block() || self.blocks.effect.contains_key(&index) {
             return None;
@@ -162,19 +164,29 @@ impl Authority<'_> {
         let entries = self.graph.entries();
         let body = entries[index].statement.body()?;
         if self.is_up_to_its_author(index, body) {
-            let counts =
-                !signatures.is_empty() && self.blocks.is_fresh(index) && self.is_own_right(index, body, Viewpoint::End);
+            let counts = !self.is_withdrawn(index, at)
+                && self.blocks.is_fresh(index)
+                && self.is_own_right(index, body, Viewpoint::End);
             let persons = counts.then(|| entries[index].statement.author()).into_iter().collect();
             return Some(EndorsementStatus { persons, required: 1 });
         }
-        let author = |signature: &Index| entries[*signature].statement.author();
         let is_fresh = |signature: Index| match body.replaces_voters() {
             true => self.is_recent(signature),
             false => self.blocks.is_fresh(signature),
         };
-        let counts = |signature: &&Index| self.blocks.can_support(&author(signature), body) && is_fresh(**signature);
-        let signatures = if self.is_abandoned(index) { &[] } else { signatures };
-        let persons = signatures.iter().filter(counts).map(author).collect();
-        Some(EndorsementStatus { persons, required: self.required_by(body, self.blocks.admins.len(), Viewpoint::End) })
+        let counts = |signature: Index| {
+            self.blocks.can_support(&entries[signature].statement.author(), body) && is_fresh(signature)
+        };
+        let persons = if self.is_abandoned(index) { BTreeSet::new() } else { self.supporters(index, at, counts) };
+        Some(EndorsementStatus { persons, required: self.required_now(body) })
+    }
+
+    /// Returns how many of the admins after the last block must support a statement of this kind. Before the first block, no
+    /// number of them is enough.
+    pub(in crate::state::authority) fn required_now(&self, body: &Body) -> usize {
+        match self.blocks.widening_needs_block() {
+            true => self.required_by(body, self.blocks.admins.len(), Viewpoint::End),
+            false => usize::MAX,
+        }
     }
 }
