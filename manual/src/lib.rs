@@ -1,9 +1,13 @@
-//! Man pages, shell completions and versions of keymesh's programs.
+//! Help, man pages, shell completions and versions of keymesh's programs.
 //!
 //! Pages and completions are generated from the definition that `--help` uses, so they always describe the program that
 //! they come with.
 
+mod completion;
+pub mod guesses;
+pub mod help;
 mod page;
+mod position;
 pub mod version;
 
 use std::fs;
@@ -13,16 +17,10 @@ use std::path::Path;
 use clap::Command;
 use clap_complete::Generator as _;
 pub use clap_complete::Shell;
+pub use completion::{Typing, script as completions};
 
 /// The shells for which packages contain completions.
 const PACKAGED: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];
-
-/// Returns the script with which a shell completes the commands and options of a program.
-pub fn completions(program: &Command, shell: Shell) -> String {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut program.clone(), program.get_name(), &mut script);
-    String::from_utf8_lossy(&script).into_owned()
-}
 
 /// Writes a man page for each command of a program to `folder/man1`, and the completions to `folder`. Returns the number
 /// of pages.

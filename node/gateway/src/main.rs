@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use clap::{CommandFactory, Parser, Subcommand};
 use keymesh_gateway::config::{self, Config, LogLevel};
 use keymesh_gateway::gateway::{self, GatewayError};
+use keymesh_manual::guesses::Guesses;
 use keymesh_manual::{Shell, version};
 use keymesh_wire::suite::LEVEL;
 
@@ -23,6 +24,15 @@ Examples:
   keymesh-gateway --config /etc/keymesh/gateway.toml
 
 The gateway runs until it receives SIGTERM or SIGINT.";
+
+const GUESSES: Guesses = Guesses {
+    meanings: &[
+        ("status, health, test, validate, verify", "check"),
+        ("run, start, serve", "--config FILE"),
+        ("version", "--version"),
+    ],
+    destructive: &[],
+};
 
 /// The text of `keymesh-gateway --version`.
 static VERSION: LazyLock<String> =
@@ -42,8 +52,10 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Check the configuration, and whether custodians serve this gateway
+    #[command(after_help = "Example:\n  keymesh-gateway check --config /etc/keymesh/gateway.toml")]
     Check,
     /// Print the script with which a shell completes commands and options
+    #[command(after_help = "Example:\n  source <(keymesh-gateway completions bash)")]
     Completions {
         /// Complete commands in this shell
         shell: Shell,
@@ -57,7 +69,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let Cli { config, command } = Cli::parse();
+    let Cli { config, command } = Cli::try_parse().unwrap_or_else(|error| GUESSES.exit(Cli::command(), &error));
     let is_check = match command {
         Some(Command::Completions { shell }) => return print(&keymesh_manual::completions(&Cli::command(), shell)),
         Some(Command::Man { folder }) => {
