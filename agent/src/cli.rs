@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use keymesh_agent::config;
 use keymesh_agent::volume::token;
 use keymesh_manual::{Shell, version};
@@ -16,11 +16,13 @@ use crate::commands::evidence::EvidenceArgs;
 use crate::commands::failure::Status;
 use crate::commands::identity::{self, IdentityCommand};
 use crate::commands::image::{self, Image};
+use crate::commands::join::{self, Join};
 use crate::commands::key::{self, Key};
 use crate::commands::options::Common;
 use crate::commands::report::print_stderr;
 use crate::commands::volume::{self, Volume};
 use crate::commands::{manual, serve, status};
+use crate::help::{self, GUESSES};
 
 const STATUSES: &str = "\
 Exit status:
@@ -32,13 +34,9 @@ Exit status:
   5  any other error
 
 Examples:
-  keymesh-agent identity new
-  keymesh-agent enrol --ticket launch.ticket --wait 120
-  keymesh-agent volume format --file data.img --key key_4be1... --size 1G
-  keymesh-agent volume adopt --file /dev/disk/by-uuid/1f0c... --key key_4be1...
-  keymesh-agent volume open --file /dev/disk/by-uuid/1f0c... data
-  keymesh-agent volume status
-  keymesh-agent key get key_4be1... --out-fd 1 | program-that-reads-a-key
+  keymesh-agent join db-1.join --disk /dev/disk/by-id/virtio-data
+  keymesh-agent volume open --file /dev/disk/by-id/virtio-data data
+  keymesh-agent status
 
 Mesh, tenant and nodes come from /etc/keymesh/agent.toml; flags override them.";
 
@@ -69,6 +67,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Set up this machine and encrypt its disk, with the file from `keymesh machine add`
+    Join(Join),
     /// Create or show the agent's key
     #[command(subcommand)]
     Identity(IdentityCommand),
@@ -101,6 +101,9 @@ enum Command {
         /// Complete commands in this shell
         shell: Shell,
     },
+    /// Print the names that fit the last word, for completion scripts
+    #[command(hide = true)]
+    Complete { words: Vec<String> },
     /// Write the man pages and completions that packages contain
     #[command(hide = true)]
     Man {
@@ -109,11 +112,17 @@ enum Command {
     },
 }
 
+fn definition() -> clap::Command {
+    help::with_help(Cli::command())
+}
+
 /// Runs the command line of this process.
 pub fn run() -> ExitCode {
-    let Cli { common, command } = Cli::parse();
+    let parsed = definition().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
+    let Cli { common, command } = parsed.unwrap_or_else(|error| GUESSES.exit(definition(), &error));
     let json = common.json;
     let done = match command {
+        Command::Join(how) => join::run(&common, how),
         Command::Identity(command) => identity::run(&common, command),
         Command::Enrol { ticket, evidence } => identity::enrol(&common, &ticket, &evidence),
         Command::Key(command) => key::run(&common, command),
@@ -122,8 +131,9 @@ pub fn run() -> ExitCode {
         Command::Boot(command) => boot::run(&common, command),
         Command::Serve => serve::run(&common),
         Command::Status => status::nodes(&common),
-        Command::Completions { shell } => manual::completions(&Cli::command(), shell),
-        Command::Man { folder } => manual::write(&Cli::command(), &folder),
+        Command::Completions { shell } => manual::completions(&definition(), shell),
+        Command::Complete { words } => manual::complete(definition(), &words),
+        Command::Man { folder } => manual::write(&definition(), &folder),
     };
     if let Some(warning) = keymesh_wire::secret::arena::take_warning() {
         print_stderr(&format!("warning: {warning}"));
@@ -145,7 +155,7 @@ pub fn run() -> ExitCode {
             }
         }
         Err(failure) => {
-            if json {
+            if json && !failure.is_of_argument {
                 // If this fails, the exit status and standard error still report the failure.
                 let _ = print(&failure.json().to_string());
             }
@@ -172,7 +182,34 @@ mod tests {
 
     #[test]
     fn command_line_definition_is_valid() {
-        Cli::command().debug_assert();
+        definition().debug_assert();
+    }
+
+    #[test]
+    fn every_page_has_examples_that_are_accepted() {
+        let mut commands = vec![definition()];
+        while let Some(command) = commands.pop() {
+            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let examples: Vec<&str> = help.lines().filter(|line| line.starts_with("  keymesh-agent ")).collect();
+            assert!(command.has_subcommands() || !examples.is_empty(), "{} has no example", command.get_name());
+            for example in examples {
+                let words = example.split_whitespace().take_while(|word| !["|", ">", "#"].contains(word));
+                assert!(Cli::try_parse_from(words).is_ok(), "{example}");
+            }
+            commands.extend(command.get_subcommands().filter(|inner| !inner.is_hide_set()).cloned());
+        }
+    }
+
+    #[test]
+    fn guesses_lead_to_commands_that_exist() {
+        let program = definition();
+        for (guesses, meaning) in GUESSES.meanings {
+            let path = meaning.split(" --").next().filter(|path| !path.starts_with("--"));
+            assert!(path.is_none_or(|path| keymesh_manual::help::find(&program, path).is_some()), "{meaning}");
+            for guess in guesses.split(", ") {
+                assert!(keymesh_manual::help::find(&program, guess).is_none(), "{guess} exists");
+            }
+        }
     }
 
     #[test]

@@ -27,6 +27,7 @@ use std::str::FromStr;
 
 use keymesh_client::names::{self, Candidate, NodeName};
 use keymesh_wire::ids::{IdError, KeyId, MeshId, TenantId};
+use keymesh_wire::name;
 use keymesh_wire::spelling::nearest;
 use keymesh_wire::text::{self, TextFileError};
 use serde::Deserialize;
@@ -43,6 +44,9 @@ pub const IDENTITY: &str = "/var/lib/keymesh/agent.key";
 /// The version of the file that this program reads.
 pub const VERSION: u16 = 1;
 const MAX_BYTES: usize = 64 * 1024;
+
+/// Length of the shortest ids in tables.
+const SHORT_ID: usize = "key_51f0a2c4".len();
 
 /// The agent's configuration. Every value is optional, because flags and volume tokens can supply it, too.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -69,21 +73,25 @@ pub struct Config {
     pub keys: BTreeMap<String, KeyId>,
 }
 
-/// A key as named by a user: by id, or by a path from the configuration.
+/// A key as named by a user: by id, or as one of the keys in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyName {
     Id(KeyId),
     /// A path such as `payments/volumes/web-1`.
     Path(String),
+    /// The last part of a path, or the start of an id as tables print it.
+    Short(String),
 }
 
 impl FromStr for KeyName {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
+        let written = text::trim_copied(text).trim_end_matches('…').to_lowercase();
         match text.parse() {
             Ok(id) => Ok(Self::Id(id)),
-            Err(_) if text.contains('/') => Ok(Self::Path(text::trim_copied(text).to_lowercase())),
+            Err(_) if text.contains('/') => Ok(Self::Path(written)),
+            Err(_) if name::is_valid(&written) => Ok(Self::Short(written)),
             Err(error) => Err(error),
         }
     }
@@ -134,6 +142,13 @@ pub enum ConfigError {
         /// A configured path with a similar spelling.
         near: Option<String>,
     },
+    /// A short name that fits no key of the configuration, or several.
+    #[error(
+        "`{name}` is not the name or short id of exactly one key in this agent's configuration{}; use a whole path, or \
+         the complete id from `keymesh key show`",
+        if .fits.is_empty() { String::new() } else { format!(", but of {}", .fits.join(" and ")) }
+    )]
+    ShortName { name: String, fits: Vec<String> },
     #[error(
         "`{text}` is not a node address; write IP:PORT or ZONE=IP:PORT with a literal address, as in \
          aws/eu-west-1a=10.0.1.5:7443"
@@ -196,14 +211,29 @@ impl Config {
     /// Returns the id of a key.
     ///
     /// # Errors
-    /// [`ConfigError::Key`].
+    /// [`ConfigError::Key`] and [`ConfigError::ShortName`].
     pub fn key(&self, name: &KeyName) -> Result<KeyId, ConfigError> {
-        match name {
-            KeyName::Id(id) => Ok(*id),
-            KeyName::Path(path) => self.keys.get(path).copied().ok_or_else(|| {
-                let near = nearest(path, self.keys.keys().map(String::as_str)).map(str::to_owned);
-                ConfigError::Key { path: path.clone(), near }
-            }),
+        let text = match name {
+            KeyName::Id(id) => return Ok(*id),
+            KeyName::Path(text) | KeyName::Short(text) => text,
+        };
+        if let Some(id) = self.keys.get(text) {
+            return Ok(*id);
+        }
+        let (end, start) = (format!("/{text}"), text.trim_end_matches('.'));
+        let is_meant = |(path, id): &(&String, &KeyId)| {
+            path.ends_with(&end) || start.len() >= SHORT_ID && id.to_string().starts_with(start)
+        };
+        match (self.keys.iter().filter(is_meant).collect::<Vec<_>>().as_slice(), name) {
+            ([(_, id)], _) => Ok(**id),
+            ([], KeyName::Path(_)) => {
+                let near = nearest(text, self.keys.keys().map(String::as_str)).map(str::to_owned);
+                Err(ConfigError::Key { path: text.clone(), near })
+            }
+            (fits, _) => {
+                let fits = fits.iter().map(|(path, _)| (*path).clone()).collect();
+                Err(ConfigError::ShortName { name: text.clone(), fits })
+            }
         }
     }
 
@@ -216,7 +246,11 @@ impl Config {
         (nodes, failed)
     }
 
-    fn parse(path: &Path, toml_text: &str) -> Result<Self, ConfigError> {
+    /// Parses the text of the file at `path`.
+    ///
+    /// # Errors
+    /// [`ConfigError::Form`].
+    pub fn parse(path: &Path, toml_text: &str) -> Result<Self, ConfigError> {
         let form = |what: String| ConfigError::Form { path: path.to_owned(), what };
         // The parser's message shows the line and marks the position in it.
         let raw: Raw = toml::from_str(toml_text).map_err(|error: toml::de::Error| {
@@ -388,6 +422,20 @@ mod tests {
     }
 
     #[test]
+    fn short_names_have_to_fit_one_key() {
+        let [web, db, other] = [1, 2, 3].map(|byte| KeyId::from_bytes([byte; 32]));
+        let keys = [("a/disks/web", web), ("a/disks/db", db), ("b/vault/db", other)];
+        let config = Config { keys: keys.map(|(path, id)| (path.to_owned(), id)).into(), ..Config::default() };
+        let key = |name: &str| config.key(&name.parse().expect("a name"));
+        for (name, id) in [("Web", web), ("vault/db", other), ("key_02020202", db), ("key_02020202…", db)] {
+            assert_eq!(key(name).ok(), Some(id), "{name}");
+        }
+        for (name, count) in [("db", 2), ("eb", 0), ("key_0202", 0), ("key_04040404", 0)] {
+            assert!(matches!(key(name), Err(ConfigError::ShortName { fits, .. }) if fits.len() == count), "{name}");
+        }
+    }
+
+    #[test]
     fn resolves_keys_by_id_and_by_path() {
         let id = KeyId::from_bytes([3; 32]);
         let config =
@@ -400,7 +448,7 @@ mod tests {
             matches!(&unknown, Err(ConfigError::Key { near: Some(near), .. }) if near == "payments/volumes/web-1"),
             "{unknown:?}"
         );
-        assert!("web-1".parse::<KeyName>().is_err(), "neither an id nor a path");
+        assert!("web 1".parse::<KeyName>().is_err(), "neither an id nor a name");
         assert!(parse("version = 1\n[keys]\n\"a/b/c\" = \"key_00\"\n").expect_err("no id").contains("a/b/c"));
     }
 

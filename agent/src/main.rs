@@ -2,6 +2,7 @@
 
 mod cli;
 mod commands;
+mod help;
 
 use std::process::ExitCode;
 

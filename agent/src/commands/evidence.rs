@@ -18,7 +18,7 @@ use super::failure::{Failure, Status};
 use super::settings::{METADATA_WAIT, Settings};
 
 /// Options that choose the evidence of an enrolment.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct EvidenceArgs {
     /// Show this kind of evidence: aws, gcp, azure, nitro-tpm, tpm or spiffe. Also accepts a file, or KIND=FILE. Repeat
     /// it to show several; if none of them identifies the instance, the agent also queries the metadata service

@@ -45,11 +45,13 @@ pub struct Failure {
     pub code: Option<keymesh_wire::error::Code>,
     /// What is wrong, where, and what to do.
     pub text: String,
+    /// True for an argument that names nothing. As with the parser's errors, `--json` then prints no object.
+    pub is_of_argument: bool,
 }
 
 impl Failure {
     pub fn new(status: Status, text: impl ToString) -> Self {
-        Self { status, code: None, text: text.to_string() }
+        Self { status, code: None, text: text.to_string(), is_of_argument: false }
     }
 
     /// Creates a failure with [`Status::Other`].
@@ -64,7 +66,7 @@ impl Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        Self::new(Status::Usage, error)
+        Self { is_of_argument: matches!(error, ConfigError::ShortName { .. }), ..Self::new(Status::Usage, error) }
     }
 }
 
@@ -81,7 +83,7 @@ impl From<NodePoolError> for Failure {
             .map(str::to_owned)
             .or_else(|| awaits_approval(&error))
             .unwrap_or_else(|| error.to_string());
-        Self { status, code: error.code(), text }
+        Self { code: error.code(), ..Self::new(status, text) }
     }
 }
 

@@ -47,7 +47,7 @@ pub fn run(common: &Common, command: IdentityCommand) -> CommandResult {
 }
 
 /// Creates the agent's key.
-fn new(common: &Common) -> CommandResult {
+pub fn new(common: &Common) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let path = settings.identity_path();
     if settings.config.identity.is_none() {
@@ -86,12 +86,22 @@ fn tpm() -> CommandResult {
 
 /// Binds this instance to the agent's key.
 pub fn enrol(common: &Common, ticket: &Path, wanted: &EvidenceArgs) -> CommandResult {
+    enrol_with(common, wanted, || {
+        let file = evidence::read_file(ticket, "launch ticket", TicketFile::TEXT_LIMIT)?;
+        TicketFile::read(file).map_err(|error| Failure::new(Status::Usage, format!("{} is {error}", ticket.display())))
+    })
+}
+
+/// Like [`enrol`], with a ticket from any source.
+pub fn enrol_with(
+    common: &Common,
+    wanted: &EvidenceArgs,
+    ticket: impl FnOnce() -> Result<TicketFile, Failure>,
+) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let (tenant, key) = (settings.tenant()?, settings.machine_key()?);
     let identity = key.without_check();
-    let file = evidence::read_file(ticket, "launch ticket", TicketFile::TEXT_LIMIT)?;
-    let wrong = |error| Failure::new(Status::Usage, format!("{} is {error}", ticket.display()));
-    let mut ticket = TicketFile::read(file).map_err(wrong)?;
+    let mut ticket = ticket()?;
     let challenge = enrol::challenge(tenant, &ticket, &identity.principal());
     if let Some(form) = wanted.print_challenge {
         let (audience, nonce) = (challenge.audience(), challenge.text().to_owned());

@@ -10,6 +10,7 @@ pub mod failure;
 pub mod identity;
 pub mod image;
 mod initramfs;
+pub mod join;
 pub mod key;
 pub mod manual;
 pub mod options;

@@ -48,7 +48,7 @@ pub struct Common {
 /// Selects a key.
 #[derive(Debug, Clone, Args)]
 pub struct WantedKey {
-    /// Get this key, given by id or by a path from the configuration
+    /// Get this key, given by id, or by its path, name or short id if it is in the configuration
     #[arg(value_name = "KEY")]
     pub key: KeyName,
     /// Get this version [default: the newest]
@@ -68,7 +68,7 @@ pub struct WantedKey {
 /// The key that opens a volume.
 #[derive(Debug, Args)]
 pub struct VolumeKey {
-    /// Use this key, given by id or by a path from the configuration
+    /// Use this key, given by id, or by its path, name or short id if it is in the configuration
     #[arg(long, value_name = "KEY")]
     key: KeyName,
     /// Request the key as `leased` or `quorum` [default: detect]

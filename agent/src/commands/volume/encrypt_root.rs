@@ -48,7 +48,7 @@ const RESTART: &str = "Restart the machine when convenient; its root is encrypte
 /// The options of `volume encrypt-root`.
 #[derive(Debug, Args)]
 pub struct EncryptRoot {
-    /// Open the root with this key, given by id or by a path from the configuration
+    /// Open the root with this key, given by id, or by its path, name or short id if it is in the configuration
     #[arg(long, value_name = "KEY", required_unless_present_any = ["undo", "go_on"])]
     key: Option<KeyName>,
     /// Request the key as `leased` or `quorum` [default: detect]

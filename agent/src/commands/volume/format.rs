@@ -15,7 +15,13 @@ use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path_json};
 use crate::commands::settings::Settings;
 
-pub(super) fn format(common: &Common, file: &Path, wanted: &WantedKey, size: u64, overwrite: bool) -> CommandResult {
+pub(in crate::commands) fn format(
+    common: &Common,
+    file: &Path,
+    wanted: &WantedKey,
+    size: u64,
+    overwrite: bool,
+) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     cryptsetup.check()?;

@@ -2,11 +2,11 @@
 
 mod adopt;
 mod encrypt_root;
-mod format;
+pub(super) mod format;
 mod grow;
 mod header;
 pub(super) mod opener;
-mod opening;
+pub(super) mod opening;
 pub(super) mod recovery;
 mod rotate;
 mod status;
@@ -27,7 +27,7 @@ pub enum Volume {
     /// Create a LUKS2 volume that a key of the mesh opens
     Format {
         /// Create the volume in this file or block device; name a disk by its link in /dev/disk/by-id
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         #[command(flatten)]
         key: VolumeKey,
@@ -41,7 +41,7 @@ pub enum Volume {
     /// Let a key of the mesh open a LUKS2 volume that has a passphrase; keeps its data
     Adopt {
         /// Adopt the volume in this file or block device
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         #[command(flatten)]
         key: VolumeKey,
@@ -61,7 +61,7 @@ pub enum Volume {
     /// Change a volume to the newest version of its key, and remove the older version
     Rotate {
         /// Update the volume in this file or block device
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         /// Accept another root with this public hash, after it replaced the root of the volume (quorum)
         #[arg(long, value_name = "HASH")]
@@ -70,7 +70,7 @@ pub enum Volume {
     /// Add a recovery passphrase that opens the volume without the mesh
     Recovery {
         /// Change the volume in this file or block device
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         /// Write the passphrase to this new file, readable only by its owner, instead of showing it
         #[arg(long, value_name = "FILE")]
@@ -100,7 +100,7 @@ pub enum Volume {
     /// Open a volume with its key from the nearest node
     Open {
         /// Open the volume in this file or block device
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         /// Name the open volume like this under /dev/mapper
         name: String,
@@ -137,7 +137,7 @@ pub enum Volume {
     /// Open a volume with its key from the nearest node, or test whether that works
     Unlock {
         /// Open the volume in this file or block device
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         /// Name the open volume like this under /dev/mapper
         #[arg(required_unless_present = "test")]
@@ -149,7 +149,7 @@ pub enum Volume {
     /// Show the content of a volume's token; works offline
     Show {
         /// Show the volume in this file or block device
-        #[arg(long, value_name = "PATH")]
+        #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
     },
 }

@@ -87,7 +87,7 @@ pub(super) fn open(common: &Common, file: &Path, name: &str, how: Activation) ->
 }
 
 /// Opens a volume, or tests whether its key opens it.
-pub(super) fn unlock(common: &Common, file: &Path, name: Option<&str>) -> CommandResult {
+pub(in crate::commands) fn unlock(common: &Common, file: &Path, name: Option<&str>) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     checked_header(&mut settings, &cryptsetup, file, name, Activation::default())?;

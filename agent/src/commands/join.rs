@@ -1,0 +1,208 @@
+//! `keymesh-agent join`: writes the configuration, creates the agent's key, enrols the machine and formats its disk.
+//!
+//! Each step keeps what exists, so the command can be repeated after a failure, and for another disk.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use keymesh_agent::config::{self, Config, KeyName};
+use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::quorum::RootPin;
+use keymesh_agent::shell;
+use keymesh_agent::volume::read_token;
+use keymesh_client::atomic_file::AtomicFile;
+use keymesh_wire::ids::{KeyId, MeshId, TenantId};
+use keymesh_wire::request::Receipt;
+use keymesh_wire::text;
+use keymesh_wire::ticket::TicketFile;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::evidence::{self, EvidenceArgs};
+use super::failure::{Failure, Status};
+use super::identity;
+use super::options::{Common, WantedKey, size};
+use super::report::{CommandResult, Report, path, path_json};
+use super::settings::Settings;
+use super::volume::{format, opening};
+
+/// The version of the file that this program reads.
+const VERSION: u32 = 1;
+const MAX_BYTES: usize = 128 * 1024;
+
+/// The options of `keymesh-agent join`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The command writes /etc/keymesh/agent.toml, or the file in --config. It never overwrites data on a \
+                        disk, and can be repeated."
+)]
+pub struct Join {
+    /// Read this file, which `keymesh machine add` wrote
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Create an encrypted volume on this empty block device, or in this new file
+    #[arg(long, value_name = "PATH")]
+    disk: Option<PathBuf>,
+    /// Set the size of a new file, in bytes or with K, M, G
+    #[arg(long, default_value = "64M", value_parser = size, requires = "disk")]
+    size: u64,
+    /// Also show this kind of evidence, as with `enrol`; repeat it for more
+    #[arg(long, value_name = "KIND|FILE")]
+    evidence: Vec<String>,
+}
+
+/// The file that `keymesh machine add` writes.
+#[derive(Deserialize)]
+struct JoinFile {
+    /// The version of the format.
+    keymesh_join: u32,
+    mesh: MeshId,
+    tenant: TenantId,
+    nodes: Vec<String>,
+    instance: String,
+    /// Absent for a machine that only enrols.
+    key: Option<DiskKey>,
+    /// The launch ticket, as base64.
+    ticket: String,
+}
+
+#[derive(Deserialize)]
+struct DiskKey {
+    id: KeyId,
+    path: String,
+    /// The public hash of the root of a quorum key.
+    root_public: Option<RootPin>,
+}
+
+impl DiskKey {
+    fn wanted(&self) -> WantedKey {
+        let (key, root_public) = (KeyName::Id(self.id), self.root_public);
+        WantedKey { key, key_version: None, class: None, root_public, receipt: Receipt::default() }
+    }
+}
+
+pub fn run(common: &Common, join: Join) -> CommandResult {
+    let (file, ticket) = JoinFile::read(&join.file)?;
+    if join.disk.is_some() && file.key.is_none() {
+        let text = format!("{} names no key for a disk; ask for a file without --no-key", path(&join.file));
+        return Err(Failure::new(Status::Usage, text));
+    }
+    let cryptsetup = join.disk.as_ref().map(|_| Cryptsetup::find()).transpose()?;
+    let config = common.config.clone().unwrap_or_else(|| config::PATH.into());
+    configure(common, &config, &file)?;
+    if !Settings::read(common)?.identity_path().exists() {
+        identity::new(common)?;
+    }
+    let name = file.instance.strip_prefix("join:").map(str::to_owned);
+    let evidence = EvidenceArgs { evidence: join.evidence, join: name, ..EvidenceArgs::default() };
+    let why = |failure: Failure| {
+        let advice = format!("\nAn admin sees the reason with: keymesh why {}", shell::word(&file.instance));
+        if failure.status == Status::Refused { Failure { text: failure.text + &advice, ..failure } } else { failure }
+    };
+    let enrolled = identity::enrol_with(common, &evidence, || Ok(ticket)).map_err(why)?;
+    let (mut text, mut warnings) = (format!("{}\n  config       {}", enrolled.text, path(&config)), enrolled.warnings);
+    let mut json =
+        json!({"config": path_json(&config), "enrolment": enrolled.json, "key": file.key.as_ref().map(|key| key.id)});
+    if let (Some(disk), Some(cryptsetup), Some(key)) = (join.disk, cryptsetup, &file.key) {
+        let volume = match read_token(&cryptsetup, &disk) {
+            Ok((_, token)) if token.key == key.id => opening::unlock(common, &disk, None),
+            _ => format::format(common, &disk, &key.wanted(), join.size, false).map_err(without_overwrite),
+        };
+        let volume = volume.map_err(why).map_err(|failure| Failure {
+            text: format!("the machine is enrolled, but has no volume yet: {}", failure.text),
+            ..failure
+        })?;
+        let option =
+            common.config.iter().map(|config| format!(" --config {}", shell::path(config))).collect::<String>();
+        let open = format!("keymesh-agent{option} volume open --file {} data", shell::path(&disk));
+        text = format!("{text}\n{}\nTo open it as /dev/mapper/data: {open}", volume.text.trim_end());
+        json["volume"] = volume.json;
+        warnings.extend(volume.warnings);
+    }
+    warnings.dedup();
+    Ok(Report::new(text, json, warnings))
+}
+
+/// Replaces advice for `volume format` that does not apply to this command.
+fn without_overwrite(failure: Failure) -> Failure {
+    Failure {
+        text: failure.text.replace("pass --overwrite", "use `keymesh-agent volume format --overwrite`"),
+        ..failure
+    }
+}
+
+impl JoinFile {
+    fn read(file: &Path) -> Result<(Self, TicketFile), Failure> {
+        let wrong = |what: String| {
+            Failure::new(Status::Usage, format!("{} is not a file from `keymesh machine add`: {what}", path(file)))
+        };
+        let content = text::decode(&evidence::read_file(file, "join file", MAX_BYTES)?);
+        let content =
+            content.map_err(|_| wrong("it is not text; a launch ticket is for `enrol --ticket`".to_owned()))?;
+        if content.contains("\"keymesh_invitation\"") {
+            return Err(wrong("it is an invitation, for `keymesh join` or `keymesh node join`".to_owned()));
+        }
+        let mut read: Self = serde_json::from_str(&content).map_err(|error| wrong(error.to_string()))?;
+        if read.keymesh_join != VERSION {
+            return Err(wrong(format!("version is {}; this program reads version {VERSION}", read.keymesh_join)));
+        }
+        let ticket = TicketFile::read(std::mem::take(&mut read.ticket).into_bytes());
+        Ok((read, ticket.map_err(|error| wrong(format!("`ticket` is {error}")))?))
+    }
+
+    /// Returns a configuration without keys. It keeps the flags that later commands need, too.
+    fn configuration(&self, common: &Common) -> io::Result<String> {
+        let identity = common.identity.as_deref().map_or_else(|| Ok("agent.key".into()), std::path::absolute)?;
+        let optional = [("zone", common.zone.clone()), ("metadata", common.metadata.map(|at| at.to_string()))];
+        let optional =
+            optional.iter().filter_map(|(name, value)| Some(format!("{name} = {}\n", json!(value.as_ref()?))));
+        Ok(format!(
+            "version = {}\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {}\nidentity = {}\n{}",
+            config::VERSION,
+            self.mesh,
+            self.tenant,
+            json!(self.nodes),
+            path_json(&identity),
+            optional.collect::<String>()
+        ))
+    }
+}
+
+/// Writes the configuration, or adds the key to one of the same tenant.
+fn configure(common: &Common, config: &Path, file: &JoinFile) -> Result<(), Failure> {
+    let failed = |error| {
+        Failure::other(format!("cannot write {}: {error}; run this as root, or pass --config FILE", path(config)))
+    };
+    let before = match config.exists() {
+        true => text::read(config, MAX_BYTES).map_err(config::ConfigError::File)?,
+        false => file.configuration(common).map_err(failed)?,
+    };
+    let known = Config::parse(config, &before)?;
+    if (known.mesh, known.tenant) != (Some(file.mesh), Some(file.tenant)) {
+        let text = format!("{} is not for this mesh and tenant; move it away, or pass --config FILE", path(config));
+        return Err(Failure::new(Status::Refused, text));
+    }
+    // Volumes name their keys by id, so an entry from before a renaming does no harm.
+    let Some(key) = file.key.as_ref().filter(|key| !known.keys.contains_key(&key.path)) else {
+        return if config.exists() { Ok(()) } else { write(config, &before).map_err(failed) };
+    };
+    // `keys` is the only table, so it is at the end.
+    let title = if before.lines().any(|line| line.trim_start().starts_with("[keys]")) { "" } else { "\n[keys]\n" };
+    let after = format!("{}\n{title}{} = \"{}\"\n", before.trim_end(), json!(key.path), key.id);
+    Config::parse(config, &after)?;
+    write(config, &after).map_err(failed)
+}
+
+/// Replaces a configuration and keeps its mode. Everyone may read a new one, because a gateway does, and it has no secret.
+fn write(config: &Path, text: &str) -> io::Result<()> {
+    config.parent().map(fs::create_dir_all).transpose()?;
+    let target = config.canonicalize().unwrap_or_else(|_| config.to_owned());
+    let mode = fs::metadata(&target).map_or_else(|_| fs::Permissions::from_mode(0o644), |known| known.permissions());
+    let (draft, mut file) = AtomicFile::create(&target)?;
+    file.set_permissions(mode)?;
+    file.write_all(text.as_bytes())?;
+    draft.replace()
+}

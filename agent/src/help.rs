@@ -1,0 +1,80 @@
+//! The order of commands in `--help`, their examples, and the answers to commands that do not exist.
+
+use clap::Command;
+use keymesh_manual::guesses::Guesses;
+use keymesh_manual::help::{Group, by_use};
+
+const GROUPS: &[Group] = &[
+    ("Every day", &["join", "status", "volume open", "volume list"]),
+    ("Disks and keys", &["volume", "boot", "image", "key", "serve"]),
+    ("The steps of `join`", &["identity", "enrol"]),
+];
+
+pub const GUESSES: Guesses = Guesses {
+    meanings: &[
+        ("init, setup, register, login", "join"),
+        ("health, check, ping, test", "status"),
+        ("whoami, id", "identity show"),
+        ("list, ls, volumes, disks, disk", "volume list"),
+        ("mount, volume mount, decrypt", "volume open"),
+        ("run, start, daemon", "serve"),
+        ("version", "--version"),
+        ("encrypt, format, volume create, volume new, volume encrypt", "volume format --help"),
+        ("volume lock, volume unmount, volume umount", "volume close --help"),
+        ("volume test, volume check", "volume unlock --test --file PATH"),
+        ("volume resize", "volume grow"),
+        ("volume restore, volume recover", "volume header restore --help"),
+    ],
+    destructive: &["format", "encrypt-root", "close", "suspend", "remove", "restore", "rotate", "unload"],
+};
+
+/// The examples of each command, without the name of the program and the command.
+const EXAMPLES: &[(&str, &[&str])] = &[
+    ("join", &["db-1.join --disk /dev/disk/by-id/virtio-data", "db-1.join    # only enrol, for example for a service"]),
+    ("identity new", &[""]),
+    ("identity show", &[""]),
+    ("identity tpm", &["> rack-8.tpm"]),
+    ("enrol", &["--ticket launch.ticket", "--ticket launch.ticket --join rack-7    # without a cloud"]),
+    ("key get", &["db-1 --out-fd 1 | program-that-reads-a-key", "payments/disks/db-1 --to-keyring db"]),
+    ("key load", &["db-1 db --user postgres --limit 1h"]),
+    ("key unload", &["db --user postgres"]),
+    ("volume format", &["--file /dev/disk/by-id/virtio-data --key db-1", "--file data.img --size 1G --key db-1"]),
+    ("volume adopt", &["--file /dev/disk/by-id/virtio-data --key db-1"]),
+    ("volume encrypt-root", &["--key db-1", "--undo    # before the restart"]),
+    ("volume rotate", &["--file /dev/disk/by-id/virtio-data    # after `keymesh key rotate`"]),
+    ("volume recovery", &["--file /dev/disk/by-id/virtio-data --save recovery.txt"]),
+    ("volume header store", &["--file /dev/disk/by-id/virtio-data"]),
+    ("volume header restore", &["--file /dev/disk/by-id/virtio-data --key db-1"]),
+    ("volume header remove", &["--file /dev/disk/by-id/virtio-data"]),
+    ("volume list", &[""]),
+    ("volume status", &["", "--file data.img --check"]),
+    ("volume open", &["--file /dev/disk/by-id/virtio-data data    # then mount /dev/mapper/data"]),
+    ("volume close", &["data"]),
+    ("volume suspend", &["data"]),
+    ("volume resume", &["data"]),
+    ("volume grow", &["data", "--file data.img --size 2G"]),
+    ("volume unlock", &["--file data.img --test"]),
+    ("volume show", &["--file data.img"]),
+    ("image encrypt", &["debian.raw --key web --save recovery.txt"]),
+    ("boot install", &[""]),
+    ("boot status", &[""]),
+    ("boot remove", &[""]),
+    ("serve", &[""]),
+    ("status", &["", "--node 10.0.0.5:7401"]),
+    ("completions", &["bash > ~/.local/share/bash-completion/completions/keymesh-agent"]),
+];
+
+/// Adds the groups and the examples to the definition of the commands.
+pub fn with_help(program: Command) -> Command {
+    by_use(program.mut_subcommands(|command| with_examples(command, "")), GROUPS)
+}
+
+fn with_examples(command: Command, parent: &str) -> Command {
+    let path = format!("{parent}{}", command.get_name());
+    let command = command.mut_subcommands(|inner| with_examples(inner, &format!("{path} ")));
+    let Some((_, examples)) = EXAMPLES.iter().find(|(known, _)| *known == path) else { return command };
+    let lines = examples.iter().map(|example| format!("\n  keymesh-agent {path} {example}").trim_end().to_owned());
+    let notes = command.get_after_help().map(|notes| format!("\n\n{notes}")).unwrap_or_default();
+    let title = if examples.len() == 1 { "Example" } else { "Examples" };
+    command.after_help(format!("{title}:{}{notes}", lines.collect::<String>()))
+}
