@@ -1,8 +1,70 @@
-//! The text below the options of `--help`. Its sources have fixed line ends, but only whole paragraphs fit every terminal.
+//! The order of commands in `--help`, the text below the options, and the answers to commands that do not exist.
 
 use clap::Command;
+use keymesh_manual::guesses::Guesses;
+use keymesh_manual::help::Group;
 
-/// Joins the lines of each paragraph in the help of a command and its subcommands.
+pub const GROUPS: &[Group] = &[
+    (
+        "Every day",
+        &["status", "inbox", "approve", "why", "machine add", "revoke", "who", "invite", "node add", "backup"],
+    ),
+    ("Getting started", &["plan", "init", "node join", "join", "context", "console"]),
+    ("Machines and clients", &["machine", "client", "agent", "launcher", "ticket", "evidence"]),
+    ("Keys and policies", &["key", "keyring", "namespace", "rename", "policy", "approval"]),
+    ("People", &["person", "admin", "role", "pending", "endorse"]),
+    ("Emergencies and records", &["halt", "lift", "revocation", "audit", "report", "holder"]),
+    ("Nodes and tenants", &["mesh", "node", "run", "tenant", "root", "digest"]),
+];
+
+pub const GUESSES: Guesses = Guesses {
+    meanings: &[
+        ("health, check, doctor, ping, info, mesh status, mesh health, node status, node health, cluster", "status"),
+        ("todo, waiting, requests, proposals, proposal, approvals, pending list, approval pending", "inbox"),
+        ("accept, allow, confirm, sign, machine approve, pending approve, pending endorse, pending accept", "approve"),
+        ("explain, debug, diagnose, troubleshoot, machine explain, machine why, machine status", "why"),
+        ("log, logs, history, events, access, usage, audit list, audit show, audit log, audit search, key who", "who"),
+        ("add, enrol, enroll, register, machine create, machine new, machine register, machine join", "machine add"),
+        ("machine enrol, machine enroll, agent add, agent join, agent enrol, disk, volume, encrypt", "machine add"),
+        ("machines, instances, hosts, host, vm, agents, agent list, list machines", "machine list"),
+        ("machine show, machine info, machine get", "evidence facts MACHINE"),
+        ("undo, unrevoke, unsuspend, resume, machine restore, machine lift, machine resume, machine unrevoke", "lift"),
+        ("admin lift, admin resume, key lift, key restore, key undelete, key enable, person restore", "lift"),
+        ("user, user add, colleague, person add, person invite, person create, admin invite, admin create", "invite"),
+        ("whoami, me, config, context list, context get", "context show"),
+        ("login", "console login"),
+        ("users, people, admins, user list, admin list, person list, tenant status", "tenant show"),
+        ("nodes, node list, node ls, node show, list nodes, peers, members, zones, mesh list", "mesh show"),
+        ("node create, node new, node start, server, serve, start", "node join"),
+        ("setup, bootstrap, mesh create, mesh init, mesh new", "init"),
+        ("keys, list keys, list, ls, secrets", "key list"),
+        ("key add, key new, key generate", "key create"),
+        ("key get, key export, key read", "key show"),
+        ("policies, policy list, policy get", "policy show"),
+        ("policy add, policy create, policy apply, policy write", "policy set --help"),
+        ("launchers, launcher list, roles", "role list"),
+        ("role add, role assign, grant", "role grant --help"),
+        ("kubernetes, k8s, kmip, vault, tang, gateway, connect", "client add --help"),
+        ("snapshot, backup now, backup run, backup new", "backup"),
+        ("backup check", "backup verify"),
+        ("backup list, backup status, backup show", "status"),
+        // Those who really want to take something away read about it first.
+        ("delete, remove, rm, ban, block, machine delete, machine remove, machine rm", "revoke --help"),
+        ("user remove, user delete, person remove, person delete, admin delete, admin revoke", "revoke --help"),
+        ("key delete, key remove, key rm, key disable, key revoke", "key suspend --help"),
+        ("node delete, node rm, node revoke", "node remove --help"),
+        ("destroy", "key destroy --help"),
+        ("deny, reject", "approval deny --help"),
+        ("restore, recover", "backup restore --help"),
+    ],
+    destructive: &[
+        "deny", "displace", "distrust", "expire", "forget", "remove", "replace", "reshare", "restore", "revoke",
+        "rotate", "suspend", "withdraw", "lift", "recover", "archive", "unpack",
+    ],
+};
+
+/// Joins the lines of each paragraph in the help of a command and its subcommands. The sources have fixed line ends, but only
+/// whole paragraphs fit every terminal.
 pub fn with_whole_paragraphs(command: Command) -> Command {
     let help = command.get_after_help().map(|help| whole_paragraphs(&help.to_string()));
     let command = command.mut_subcommands(with_whole_paragraphs);

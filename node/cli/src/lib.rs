@@ -50,15 +50,14 @@ Exit status:
   5  any other error, such as a missing file
   6  a token rejected the PIN and could lock; do not repeat this automatically
 
-To create a mesh:
-  keymesh person new ann --out ann.key
-  keymesh mesh found --name demo --founder ann=ann.key --endorsements 1 --as ann.key \\
-      --out mesh.genesis
-  keymesh node init --dir n1 --genesis mesh.genesis --name n1 --zone aws/eu-west-1a \\
-      --mesh-listen 127.0.0.1:7400 --door-listen 127.0.0.1:7401
-  keymesh run --config n1/node.toml &
-  keymesh node admit n1/invite.json
-  keymesh status";
+From nothing to an encrypted disk:
+  keymesh init ann
+  keymesh node join mesh.genesis --name n1 --zone aws/eu-west-1a --listen 10.0.0.1   # on 3 nodes
+  keymesh node add n1/invite.json n2/invite.json n3/invite.json
+  keymesh tenant create acme
+  keymesh root create
+  keymesh machine add db-1
+  keymesh-agent join db-1.join --disk /dev/disk/by-id/virtio-data   # on the machine";
 
 /// Manage keys for encrypted volumes that no single party holds, and run nodes
 #[derive(Debug, Parser)]
@@ -98,7 +97,7 @@ pub fn main() -> ExitCode {
 
 /// Returns the definition of the command line, whose help fits every terminal.
 fn definition() -> clap::Command {
-    help::with_whole_paragraphs(Cli::command())
+    keymesh_manual::help::by_use(help::with_whole_paragraphs(Cli::command()), help::GROUPS)
 }
 
 fn parse_arguments() -> Result<Cli, clap::Error> {
@@ -111,7 +110,7 @@ fn parse_arguments() -> Result<Cli, clap::Error> {
 /// because scripts written for the first release rely on it.
 fn refuse(error: &clap::Error) -> ExitCode {
     let name = error.source().and_then(|source| source.downcast_ref::<NameError>());
-    let Some(name) = name else { error.exit() };
+    let Some(name) = name else { help::GUESSES.exit(definition(), error) };
     let name = CliError::from(name.clone());
     print_error(&name, std::env::args_os().any(|argument| argument == "--json"));
     name.exit_code()

@@ -50,6 +50,68 @@ fn every_command_has_a_description_and_an_example() {
     assert!(silent.is_empty(), "without explanation or example: {silent:?}");
 }
 
+/// Returns the commands that the answer to a wrong command suggests.
+fn suggested(line: &str) -> Vec<String> {
+    let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    let answer = help::GUESSES.explain(definition(), &parse(line).expect_err(line), &words);
+    let answer = answer.unwrap_or_else(|| panic!("`{line}` is a command"));
+    answer.lines().filter_map(|line| line.strip_prefix("  keymesh ")).map(str::to_owned).collect()
+}
+
+#[test]
+fn known_guesses_lead_to_harmless_commands_or_to_help() {
+    let program = definition();
+    for (guesses, meaning) in help::GUESSES.meanings {
+        let path: Vec<&str> = meaning.split(' ').take_while(|word| word.starts_with(char::is_lowercase)).collect();
+        let command = keymesh_manual::help::find(&program, &path.join(" ")).expect(meaning);
+        // These only add something, or give it back.
+        let adds = ["machine add", "invite", "lift"].contains(meaning);
+        assert!(adds || meaning.ends_with("--help") || help::GUESSES.is_harmless(command), "{meaning}");
+        for guess in guesses.split(", ") {
+            assert!(keymesh_manual::help::find(&program, guess).is_none(), "`{guess}` is a command");
+        }
+    }
+}
+
+#[test]
+fn wrong_guesses_get_the_right_command() {
+    for (guess, meant) in [
+        ("health", "status"),
+        ("--tenant acme node list", "mesh show"),
+        ("instance restore i-0abc", "lift"),
+        ("backup list", "status"),
+        ("audit list", "who"),
+        ("trust-report", "tenant trust-report"),
+        ("keyring lst", "keyring list"),
+        ("key delete web", "key suspend --help"),
+    ] {
+        assert_eq!(suggested(guess), [meant], "{guess}");
+    }
+    for guess in ["hatl", "revok", "key destory", "backup restor", "admin remov"] {
+        assert!(suggested(guess).iter().all(|meant| meant == "revocation"), "{guess}: {:?}", suggested(guess));
+    }
+}
+
+#[test]
+fn the_help_begins_with_the_everyday_commands() {
+    let help = definition().render_help().to_string();
+    let first = help.lines().skip_while(|line| *line != "Every day:").skip(1).take_while(|line| !line.is_empty());
+    assert_eq!(first.count(), 10, "{help}");
+}
+
+#[test]
+fn earlier_names_of_commands_and_flags_are_accepted() {
+    for line in [
+        "instance revoke --launched-by deploy --reason stolen",
+        "machine revoke --launcher deploy --reason stolen",
+        "machine forget --delay 30d",
+        "context set --key ann.key",
+        "backup --json create b --to ann.holder",
+    ] {
+        assert!(parse(line).is_ok(), "{line}");
+    }
+}
+
 #[test]
 fn unsuspend_lifts_a_suspension() {
     // Without these names, clap would advise to use `suspend`.

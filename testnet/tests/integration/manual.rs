@@ -14,15 +14,18 @@ keymesh() {
         echo "$BASHPID" > "${3%/*}.pid"
         exec keymesh "$@"
     fi
-    case "$1 ${2-}" in "node admit" | "backup activate") wait_for_doors "${@:3}" ;; esac
+    case "$1 ${2-}" in
+        "node join") exec keymesh "$@" ;;
+        "node add" | "node admit" | "backup activate") wait_for_doors "${@:3}" ;;
+    esac
     command keymesh --timeout=30s "$@"
 }
 keymesh-agent() { command keymesh-agent --wait=120 "$@"; }
 # Waits until the nodes with these invites accept connections.
 wait_for_doors() {
     for invite; do
-        door=$(sed -n 's/^door = "\(.*\):\(.*\)"/\1\/\2/p' "${invite%/*}/node.toml" | head -n 1)
         for _ in {1..180}; do
+            door=$(sed -n 's/^door = "\(.*\):\(.*\)"/\1\/\2/p' "${invite%/*}/node.toml" | head -n 1)
             if (: < "/dev/tcp/$door") 2>/dev/null; then break; fi
             sleep 1
         done

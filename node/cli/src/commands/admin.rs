@@ -16,7 +16,7 @@ use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::{author, equal_proposal, names};
+use crate::session::{author, equal_proposal, grantee, names};
 use crate::text::names::Names;
 use crate::text::output::{Output, list_words};
 
@@ -26,7 +26,7 @@ pub enum Command {
     /// Propose a new admin; takes effect once more than half of all admins have agreed
     #[command(after_help = "Example:\n  keymesh admin add carol=who_51f0… --tenant acme --as ann.key")]
     Add {
-        /// The person, as NAME=ID or NAME=KEYFILE
+        /// The person, as NAME=ID or NAME=KEYFILE; at a terminal also a known name
         #[arg(value_name = "NAME=ID")]
         person: String,
         /// Add the person even if an admin has the same name, for example with a new key for the same person
@@ -89,7 +89,7 @@ pub struct Place {
 pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     match &command {
         Command::Add { person, place, allow_same_name } => {
-            let person = names::person(person)?;
+            let person = grantee::find(env, person)?;
             let changes = open(env, place)?;
             if people(&changes).get(&person.principal).is_some_and(|known| known.person == person && !known.suspended) {
                 let what = format!("{} is an admin of {} already", person.name, name_of(&changes.held.document));
@@ -190,13 +190,15 @@ fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Resu
 
 /// Sends the statements, and warns if one lost key would now prevent changes of who the admins are.
 fn send(env: &Env, changes: ChangeSet, what: String, who: PrincipalId) -> Result<ChangeOutcome, CliError> {
-    let warning = Admins::of(people(&changes), role(&changes)).warning();
+    let role = role(&changes);
     let sent = if changes.held.document.mesh().is_some() {
         changes.send_everything(env)?
     } else {
         changes.send(env, NodeSelection::All)?
     };
-    Ok(changed(sent.report(), &what, who, warning))
+    // A new admin counts only once the change is final.
+    let admins = sent.held.document.mesh().map_or_else(|| &sent.held.tenant().admins, |mesh| &mesh.admins);
+    Ok(changed(sent.report(), &what, who, Admins::of(admins, role).warning()))
 }
 
 fn role(changes: &ChangeSet) -> Role {

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::KeyId;
 use serde::Serialize;
@@ -65,16 +66,9 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn configure(
-    env: &Env,
-    mut part: PartialTenant,
-    out: &Path,
-    metadata: Option<&str>,
-    keys: &[String],
-) -> Result<Output, CliError> {
+/// Returns the doors at which agents of a tenant request keys, as `ZONE=ADDRESS`.
+pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, CliError> {
     let mesh = env.mesh_document()?;
-    let keys: Vec<KeyId> = keys.iter().map(|key| part.find_key(key)).collect::<Result<_, _>>()?;
-    let tenant = part.tenant();
     let lessees = mesh.mesh().nodes.values().filter(|card| tenant.nodes.get(&card.node).is_some_and(|at| at.lessee));
     let lessees: Vec<&NodeCard> = lessees.collect();
     if !lessees.is_empty() && !lessees.iter().any(|card| card.is_reachable()) {
@@ -84,10 +78,22 @@ fn configure(
         ))
         .hint("place it on a node that accepts connections: keymesh tenant place NODE"));
     }
-    let nodes: Vec<String> = lessees
+    Ok(lessees
         .into_iter()
         .flat_map(|card| env.addresses.doors(card).into_iter().map(|door| format!("{}={door}", card.zone)))
-        .collect();
+        .collect())
+}
+
+fn configure(
+    env: &Env,
+    mut part: PartialTenant,
+    out: &Path,
+    metadata: Option<&str>,
+    keys: &[String],
+) -> Result<Output, CliError> {
+    let keys: Vec<KeyId> = keys.iter().map(|key| part.find_key(key)).collect::<Result<_, _>>()?;
+    let tenant = part.tenant();
+    let nodes = doors(env, tenant)?;
     let mut text = format!(
         "# An agent of tenant {}. No secret is in here; the agent's own key is in the identity file.\nversion = 1\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {}\n",
         tenant.name,

@@ -26,7 +26,7 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::ChangeSet;
 use crate::session::clock;
 use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
+use crate::session::env::{Door, Env};
 use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::{self, PartialTenant};
@@ -174,9 +174,16 @@ struct ApprovalOverview {
 
 impl ApprovalOverview {
     fn read(env: &Env, part: &mut PartialTenant) -> Result<Self, CliError> {
-        let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().tenant);
+        let overview = Self::query(env, part.tenant(), part.doors())?;
+        let requested = overview.waiting.iter().chain(&overview.received).map(|entry| entry.key);
+        part.load_ids(&requested.chain(overview.decisions.iter().map(|decision| decision.key)).collect())?;
+        Ok(overview)
+    }
+
+    fn query(env: &Env, state: &TenantState, doors: &[Door]) -> Result<Self, CliError> {
+        let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, state.tenant);
         let path = format!("/v1/documents/{}/approvals", DocumentId::from(tenant));
-        let answers = connect::query_all(part.doors(), |door| {
+        let answers = connect::query_all(doors, |door| {
             connect::open_session(env, door, mesh, &*signer, tenant)?.get_json::<PendingApprovals>(&path)
         });
         let (mut waiting, mut errors) = (BTreeMap::<(PrincipalId, KeyId), AwaitedEntry>::new(), Vec::new());
@@ -215,9 +222,9 @@ impl ApprovalOverview {
             }
         }
         if !answered {
-            let approvers = part.tenant().grants.iter().filter(|grant| grant.role == Role::Approver);
+            let approvers = state.grants.iter().filter(|grant| grant.role == Role::Approver);
             let approvers: BTreeSet<PrincipalId> = approvers.map(|grant| grant.principal).collect();
-            let approvers = principal_names(env, part.tenant()).sorted(&approvers);
+            let approvers = principal_names(env, state).sorted(&approvers);
             return Err(match errors.iter().all(|error| error.code() == Some(Code::Refused)) {
                 true => {
                     let what = "you do not have the role approver: only approvers see waiting machines";
@@ -231,8 +238,6 @@ impl ApprovalOverview {
             let shown = receipts.remove(of).unwrap_or_default();
             entry.receipt = shown.first().copied().filter(|_| shown.len() == 1);
         }
-        let keys = waiting.keys().map(|(_, key)| *key).chain(decisions.values().map(|decision| decision.key));
-        part.load_ids(&keys.collect())?;
         let mut decisions: Vec<DecisionEntry> = decisions.into_values().collect();
         decisions.sort_by_key(|decision| Reverse((decision.time, decision.statement)));
         let (received, waiting) = waiting.into_values().partition(|entry| entry.is_received(&received));
@@ -244,6 +249,23 @@ impl ApprovalOverview {
         let of = (request.agent, request.key);
         self.decisions.iter().filter(move |decision| (decision.agent, decision.key) == of)
     }
+}
+
+/// Returns true if a policy of the tenant may require approvals.
+pub fn is_required(tenant: &TenantState) -> bool {
+    tenant.policies.values().flatten().any(|head| head.text.contains("approvals"))
+}
+
+/// Returns the requests that lack approvals, and the nodes that did not answer, with the reasons.
+pub fn lacking(
+    env: &Env,
+    tenant: &TenantState,
+    doors: &[Door],
+) -> Result<(Vec<AwaitedEntry>, BTreeMap<String, String>), CliError> {
+    let ApprovalOverview { mut waiting, silent, .. } = ApprovalOverview::query(env, tenant, doors)?;
+    waiting.retain(|entry| entry.required.is_none_or(|required| entry.approvals < required));
+    waiting.retain(|entry| tenant.denial_of(&entry.agent, &entry.facts.instance).is_none());
+    Ok((waiting, silent))
 }
 
 fn list(env: &Env, part: &mut PartialTenant) -> Result<Output, CliError> {

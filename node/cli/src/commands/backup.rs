@@ -5,14 +5,31 @@ mod create;
 mod previous_nodes;
 mod restore;
 mod resubmit;
+mod routine;
 mod test;
 mod verify;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use crate::error::CliError;
 use crate::session::env::Env;
 use crate::text::output::Output;
+
+/// Arguments of `keymesh backup`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  keymesh backup
+  keymesh backup --out /mnt/backups --holder /media/safe/ann.holder-key
+
+The first backup creates a key that opens backups, in a directory next to the context. Move that key offline, and leave its
+card there. Without the key, the command cannot check the backup, and says so.")]
+pub struct Backup {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    routine: routine::Routine,
+}
 
 /// Manage backups.
 #[derive(Debug, Subcommand)]
@@ -72,7 +89,11 @@ name. Machines that these revoked after the backup then get keys again.")]
     Resubmit(resubmit::Resubmit),
 }
 
-pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, backup: Backup) -> Result<Output, CliError> {
+    let Some(command) = backup.command else { return routine::run(env, &backup.routine) };
+    if backup.routine.has_flags() {
+        return Err(CliError::usage("--out, --to and --holder belong after the subcommand"));
+    }
     match command {
         Command::Create(create) => create::run(env, &create),
         Command::Verify(verify) => verify::run(env, &verify),

@@ -31,9 +31,9 @@ pub enum Command {
     /// Save the mesh, the default key file and tenant, and the doors of nodes
     #[command(after_help = "\
 Examples:
-  keymesh context set --key ann.key --default-tenant acme
+  keymesh context set --key-file ann.key --default-tenant acme
   keymesh context set --mesh mesh_51f0… --door 10.0.0.5:7401
-  keymesh context set --invitation demo.json --key bob.key
+  keymesh context set --invitation demo.json --key-file bob.key
   keymesh context set --refresh        # read all nodes from the mesh's signed document
 
 Values without a flag do not change. Another mesh replaces nodes and tenants; the old context is kept in a copy.")]
@@ -43,7 +43,7 @@ Values without a flag do not change. Another mesh replaces nodes and tenants; th
 Example:
   keymesh context invite --out demo.json
 
-The other user runs `keymesh context set --invitation demo.json --key bob.key`. The file contains no secret and grants
+The other user runs `keymesh context set --invitation demo.json --key-file bob.key`. The file contains no secret and grants
 no rights; those come from the operators who founded the mesh or added the user.")]
     Invite {
         /// Write the invitation to FILE
@@ -65,7 +65,7 @@ pub struct Set {
     #[arg(long, value_name = "FILE", conflicts_with = "mesh")]
     invitation: Option<PathBuf>,
     /// Sign with this key file, unless --as names another
-    #[arg(long, value_name = "KEYFILE")]
+    #[arg(long = "key-file", alias = "key", value_name = "KEYFILE")]
     key: Option<PathBuf>,
     /// Use this tenant, unless --tenant names another
     #[arg(long, value_name = "NAME|ID")]
@@ -103,7 +103,7 @@ impl Set {
 pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
     match command {
         Command::Set(set) => remember(env, set),
-        Command::Invite { out } => invitation::write(env, &out),
+        Command::Invite { out } => invitation::write(env, &out, None),
         Command::Show => Ok(Output::of(&ContextReport::of(env, Vec::new()), Detail::Summary)),
     }
 }
@@ -212,7 +212,7 @@ fn unused(env: &Env, set: &Set) -> Vec<String> {
         return Vec::new();
     }
     let given = [
-        (env.key_flag().is_some() && set.key.is_none(), "--as", "--key"),
+        (env.key_flag().is_some() && set.key.is_none(), "--as", "--key-file"),
         (env.tenant_flag().is_some() && set.default_tenant.is_none(), "--tenant", "--default-tenant"),
         (env.has_node_flag() && set.doors.is_empty(), "--node", "--door"),
     ];

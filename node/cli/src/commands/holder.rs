@@ -53,7 +53,7 @@ An admin who received a card compares the fingerprint with its holder, for examp
         #[arg(value_name = "CARD")]
         card: PathBuf,
         /// Check the key in this file, or - for standard input
-        #[arg(long, visible_alias = "key", value_name = "FILE")]
+        #[arg(long, alias = "key", value_name = "FILE")]
         holder: Option<PathBuf>,
         /// Ask for the written key and check it
         #[arg(long, conflicts_with = "holder")]

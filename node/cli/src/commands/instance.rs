@@ -1,7 +1,9 @@
-//! `keymesh instance`: lists the instances with their agents, and revokes and accepts them.
+//! `keymesh machine`, also called `keymesh instance`: adds, lists, revokes and accepts machines.
 
+mod add;
 mod forget;
 pub mod fork;
+pub mod permits;
 
 use clap::Subcommand;
 use keymesh_wire::entries::InstanceQuery;
@@ -21,18 +23,20 @@ use crate::text::view::Detail;
 /// Manage instances.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Add a machine, with a key for its disk
+    Add(add::Add),
     /// List instances with their agent's key and the facts that custodians verified
     #[command(after_help = "\
 Examples:
-  keymesh instance list --tenant acme
-  keymesh instance list --limit 100               # the first hundred by id; the output shows how to continue")]
+  keymesh machine list --tenant acme
+  keymesh machine list --limit 100               # the first hundred by id; the output shows how to continue")]
     List(PageArgs),
     /// Revoke an instance, whatever key it uses, until the revocation is lifted
     #[command(after_help = "\
 Examples:
-  keymesh instance revoke i-0abc0abc0abc0abc0 --reason \"image compromised\" --as ann.key
-  keymesh instance revoke aws:123456789012:i-0abc0abc0abc0abc0 --reason \"never enrolled\" --yes
-  keymesh instance revoke --launched-by deploy --reason \"launcher's key copied\"      # all that it launched
+  keymesh machine revoke i-0abc0abc0abc0abc0 --reason \"image compromised\" --as ann.key
+  keymesh machine revoke aws:123456789012:i-0abc0abc0abc0abc0 --reason \"never enrolled\" --yes
+  keymesh machine revoke --launcher deploy --reason \"launcher's key copied\"      # all that it launched
 
 One admin is enough. The revocation is effective once enough custodians have it: see `keymesh revocation status`.")]
     Revoke {
@@ -40,7 +44,7 @@ One admin is enough. The revocation is effective once enough custodians have it:
         #[arg(required_unless_present = "launched_by")]
         instance: Option<String>,
         /// Revoke all machines that enrolled with tickets of this launcher
-        #[arg(long, value_name = "NAME", conflicts_with = "instance")]
+        #[arg(long = "launcher", alias = "launched-by", value_name = "NAME", conflicts_with = "instance")]
         launched_by: Option<String>,
         /// Record this reason, for operators
         #[arg(long)]
@@ -51,8 +55,8 @@ One admin is enough. The revocation is effective once enough custodians have it:
     /// Accept a machine after two machines used its key, or before you restore it to an earlier state
     #[command(after_help = "\
 Examples:
-  keymesh instance list                              # shows which are held
-  keymesh instance accept i-0abc0abc0abc0abc0 --as ann.key
+  keymesh machine list                              # shows which are held
+  keymesh machine accept i-0abc0abc0abc0abc0 --as ann.key
 
 Before you restore a snapshot, stop the machine and run this, so that it gets its keys again without an alarm.")]
     Accept {
@@ -64,14 +68,14 @@ Before you restore a snapshot, stop the machine and run this, so that it gets it
     /// Propose to remove revoked instances from lists and from the memory of nodes
     #[command(after_help = "\
 Examples:
-  keymesh instance forget i-0abc0abc0abc0abc0 --as ann.key
-  keymesh instance forget --after 30d --as ann.key       # from now on, automatically
-  keymesh instance forget --after never --as ann.key
+  keymesh machine forget i-0abc0abc0abc0abc0 --as ann.key
+  keymesh machine forget --delay 30d --as ann.key       # from now on, automatically
+  keymesh machine forget --delay never --as ann.key
 
 Forgotten instances still get no keys and cannot enrol again. If their revocation is lifted, they are back in the lists.")]
     Forget(forget::Forget),
     /// Refuse both machines that used the same key
-    #[command(after_help = "Example:\n  keymesh instance reject i-0abc0abc0abc0abc0 --as ann.key")]
+    #[command(after_help = "Example:\n  keymesh machine reject i-0abc0abc0abc0abc0 --as ann.key")]
     Reject {
         /// The instance, as in `revoke`
         instance: String,
@@ -81,8 +85,9 @@ Forgotten instances still get no keys and cannot enrol again. If their revocatio
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
     match command {
+        Command::Add(add) => add::run(env, &add),
         Command::List(page) => partial_tenant::with(env, NodeSelection::All, |part| list(env, part, &page)),
         Command::Revoke { instance: Some(instance), reason, consent, .. } => {
             revocation::instance(env, &instance, &reason, consent)

@@ -1,6 +1,6 @@
 //! The commands: one file for each noun, with its arguments and what it does.
 //!
-//! A new command needs its own file and three lines here: its module, its variant of [`Command`], and its arm in [`run`].
+//! A new command needs its own file and three lines here: its module, its variant of [`Command`], and its arm in [`run_in`].
 
 pub mod admin;
 pub mod agent;
@@ -10,6 +10,7 @@ pub mod backup;
 pub mod client;
 pub mod console;
 pub mod context;
+pub mod everyday;
 pub mod evidence;
 pub mod halt;
 pub mod holder;
@@ -50,9 +51,32 @@ use crate::text::output::Output;
 /// A command with its arguments.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Plan a mesh: nodes, custodians, commands, and the failures that it survives
+    /// Create your key and a new mesh
+    Init(everyday::init::Init),
+    /// Show what waits for your decision
+    #[command(after_help = "\
+Example:
+  keymesh inbox
+
+It shows the proposals of the mesh and of all your tenants, and the machines of the selected tenant.")]
+    Inbox,
+    /// Approve a machine that waits for a key, or a change by another admin
+    Approve(everyday::approve::Approve),
+    /// Explain why a machine gets no key
+    Why(everyday::why::Why),
+    /// Show which machine got which key
+    Who(everyday::who::Who),
+    /// End the access of a machine or person
+    Revoke(everyday::revoke::Revoke),
+    /// Undo a revocation or suspension, or the destruction of a key
+    Lift(everyday::lift::Lift),
+    /// Invite a colleague
+    Invite(everyday::invite::Invite),
+    /// Accept an invitation, on the colleague's computer
+    Join(everyday::invite::Join),
+    /// Plan nodes and custodians, and see which failures they survive
     Plan(plan::Wanted),
-    /// Create key files of admins and users, show what a person did, and end all rights of a person
+    /// Create key files, and show the rights and history of a person
     #[command(subcommand)]
     Person(person::Command),
     /// Found a mesh and show it
@@ -61,9 +85,9 @@ pub enum Command {
     /// Set up, admit and remove nodes
     #[command(subcommand)]
     Node(node::Command),
-    /// List proposals that need endorsements, and withdraw your own
+    /// Show all details of proposals, and withdraw your own
     Pending(pending::Proposals),
-    /// Endorse proposals of other admins
+    /// Endorse proposals by id, without the questions of `approve`
     #[command(after_help = "\
 Examples:
   keymesh endorse stm_51f0a2c4 --as bob.key
@@ -78,10 +102,10 @@ Examples:
         #[command(flatten)]
         consent: confirm::Consent,
     },
-    /// Add, remove, suspend and restore admins of a tenant or operators of the mesh
+    /// Manage the admins of a tenant and the operators of the mesh
     #[command(subcommand)]
     Admin(admin::Command),
-    /// Create tenants, place them on nodes, and report who could open their keys
+    /// Create and place tenants, and show who could open their keys
     #[command(subcommand)]
     Tenant(tenant::Command),
     /// Create, change, replace and recover a tenant's threshold root
@@ -113,16 +137,16 @@ Examples:
     /// Trust certificates that sign instance identity documents
     #[command(subcommand)]
     Evidence(evidence::Command),
-    /// List and revoke instances
-    #[command(subcommand)]
+    /// Add, list and revoke machines, also called instances
+    #[command(subcommand, name = "machine", visible_alias = "instance")]
     Instance(instance::Command),
     /// Configure agents and revoke their keys
     #[command(subcommand)]
     Agent(agent::Command),
-    /// Register programs that use keys through gateways, such as Kubernetes, KMIP and Vault clients, and revoke them
+    /// Connect Kubernetes, KMIP, Vault, Tang and AWS KMS clients
     #[command(subcommand)]
     Client(client::Command),
-    /// Approve releases for which a policy requires approval
+    /// Deny requests for keys, or approve them for longer
     #[command(subcommand)]
     Approval(approval::Command),
     /// Show the status of revocations, and lift them
@@ -130,20 +154,18 @@ Examples:
     Revocation(revocation::Command),
     /// Halt key releases in an emergency, and lift halts
     Halt(halt::Halt),
-    /// Show all nodes: connections, leases, digests, lag and warnings
+    /// Show whether all is well, and whether anything waits
     Status(status::Show),
     /// Compare the documents of all nodes by digest
     Digest(status::Compare),
-    /// Search the audit logs of all nodes by instance, key or tenant; export, verify and archive them
+    /// Search, export, verify and archive the audit logs
     Audit(audit::Audit),
-    /// Report who could open volumes, which keys instances received, unused and destroyed keys, unusual releases,
-    /// and changes
+    /// Report access, unused keys, unusual releases and changes
     #[command(subcommand)]
     Report(report::Command),
-    /// Back up the mesh and tenants, check backups, and continue on new nodes after a loss
-    #[command(subcommand)]
-    Backup(backup::Command),
-    /// Create keys for recovery holders, who can restore backups and roots, and answer requests to them
+    /// Back up the mesh and your tenants and check the backup; or restore one
+    Backup(backup::Backup),
+    /// Create and use the offline keys that open backups and roots
     #[command(subcommand)]
     Holder(holder::Command),
     /// Sign in to the web console of a node
@@ -157,16 +179,20 @@ Examples:
     /// Show the version of this program and of its formats
     #[command(after_help = "Examples:\n  keymesh version\n  keymesh version --json")]
     Version,
-    /// Print the script with which a shell completes commands and options
+    /// Print the script with which a shell completes commands and names
     #[command(after_help = "\
 Example:
   keymesh completions bash > ~/.local/share/bash-completion/completions/keymesh
 
-The packages install this for bash, zsh and fish.")]
+The packages install this for bash, zsh and fish. These shells also complete nodes, and keys and machines unless your key
+needs a passphrase.")]
     Completions {
         /// Complete commands in this shell
         shell: Shell,
     },
+    /// Print the names that fit the last word, for completion scripts
+    #[command(hide = true, after_help = "Example:\n  keymesh complete -- key show web")]
+    Complete { words: Vec<String> },
     /// Write the man pages and completions that packages contain
     #[command(hide = true, after_help = "Example:\n  keymesh man target/manual")]
     Man {
@@ -193,14 +219,34 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
     if let Command::Person(command) = command {
         return person::run(flags, command);
     }
+    if let Command::Complete { words } = &command {
+        return manual::complete(flags, words);
+    }
     let env = &mut Env::new(flags)?;
-    let done = match command {
+    let done = run_in(env, command);
+    env.save_new_doors();
+    done.map_err(|error| right::explained(env, error))
+}
+
+/// Runs a command that needs the context.
+fn run_in(env: &mut Env, command: Command) -> Result<Output, CliError> {
+    match command {
         Command::Run(_)
         | Command::Plan(_)
         | Command::Version
         | Command::Completions { .. }
+        | Command::Complete { .. }
         | Command::Man { .. }
-        | Command::Person(_) => unreachable!("done above"),
+        | Command::Person(_) => unreachable!("these need no context"),
+        Command::Init(init) => everyday::init::run(env, &init),
+        Command::Inbox => everyday::inbox::run(env),
+        Command::Approve(approve) => everyday::approve::run(env, &approve),
+        Command::Why(why) => everyday::why::run(env, &why),
+        Command::Who(who) => everyday::who::run(env, &who),
+        Command::Revoke(revoke) => everyday::revoke::run(env, &revoke),
+        Command::Lift(lift) => everyday::lift::run(env, &lift),
+        Command::Invite(invite) => everyday::invite::invite(env, &invite),
+        Command::Join(join) => everyday::invite::join(env, &join),
         Command::Mesh(command) => mesh::run(env, command),
         Command::Node(command) => node::run(env, command),
         Command::Pending(proposals) => pending::run(env, &proposals),
@@ -231,9 +277,7 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
         Command::Holder(command) => holder::run(env, command),
         Command::Console(command) => console::run(env, command),
         Command::Context(command) => context::run(env, command),
-    };
-    env.save_new_doors();
-    done.map_err(|error| right::explained(env, error))
+    }
 }
 
 #[cfg(test)]
@@ -246,9 +290,9 @@ mod tests {
         let nouns: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
         assert_eq!(
             nouns.join(" "),
-            "plan person mesh node pending endorse admin tenant root namespace keyring key rename policy launcher role ticket \
-             evidence instance agent client approval revocation halt status digest audit report backup holder console \
-             context run version completions man"
+            "init inbox approve why who revoke lift invite join plan person mesh node pending endorse admin tenant root namespace \
+             keyring key rename policy launcher role ticket evidence machine agent client approval revocation halt status digest \
+             audit report backup holder console context run version completions complete man"
         );
     }
 }

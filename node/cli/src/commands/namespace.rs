@@ -241,6 +241,10 @@ fn neighbour(tenant: &TenantState, object: Named, name: &str) -> Option<String> 
 }
 
 fn object(part: &mut PartialTenant, text: &str) -> Result<Named, CliError> {
+    // A whole path wins over the names of keys and keyrings.
+    if let (false, Ok(id)) = (text.contains('/'), names::namespace_at(part.tenant(), text)) {
+        return Ok(Named::Namespace(id));
+    }
     let key = match part.find_key(text) {
         Err(error @ CliError { kind: ErrorKind::Disagree | ErrorKind::StoppedAnswering, .. }) => return Err(error),
         found => found,

@@ -4,6 +4,7 @@
 //! sent to the nodes of the mesh *and* directly to each invited node, together with the whole mesh document. The first
 //! nodes of a mesh learn of each other this way. Later ones also get a proof of the mesh's first block.
 
+mod add;
 pub mod can_restart;
 mod endorse;
 mod first_block;
@@ -44,6 +45,7 @@ use crate::commands::context::{remember_card, saved_nodes};
 use crate::error::CliError;
 use crate::report::founders::missing_signatures;
 use crate::report::nodes::{AdmittedNodes, NewNode, NodeInvite};
+use crate::report::outcome::ChangeOutcome;
 use crate::session::change_set::ChangeSet;
 use crate::session::confirm::{Consent, is_asked};
 use crate::session::connect;
@@ -60,6 +62,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Manage nodes.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Set up and start a node on this machine
+    Join(add::Join),
+    /// Add nodes to the mesh and to your tenant
+    Add(add::Add),
     /// Set up a node's directory: configuration, key, genesis, and the invite for the operators who admit it
     #[command(after_help = "\
 Example:
@@ -200,6 +206,24 @@ pub struct InitArgs {
 }
 
 impl InitArgs {
+    /// Returns the arguments of a node that others reach where it listens.
+    fn plain(dir: PathBuf, name: String, zone: Zone, listen: Addresses) -> Self {
+        Self {
+            dir,
+            genesis: None,
+            name,
+            zone,
+            mesh_listen: listen.mesh,
+            door_listen: listen.door,
+            mesh_advertise: None,
+            door_advertise: None,
+            unreachable: false,
+            hints: Vec::new(),
+            protect_with: None,
+            secret: SecretArgs::default(),
+        }
+    }
+
     /// Returns the protection of the key. Offers one to a user who did not choose it.
     pub fn protection(&self, env: &Env) -> Result<Option<NewProtection>, CliError> {
         match self.protect_with {
@@ -270,7 +294,9 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
                 init.genesis.as_ref().ok_or_else(|| CliError::usage("pass the mesh's genesis with --genesis FILE"))?;
             Ok(Output::of(&set_up(&init, &read_genesis(genesis)?, || init.protection(env))?, Detail::Summary))
         }
-        Command::Admit { invites } => admit(env, &invites),
+        Command::Join(join) => add::join(env, join),
+        Command::Add(add) => add::add(env, &add),
+        Command::Admit { invites } => Ok(admit(env, &invites)?.output()),
         Command::Reconnect => reconnect::run(env),
         Command::Invite { config, out, passphrase } => rewrite_invite(&config, &out, &passphrase),
         Command::Protect(protect) => protect::run(env, &protect),
@@ -446,7 +472,7 @@ pub fn ensure_distinct(cards: &[NodeCard]) -> Result<(), CliError> {
     Ok(())
 }
 
-fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<Output, CliError> {
+fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, CliError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
     let invited = invites.iter().map(|path| read_invite(path, mesh)).collect::<Result<Vec<_>, _>>()?;
     let cards: Vec<NodeCard> = invited.iter().map(|node| node.card.clone()).collect();
@@ -502,7 +528,7 @@ fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<Output, CliError> {
     let warnings: Vec<String> = unverified.iter().map(warning).collect();
     let unsigned = missing_signatures(&sent.held.document).filter(|_| sent.is_effective());
     let outcome = sent.outcome(what).facts(AdmittedNodes { nodes: &cards, unverified });
-    Ok(outcome.lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).lines(unsigned).output())
+    Ok(outcome.lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).lines(unsigned))
 }
 
 fn unverified_warning(name: &str, why: &str, is_reachable: bool) -> String {

@@ -16,7 +16,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::commands::impact;
+use crate::commands::{approval, impact};
 use crate::error::{CliError, ErrorKind};
 use crate::report::outcome::{SentReport, StatementStatus};
 use crate::report::pending::{PendingList, PendingProposal, lost_right_words};
@@ -76,10 +76,14 @@ fn list(env: &Env) -> Result<Output, CliError> {
     if let Some(error) = places.no_key.take_if(|_| proposals.is_empty()) {
         return Err(error);
     }
-    Ok(Output::of(&PendingList { pending: proposals, unread: places.gaps() }, Detail::Summary))
+    let mut output = Output::of(&PendingList { pending: proposals, unread: places.gaps() }, Detail::Summary);
+    if places.read.iter().filter_map(|place| place.document().tenant()).any(approval::is_required) {
+        output.text.push_str("\nmachines that wait for approval are not proposals; see `keymesh inbox`");
+    }
+    Ok(output)
 }
 
-fn proposal(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingProposal {
+pub fn proposal(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingProposal {
     let (document, names, id) = (place.document(), &place.names, pending.statement);
     let details = details(document, &id, Some(mesh), names);
     let agreed = pending.persons.iter().map(|person| match *person == pending.author {

@@ -86,19 +86,7 @@ Copies of the old file still work without a passphrase. Versions up to 0.1.0 can
 /// Runs the subcommand.
 pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
     match command {
-        Command::New { name, out, passphrase } => {
-            let identity = Identity::generate(&mut keymesh_client::system::randomness());
-            if passphrase {
-                expect_no_other(&out, identity.principal())?;
-                let (private, public) = signer::protect(&identity, &printable(&name))?;
-                keyfile::create_with(&out, private.expose_secret())?;
-                write_public(&out, &public)?;
-            } else {
-                keyfile::create(&out, KeyKind::Person, &identity)?;
-            }
-            let report = NewKey { name, principal: identity.principal(), file: path_text(&out) };
-            Ok(Output::of(&report, Detail::Summary))
-        }
+        Command::New { name, out, passphrase } => create(name, &out, passphrase),
         Command::Show { file, rights } => match signer::whose(&file) {
             Ok((kind, id)) => {
                 let key = KeyFile { principal: id, kind: kind.to_string(), file: path_text(&file) };
@@ -118,6 +106,20 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
         Command::Revoke(revoke) => with_mesh(flags, |env| revoke::run(env, &revoke)),
         Command::Protect { file } => protect(&file),
     }
+}
+
+/// Creates a key file, with a passphrase or without.
+pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, CliError> {
+    let identity = Identity::generate(&mut keymesh_client::system::randomness());
+    if passphrase {
+        expect_no_other(out, identity.principal())?;
+        let (private, public) = signer::protect(&identity, &printable(&name))?;
+        keyfile::create_with(out, private.expose_secret())?;
+        write_public(out, &public)?;
+    } else {
+        keyfile::create(out, KeyKind::Person, &identity)?;
+    }
+    Ok(Output::of(&NewKey { name, principal: identity.principal(), file: path_text(out) }, Detail::Summary))
 }
 
 /// Runs a command that needs the mesh, unlike those for key files.

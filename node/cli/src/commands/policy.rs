@@ -8,10 +8,11 @@ mod evaluation_context;
 mod explain;
 mod history;
 mod preview;
+pub mod prospect;
 mod record_file;
 mod render;
 mod replay;
-mod requests;
+pub mod requests;
 mod show;
 mod test;
 

@@ -39,6 +39,9 @@ use crate::text::output::{Output, count, list_words, printable};
 use crate::text::view::Detail;
 use crate::text::words::subject_words;
 
+/// The status of a revocation that was just sent.
+pub const PENDING: &str = "pending until enough custodians have it: keymesh revocation status";
+
 /// Manage revocations.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -149,10 +152,7 @@ fn launched_words(machines: usize, launcher: &str) -> String {
 /// a revocation is effective depends on the custodians.
 fn stored(sent: SentReport, what: &str, notes: &[String]) -> ChangeOutcome {
     let nodes = list_words(&sent.accepted_by);
-    ChangeOutcome::with_own_status(sent, what)
-        .line(format!("  stored by {nodes}; pending until enough custodians have it: keymesh revocation status"))
-        .lines(notes)
-        .unreached()
+    ChangeOutcome::with_own_status(sent, what).line(format!("  stored by {nodes}; {PENDING}")).lines(notes).unreached()
 }
 
 /// Revokes an instance.

@@ -18,7 +18,7 @@ use crate::session::env::Env;
 use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules};
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::right::FROM_ADMINS;
-use crate::session::{clock, names};
+use crate::session::{clock, grantee, names};
 use crate::text::Render;
 use crate::text::names::{Names, scope_path};
 use crate::text::natural_order::natural_key;
@@ -41,7 +41,7 @@ Examples:
 A delegator can assign roles without endorsements, but only those that they have in the same scope themselves. These
 roles end with the delegator's own. Approvals by a delegator and by those who got the role from them count as one.")]
     Grant {
-        /// Person or program, as NAME=ID or NAME=KEYFILE
+        /// Person or program, as NAME=ID or NAME=KEYFILE; at a terminal also a known name
         #[arg(value_name = "NAME=ID")]
         who: String,
         /// Roles to assign
@@ -77,7 +77,7 @@ pub enum LauncherCommand {
     /// Propose to register a launcher; its tickets let instances enrol, and policies refer to it by name
     #[command(after_help = "Example:\n  keymesh launcher add deploy=deploy.key --as ann.key")]
     Add {
-        /// Launcher, as NAME=ID or NAME=KEYFILE
+        /// Launcher, as NAME=ID or NAME=KEYFILE; at a terminal also a known name
         #[arg(value_name = "NAME=ID")]
         who: String,
         #[command(flatten)]
@@ -170,7 +170,7 @@ fn of(words: Vec<RoleWord>) -> Vec<Role> {
 }
 
 fn grant(env: &Env, who: &str, roles: &[Role], place: &Place, until: Option<TimeInput>) -> Result<Output, CliError> {
-    let person = names::person(who)?;
+    let person = grantee::find(env, who)?;
     let until = until.map(|until| clock::ahead(env, "--until", until)).transpose()?;
     partial_tenant::with(env, NodeSelection::First, |part| grant_to(env, part, &person, roles, place, until))
 }
@@ -188,7 +188,7 @@ fn grant_to(
     let scope = names::scope(tenant, &place.scope)?;
     let signer = changes.signer.principal();
     let new = NewRoles { principal: person.principal, name: person.name.clone(), scope, roles: roles.to_vec(), until };
-    let body = if tenant.is_at_level_3() { assignment(tenant, signer, new)? } else { older(env, tenant, signer, new)? };
+    let body = statement(env, tenant, signer, new)?;
     changes.add(env, &body)?;
     let mut notes = Vec::new();
     notes.extend(namesake(changes.held.tenant(), person, roles).map(|other| same_name(person, roles, other)));
@@ -215,6 +215,11 @@ fn grant_to(
         ..RoleChange::new(person.principal, roles, scope)
     };
     Ok(sent.outcome(text).facts(change).output())
+}
+
+/// Returns the statement that assigns roles, in a form that all nodes of the tenant support.
+pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, CliError> {
+    if tenant.is_at_level_3() { assignment(tenant, signer, new) } else { older(env, tenant, signer, new) }
 }
 
 /// Returns the statement that assigns roles.

@@ -13,6 +13,7 @@ use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 use keymesh_wire::time::WallTime;
 
+use super::everyday::waiting::Waiting;
 use crate::error::CliError;
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, recovery_sets};
@@ -77,6 +78,7 @@ pub fn run(env: &Env, show: &Show) -> Result<Output, CliError> {
     }
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let releases = reports::releases(&nodes, &places, &read, &found);
+    let waiting = Waiting::read(env, held, &tenants.read);
     let report = MeshStatus {
         mesh: env.mesh()?,
         warnings: conditions.iter().map(ConditionReport::line).collect(),
@@ -92,7 +94,7 @@ pub fn run(env: &Env, show: &Show) -> Result<Output, CliError> {
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok(Output::of(&report, Detail::all_if(show.all)))
+    Ok(waiting.added_to(Output::of(&report, Detail::all_if(show.all))))
 }
 
 /// Returns the names of the nodes in the mesh and in the user's context.

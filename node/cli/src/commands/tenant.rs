@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use keymesh_mesh::state::{Document, MeshState};
-use keymesh_wire::body::{Body, EditOp, NodeCard, Placement, TenantGenesis};
+use keymesh_wire::body::{Body, EditOp, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
 use keymesh_wire::name::new_name;
 use keymesh_wire::statement::CheckedStatement;
@@ -39,6 +39,7 @@ pub enum Command {
     /// Create a tenant: its admins, and the nodes that may store its data
     #[command(after_help = "\
 Examples:
+  keymesh tenant create acme        # on all nodes, with you as its only admin
   keymesh tenant create acme --admin ann=ann.key --admin bob=who_51f0… --endorsements 2 --nodes n1 n2 n3 n4 n5 --as ann.key
   keymesh tenant create small --admin ann=ann.key --endorsements 1 --zones aws/eu-west-1a gcp/europe-west1-b --as ann.key
   keymesh tenant create bank --admin ann=ann.key --endorsements 1 --nodes b1 b2 c1 c2 c3 --own c1 c2 c3 --as ann.key
@@ -145,17 +146,17 @@ pub struct Create {
     /// Name of the tenant
     #[arg(value_parser = new_name)]
     name: String,
-    /// Add an admin, as NAME=ID or NAME=KEYFILE; repeatable; the signer must be one of them
-    #[arg(long = "admin", value_name = "NAME=ID", required = true)]
+    /// Add an admin, as NAME=ID or NAME=KEYFILE; repeatable; the signer must be one of them [default: you, if you are an operator]
+    #[arg(long = "admin", value_name = "NAME=ID", requires_all = ["endorsements", "place"])]
     admins: Vec<String>,
     /// Require this many admins for a guarded change, including the proposer
     #[arg(long, value_name = "M")]
-    endorsements: u8,
-    /// Store its data on these nodes, by name or id
-    #[arg(long, num_args = 1.., value_name = "NODE", required_unless_present = "zones")]
+    endorsements: Option<u8>,
+    /// Store its data on these nodes, by name or id [default without --admin: all]
+    #[arg(long, num_args = 1.., value_name = "NODE", group = "place")]
     nodes: Vec<String>,
     /// Store its data on all nodes in these zones
-    #[arg(long, num_args = 1.., value_name = "ZONE", conflicts_with = "nodes")]
+    #[arg(long, num_args = 1.., value_name = "ZONE", group = "place")]
     zones: Vec<String>,
     /// Let only these nodes lease keyrings and release keys [default: all]
     #[arg(long = "lessee-only", num_args = 1.., value_name = "NODE")]
@@ -300,7 +301,9 @@ pub fn placement(card: &NodeCard, lessee: bool) -> Placement {
 
 /// Returns the nodes on which a tenant is to be placed, with their placements.
 fn placements(mesh: &MeshState, create: &Create) -> Result<Vec<(NodeCard, Placement)>, CliError> {
-    let cards: Vec<&NodeCard> = if create.zones.is_empty() {
+    let cards: Vec<&NodeCard> = if create.zones.is_empty() && create.nodes.is_empty() {
+        mesh.nodes.values().collect()
+    } else if create.zones.is_empty() {
         names::nodes(mesh, &create.nodes)?
     } else {
         if let Some(empty) = create.zones.iter().find(|zone| !mesh.nodes.values().any(|card| card.zone == **zone)) {
@@ -330,9 +333,19 @@ fn placements(mesh: &MeshState, create: &Create) -> Result<Vec<(NodeCard, Placem
     Ok(cards.iter().map(placed).collect())
 }
 
+/// Returns the user under the name that the mesh knows.
+fn own_person(env: &Env) -> Result<Person, CliError> {
+    let operator = env.mesh_document()?.mesh().admins.get(&env.signer()?.principal());
+    operator.map(|operator| operator.person.clone()).ok_or_else(|| {
+        CliError::usage("you are not an operator, so the mesh has no name for you")
+            .hint("pass --admin NAME=KEYFILE, --endorsements and --nodes")
+    })
+}
+
 fn begin(env: &mut Env, create: &Create) -> Result<Output, CliError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
-    let admins = names::people(&create.admins)?;
+    let admins = if create.admins.is_empty() { vec![own_person(env)?] } else { names::people(&create.admins)? };
+    let endorsements = create.endorsements.unwrap_or(1);
     if !admins.iter().any(|admin| admin.principal == signer.principal()) {
         return Err(CliError::usage(format!(
             "the key that signs, {}, belongs to none of the admins",
@@ -340,7 +353,7 @@ fn begin(env: &mut Env, create: &Create) -> Result<Output, CliError> {
         ))
         .hint(format!("sign as one of them (--as KEYFILE) or add it (--admin NAME={})", signer.principal())));
     }
-    names::ensure_endorsements(create.endorsements, admins.len())?;
+    names::ensure_endorsements(endorsements, admins.len())?;
     let namesakes = tenant_lookup::namesakes(env, &create.name);
     if !namesakes.is_empty() && !create.allow_same_name {
         return Err(tenant_lookup::taken(env, &create.name, &namesakes));
@@ -352,7 +365,7 @@ fn begin(env: &mut Env, create: &Create) -> Result<Output, CliError> {
         mesh,
         name: create.name.clone(),
         admins,
-        endorsements: create.endorsements,
+        endorsements,
         nodes: placed.iter().map(|(_, placement)| placement.clone()).collect(),
         salt: Nonce::from_bytes(keymesh_client::system::random_bytes()),
     };

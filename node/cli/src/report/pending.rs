@@ -68,6 +68,16 @@ pub struct PendingProposal {
     pub agreed: Vec<String>,
 }
 
+impl PendingProposal {
+    /// Describes it with complete ids, for a user who decides about it.
+    pub fn describe(&self) -> String {
+        let Self { statement, place, what, lines, by, .. } = self;
+        let warning = self.author_lost_right.map(|lost| format!("WARNING: {}", lost_right_words(by, lost)));
+        let lines = lines.iter().cloned().chain([format!("proposed by {by}")]).chain(warning);
+        format!("{statement}\n  {place}: {what}{}", lines.map(|line| format!("\n    {line}")).collect::<String>())
+    }
+}
+
 impl Render for PendingList {
     fn text(&self, view: &View) -> String {
         let ids = view.ids(self.pending.iter().map(|proposal| proposal.statement));

@@ -1,12 +1,15 @@
 //! Confirmation of changes that are hard to undo. Only a user who types the command at a terminal is asked.
 
-use std::io::{self, BufRead as _, Write as _};
+use std::io::{self, BufRead as _, Read as _, Write as _};
 
 use clap::Args;
 use keymesh_client::passphrase_input::is_interactive;
 
 use super::env::Env;
 use crate::error::CliError;
+
+/// Maximum length of an answer, in bytes.
+const MAX_ANSWER: u64 = 4096;
 
 /// Asks a yes-or-no question if a user can answer it.
 ///
@@ -16,12 +19,18 @@ pub fn ask(env: &Env, question: &str) -> Result<(), CliError> {
     if !is_asked(env) {
         return Ok(());
     }
-    let mut answer = String::new();
-    let asked = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().lock().read_line(&mut answer));
-    match asked {
-        Ok(_) if is_yes(&answer) => Ok(()),
-        Ok(_) | Err(_) => Err(CliError::declined()),
-    }
+    if is_yes(&answer(&format!("{question} [y/N]"))?) { Ok(()) } else { Err(CliError::declined()) }
+}
+
+/// Asks a user, who has to be at the terminal, for a line.
+///
+/// # Errors
+/// `ErrorKind::Declined` for an empty one.
+pub fn answer(question: &str) -> Result<String, CliError> {
+    let mut line = String::new();
+    let asked =
+        write!(io::stderr(), "{question} ").and_then(|()| io::stdin().lock().take(MAX_ANSWER).read_line(&mut line));
+    asked.ok().map(|_| line.trim().to_owned()).filter(|line| !line.is_empty()).ok_or_else(CliError::declined)
 }
 
 /// Returns true if a user typed the command and can answer.
@@ -38,12 +47,17 @@ pub struct Consent {
 }
 
 impl Consent {
+    /// Returns true if [`Consent::ask`] asks.
+    pub fn is_asked(self, env: &Env) -> bool {
+        !self.yes && is_asked(env)
+    }
+
     /// Shows where and what will be lost, and asks whether to continue. Calls `losses` only if there is a user to ask.
     ///
     /// # Errors
     /// `ErrorKind::Declined` for every answer except yes.
     pub fn ask(self, env: &Env, losses: impl FnOnce() -> Vec<String>) -> Result<(), CliError> {
-        if self.yes || !is_asked(env) {
+        if !self.is_asked(env) {
             return Ok(());
         }
         let place = env.changed_place().map(|place| format!("In {place}:"));

@@ -154,7 +154,7 @@ impl Env {
     /// Returns the key file for signing.
     pub fn key_file(&self) -> Result<PathBuf, CliError> {
         let known = self.flags.key.clone().or_else(|| self.context.key.clone());
-        known.ok_or_else(|| CliError::unset("key file", "--as KEYFILE", "--key KEYFILE"))
+        known.ok_or_else(|| CliError::unset("key file", "--as KEYFILE", "--key-file KEYFILE"))
     }
 
     /// Returns the key for signing. Asks for its passphrase only once: later calls return the same key or error.

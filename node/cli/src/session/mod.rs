@@ -18,6 +18,7 @@ pub mod equal_proposal;
 pub mod final_rights;
 pub mod folding;
 pub mod generation;
+pub mod grantee;
 pub mod hardware_key;
 pub mod holder;
 pub mod holder_exchange;

@@ -1,4 +1,5 @@
-//! Finds objects by name or id. An ambiguous name is refused with all ids that it matches, never guessed.
+//! Finds objects by path, by the last part of it, or by id. An ambiguous name is refused with all that it matches, never
+//! guessed. A whole path always wins, so that a new object elsewhere does not change what a script means.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -274,8 +275,46 @@ fn is_like_id(text: &str) -> bool {
     digits.len() >= 4 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Finds a namespace by path (`payments/dev`) or id.
+/// Returns the object that a `whole` path names, or else the only one whose name is `text`. `called` returns the objects with a
+/// name, and their paths.
+fn or_last_part<T>(
+    kind: &'static str,
+    text: &str,
+    whole: Result<T, CliError>,
+    called: impl FnOnce(&str) -> Vec<(T, String)>,
+) -> Result<T, CliError> {
+    let name = trim_copied(text).to_lowercase();
+    let missing = match whole {
+        Err(error) if error.kind != ErrorKind::Ambiguous && !name.contains('/') => error,
+        whole => return whole,
+    };
+    let mut found = called(&name);
+    if found.len() > 1 {
+        let paths: BTreeSet<String> = found.into_iter().map(|(_, path)| path).collect();
+        let paths = paths.into_iter().collect::<Vec<_>>().join(", ");
+        return Err(CliError::new(ErrorKind::Ambiguous, format!("{kind} `{name}` is ambiguous: {paths}"))
+            .hint("give its whole path, or its id"));
+    }
+    found.pop().map(|(id, _)| id).ok_or(missing)
+}
+
+fn namespaces_called(tenant: &TenantState, name: &str) -> Vec<(NamespaceId, String)> {
+    let called = tenant.namespaces.iter().filter(|(_, namespace)| namespace.names.contains(name));
+    called.map(|(id, _)| (*id, namespace_path(tenant, *id))).collect()
+}
+
+fn keyrings_called(tenant: &TenantState, name: &str) -> Vec<(KeyringId, String)> {
+    let called = tenant.keyrings.iter().filter(|(_, keyring)| keyring.names.contains(name));
+    called.map(|(id, _)| (*id, keyring_path(tenant, id))).collect()
+}
+
+/// Finds a namespace by path (`payments/dev`), name (`dev`) or id.
 pub fn namespace(tenant: &TenantState, text: &str) -> Result<NamespaceId, CliError> {
+    or_last_part("namespace", text, namespace_at(tenant, text), |name| namespaces_called(tenant, name))
+}
+
+/// Finds a namespace by its whole path or its id, such as the parent in a path.
+pub fn namespace_at(tenant: &TenantState, text: &str) -> Result<NamespaceId, CliError> {
     let hint = "see `keymesh namespace list`, or create one with `keymesh namespace create`";
     let missing = || not_found("namespace", tenant, text, hint);
     let known = tenant.namespaces.keys().copied();
@@ -284,38 +323,60 @@ pub fn namespace(tenant: &TenantState, text: &str) -> Result<NamespaceId, CliErr
     })
 }
 
-/// Finds a keyring by path (`payments/volumes`) or id.
+/// Finds a keyring by path (`payments/volumes`), name (`volumes`) or id.
 pub fn keyring(tenant: &TenantState, text: &str) -> Result<KeyringId, CliError> {
+    or_last_part("keyring", text, keyring_at(tenant, text), |name| keyrings_called(tenant, name))
+}
+
+fn keyring_at(tenant: &TenantState, text: &str) -> Result<KeyringId, CliError> {
     let hint = "see `keymesh keyring list`, or create one with `keymesh keyring create`";
     let missing = || not_found("keyring", tenant, text, hint);
     find(("keyring", KeyringId::PREFIX), text, tenant.keyrings.keys().copied(), missing, |path| {
-        let (parent, name) = parent_and_name(path)?;
-        unique("keyring", tenant, path, tenant.find_keyring(namespace(tenant, parent)?, name), hint)
+        let (parent, name) = parent_and_name(path).map_err(|_| unknown_name(missing()))?;
+        unique("keyring", tenant, path, tenant.find_keyring(namespace_at(tenant, parent)?, name), hint)
     })
 }
 
-/// Finds a key by path (`payments/volumes/web-1`) or id.
+/// Finds a key by path (`payments/volumes/web-1`), by its end (`volumes/web-1`, `web-1`) or by id.
 pub fn key(tenant: &TenantState, text: &str) -> Result<KeyId, CliError> {
     let hint = "see `keymesh key list`, or create one with `keymesh key create`";
     let missing = || not_found("key", tenant, text, hint);
-    find(("key", KeyId::PREFIX), text, tenant.keys.keys().copied(), missing, |path| {
-        let (parent, name) = parent_and_name(path)?;
+    let whole = find(("key", KeyId::PREFIX), text, tenant.keys.keys().copied(), missing, |path| {
+        let (parent, name) = parent_and_name(path).map_err(|_| unknown_name(missing()))?;
         unique("key", tenant, path, tenant.find_key(keyring(tenant, parent)?, name), hint)
+    });
+    or_last_part("key", text, whole, |name| {
+        let called = tenant.keys.iter().filter(|(_, key)| key.has_name(key.keyring, name));
+        called.map(|(id, _)| (*id, key_path(tenant, id))).collect()
     })
+}
+
+/// Gives the error for a name that is no path the exit status on which scripts rely.
+fn unknown_name(missing: CliError) -> CliError {
+    CliError { kind: ErrorKind::Usage, ..missing }
 }
 
 /// Finds the scope of a policy or role: `/` for the whole tenant, or else a namespace or keyring.
 pub fn scope(tenant: &TenantState, text: &str) -> Result<Scope, CliError> {
+    or_last_part("scope", text, scope_at(tenant, text), |name| {
+        let namespaces = namespaces_called(tenant, name).into_iter().map(|(id, path)| (Scope::Namespace(id), path));
+        namespaces
+            .chain(keyrings_called(tenant, name).into_iter().map(|(id, path)| (Scope::Keyring(id), path)))
+            .collect()
+    })
+}
+
+fn scope_at(tenant: &TenantState, text: &str) -> Result<Scope, CliError> {
     if trim_copied(text) == "/" {
         return Ok(Scope::Tenant);
     }
     if text.parse::<KeyringId>().is_ok() {
-        return keyring(tenant, text).map(Scope::Keyring);
+        return keyring_at(tenant, text).map(Scope::Keyring);
     }
     if text.parse::<NamespaceId>().is_ok() {
-        return namespace(tenant, text).map(Scope::Namespace);
+        return namespace_at(tenant, text).map(Scope::Namespace);
     }
-    match (namespace(tenant, text), keyring(tenant, text)) {
+    match (namespace_at(tenant, text), keyring_at(tenant, text)) {
         (Ok(space), Ok(ring)) => Err(ambiguous("scope", text, [space.to_string(), ring.to_string()].into_iter())),
         (Err(error), _) | (_, Err(error)) if error.kind == ErrorKind::Ambiguous => Err(error),
         (Ok(space), Err(_)) => Ok(Scope::Namespace(space)),

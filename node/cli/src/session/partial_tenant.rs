@@ -268,6 +268,8 @@ impl PartialTenant {
         let place = place.and_then(|(parent, name)| Some((names::keyring(self.tenant(), parent).ok()?, name)));
         if let Some((keyring, name)) = place {
             self.load_named(keyring, name)?;
+        } else if keymesh_wire::name::is_valid(&path) && names::id_prefix(text, KeyId::PREFIX).is_none() {
+            self.load_called(&path)?;
         }
         match names::key(self.tenant(), text) {
             // Look for similar names among the first keys of the same keyring.
@@ -278,6 +280,15 @@ impl PartialTenant {
             }
             found => found,
         }
+    }
+
+    /// Loads the keys with this name in all keyrings.
+    fn load_called(&mut self, name: &str) -> Result<(), CliError> {
+        let keyrings: Vec<KeyringId> = self.tenant().keyrings.keys().copied().collect();
+        if keyrings.len() > MAX_SINGLE_REQUESTS {
+            return self.load_keys(None);
+        }
+        keyrings.into_iter().try_for_each(|keyring| self.load_named(keyring, name))
     }
 
     /// Loads the keys with this name in a keyring; several, if it is ambiguous.

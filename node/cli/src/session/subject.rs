@@ -11,10 +11,12 @@ use keymesh_wire::entries::{InstanceEntry, InstanceQuery, PAGE_ENTRIES};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::text::trim_copied;
 
+use super::env::Env;
 use super::partial_tenant::PartialTenant;
-use super::{names, signer};
-use crate::error::CliError;
+use super::{confirm, names, signer};
+use crate::error::{CliError, ErrorKind};
 use crate::text::names::Names;
+use crate::text::words::machine;
 use keymesh_server::keyfile::KeyKind;
 
 /// An instance or agent, with its enrolments in the tenant.
@@ -77,8 +79,62 @@ pub fn instance(part: &mut PartialTenant, text: &str) -> Result<Named<String>, C
         .hint(format!("{meant}see `keymesh instance list`")))
 }
 
+/// How much of a machine's name a user has to write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spelling {
+    /// Its full id, or the last part of it.
+    Whole,
+    /// The start of an id in a cloud is enough, because the command only displays something or the user confirms it.
+    Start,
+}
+
+impl Spelling {
+    /// Returns the spelling for a command that shows the machine to a user and asks.
+    pub fn confirmed(env: &Env) -> Self {
+        if confirm::is_asked(env) { Self::Start } else { Self::Whole }
+    }
+}
+
+/// Minimum length of the start of a machine's id, as in `i-0abc`.
+const MIN_START: usize = 6;
+
+/// Finds the machine that `text` names among full ids.
+///
+/// # Errors
+/// `ErrorKind::Ambiguous`.
+pub fn among(
+    ids: impl IntoIterator<Item = String>,
+    text: &str,
+    spelling: Spelling,
+) -> Result<Option<String>, CliError> {
+    let lower = trim_copied(text).trim_end_matches('…').to_lowercase();
+    let text = instance_of_link(&lower).unwrap_or(lower);
+    let ids: BTreeSet<String> = ids.into_iter().collect();
+    let mut fits: Vec<String> = ids.iter().filter(|id| **id == text || machine(id) == text).cloned().collect();
+    // A name that someone chose, such as `db-1`, is not the start of `db-10`.
+    if fits.is_empty() && spelling == Spelling::Start && text.len() >= MIN_START {
+        fits.extend(ids.into_iter().filter(|id| !id.starts_with("join:") && machine(id).starts_with(&text)));
+    }
+    if fits.len() > 1 { Err(CliError::ambiguous("machine", text, fits)) } else { Ok(fits.pop()) }
+}
+
+/// Like [`instance`], for a text that may name something else.
+///
+/// # Errors
+/// `ErrorKind::Ambiguous`, and errors of nodes.
+pub fn machine_if_any(part: &mut PartialTenant, text: &str, spelling: Spelling) -> Result<Option<String>, CliError> {
+    match instance(part, text) {
+        Ok(found) => Ok(Some(found.id)),
+        Err(CliError { kind: ErrorKind::NotFound | ErrorKind::Usage, .. }) if spelling == Spelling::Start => {
+            among(part.instances(&InstanceQuery::default())?.0.into_iter().map(|entry| entry.instance), text, spelling)
+        }
+        Err(CliError { kind: ErrorKind::NotFound | ErrorKind::Usage | ErrorKind::Hidden, .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// Returns the AWS account of these instances as in their ids, or a placeholder unless there is exactly one.
-fn aws_account<'a>(instances: impl Iterator<Item = &'a str>) -> &'a str {
+pub fn aws_account<'a>(instances: impl Iterator<Item = &'a str>) -> &'a str {
     let accounts: BTreeSet<&str> =
         instances.filter(|id| id.starts_with("aws:")).filter_map(|id| Some(id.rsplit_once(':')?.0)).collect();
     match accounts.first() {
@@ -155,6 +211,23 @@ fn claimed_by(part: &mut PartialTenant, agent: String) -> Result<Vec<InstanceEnt
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_ids_in_clouds_can_be_shortened() {
+        let ids = [
+            "aws:123456789012:i-0abc0001",
+            "aws:123456789012:i-0abc0002",
+            "aws:210987654321:i-0def0001",
+            "join:db-100",
+        ];
+        let find = |text, spelling| among(ids.map(str::to_owned), text, spelling).map_err(|error| error.kind);
+        assert_eq!(find("DB-100", Spelling::Whole), Ok(Some(ids[3].to_owned())));
+        assert_eq!(find("i-0def…", Spelling::Start), Ok(Some(ids[2].to_owned())));
+        assert_eq!(find("i-0abc", Spelling::Start), Err(ErrorKind::Ambiguous));
+        for (text, spelling) in [("i-0def", Spelling::Whole), ("i-0d", Spelling::Start), ("db-10", Spelling::Start)] {
+            assert_eq!(find(text, spelling), Ok(None), "{text}");
+        }
+    }
 
     #[test]
     fn the_account_in_a_suggested_id_is_that_of_the_only_aws_account() {

@@ -7,6 +7,7 @@ mod audit;
 mod boot;
 mod custodians;
 mod enrolment;
+mod everyday;
 mod headers;
 mod health;
 mod lifetimes;

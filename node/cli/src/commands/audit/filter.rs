@@ -18,7 +18,7 @@ use crate::session::subject::{self, Named};
 #[derive(Debug, Clone, Default, Args)]
 pub struct Filter {
     /// Show only records about this instance: its full id, or after enrolment also its id in the cloud's console
-    #[arg(long, value_name = "ID")]
+    #[arg(long, visible_alias = "machine", value_name = "ID")]
     pub instance: Option<String>,
     #[command(flatten)]
     pub period: Period,
@@ -26,7 +26,7 @@ pub struct Filter {
     #[arg(long, value_name = "ZONE")]
     pub zone: Option<String>,
     /// Show only records about instances that this launcher started
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, alias = "launched-by", value_name = "NAME")]
     pub launcher: Option<String>,
     /// Show only records about instances with this image
     #[arg(long, value_name = "IMAGE")]

@@ -9,7 +9,7 @@ use std::path::Path;
 use data_encoding::BASE64URL_NOPAD;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, MeshGenesis, Person};
-use keymesh_wire::ids::{MeshId, PrincipalId};
+use keymesh_wire::ids::{MeshId, PrincipalId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::text;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ use crate::text::{Render, generated};
 /// The version of the file format.
 const VERSION: u32 = 1;
 /// Maximum size of the file, enough for the nodes of the largest mesh.
-const MAX_BYTES: usize = 4 * 1024 * 1024;
+pub const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// What the file has to be, for errors.
 const EXPECTED: &str = "an invitation to a mesh, as `keymesh context invite` writes it";
 
@@ -38,6 +38,16 @@ struct File {
     /// The envelope of the mesh's genesis, base64url.
     genesis: String,
     nodes: Vec<ContextNode>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    invitee: Option<Invitee>,
+}
+
+/// The colleague whom `keymesh invite` names. This only saves typing, and grants nothing.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Invitee {
+    pub name: String,
+    pub tenant: Option<TenantId>,
+    pub roles: Vec<String>,
 }
 
 /// An invitation whose genesis was verified.
@@ -48,6 +58,9 @@ pub struct Invitation {
     pub genesis: MeshGenesis,
     /// The doors of its nodes.
     pub nodes: Vec<ContextNode>,
+    /// The genesis as it was signed.
+    pub statement: CheckedStatement,
+    pub invitee: Option<Invitee>,
 }
 
 /// The result of `keymesh context invite`.
@@ -80,7 +93,7 @@ impl Render for WrittenInvitation {
 }
 
 /// Writes an invitation to the mesh in the context.
-pub fn write(env: &Env, out: &Path) -> Result<Output, CliError> {
+pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, CliError> {
     let held = env.mesh_document()?;
     let mut nodes = env.context.nodes.clone();
     let expected = connect::expected_nodes(&held.document);
@@ -94,7 +107,7 @@ pub fn write(env: &Env, out: &Path) -> Result<Output, CliError> {
     }
     let genesis = held.document.graph().entries().first().map(|entry| entry.statement.bytes()).unwrap_or_default();
     let mesh = env.mesh()?;
-    let file = File { keymesh_invitation: VERSION, mesh, genesis: BASE64URL_NOPAD.encode(genesis), nodes };
+    let file = File { keymesh_invitation: VERSION, mesh, genesis: BASE64URL_NOPAD.encode(genesis), nodes, invitee };
     let json = format!("{}\n", serde_json::to_string_pretty(&file).unwrap_or_default());
     let kept = generated::write(out, &json).map_err(|source| CliError::file(out, "write", source))?;
     let report = WrittenInvitation {
@@ -114,6 +127,9 @@ pub fn read(path: &Path) -> Result<Invitation, CliError> {
 
 fn parse(path: &Path, text: &str) -> Result<Invitation, CliError> {
     let wrong = |what: String| CliError::content(path, EXPECTED, what);
+    if text.contains("\"keymesh_join\"") {
+        return Err(wrong("it is for a machine; run `keymesh-agent join` there".into()));
+    }
     let file: File = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
     if file.keymesh_invitation != VERSION {
         let found = file.keymesh_invitation;
@@ -126,8 +142,9 @@ fn parse(path: &Path, text: &str) -> Result<Invitation, CliError> {
         return Err(wrong(format!("its genesis belongs to {}, not to {}", MeshId::from(genesis.id()), file.mesh)));
     }
     match genesis.body() {
-        Some(Body::MeshGenesis(genesis)) => {
-            Ok(Invitation { mesh: file.mesh, genesis: genesis.clone(), nodes: file.nodes })
+        Some(Body::MeshGenesis(body)) => {
+            let File { mesh, nodes, invitee, .. } = file;
+            Ok(Invitation { mesh, genesis: body.clone(), nodes, statement: genesis.clone(), invitee })
         }
         Some(_) | None => Err(wrong("its genesis is not that of a mesh".into())),
     }
@@ -178,7 +195,7 @@ mod tests {
             CheckedStatement::sign(&Body::MeshGenesis(genesis), None, vec![], WallTime(0), &ann).expect("valid");
         let mesh = MeshId::from(genesis.id());
         let genesis = BASE64URL_NOPAD.encode(genesis.bytes());
-        (File { keymesh_invitation: VERSION, mesh, genesis, nodes: Vec::new() }, ann.principal())
+        (File { keymesh_invitation: VERSION, mesh, genesis, nodes: Vec::new(), invitee: None }, ann.principal())
     }
 
     fn read(file: &File) -> Result<Invitation, CliError> {

@@ -27,7 +27,7 @@ pub struct Open {
     #[arg(value_name = "REQUEST")]
     request: PathBuf,
     /// Use the holder's key in this file, or - for standard input [default: ask for the written key]
-    #[arg(long, visible_alias = "key", value_name = "FILE")]
+    #[arg(long, alias = "key", value_name = "FILE")]
     holder: Option<PathBuf>,
     /// Write the answer to this file [default: next to the request, as in drill-ann.answer]
     #[arg(long, value_name = "FILE")]

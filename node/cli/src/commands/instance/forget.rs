@@ -26,7 +26,7 @@ pub struct Forget {
     #[arg(value_name = "INSTANCE", required_unless_present = "after", conflicts_with = "after")]
     instances: Vec<String>,
     /// Forget every instance automatically this long after its revocation; `never` ends this
-    #[arg(long, value_name = "TIME|never", value_parser = delay)]
+    #[arg(long = "delay", alias = "after", value_name = "TIME|never", value_parser = delay)]
     after: Option<Delay>,
 }
 

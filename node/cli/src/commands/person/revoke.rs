@@ -38,12 +38,12 @@ use outcome::{ChangedRight, PlaceOutcome, RevokedPerson};
 pub struct Revoke {
     /// The person, by name or id, or a key file
     #[arg(value_name = "NAME|ID|KEYFILE")]
-    who: String,
+    pub who: String,
     /// Show what would be done, without doing it
     #[arg(long)]
-    dry_run: bool,
+    pub dry_run: bool,
     #[command(flatten)]
-    consent: Consent,
+    pub consent: Consent,
 }
 
 /// Examples for the help.

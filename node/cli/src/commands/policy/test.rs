@@ -225,7 +225,7 @@ fn judge(
 }
 
 /// Maximum number of approvals to try if a case contains no number.
-const APPROVALS: usize = 32;
+pub const APPROVALS: usize = 32;
 
 /// Returns a note if the result depends on omitted facts about the request itself.
 fn assumed(

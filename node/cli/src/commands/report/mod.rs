@@ -30,9 +30,9 @@ use serde::Serialize;
 
 use super::policy::approval_logs;
 use crate::error::CliError;
-use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::period::{Bound, Period};
+use crate::session::{clock, names};
 use crate::text::Render;
 use crate::text::output::{Output, printable};
 use crate::text::table::Table;
@@ -111,6 +111,9 @@ Examples:
         /// Instance, by its full id or its id in the cloud's console [default: all]
         #[arg(value_name = "INSTANCE")]
         instance: Option<String>,
+        /// Show only this key, by path or id
+        #[arg(long, value_name = "KEY")]
+        key: Option<String>,
         #[command(flatten)]
         past: Past,
     },
@@ -297,9 +300,10 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             let title = if until.is_none() { "Who could open a volume now" } else { "Who could open a volume" };
             (title, present.page, access::report(&sources, keys, &logs)?)
         }
-        Command::Instances { instance, past } => {
+        Command::Instances { instance, key, past } => {
+            let key = key.map(|text| names::key(sources.held.tenant(), &text)).transpose()?;
             let instance = instance.map(|text| instances::find(sources.held.tenant(), &text)).transpose()?;
-            sources.read(env, &doors, RequestFilter { instance, ..all })?;
+            sources.read(env, &doors, RequestFilter { instance, key, ..all })?;
             ("Keys that instances received", past.page, instances::report(&sources))
         }
         Command::Keys { page, .. } => {

@@ -50,6 +50,11 @@ pub fn load(path: &Path) -> Result<Arc<dyn Signer>, CliError> {
     })
 }
 
+/// Returns true if loading the key in a file may ask for a passphrase.
+pub fn may_ask(path: &Path) -> bool {
+    matches!(form(path), Ok(Form::Private(_)))
+}
+
 /// Returns the kind and the principal of the key in a file. Does not ask for a passphrase.
 ///
 /// # Errors

@@ -1,0 +1,99 @@
+//! `keymesh backup` without a subcommand: writes a backup for the usual holders, and checks it.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use crate::commands::everyday::{Steps, call};
+use crate::error::CliError;
+use crate::session::confirm;
+use crate::session::env::Env;
+use crate::text::names::Names;
+use crate::text::output::Output;
+
+/// A backup to write and check.
+#[derive(Debug, Args)]
+pub struct Routine {
+    /// Write the backup to this new file, or to a file in this directory whose name contains the time [default: .]
+    #[arg(long, value_name = "FILE|DIR")]
+    out: Option<PathBuf>,
+    /// Encrypt it to the recovery holder with this card instead of the usual ones; repeatable
+    #[arg(long, value_name = "HOLDER")]
+    to: Vec<PathBuf>,
+    /// Check it with the holder's key in this file, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    holder: Option<PathBuf>,
+}
+
+impl Routine {
+    pub fn has_flags(&self) -> bool {
+        self.out.is_some() || !self.to.is_empty() || self.holder.is_some()
+    }
+}
+
+pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, CliError> {
+    // Each mesh has its own holders, although a context can change its mesh.
+    let folder = env.context_path.with_file_name(format!("holders-{}", env.mesh()?.short()));
+    let mut steps = Steps::default();
+    let mut cards = if routine.to.is_empty() { cards_in(&folder)? } else { routine.to.clone() };
+    if cards.is_empty() {
+        create_holder(env, &folder, &mut steps)?;
+        cards = cards_in(&folder)?;
+    }
+    let out = routine.out.clone().unwrap_or_else(|| ".".into());
+    let mut words: Vec<&dyn AsRef<OsStr>> = vec![&"backup", &"create"];
+    words.extend(cards.iter().flat_map(|card| [&"--to" as &dyn AsRef<OsStr>, card]));
+    words.extend([&"--" as &dyn AsRef<OsStr>, &out]);
+    let mut created = call(env, &words).map_err(|error| steps.before(error))?;
+    let file = created.json["file"].as_str().unwrap_or_default().to_owned();
+    created.text = created.text.lines().filter(|line| !line.starts_with("Next:")).collect::<Vec<_>>().join("\n");
+    steps.add("created", created);
+
+    let online = cards.iter().map(|card| card.with_extension("holder-key")).find(|key| key.is_file());
+    match routine.holder.as_ref().or(online.as_ref()) {
+        Some(key) => {
+            let verified = call(env, &[&"backup", &"verify", &"--holder", key, &"--", &file]);
+            let mut verified = verified.map_err(|error| steps.before(error))?;
+            if !verified.bad && verified.json.get("not_recorded").is_none() {
+                verified.text = "checked: the holder's key opens the backup, and it is complete".to_owned();
+            }
+            steps.add("verified", verified);
+        }
+        None => {
+            steps.say(format!("NOT CHECKED, because no holder's key is here. With one: keymesh backup verify {file}"))
+        }
+    }
+    if let Some(key) = online {
+        steps.say(format!(
+            "WARNING: {} opens backups and would be lost with this computer; move it offline",
+            key.display()
+        ));
+    }
+    Ok(steps.output())
+}
+
+/// Returns the holders' cards in a directory.
+fn cards_in(folder: &Path) -> Result<Vec<PathBuf>, CliError> {
+    if !folder.exists() {
+        return Ok(Vec::new());
+    }
+    let paths = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = paths.map_err(|source| CliError::file(folder, "read", source))?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "holder"));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Makes the user the first holder.
+fn create_holder(env: &mut Env, folder: &Path, steps: &mut Steps) -> Result<(), CliError> {
+    let me = env.signer()?.principal();
+    let name = Names::of_mesh(env.mesh_document()?.mesh()).with(me, "backup".to_owned()).name(&me);
+    let key = folder.join(format!("{name}.holder-key"));
+    confirm::ask(env, &format!("A backup opens with a key that you keep offline. Create one in {}?", key.display()))?;
+    fs::create_dir_all(folder).map_err(|source| CliError::file(folder, "create", source))?;
+    steps.record("holder", call(env, &[&"holder", &"new", &"--out", &key, &"--", &name])?.json);
+    steps.say(format!("created {}; for more holders, copy their cards (NAME.holder) next to it", key.display()));
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! `keymesh inbox`: everything that waits for a decision.
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::{Body, Role, Scope};
+use keymesh_wire::entries::{Anomaly, AwaitedEntry};
+use keymesh_wire::ids::PrincipalId;
+use serde::Serialize;
+
+use crate::commands::{approval, pending};
+use crate::error::{CliError, ErrorKind};
+use crate::report::approvals::WaitingRelease;
+use crate::report::pending::{Gap, PendingProposal};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::partial_tenant::{self, PartialTenant};
+use crate::session::places::{Place, Places};
+use crate::text::Render;
+use crate::text::ids::short;
+use crate::text::names::{key_path, scope_path};
+use crate::text::output::{Output, printable};
+use crate::text::view::{Detail, View};
+use crate::text::words::machine;
+
+/// The result of `keymesh inbox`.
+#[derive(Debug, Default, Serialize)]
+pub struct Inbox {
+    /// Requests for keys in the selected tenant that lack approvals.
+    pub machines: Vec<WaitingMachine>,
+    /// Proposals that the user can endorse.
+    pub proposals: Vec<Proposal>,
+    /// Proposals that only others can endorse.
+    pub for_others: Vec<Proposal>,
+    /// Machines that may have been copied, and get no keys until an admin decides.
+    pub held: Vec<HeldMachine>,
+    /// Everything that could not be read.
+    pub unread: Vec<Gap>,
+    /// Advice for a user who sees requests but may not approve them.
+    #[serde(skip)]
+    pub missing_role: Option<String>,
+}
+
+/// A request for a key that lacks approvals.
+#[derive(Debug, Serialize)]
+pub struct WaitingMachine {
+    #[serde(flatten)]
+    pub request: WaitingRelease,
+    /// Descriptions of what is unusual about it.
+    pub unusual: Vec<&'static str>,
+    pub may_approve: bool,
+}
+
+/// A proposal with the name by which a user confirms it.
+#[derive(Debug, Serialize)]
+pub struct Proposal {
+    #[serde(flatten)]
+    pub pending: PendingProposal,
+    /// The name of the person, node or place that it is about, or else its kind.
+    pub name: String,
+}
+
+#[derive(Debug, Serialize)]
+pub struct HeldMachine {
+    tenant: String,
+    instance: String,
+}
+
+/// Runs the command.
+pub fn run(env: &Env) -> Result<Output, CliError> {
+    Ok(Output::of(&Inbox::read(env)?, Detail::Summary))
+}
+
+impl Inbox {
+    /// Reads as much as the user's rights show.
+    ///
+    /// # Errors
+    /// If they show nothing.
+    pub fn read(env: &Env) -> Result<Self, CliError> {
+        let (me, mut inbox) = (env.signer()?.principal(), Self::default());
+        let machines = partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me));
+        let places = match (machines, Places::read(env)) {
+            (Err(error), Err(_)) => return Err(error),
+            (Ok(machines), places) => {
+                inbox = machines;
+                places
+            }
+            (Err(error), places) => {
+                let is_alone = places.as_ref().is_ok_and(|places| places.read.len() == 1);
+                if !(is_alone && error.kind == ErrorKind::Unset) {
+                    inbox.unread.push(Gap { what: "the machines that wait".to_owned(), reason: error.to_string() });
+                }
+                places
+            }
+        };
+        match places {
+            Ok(places) => {
+                places.read.iter().for_each(|place| inbox.add(place, &places, &me));
+                inbox.unread.extend(places.gaps());
+            }
+            // Approvers and teams neither see nor endorse proposals.
+            Err(error) if error.is_denied() => {}
+            Err(error) => inbox.unread.push(Gap { what: "the proposals".to_owned(), reason: error.to_string() }),
+        }
+        inbox.unread.sort_by(|one, other| one.what.cmp(&other.what));
+        inbox.unread.dedup_by(|one, other| one.what == other.what);
+        Ok(inbox)
+    }
+
+    fn of_machines(env: &Env, part: &mut PartialTenant, me: &PrincipalId) -> Result<Self, CliError> {
+        let (waiting, silent) = approval::lacking(env, part.tenant(), part.doors())?;
+        part.load_ids(&waiting.iter().map(|entry| entry.key).collect())?;
+        let tenant = part.tenant();
+        let describe = |entry: &AwaitedEntry| {
+            let unusual = Anomaly::ALL.into_iter().filter(|what| entry.unusual.iter().any(|name| name == what.name()));
+            WaitingMachine {
+                request: WaitingRelease::of(entry, key_path(tenant, &entry.key)),
+                unusual: unusual.map(Anomaly::describe).collect(),
+                may_approve: tenant.holds(me, Role::Approver, tenant.place_of_key(&entry.key)),
+            }
+        };
+        let machines: Vec<WaitingMachine> = waiting.iter().map(describe).collect();
+        let missing_role = machines.iter().any(|machine| !machine.may_approve).then(|| {
+            let name = principal_names(env, tenant).name(me);
+            format!("approving needs the role approver, also for admins: keymesh role grant {name}={me} approver")
+        });
+        let unread = silent.into_iter().map(|(node, reason)| Gap { what: format!("node {node}"), reason }).collect();
+        Ok(Self { machines, missing_role, unread, ..Self::default() })
+    }
+
+    fn add(&mut self, place: &Place, places: &Places, me: &PrincipalId) {
+        for waiting in place.pending().iter().filter(|waiting| waiting.persons.len() < waiting.required) {
+            let body = place.document().graph().get(&waiting.statement).and_then(|statement| statement.body());
+            let name = body.and_then(|body| name_in(body, place)).unwrap_or_else(|| waiting.kind.to_owned());
+            let proposal = Proposal { pending: pending::proposal(place, waiting, places.mesh()), name };
+            let may_endorse = place
+                .admins()
+                .get(me)
+                .is_some_and(|admin| !admin.suspended || matches!(body, Some(Body::RemoveAdmin(_))));
+            let is_mine = may_endorse && !waiting.persons.contains(me);
+            if is_mine { &mut self.proposals } else { &mut self.for_others }.push(proposal);
+        }
+        if let Some(tenant) = place.document().tenant() {
+            self.held.extend(held(tenant).map(|instance| HeldMachine { tenant: tenant.name.clone(), instance }));
+        }
+    }
+}
+
+/// Returns the machines with alarms about copies.
+pub fn held(tenant: &TenantState) -> impl Iterator<Item = String> {
+    let agents = tenant.histories.iter().filter(|(_, history)| !history.forks.is_empty());
+    let instances = agents.flat_map(|(agent, _)| tenant.enrolments_of(agent).map(move |(id, _)| (agent, id)));
+    instances.filter(|(agent, id)| tenant.denial_of(agent, id).is_none()).map(|(_, id)| id.to_owned())
+}
+
+/// Returns the name of the person, node or place that a proposal is about.
+fn name_in(body: &Body, place: &Place) -> Option<String> {
+    let tenant = place.document().tenant();
+    Some(match body {
+        Body::AddAdmin(person) => person.name.clone(),
+        Body::Grant(new) => new.name.clone(),
+        Body::Delegate(new) => new.name.clone(),
+        Body::AssignRoles(new) => new.name.clone(),
+        Body::AdmitNode(card) => card.name.clone(),
+        Body::PlaceNode(placed) => place.names.name(&placed.node),
+        Body::RemoveAdmin(who) | Body::LiftSuspension(who) | Body::RemoveNode(who) | Body::DisplaceNode(who) => {
+            place.names.name(who)
+        }
+        Body::SetPolicy(policy) if policy.scope == Scope::Tenant => tenant?.name.clone(),
+        Body::SetPolicy(policy) => scope_path(tenant?, &policy.scope),
+        Body::SetKeyState(change) => key_path(tenant?, &change.key),
+        _ => return None,
+    })
+}
+
+impl WaitingMachine {
+    pub fn describe(&self) -> String {
+        let WaitingRelease { facts, path, approvals, required, .. } = &self.request;
+        let of = required.map(|required| format!(" of {required}")).unwrap_or_default();
+        let line = format!("{} wants {path}; {approvals}{of} approved", machine(&facts.instance));
+        let unusual = self.unusual.iter().map(|what| format!("\n       UNUSUAL: {what}"));
+        printable(&line) + &unusual.collect::<String>()
+    }
+}
+
+impl Proposal {
+    fn describe(&self) -> String {
+        let PendingProposal { place, what, have, required, agreed, statement, .. } = &self.pending;
+        let (what, agreed) = (printable(&format!("{place}: {what}")), printable(&agreed.join(", ")));
+        format!("{what}\n       {have} of {required} agreed: {agreed}\n       {statement}")
+    }
+}
+
+impl Render for Inbox {
+    fn text(&self, _: &View) -> String {
+        let mut numbers = 1..;
+        let mut numbered = |line: String| format!("  {:>3}  {line}", numbers.next().unwrap_or_default());
+        let mut machines: Vec<String> = self.machines.iter().map(|one| numbered(one.describe())).collect();
+        machines.extend(self.missing_role.iter().map(|advice| format!("  NOTE: {advice}")));
+        let proposals = self.proposals.iter().map(|one| numbered(one.describe())).collect();
+        let held = self.held.iter().map(|HeldMachine { tenant, instance }| {
+            printable(&format!("  {instance}: keymesh why {instance} --tenant {tenant}"))
+        });
+        let others = self.for_others.iter().map(|Proposal { pending: one, .. }| {
+            let (id, have, required) = (short(&one.statement), one.have, one.required);
+            printable(&format!("  {id}  {}: {}; {have} of {required} agreed", one.place, one.what))
+        });
+        let sections = [
+            ("Machines that wait for a key (keymesh approve):", machines),
+            ("Changes of rights and rules that wait for you (keymesh approve):", proposals),
+            ("Machines that may have been copied, and get no keys until an admin decides:", held.collect()),
+            ("Changes that wait for others:", others.collect()),
+        ];
+        let sections = sections.iter().filter(|(_, lines)| !lines.is_empty());
+        let mut parts: Vec<String> = sections.map(|(title, lines)| format!("{title}\n{}", lines.join("\n"))).collect();
+        if parts.is_empty() {
+            parts.push(
+                if self.unread.is_empty() { "nothing waits" } else { "nothing waits in what could be read" }.into(),
+            );
+        }
+        parts.extend(self.unread.iter().map(ToString::to_string));
+        parts.join("\n\n")
+    }
+}

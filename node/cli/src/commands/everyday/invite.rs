@@ -1,0 +1,152 @@
+//! `keymesh invite` and `keymesh join`: add a colleague.
+//!
+//! The invitation grants nothing. The colleague creates a key and answers with its id, and only then does the inviter sign.
+
+use std::path::PathBuf;
+
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{Args, ValueEnum as _};
+use keymesh_wire::ids::TenantId;
+use keymesh_wire::name::new_name;
+
+use super::init::OwnKey;
+use super::{Steps, call};
+use crate::commands::context::invitation::{self, Invitee};
+use crate::commands::role::RoleWord;
+use crate::error::CliError;
+use crate::session::confirm::Consent;
+use crate::session::env::{ChangedDocument, Env};
+use crate::session::{names, signer, tenant_lookup};
+use crate::text::output::{Output, list_words};
+
+const ADMIN: &str = "admin";
+const OPERATOR: &str = "operator";
+
+/// Arguments of `keymesh invite`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  keymesh invite carol                  # writes carol.invitation, which grants nothing
+  keymesh join carol.invitation         # Carol, on her computer; creates her key and prints the next line
+  keymesh invite carol=who_51f0…        # makes her an admin, if enough admins agree
+
+  keymesh invite lea --role approver    # fewer rights
+
+Check with the colleague, for example by telephone, that the id is really theirs. When a colleague leaves: keymesh revoke carol")]
+pub struct Invite {
+    /// The colleague's name, to write an invitation; or NAME=ID from the answer, to grant the rights
+    #[arg(value_name = "NAME[=ID]")]
+    who: String,
+    /// Grant this: admin of the tenant, operator of the mesh, or a role in the whole tenant; repeatable
+    #[arg(long = "role", value_name = "ROLE", default_value = ADMIN, value_parser = PossibleValuesParser::new(rights()))]
+    roles: Vec<String>,
+    /// Write the invitation to this file [default: NAME.invitation]
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// Arguments of `keymesh join`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example:
+  keymesh join carol.invitation
+
+Your key is created on this computer and never leaves it. For a machine, see `keymesh-agent join`; for a node, `keymesh node join`.")]
+pub struct Join {
+    /// Read this invitation, which `keymesh invite` wrote
+    #[arg(value_name = "FILE")]
+    invitation: PathBuf,
+    #[command(flatten)]
+    key: OwnKey,
+}
+
+/// Returns the words for everything that a colleague can become.
+fn rights() -> Vec<PossibleValue> {
+    let own =
+        [PossibleValue::new(ADMIN).help("Manages the tenant"), PossibleValue::new(OPERATOR).help("Manages the nodes")];
+    own.into_iter().chain(RoleWord::value_variants().iter().filter_map(RoleWord::to_possible_value)).collect()
+}
+
+/// Runs `keymesh invite`.
+pub fn invite(env: &mut Env, invite: &Invite) -> Result<Output, CliError> {
+    let needs_tenant = invite.roles.iter().any(|role| role != OPERATOR);
+    let tenant = needs_tenant.then(|| tenant_lookup::tenant_id(env, None)).transpose()?;
+    if invite.who.contains('=') {
+        return grant(env, invite, tenant);
+    }
+    let name = new_name(&invite.who)?;
+    let out = invite.out.clone().unwrap_or_else(|| format!("{name}.invitation").into());
+    let invitee = Invitee { name: name.clone(), tenant, roles: invite.roles.clone() };
+    let mut output = invitation::write(env, &out, Some(invitee))?;
+    output.text = format!(
+        "{out} invites {name} as {}. It contains no secret and grants nothing yet.\n\
+         Send it to {name}, who runs: keymesh join {out}\n\
+         That prints a command for you to run, and the mesh's id, which has to be {}",
+        list_words(&invite.roles),
+        env.mesh()?,
+        out = out.display()
+    );
+    Ok(output)
+}
+
+fn grant(env: &mut Env, invite: &Invite, tenant: Option<TenantId>) -> Result<Output, CliError> {
+    let person = names::person(&invite.who)?;
+    if invite.consent.is_asked(env) {
+        env.note_changed(match tenant {
+            Some(id) => ChangedDocument::Tenant { id, name: tenant_lookup::stored_name(env, id)?.unwrap_or_default() },
+            None => ChangedDocument::Mesh,
+        });
+    }
+    let (name, id, roles) = (&person.name, person.principal, list_words(&invite.roles));
+    invite
+        .consent
+        .ask(env, || vec![format!("make {name} {roles}. Check with {name} that this is the right id:\n{id}")])?;
+    let (who, mut steps) = (format!("{name}={id}"), Steps::default());
+    for role in &invite.roles {
+        let granted = match role.as_str() {
+            ADMIN => call(env, &[&"admin", &"add", &"--", &who]),
+            OPERATOR => call(env, &[&"admin", &"add", &"--mesh", &"--", &who]),
+            role => call(env, &[&"role", &"grant", &"--", &who, &role]),
+        };
+        steps.add(role, granted.map_err(|error| steps.before(error))?);
+    }
+    Ok(steps.output())
+}
+
+/// Runs `keymesh join`.
+pub fn join(env: &mut Env, join: &Join) -> Result<Output, CliError> {
+    let file = &join.invitation;
+    let invitation = invitation::read(file)?;
+    let Some(Invitee { name, tenant, roles }) = invitation.invitee else {
+        return Err(CliError::usage(format!("{} invites no one by name", file.display())).hint(format!(
+            "ask for one from `keymesh invite NAME`, or use your key: keymesh context set --invitation {} --key-file KEYFILE",
+            file.display()
+        )));
+    };
+    // The name becomes part of a path, and the inviter runs a command with all of these words.
+    if new_name(&name).as_ref() != Ok(&name)
+        || !roles.iter().all(|role| rights().iter().any(|known| known.matches(role, false)))
+    {
+        return Err(CliError::content(file, "an invitation", "it has an invalid name or an unknown role"));
+    }
+    let mut steps = Steps::default();
+    let key = join.key.find_or_create(env, &name, &mut steps)?;
+    let mut context = call(env, &[&"context", &"set", &"--invitation", file, &"--key-file", &key])?;
+    if let Some(tenant) = tenant {
+        env.context.tenant = Some(tenant);
+        env.save()?;
+        context.json["tenant"] = tenant.to_string().into();
+    }
+    steps.say(format!("Compare the mesh's id with the one that the inviter tells you: {}", invitation.mesh));
+    let is_for_others = |note: &&str| note.contains("compare its id") || note.contains("is not an operator");
+    let notes = context.text.lines().filter(|line| line.starts_with("NOTE") && !is_for_others(line));
+    notes.for_each(|note| steps.say(note));
+    steps.record("context", context.json);
+    let options: String = roles.iter().filter(|_| roles != [ADMIN]).map(|role| format!(" --role {role}")).collect();
+    let answer = format!("keymesh invite {name}={}{options}", signer::whose(&key)?.1);
+    steps.say(format!("To get your rights, send this line back to the inviter, who runs it:\n  {answer}"));
+    steps.record("answer", answer);
+    Ok(steps.output())
+}

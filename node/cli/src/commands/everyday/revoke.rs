@@ -1,0 +1,130 @@
+//! `keymesh revoke`: ends the access of a machine or a person.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use keymesh_wire::ids::StatementId;
+use keymesh_wire::text::trim_copied;
+
+use crate::commands::instance::permits;
+use crate::commands::{person, revocation};
+use crate::error::{CliError, ErrorKind};
+use crate::report::revocations::longest_lease;
+use crate::session::confirm::{self, Consent};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::partial_tenant::{self, PartialTenant};
+use crate::session::subject::{self, Spelling};
+use crate::text::output::Output;
+
+/// Time for the custodians to confirm a revocation.
+const CONFIRMATION: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The reason of a script that gives none. An emergency should not fail for that.
+const NO_REASON: &str = "no reason given";
+
+/// Arguments of `keymesh revoke`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  keymesh revoke db-1 --reason \"disk stolen\"
+  keymesh revoke carol      # ends all her rights, and rotates the keys that she could have known
+
+One admin is enough to stop a machine or person at once. The command shows the consequences and asks. To undo it: keymesh lift")]
+pub struct Revoke {
+    /// The machine, agent or person, by name or id
+    #[arg(value_name = "MACHINE|PERSON")]
+    machine: String,
+    /// Record this reason for a machine [default: ask at a terminal]
+    #[arg(long)]
+    reason: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// The kind of a name, with the id of a machine or agent.
+enum Target {
+    Instance(String),
+    Agent(String),
+    Person,
+}
+
+/// Runs the command.
+pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, CliError> {
+    let (text, consent) = (trim_copied(&revoke.machine), revoke.consent);
+    let spelling = if consent.is_asked(env) { Spelling::Start } else { Spelling::Whole };
+    let target = match partial_tenant::with(env, NodeSelection::First, |mut part| find(env, &mut part, text, spelling))
+    {
+        // Operators need no tenant.
+        Err(error) if error.kind == ErrorKind::Unset || error.is_denied() => Target::Person,
+        target => target?,
+    };
+    let reason = |id: &str| match &revoke.reason {
+        Some(reason) => Ok(reason.clone()),
+        None if consent.is_asked(env) => confirm::answer(&format!("Reason for revoking {id}:")),
+        None => Ok(NO_REASON.to_owned()),
+    };
+    match target {
+        Target::Instance(id) => Ok(confirmed(env, revocation::instance(env, &id, &reason(&id)?, consent)?)),
+        Target::Agent(id) => Ok(confirmed(env, revocation::agent(env, &id, &reason(&id)?, consent)?)),
+        Target::Person => {
+            let command = person::revoke::Revoke { who: text.to_owned(), dry_run: false, consent };
+            person::revoke::run(env, &command).map_err(|error| match error.kind {
+                ErrorKind::NotFound => error.hint("it is no machine either; see `keymesh machine list`"),
+                _ => error,
+            })
+        }
+    }
+}
+
+fn find(env: &Env, part: &mut PartialTenant, text: &str, spelling: Spelling) -> Result<Target, CliError> {
+    let names = principal_names(env, part.tenant());
+    if text.starts_with("who_") {
+        return Ok(match subject::agent(part, &names, text) {
+            Ok(agent) if agent.is_known() => Target::Agent(agent.id.to_string()),
+            Ok(_) | Err(CliError { kind: ErrorKind::Usage, .. }) => Target::Person,
+            Err(error) => return Err(error),
+        });
+    }
+    let enrolled = subject::machine_if_any(part, text, spelling)?;
+    let added = subject::among(permits::machines(part.tenant()), text, spelling);
+    let Some(id) = enrolled.map_or(added, |id| Ok(Some(id)))? else { return Ok(Target::Person) };
+    // A gateway has roles under its own name.
+    let claims = subject::instance(part, &id)?.seen.into_iter().flat_map(|entry| entry.claims);
+    let agents: Vec<_> = claims.map(|claim| claim.agent).collect();
+    let is_node = |who: &_| env.mesh_state().is_some_and(|mesh| mesh.nodes.contains_key(who));
+    let people: Vec<String> =
+        names.called(text).filter(|who| !agents.contains(who) && !is_node(who)).map(|who| who.to_string()).collect();
+    if people.is_empty() {
+        return Ok(Target::Instance(id));
+    }
+    Err(CliError::ambiguous("machine or person", text, [vec![id], people].concat()))
+}
+
+/// Waits briefly until a revocation is effective, and adds the result to its output.
+fn confirmed(env: &Env, mut output: Output) -> Output {
+    let id: Option<StatementId> = output.json["revocation"].as_str().and_then(|id| id.parse().ok());
+    let lease_if_effective = |mut part: PartialTenant| {
+        let is_effective =
+            part.revocations()?.iter().any(|one| Some(one.statement) == id && one.effective_since.is_some());
+        Ok(is_effective.then(|| longest_lease(part.tenant())))
+    };
+    let until = Instant::now() + CONFIRMATION;
+    let lease = loop {
+        match partial_tenant::with(env, NodeSelection::All, lease_if_effective) {
+            Ok(None) if Instant::now() < until => thread::sleep(POLL_INTERVAL),
+            // The revocation was sent in any case, and the output calls it pending.
+            read => break read.ok().flatten(),
+        }
+    };
+    output.json["effective"] = lease.is_some().into();
+    if let Some(lease) = lease {
+        let leases =
+            if lease.0 > 0 { format!("; leases that could still serve it end within {lease}") } else { String::new() };
+        output.text = output.text.replace(revocation::PENDING, &format!("EFFECTIVE{leases}"));
+    }
+    output
+}

@@ -1,0 +1,225 @@
+//! `keymesh why`: explains why a machine gets no key, from its enrolment to the policies.
+
+use clap::Args;
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::api::AuditQuery;
+use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
+use keymesh_wire::body::Subject;
+use keymesh_wire::time::{Millis, WallTime};
+use serde::Serialize;
+
+use super::call;
+use crate::commands::instance::permits;
+use crate::commands::policy::requests::Requests;
+use crate::error::CliError;
+use crate::session::audit_log::{gather, placed_doors};
+use crate::session::author::with_former;
+use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::subject::{self, Spelling};
+use crate::text::Render;
+use crate::text::names::{Names, key_path};
+use crate::text::output::{Output, printable};
+use crate::text::time::moment;
+use crate::text::view::{Detail, View};
+
+/// The time for which refusals are searched.
+const PERIOD: Millis = Millis::seconds(86_400);
+
+/// Words in the reason for a refused enrolment, and what helps. The first row that fits counts.
+const REMEDIES: [(&str, &str); 6] = [
+    ("alarm", "if you changed the machine, revoke its old agent and let it join again: keymesh agent revoke --help"),
+    ("launcher", "make the signer a launcher (keymesh inbox, keymesh launcher add), or: keymesh machine add MACHINE"),
+    ("evidence", "check that the tenant trusts its cloud or join tokens: keymesh evidence list; keymesh inbox"),
+    ("clocks", "correct the machine's clock"),
+    ("ticket", "write a new file for it: keymesh machine add MACHINE"),
+    ("", "repeat it on the machine; if that fails, see keymesh status"),
+];
+
+/// Arguments of `keymesh why`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  keymesh why                # the machine that was refused last
+  keymesh why db-1
+  keymesh why i-0abc web-1   # would it get this key?
+
+Exits with 1 if the machine does not get the key.")]
+pub struct Why {
+    /// The machine, by name, id or the start of its id [default: the one that was refused last]
+    #[arg(value_name = "MACHINE")]
+    machine: Option<String>,
+    /// The key [default: the one that the machine was last refused, or else requested last]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+}
+
+/// The reasons why a machine did not get as far as a request for a key.
+#[derive(Debug, Serialize)]
+struct Obstacle {
+    instance: Option<String>,
+    /// Always false.
+    permitted: bool,
+    /// `revoked`, `enrolment-refused`, `not-enrolled`, `no-request` or `no-refusal`.
+    because: &'static str,
+    why: Vec<String>,
+    next: Vec<String>,
+}
+
+/// Runs the command.
+pub fn run(env: &mut Env, why: &Why) -> Result<Output, CliError> {
+    let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
+    let (tenant, names) = (held.tenant(), with_former(principal_names(env, held.tenant()), &held.document));
+    let query = AuditQuery {
+        tenant: Some(tenant.tenant),
+        since: Some(WallTime(env.now().0.saturating_sub(PERIOD.0))),
+        outcome: Some(Outcome::Refused),
+        kind: why.machine.is_some().then_some(AuditKind::Enrolment),
+        ..AuditQuery::default()
+    };
+    let doors = placed_doors(env, tenant, &doors);
+    let gathered = gather(env, &doors, &query)?;
+    let gaps: Vec<String> = gathered.silent.keys().map(|node| format!("the log of {node} is missing")).collect();
+    let mut refusals: Vec<AuditRecord> = gathered.into_records().collect();
+    refusals.retain(|record| record.instance.is_some() || record.kind == AuditKind::Enrolment);
+    refusals.sort_by_key(|record| record.time);
+    let instance = match &why.machine {
+        Some(text) => Some(find(tenant, &refusals, text)?),
+        None => refusals.last().and_then(|record| record.instance.clone()),
+    };
+    let is_bound = |id: &&String| tenant.enrolments.get(*id).is_some_and(|known| !known.holders.is_empty());
+    let mut obstacle = Obstacle::of(tenant, &names, instance.as_deref(), &refusals);
+    if let Some(id) = instance.as_ref().filter(is_bound) {
+        let requests = Requests::read(env, &doors, tenant.tenant, Some(id), 1)?;
+        let last = requests.records.last();
+        // An alarm means that the machine has another key or other facts than when it enrolled.
+        let is_alarm = |record: &AuditRecord| {
+            let is_newer = last.is_none_or(|last| record.time > last.time) && record.instance.as_ref() == Some(id);
+            is_newer && record.reason.as_ref().is_some_and(|reason| reason.starts_with("alarm"))
+        };
+        let requested = last.filter(|last| last.outcome == Outcome::Allowed).and_then(|last| last.key);
+        let key = why.key.clone().or(requested.map(|key| key.to_string()));
+        if why.key.is_some() || obstacle.because != "enrolment-refused" || !refusals.iter().any(is_alarm) {
+            if key.is_some() || last.is_some() {
+                return explained(env, tenant, id, key.as_deref());
+            }
+            if obstacle.because != "revoked" {
+                obstacle = Obstacle::without_request(id);
+            }
+        }
+    }
+    obstacle.why.extend(gaps);
+    Ok(Output::of(&obstacle, Detail::Summary))
+}
+
+/// Explains the request of an enrolled machine for a key, or else its last refusal.
+fn explained(env: &mut Env, tenant: &TenantState, instance: &str, key: Option<&str>) -> Result<Output, CliError> {
+    let mut output = match key {
+        Some(key) => call(env, &[&"policy", &"explain", &"--", &instance, &key])?,
+        None => call(env, &[&"policy", &"explain", &"--", &instance])?,
+    };
+    let key =
+        output.json["key"].as_str().and_then(|key| key.parse().ok()).filter(|_| output.json["because"] == "policy");
+    if let Some(key) = key.filter(|key| permits::scopes_with_other_rules(tenant, key).is_empty()) {
+        let command = format!("keymesh machine add {instance} --key {}", key_path(tenant, &key));
+        output.text.push_str(&format!("\n  - if it should have this key: {command}"));
+    }
+    Ok(output)
+}
+
+/// Finds a machine that enrolled, tried to, was added or was revoked.
+fn find(tenant: &TenantState, refusals: &[AuditRecord], text: &str) -> Result<String, CliError> {
+    let revoked = tenant.denials.values().filter_map(|denial| match &denial.subject {
+        Subject::Instance(id) => Some(id.clone()),
+        Subject::Agent(_) => None,
+    });
+    let refused = refusals.iter().filter_map(|record| record.instance.clone());
+    let known = tenant.enrolments.keys().cloned().chain(refused).chain(revoked).chain(permits::machines(tenant));
+    if let Some(id) = subject::among(known, text, Spelling::Start)? {
+        return Ok(id);
+    }
+    crate::session::names::instance(text).map_err(|_| {
+        CliError::not_found("machine", text, format!("tenant {}", tenant.name))
+            .hint("see `keymesh machine list`; `keymesh why` alone shows the last refusal, also of an unknown machine")
+    })
+}
+
+impl Obstacle {
+    fn new(instance: Option<&str>, because: &'static str, why: String, next: &str) -> Self {
+        let next = next.replace("MACHINE", instance.unwrap_or("MACHINE"));
+        let next = Some(next).filter(|next| !next.is_empty()).into_iter().collect();
+        Self { instance: instance.map(str::to_owned), permitted: false, because, why: vec![why], next }
+    }
+
+    fn of(tenant: &TenantState, names: &Names, instance: Option<&str>, refusals: &[AuditRecord]) -> Self {
+        let claims =
+            instance.and_then(|id| tenant.enrolments.get(id)).into_iter().flat_map(|known| known.holders.values());
+        let agents = claims.map(|claim| Subject::Agent(claim.agent));
+        let subjects: Vec<Subject> = agents.chain(instance.map(|id| Subject::Instance(id.to_owned()))).collect();
+        if let Some(denial) = tenant.denials.values().find(|denial| subjects.contains(&denial.subject)) {
+            let (by, time) = (names.name(&denial.author), moment(denial.time));
+            let next = format!("if that was a mistake: keymesh revocation lift {}", denial.statement);
+            return Self::new(
+                instance,
+                "revoked",
+                format!("it was revoked by {by} at {time}: {}", denial.reason),
+                &next,
+            );
+        }
+        let last_of = |instance: Option<&str>| {
+            let is_meant =
+                |record: &&AuditRecord| record.kind == AuditKind::Enrolment && record.instance.as_deref() == instance;
+            let record = refusals.iter().rev().find(is_meant)?;
+            let reason = with_names(record.reason.as_deref().unwrap_or_default(), names);
+            let remedy = REMEDIES.iter().find(|(word, _)| reason.contains(word))?.1;
+            Some((format!("refused at {}: {reason}", moment(record.time)), remedy))
+        };
+        // Nodes cannot tell which machine showed invalid evidence.
+        let unknown =
+            last_of(None).map(|(why, next)| (format!("the enrolment of an unidentified machine was {why}"), next));
+        match (instance.and_then(|id| last_of(Some(id))), unknown) {
+            (Some((why, next)), _) => {
+                Self::new(instance, "enrolment-refused", format!("its enrolment was {why}"), next)
+            }
+            (None, Some((why, next))) if instance.is_none() => Self::new(None, "enrolment-refused", why, next),
+            (None, None) if instance.is_none() => {
+                Self::new(None, "no-refusal", "no machine was refused in the last 24 hours".to_owned(), "")
+            }
+            (None, unknown) => {
+                let why = "it is not enrolled, and no refusal of the last 24 hours names it".to_owned();
+                let next = "on the machine: keymesh-agent join FILE, with the file from `keymesh machine add MACHINE`";
+                let mut obstacle = Self::new(instance, "not-enrolled", why, next);
+                obstacle.why.extend(unknown.iter().map(|(why, _)| format!("{why}; that may be this one")));
+                obstacle.next.extend(unknown.map(|(_, next)| next.to_owned()));
+                obstacle
+            }
+        }
+    }
+
+    fn without_request(instance: &str) -> Self {
+        let why = "it is enrolled, but the logs contain no request of it for a key".to_owned();
+        let next = "on the machine, check that it reaches the nodes: keymesh-agent status; or name a key: keymesh why MACHINE KEY";
+        Self::new(Some(instance), "no-request", why, next)
+    }
+}
+
+/// Replaces the ids of people in a text by their names.
+fn with_names(text: &str, names: &Names) -> String {
+    let named = |word: &str| word.parse().map_or_else(|_| word.to_owned(), |id| names.name(&id));
+    text.split(' ').map(named).collect::<Vec<_>>().join(" ")
+}
+
+impl Render for Obstacle {
+    fn text(&self, _: &View) -> String {
+        let indent = if self.instance.is_some() { "  " } else { "" };
+        let title = self.instance.iter().map(|instance| format!("NO KEY for {instance}"));
+        let why = self.why.iter().map(|why| format!("{indent}{why}"));
+        let next = self.next.iter().map(|next| format!("{indent}fix: {next}"));
+        title.chain(why).chain(next).map(|line| printable(&line)).collect::<Vec<_>>().join("\n")
+    }
+
+    fn is_bad(&self) -> bool {
+        self.because != "no-refusal"
+    }
+}

@@ -1,0 +1,94 @@
+//! The file that `keymesh-agent join` reads: the agent's configuration, the key, and a launch ticket.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use data_encoding::BASE64;
+use keymesh_client::atomic_file::AtomicFile;
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::CustodyClass;
+use keymesh_wire::ids::{KeyId, MeshId, TenantId};
+use keymesh_wire::sign::Signer;
+use keymesh_wire::text;
+use keymesh_wire::time::{Millis, WallTime};
+use serde::Serialize;
+use zeroize::Zeroizing;
+
+use crate::commands::{agent, ticket};
+use crate::error::CliError;
+use crate::report::roots::hash_of;
+use crate::session::env::Env;
+use crate::text::names::key_path;
+
+/// The version of the file format.
+const VERSION: u32 = 1;
+const MAX_BYTES: usize = 128 * 1024;
+
+#[derive(Serialize)]
+struct JoinFile<'f> {
+    /// The version of the file format. The name of the field identifies the file.
+    keymesh_join: u32,
+    mesh: MeshId,
+    tenant: TenantId,
+    /// The doors of nodes, as `ZONE=ADDRESS`.
+    nodes: Vec<String>,
+    instance: &'f str,
+    key: Option<DiskKey>,
+    /// The launch ticket, as base64.
+    ticket: &'f str,
+}
+
+#[derive(Serialize)]
+struct DiskKey {
+    id: KeyId,
+    path: String,
+    /// The public hash of the root of a quorum key, so that the agent need not trust a node for it.
+    root_public: Option<String>,
+}
+
+impl DiskKey {
+    fn of(tenant: &TenantState, id: KeyId) -> Self {
+        let keyring = tenant.keys.get(&id).and_then(|key| tenant.keyrings.get(&key.keyring));
+        // After a root was replaced, the key may still be sealed to the earlier one.
+        let quorum = keyring.filter(|keyring| keyring.class == CustodyClass::Quorum && keyring.first_root.is_none());
+        let root_public = quorum.and_then(|keyring| hash_of(tenant.roots.get(&keyring.root)?));
+        Self { id, path: key_path(tenant, &id), root_public }
+    }
+}
+
+/// Returns an error if a file of another kind has this path, or if its directory is missing.
+pub fn ensure_replaceable(out: &Path) -> Result<(), CliError> {
+    let is_one = || out.is_file() && text::read(out, MAX_BYTES).is_ok_and(|text| text.contains("\"keymesh_join\""));
+    if out.exists() && !is_one() {
+        return Err(CliError::usage(format!("{} exists already", out.display())).hint("name another file with --out"));
+    }
+    AtomicFile::create(out).map(drop).map_err(|source| CliError::file(out, "write", source))
+}
+
+/// Writes the file, readable only by its owner. Returns the time at which its ticket expires.
+pub fn write(
+    env: &Env,
+    out: &Path,
+    tenant: &TenantState,
+    (instance, key): (&str, Option<KeyId>),
+    launcher: &dyn Signer,
+    valid: Millis,
+) -> Result<WallTime, CliError> {
+    let (ticket, expires) = ticket::for_instance(env, tenant.tenant, instance, launcher, valid)?;
+    let ticket = Zeroizing::new(BASE64.encode(&ticket));
+    let file = JoinFile {
+        keymesh_join: VERSION,
+        mesh: tenant.mesh,
+        tenant: tenant.tenant,
+        nodes: agent::doors(env, tenant)?,
+        instance,
+        key: key.map(|id| DiskKey::of(tenant, id)),
+        ticket: &ticket,
+    };
+    let written = AtomicFile::create(out).and_then(|(draft, mut new)| {
+        serde_json::to_writer_pretty(&mut new, &file)?;
+        writeln!(new)?;
+        draft.replace()
+    });
+    written.map(|()| expires).map_err(|source| CliError::file(out, "write", source))
+}

@@ -1,0 +1,78 @@
+//! The permits that `keymesh machine add` writes: one line for each machine and key, in the policy of the key's keyring.
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::Scope;
+use keymesh_wire::ids::KeyId;
+
+/// Lets one machine get one key. It names the launcher, too, because any launcher can invent a machine without a cloud.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Permit {
+    pub key: KeyId,
+    pub instance: String,
+    pub launcher: String,
+}
+
+impl Permit {
+    pub fn text(&self) -> String {
+        let Self { key, instance, launcher } = self;
+        format!(
+            "permit (principal, action == Action::\"release\", resource == Key::\"{key}\") \
+             when {{ context.instance == {instance:?} && context.launched_by == {launcher:?} }};"
+        )
+    }
+
+    /// Reads a line that [`Permit::text`] wrote and that no one has changed.
+    fn parse(line: &str) -> Option<Self> {
+        let [_, _, _, key, _, instance, _, launcher, _] = line.split('"').collect::<Vec<_>>()[..] else { return None };
+        let permit = Self { key: key.parse().ok()?, instance: instance.to_owned(), launcher: launcher.to_owned() };
+        (permit.text() == line.trim()).then_some(permit)
+    }
+}
+
+/// Returns the permits in a policy.
+pub fn in_text(policy: &str) -> impl Iterator<Item = Permit> {
+    policy.lines().filter_map(Permit::parse)
+}
+
+/// Returns the permits in all policies.
+pub fn all(tenant: &TenantState) -> impl Iterator<Item = Permit> {
+    tenant.policies.values().flatten().flat_map(|head| in_text(&head.text))
+}
+
+/// Returns the machines that were added, also those that have not enrolled.
+pub fn machines(tenant: &TenantState) -> impl Iterator<Item = String> {
+    all(tenant).map(|permit| permit.instance)
+}
+
+/// Returns the scopes of a key whose policies contain other rules. Another permit could bypass their conditions.
+pub fn scopes_with_other_rules(tenant: &TenantState, key: &KeyId) -> Vec<Scope> {
+    let of_key = tenant.policies.iter().filter(|(scope, _)| tenant.covers(scope, &tenant.place_of_key(key)));
+    of_key.filter(|(_, heads)| heads.iter().any(|head| has_other_rules(&head.text))).map(|(scope, _)| *scope).collect()
+}
+
+fn has_other_rules(policy: &str) -> bool {
+    policy.lines().any(|line| !line.trim().is_empty() && Permit::parse(line).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_mesh::policy::Policy;
+
+    use super::*;
+
+    #[test]
+    fn only_unchanged_permits_are_recognised() {
+        let permit = Permit { key: KeyId::from_bytes([1; 32]), instance: "join:db-1".into(), launcher: "ann".into() };
+        let text = format!("{0}\n\n{0}\n", permit.text());
+        assert_eq!(Policy::parse(&text).expect("a policy").rules(), 2);
+        assert_eq!(in_text(&text).collect::<Vec<_>>(), [permit.clone(), permit.clone()]);
+        assert!(!has_other_rules(&text));
+        for changed in [
+            permit.text().replace(" };", " && context.approvals >= 1 };"),
+            permit.text().replace("permit", "forbid"),
+            format!("@when_revoked(\"close\")\n{}", permit.text()),
+        ] {
+            assert!(has_other_rules(&changed), "{changed}");
+        }
+    }
+}

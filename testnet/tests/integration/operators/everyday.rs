@@ -1,0 +1,251 @@
+//! The everyday commands, on a tenant that already has a launcher and a policy. The quickstart covers a new one.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::packages;
+use keymesh_testnet::ready_mesh::ReadyMesh;
+use keymesh_testnet::testnet::{RESPONSE_TIME, TIMEOUT};
+use keymesh_testnet::tool::{Answer, Tool};
+use serde_json::{Value, json};
+
+const NEEDS_APPROVAL: &str = "permit (principal, action, resource) when { context.approvals >= 1 };\n";
+
+struct Fixture(ReadyMesh);
+
+impl Fixture {
+    fn path(&self, name: &str) -> String {
+        self.0.net.dir.join(name).display().to_string()
+    }
+
+    /// Runs a command that has to end with this status, and waits until all nodes have its changes. Returns its result, or
+    /// its error. `@NAME` is a file in the mesh's directory.
+    fn run(&self, tool: &Tool, status: i32, line: &str) -> Value {
+        let word = |word: &str| word.strip_prefix('@').map_or_else(|| word.to_owned(), |name| self.path(name));
+        let answer = tool.run(line.split(' ').map(word)).expect("it runs");
+        assert_eq!(answer.status, Some(status), "{}", text(&answer));
+        self.0.net.wait_equal(&self.0.net.all(), TIMEOUT).expect("all nodes know the same");
+        Some(answer.printed().value).filter(|value| !value.is_null()).unwrap_or_else(|| answer.error())
+    }
+
+    fn admin(&self, status: i32, line: &str) -> Value {
+        self.run(self.0.net.cli(), status, line)
+    }
+
+    /// Runs a command as the admin, who types answers at a terminal.
+    fn typed(&self, status: i32, line: &str, answers: &str) -> String {
+        let answer = self.0.net.text_cli_as("admin").at_terminal(200, answers, line.split(' ')).expect("it runs");
+        assert_eq!(answer.status, Some(status), "{}", text(&answer));
+        self.0.net.wait_equal(&self.0.net.all(), TIMEOUT).expect("all nodes know the same");
+        text(&answer)
+    }
+
+    /// Returns the agent of a machine without a cloud.
+    fn agent(&self, machine: &str) -> Tool {
+        let config = self.path(&format!("{machine}/agent.toml"));
+        Tool::new(&self.0.net.binaries.agent, &self.0.net.dir.join("commands.log")).with([
+            "--json",
+            "--wait=120",
+            "--config",
+            &config,
+        ])
+    }
+
+    /// Returns the command line of a colleague with a computer of their own.
+    fn colleague(&self, name: &str) -> Tool {
+        let context = self.path(&format!("{name}/context.toml"));
+        Tool::new(&self.0.net.binaries.keymesh, &self.0.net.dir.join("commands.log")).with([
+            "--json",
+            RESPONSE_TIME,
+            "--context",
+            &context,
+        ])
+    }
+
+    /// Invites a colleague, who joins. Returns the command that the colleague sends back, without the program.
+    fn invite(&self, name: &str, flags: &str) -> String {
+        self.admin(0, &format!("invite {name} --out @{name}.invitation{flags}"));
+        let joined = self.run(&self.colleague(name), 0, &format!("join @{name}.invitation"));
+        joined["answer"].as_str().and_then(|answer| answer.strip_prefix("keymesh ")).expect("a command").to_owned()
+    }
+}
+
+fn text(answer: &Answer) -> String {
+    format!("{}\n{}\n{}", answer.command, String::from_utf8_lossy(&answer.stdout), answer.stderr)
+}
+
+#[test]
+fn everyday_jobs_keep_the_rules_of_the_commands_that_they_call() {
+    packages::ensure("cryptsetup", "cryptsetup-bin").expect("cryptsetup is here or can be installed");
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    fixture.0.set_defaults().expect("a context");
+    a_new_machine_weakens_no_rule_unasked(&fixture);
+    short_names_have_to_be_unambiguous(&fixture);
+    a_refused_enrolment_is_explained(&fixture);
+    a_revocation_is_explained_and_lifted(&fixture);
+    an_invited_approver_approves_a_machine(&fixture);
+    changes_of_rights_are_confirmed_by_name(&fixture);
+    a_backup_says_whether_it_was_checked(&fixture);
+}
+
+fn a_new_machine_weakens_no_rule_unasked(fixture: &Fixture) {
+    let add = "machine add db-1 --key payments/vault/db-1 --out @db-1.join";
+    assert_eq!(fixture.admin(2, add)["kind"], "usage", "other launchers could then invent machines");
+    fixture.admin(0, "evidence trust --join-tokens");
+    assert_eq!(fixture.admin(1, add)["kind"], "policy", "the admins' policy refuses it");
+    assert_eq!(fixture.admin(0, "role list")["roles"].as_array().map(Vec::len), Some(1), "no right was granted");
+    assert_eq!(
+        fixture.admin(2, "machine add db-1 --out @db-1.join")["kind"],
+        "usage",
+        "the key may be another machine's"
+    );
+    assert_eq!(fixture.admin(2, "machine add db-1 --key db-1 --out @payments.cedar")["kind"], "usage");
+    assert_eq!(fixture.admin(0, &format!("{add} --permit"))["effective"], true);
+    assert_eq!(fs::metadata(fixture.path("db-1.join")).expect("a file").permissions().mode() & 0o777, 0o600);
+    assert_eq!(fixture.admin(1, "why db-1")["because"], "not-enrolled");
+
+    let agent = fixture.agent("db-1");
+    fixture.run(&agent, 2, "join @payments.cedar");
+    fs::write(fixture.path("used.img"), vec![7; 1 << 20]).expect("written");
+    fixture.run(&agent, 1, "join @db-1.join --disk @used.img");
+    assert_eq!(fs::read(fixture.path("used.img")).expect("a file"), vec![7; 1 << 20]);
+    let joined = fixture.run(&agent, 0, "join @db-1.join --disk @db-1/data.img --size 32M");
+    let header = || fs::read(fixture.path("db-1/data.img")).expect("a volume")[168..208].to_vec();
+    let uuid = header();
+    fixture.run(&agent, 0, "join @db-1.join --disk @db-1/data.img");
+    assert_eq!(header(), uuid, "a repetition keeps the volume");
+    let key = joined["key"].as_str().expect("an id");
+    for name in ["db-1", &key[..12]] {
+        assert_eq!(fixture.run(&agent, 0, &format!("key get {name} --reveal"))["key"], key);
+    }
+    fixture.run(&agent, 1, &format!("key get {} --class quorum --reveal", fixture.0.quorum));
+    assert_eq!(fixture.admin(1, "why")["because"], "policy", "the permit is for one key");
+    assert_eq!(fixture.admin(0, "why db-1 db-1")["permitted"], true);
+    let received = fixture.admin(0, "who db-1");
+    assert_eq!(received["instances"].as_array().map(Vec::len), Some(1), "{received}");
+    assert_eq!(received["instances"][0]["instance"], "join:db-1");
+}
+
+fn short_names_have_to_be_unambiguous(fixture: &Fixture) {
+    assert_eq!(fixture.admin(1, "key suspend web")["kind"], "ambiguous");
+    assert_eq!(fixture.admin(0, "key show vault/web")["key"], fixture.0.quorum.to_string());
+    fixture.admin(0, "key create vault/payments");
+    assert_eq!(
+        fixture.admin(0, "policy show payments")["policies"].as_array().map(Vec::len),
+        Some(1),
+        "a whole path wins"
+    );
+    fixture.admin(1, "namespace create vault/below");
+
+    let script = format!(
+        "keymesh() {{ '{}' {RESPONSE_TIME} \"$@\"; }}; source <(keymesh completions bash)
+        complete_line() {{ COMP_WORDS=(keymesh \"$@\"); COMP_CWORD=$#; _keymesh keymesh \"${{@: -1}}\"; echo \"${{COMPREPLY[*]}}\"; }}
+        complete_line key show payments/d; complete_line revoke d; complete_line node remove ''; complete_line inb",
+        fixture.0.net.binaries.keymesh.display()
+    );
+    let shell =
+        Command::new("bash").args(["-c", &script]).env("KEYMESH_CONTEXT", fixture.path("context.toml")).output();
+    let offered = String::from_utf8(shell.expect("bash runs").stdout).expect("text");
+    assert_eq!(offered.lines().collect::<Vec<_>>(), ["payments/disks/web", "db-1", "n1 n2 n3", "inbox"]);
+}
+
+fn a_refused_enrolment_is_explained(fixture: &Fixture) {
+    // The machine was installed again, and so has another key.
+    fixture.run(&fixture.agent("db-1-again"), 1, "join @db-1.join");
+    assert_eq!(fixture.admin(1, "why db-1")["because"], "enrolment-refused");
+    fixture.admin(0, "machine add gw-1 --no-key --launcher-key @people/deploy.key --out @gw-1.join");
+    fixture.run(&fixture.agent("gw-1"), 2, "join @gw-1.join --disk @gw-1/data.img");
+    assert_eq!(
+        fixture.run(&fixture.agent("gw-1"), 0, "join @gw-1.join")["enrolment"]["facts"]["launched_by"],
+        "deploy"
+    );
+    assert_eq!(fixture.admin(1, "why gw-1")["because"], "no-request");
+    fixture.admin(0, "namespace create lab");
+    fixture.admin(0, "keyring create lab/keys --class quorum");
+    let taken = fixture.admin(1, "machine add gw-1 --key lab/keys/gw-1 --out @gw-1.join");
+    assert_eq!(taken["kind"], "refused", "another launcher's machine gets no key by its name alone");
+
+    fixture.admin(0, "machine add db-2 --key vault/db-2 --permit --out @db-2.join");
+    fixture.admin(0, "launcher revoke admin");
+    fixture.run(&fixture.agent("db-2"), 1, "join @db-2.join");
+    let why = fixture.admin(1, "why db-2");
+    assert!(why["because"] == "enrolment-refused" && why["why"].to_string().contains("admin"), "{why}");
+    // Its ticket is still out there.
+    assert_eq!(fixture.admin(0, "revoke db-2")["subject"], json!({"instance": "join:db-2"}));
+    assert_eq!(fixture.admin(1, "why db-2")["because"], "revoked");
+    assert_eq!(fixture.admin(1, "machine add db-2 --out @db-2.join")["kind"], "refused");
+}
+
+fn a_revocation_is_explained_and_lifted(fixture: &Fixture) {
+    let (agent, unlock) = (fixture.agent("db-1"), "volume unlock --test --file @db-1/data.img");
+    assert_eq!(fixture.admin(1, "revoke i-0aaaaa")["kind"], "not-found", "scripts need the whole name");
+    assert!(fixture.typed(1, "revoke i-0aaaaa", "a test\nno\n").contains(&fixture.0.instance.subject));
+    fixture.typed(0, "revoke db-1", "disk stolen\nyes\n");
+    fixture.run(&agent, 1, unlock);
+    let why = fixture.admin(1, "why db-1");
+    assert!(why["because"] == "revoked" && why["why"].to_string().contains("disk stolen"), "{why}");
+    fixture.admin(0, "key suspend db-1");
+    assert_eq!(fixture.admin(1, "lift db-1")["kind"], "ambiguous");
+    fixture.admin(0, "lift vault/db-1");
+    fixture.admin(0, "lift db-1");
+    fixture.run(&agent, 0, unlock);
+}
+
+fn an_invited_approver_approves_a_machine(fixture: &Fixture) {
+    let (lea, answer) = (fixture.colleague("lea"), fixture.invite("lea", " --role approver"));
+    fixture.run(&lea, 1, "inbox");
+    fixture.admin(0, &answer);
+    fs::write(fixture.path("approval.cedar"), NEEDS_APPROVAL).expect("written");
+    fixture.admin(0, "policy set payments --file @approval.cedar");
+    let ReadyMesh { instance, net, quorum, .. } = &fixture.0;
+    let request =
+        |seconds| instance.get(net, &net.all(), &quorum.to_string(), "quorum", seconds).expect("the agent runs");
+    let waits = net.wait("a request", TIMEOUT, || {
+        assert!(!request(3).succeeded(), "the key was released");
+        let waiting = fixture.admin(0, "status")["waiting"].clone();
+        Ok(if waiting[0]["machines"] == 1 { Ok(()) } else { Err(waiting.to_string()) })
+    });
+    waits.expect("the status shows the machine");
+    let approve = format!("approve {}", instance.subject);
+    assert_eq!(fixture.admin(1, &approve)["kind"], "not-entitled", "admins are no approvers");
+    assert_eq!(fixture.run(&lea, 0, "inbox")["machines"][0]["path"], "payments/vault/web");
+    fixture.run(&lea, 0, &approve);
+    assert!(request(120).succeeded());
+    assert_eq!(fixture.admin(0, "inbox")["machines"], json!([]));
+}
+
+fn changes_of_rights_are_confirmed_by_name(fixture: &Fixture) {
+    assert_eq!(fixture.admin(2, "admin add lea")["kind"], "usage", "scripts need the complete id");
+    fixture.typed(0, "admin add lea", "yes\n");
+    let (lea, answer) = (fixture.colleague("lea"), fixture.invite("carol", ""));
+    fixture.run(&lea, 0, &answer);
+    assert_eq!(fixture.run(&lea, 0, "inbox")["for_others"][0]["name"], "carol");
+    let id = fixture.admin(0, "inbox")["proposals"][0]["statement"].as_str().expect("an id").to_owned();
+    for name in ["carol", &id[..12]] {
+        assert_eq!(fixture.admin(2, &format!("approve {name}"))["kind"], "usage");
+    }
+    let carol = answer.rsplit('=').next().expect("an id");
+    assert!(fixture.typed(1, "approve", "1\nyes\n").contains(carol));
+    fixture.run(&fixture.colleague("carol"), 1, "key list");
+    fixture.typed(0, "approve", "1\ncarol\n");
+    fixture.run(&fixture.colleague("carol"), 0, "key list");
+
+    // She leaves again.
+    let leaves = fixture.0.net.cli().run(["revoke", "carol"]).expect("it runs");
+    let removal = fixture.run(&lea, 0, "inbox")["proposals"][0].clone();
+    assert_eq!(removal["kind"], "remove-admin", "{}", text(&leaves));
+    fixture.run(&lea, 0, &format!("approve {}", removal["statement"].as_str().expect("an id")));
+    fixture.run(&fixture.colleague("carol"), 1, "key list");
+}
+
+fn a_backup_says_whether_it_was_checked(fixture: &Fixture) {
+    let first = fixture.admin(0, "backup --out @first.backup");
+    assert_eq!(first["verified"]["complete"], true, "{first}");
+    fs::rename(first["holder"]["key_file"].as_str().expect("a new key"), fixture.path("offline")).expect("moved");
+    let unchecked = fixture.admin(0, "backup --out @second.backup");
+    assert!(unchecked["holder"].is_null() && unchecked["verified"].is_null(), "{unchecked}");
+    fixture.admin(0, "backup verify @second.backup --holder @offline");
+    assert_eq!(fixture.admin(0, "backup --out @third.backup --holder @offline")["verified"]["complete"], true);
+}
