@@ -108,6 +108,10 @@ bench *ARGS="release --connections 8 --seconds 10 --json -":
 grow *ARGS="--keys 1000000 --json -":
     cargo run --release -p keymesh-benches -- many {{ARGS}}
 
+# Compare releases with the reads of a Vault program
+bench-vault PROGRAM="vault" *ARGS:
+    cargo run --release -p keymesh-benches -- peers --vault {{PROGRAM}} {{ARGS}}
+
 # Compare releases with RustyVault's reads; the first time, installs RustyVault below target/, which takes some minutes
 bench-peers *ARGS:
     cargo install rusty_vault --version 0.2.1 --root target/peers --target-dir target/peers/build

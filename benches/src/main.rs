@@ -144,11 +144,14 @@ enum Command {
         #[arg(long, default_value_t = 30)]
         openings: usize,
     },
-    /// Compare releases with the reads of RustyVault, in turns
+    /// Compare releases with the reads of Vault or RustyVault, in turns
     Peers {
-        /// Use this RustyVault program; `just bench-peers` installs it
-        #[arg(long, value_name = "PROGRAM")]
-        rvault: PathBuf,
+        /// Use this Vault program, with raft storage and its file audit log
+        #[arg(long, value_name = "PROGRAM", required_unless_present = "rvault")]
+        vault: Option<PathBuf>,
+        /// Use this RustyVault program instead; `just bench-peers` installs it
+        #[arg(long, value_name = "PROGRAM", conflicts_with = "vault")]
+        rvault: Option<PathBuf>,
         /// Measure for this many seconds in each turn
         #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
@@ -295,10 +298,12 @@ fn run(cli: Cli) -> Result<(), BenchError> {
             let Prepared { mesh, tenant, keys, .. } = Prepared::on(mesh?)?;
             show(&storm::measure(&mesh, &tenant, &keys, agents, nodes)?, json)
         }
-        Command::Peers { rvault, seconds, rounds } => {
+        Command::Peers { vault, rvault, seconds, rounds } => {
+            let program = vault.map(peers::Program::Vault).or(rvault.map(peers::Program::RustyVault));
+            let program = program.ok_or(BenchError::Unexpected("name a program with --vault or --rvault"))?;
             let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
             let length = Duration::from_secs(seconds);
-            show(&peers::measure(&mesh, (&tenant, &keys, &agent), &rvault, length, rounds)?, json)
+            show(&peers::measure(&mesh, (&tenant, &keys, &agent), &program, length, rounds)?, json)
         }
         Command::Gateways { pykmip, without_peers: _, connections, seconds } => {
             let length = Duration::from_secs(seconds);

@@ -1,14 +1,16 @@
 //! Compares releases with the reads of another key manager, in turns on one machine.
 //!
-//! [`rusty_vault`] stores secrets for applications and is written in Rust, too. Its read of a secret is compared with a
-//! release: both use TLS to one process and return one secret to an authenticated client. A release also writes a
-//! record to stable storage first, and a read does not. Both servers run all the time, but only one is queried at a
-//! time. The short turns alternate, so that slow phases of the machine affect both.
+//! A read of a secret from [`vault`] or [`rusty_vault`] is compared with a release: both use TLS to one process and
+//! return one secret to an authenticated client. A release also syncs its audit record first. Vault writes its records
+//! without a sync, and RustyVault writes none. Both servers run all the time, but only one is queried at a time. The
+//! short turns alternate, so that slow phases of the machine affect both.
 
 pub(crate) mod load;
 mod rusty_vault;
+mod server;
+mod vault;
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +20,9 @@ use serde::Serialize;
 
 use self::load::{Ask, Round, turn};
 use self::rusty_vault::RustyVault;
+use self::vault::Vault;
 use crate::error::BenchError;
-use crate::figures::{Figures, Row};
+use crate::figures::{Figures, Row, hundredth};
 use crate::live::Mesh;
 use crate::people::{Keys, Tenant};
 use crate::release::wait_for_first_release;
@@ -28,6 +31,23 @@ use crate::release::wait_for_first_release;
 const KEPT: [usize; 3] = [1, 8, 32];
 /// Number of clients that use a new connection for every secret.
 const RECONNECTING_CLIENTS: usize = 8;
+
+/// The program of the other key manager.
+#[derive(Debug, Clone)]
+pub enum Program {
+    Vault(PathBuf),
+    RustyVault(PathBuf),
+}
+
+/// Another key manager that runs, with one secret.
+trait Peer: Sync {
+    /// Returns its name and version.
+    fn version(&self) -> &str;
+    /// Returns a client that reads the secret on one connection.
+    fn kept(&self) -> Result<Ask<'_>, BenchError>;
+    /// Connects, proves an identity, and reads the secret.
+    fn reconnect(&self) -> Result<(), BenchError>;
+}
 
 /// The results of the comparison.
 #[derive(Debug, Clone, Serialize)]
@@ -58,18 +78,21 @@ pub struct Sides {
     pub peer: Round,
 }
 
-/// Compares keymesh with the RustyVault program at `program`, in `rounds` turns of `length` for each.
+/// Compares keymesh with another key manager, in `rounds` turns of `length` for each.
 ///
 /// # Errors
 /// [`BenchError`].
 pub fn measure(
     mesh: &Mesh,
     (tenant, keys, agent): (&Tenant, &Keys, &Arc<Identity>),
-    program: &Path,
+    program: &Program,
     length: Duration,
     rounds: usize,
 ) -> Result<PeerFigures, BenchError> {
-    let peer = RustyVault::start(program, &mesh.net.dir)?;
+    let peer: &dyn Peer = match program {
+        Program::Vault(program) => &Vault::start(program, &mesh.net.dir)?,
+        Program::RustyVault(program) => &RustyVault::start(program, &mesh.net.dir)?,
+    };
     let node = mesh.nearest()?;
     wait_for_first_release(&mut mesh.session(node, agent, tenant)?, keys.leased)?;
     let key = keys.leased;
@@ -84,11 +107,8 @@ pub fn measure(
             released.map(drop).map_err(BenchError::from)
         }))
     };
-    let read = || -> Result<Ask<'_>, BenchError> {
-        let mut connection = peer.connect()?;
-        Ok(Box::new(move || connection.read()))
-    };
-    let read_after_reconnect = || -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.connect()?.read())) };
+    let read = || peer.kept();
+    let read_after_reconnect = || -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.reconnect())) };
     let mut sides = Vec::new();
     for connections in KEPT {
         let (keymesh, peer) = in_turns(connections, length, rounds, &release, &read)?;
@@ -98,7 +118,7 @@ pub fn measure(
         in_turns(RECONNECTING_CLIENTS, length, rounds, &release_after_reconnect, &read_after_reconnect)?;
     sides.push(Sides { connections: RECONNECTING_CLIENTS, reconnects: true, keymesh, peer: other });
     Ok(PeerFigures {
-        peer: peer.version.clone(),
+        peer: peer.version().to_owned(),
         cpus: std::thread::available_parallelism().map_or(1, usize::from),
         seconds: length.as_secs(),
         rounds,
@@ -136,8 +156,10 @@ impl Figures for PeerFigures {
         for sides in &self.sides {
             let how = if sides.reconnects { "connections, reopened each time" } else { "persistent connections" };
             let what = |what: &str| format!("{what}, {} {how}", sides.connections);
-            rows.push(Row::new(what("releases"), sides.keymesh.to_string(), "as many as reads"));
+            rows.push(Row::new(what("releases"), sides.keymesh.to_string(), ""));
             rows.push(Row::new(what("reads"), sides.peer.to_string(), ""));
+            let ratio = hundredth(sides.keymesh.per_s / sides.peer.per_s.max(f64::MIN_POSITIVE));
+            rows.push(Row::new("releases for each read", ratio.to_string(), "1.5"));
         }
         rows
     }
