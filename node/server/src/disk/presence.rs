@@ -3,21 +3,35 @@
 //! A deleted or emptied file still accepts writes, but its contents are lost after the next start. Writers therefore
 //! compare the file under their path with the one they have open.
 
-use std::fs::{self, File, Metadata};
+use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statat, statx};
+use rustix::io::Errno;
 
 /// Identifies a file independently of its name: device and inode number.
 pub(crate) type Inode = (u64, u64);
 
-fn inode(metadata: &Metadata) -> Inode {
-    (metadata.dev(), metadata.ino())
+/// Returns the identity and the length of the file at `path`, or of the open file `at` if the path is empty.
+///
+/// It does not ask for the file's times. Once these were read, Linux gives the next write a new time, and some
+/// filesystems then have to store the inode in each sync.
+fn identify(at: BorrowedFd<'_>, path: &Path) -> io::Result<(Inode, u64)> {
+    match statx(at, path, AtFlags::EMPTY_PATH, StatxFlags::INO | StatxFlags::SIZE) {
+        Ok(file) => Ok(((makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino), file.stx_size)),
+        Err(Errno::NOSYS) => {
+            let file = statat(at, path, AtFlags::EMPTY_PATH)?;
+            Ok(((file.st_dev, file.st_ino), file.st_size.cast_unsigned()))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns the identity of an open file.
 pub(crate) fn inode_of(file: &File) -> io::Result<Inode> {
-    file.metadata().map(|metadata| inode(&metadata))
+    identify(file.as_fd(), Path::new("")).map(|(inode, _)| inode)
 }
 
 /// The state in which a writer left a file.
@@ -31,8 +45,7 @@ pub(crate) struct Present {
 impl Present {
     /// Reads the current state of a file.
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
-        let metadata = fs::metadata(path)?;
-        Ok(Self { path: path.to_path_buf(), inode: inode(&metadata), len: metadata.len() })
+        identify(CWD, path).map(|(inode, len)| Self { path: path.to_path_buf(), inode, len })
     }
 
     /// Returns a description of the change, if the file has changed.

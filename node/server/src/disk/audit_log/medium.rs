@@ -20,8 +20,8 @@ pub(super) trait Medium: Debug + Send {
     /// Waits until all previous changes are on stable storage.
     fn sync(&mut self) -> io::Result<()>;
     /// Returns the file's inode; `None` if changes by other programs are not detected.
-    fn inode(&self) -> io::Result<Option<Inode>> {
-        Ok(None)
+    fn inode(&self) -> Option<Inode> {
+        None
     }
 }
 
@@ -29,11 +29,15 @@ pub(super) trait Medium: Debug + Send {
 pub(super) type Opener = Box<dyn FnMut(&Path) -> io::Result<Box<dyn Medium>> + Send>;
 
 pub(super) fn real() -> Opener {
-    Box::new(|path| Ok(Box::new(RealFile(OpenOptions::new().read(true).write(true).open(path)?)) as Box<dyn Medium>))
+    Box::new(|path| {
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        let inode = presence::inode_of(&file)?;
+        Ok(Box::new(RealFile(file, inode)) as Box<dyn Medium>)
+    })
 }
 
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile(File, Inode);
 
 impl Medium for RealFile {
     fn allocate(&mut self, from: u64, end: u64) -> io::Result<()> {
@@ -52,7 +56,7 @@ impl Medium for RealFile {
         self.0.sync_data()
     }
 
-    fn inode(&self) -> io::Result<Option<Inode>> {
-        presence::inode_of(&self.0).map(Some)
+    fn inode(&self) -> Option<Inode> {
+        Some(self.1)
     }
 }

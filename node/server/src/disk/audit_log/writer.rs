@@ -115,9 +115,8 @@ impl Tail {
 
     /// Returns the state in which the file must be found under its name; `None` if changes by other programs are not
     /// detected.
-    fn present(&self) -> std::io::Result<Option<Present>> {
-        let inode = self.medium.inode()?;
-        Ok(inode.map(|inode| Present { path: self.path.clone(), inode, len: self.allocated }))
+    fn present(&self) -> Option<Present> {
+        self.medium.inode().map(|inode| Present { path: self.path.clone(), inode, len: self.allocated })
     }
 
     fn mark(&mut self, seq: u64, closed: bool) -> std::io::Result<()> {
@@ -252,7 +251,7 @@ impl Writer {
     /// Fails if the last file is not as it was written. With `all`, checks the completed files, too.
     fn check_files(&mut self, all: bool) -> Result<(), Refusal> {
         let failed = |error: std::io::Error| Refusal::Stop(format!("checking the files: {error}"));
-        let Some(present) = self.file.present().map_err(failed)? else { return Ok(()) };
+        let Some(present) = self.file.present() else { return Ok(()) };
         if let Some(what) = present.changed().map_err(failed)? {
             return Err(Refusal::Changed(what));
         }
@@ -333,8 +332,7 @@ impl Writer {
         let closed = last.medium.truncate(last.end).and_then(|()| last.mark(self.head.seq, true));
         closed.and_then(|()| last.medium.sync()).map_err(|error| Refusal::Stop(format!("closing: {error}")))?;
         last.allocated = last.end;
-        let present = last.present().map_err(|error| Refusal::Stop(format!("closing: {error}")))?;
-        self.closed.extend(present.map(|present| (last.number, present)));
+        self.closed.extend(last.present().map(|present| (last.number, present)));
         Ok(())
     }
 
