@@ -1,22 +1,28 @@
 // Opens all pages of the web console in Chromium, checks them, and takes the pictures for docs/console.md.
 //
-// run.sh starts it. Arguments: the program of Chromium, and the directory for the pictures.
+// run.sh starts it. Arguments: the program of Chromium, the directory for the pictures, and the id of the process
+// that started the nodes.
 
 const { execFileSync } = require("node:child_process");
 const { statSync } = require("node:fs");
 const { chromium } = require("playwright-core");
 
-const [executablePath, pictures] = process.argv.slice(2);
+const [executablePath, pictures, testnet] = process.argv.slice(2);
 /** The pictures: file, path, width, height and colours. */
 const PICTURES = [
-  ["overview", "/", 1280, 820, "light"],
-  ["releases", "/releases", 1280, 820, "light"],
-  ["pending", "/pending", 1280, 820, "light"],
+  ["overview", "/", 1280, 900, "light"],
+  ["releases", "/releases", 1280, 900, "light"],
+  ["pending", "/pending", 1280, 900, "light"],
   ["access", "/keys?key=payments/volumes/postgres-1", 1280, 820, "light"],
   ["narrow", "/", 360, 820, "dark"],
 ];
+/** The failures that follow, one after the other: picture, the nodes that stop, and the colour of the answer. */
+const FAILURES = [
+  ["zone-lost", ["gcp-1", "gcp-2"], "warn"],
+  ["no-releases", ["azure-1"], "bad"],
+];
 /** Maximum size of a picture, in bytes. */
-const PICTURE_BYTES = 150_000;
+const PICTURE_BYTES = 250_000;
 const ARGS = [
   "--disable-background-networking",
   "--disable-component-update",
@@ -66,6 +72,10 @@ function check() {
     if (element.placeholder) checkContrast(element, getComputedStyle(element, "::placeholder").color);
   }
 
+  const torn = [...document.querySelectorAll("td .short, td time")].some((name) => name.getClientRects().length > 1);
+  expect(!torn || root.clientWidth < 1000, "a name in a table has several lines");
+  expect([...document.querySelectorAll(".wide")].every((box) => box.scrollWidth <= box.clientWidth), "a table is cut off");
+
   // Names can be longer, and in other scripts.
   for (const name of document.querySelectorAll("bdi")) name.textContent = `שלום <b>"é̂ ${"Donaudampfschiff".repeat(8)}`;
   expect(fits(), "long names make the page scroll sideways");
@@ -99,7 +109,8 @@ async function main() {
 
   // One page of each kind, such as one of all pages about a machine.
   const kinds = new Map([["/", "/"]]);
-  for (const width of [1400, 360]) {
+  const files = new Set();
+  for (const width of [1280, 360]) {
     for (const colorScheme of ["light", "dark"]) {
       const page = await (await open({ storageState, colorScheme, viewport: { width, height: 900 } })).newPage();
       let path;
@@ -111,7 +122,8 @@ async function main() {
         for (const target of await page.locator("a").evaluateAll((links) => links.map((link) => link.href))) {
           const { pathname, search, searchParams } = new URL(target);
           const kind = [pathname, ...searchParams.keys()].join(" ");
-          if (!kinds.has(kind)) kinds.set(kind, pathname + search);
+          if (searchParams.has("format")) files.add(target);
+          else if (!kinds.has(kind)) kinds.set(kind, pathname + search);
         }
         if (path === "/releases" && !(await showsFocus(page))) note("the focus is invisible");
         for (const problem of await page.evaluate(check)) note(problem);
@@ -135,17 +147,34 @@ async function main() {
     }
   }
 
-  for (const [name, path, width, height, colorScheme] of PICTURES) {
+  for (const file of files) {
+    const response = await page.request.get(file);
+    if (!response.headers()["content-type"].startsWith("text/csv")) problems.add(`${file} is no table`);
+  }
+
+  const take = async (name, path, width, height, colorScheme) => {
     const page = await (await open({ storageState, colorScheme, viewport: { width, height } })).newPage();
     await page.goto(origin + path);
     const file = `${pictures}/${name}.png`;
     await page.screenshot({ path: file });
     if (statSync(file).size > PICTURE_BYTES) problems.add(`${file} is too large`);
+    for (const problem of await page.evaluate(check)) problems.add(`${name}: ${problem}`);
+    await page.close();
+  };
+  for (const picture of PICTURES) await take(...picture);
+  let stopped = 0;
+  for (const [name, nodes, colour] of FAILURES) {
+    for (const node of nodes) process.kill(Number(execFileSync("pgrep", ["-P", testnet, "-f", `${node}/node.toml`])));
+    stopped += nodes.length;
+    // The page has to notice it without help.
+    if (stopped === nodes.length) await page.goto(origin);
+    await page.waitForSelector(`.verdict.${colour} ~ .board .node.down >> nth=${stopped - 1}`, { timeout: 90_000 });
+    await take(name, "/", 1280, 900, "light");
   }
   await browser.close();
 
   for (const problem of problems) console.error(problem);
-  console.log(`${kinds.size} kinds of pages, ${commands.size} commands, ${problems.size} problems`);
+  console.log(`${kinds.size} kinds of pages, ${commands.size} commands, ${files.size} files, ${problems.size} problems`);
   process.exitCode = problems.size ? 1 : 0;
 }
 

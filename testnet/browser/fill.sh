@@ -2,12 +2,16 @@
 # Fills the mesh of `keymesh-testnet up` with a tenant that has keys, machines in three clouds, their requests, and
 # decisions that people have to make. Opens the web console on the node aws-1.
 #
-#   testnet/browser/fill.sh MESH-DIRECTORY
+#   testnet/browser/fill.sh MESH-DIRECTORY PID     # of keymesh-testnet
+#
+# The id of the restarted node's process is then in MESH-DIRECTORY/aws-1.pid.
 set -euo pipefail
 
-cd "${1:?usage: fill.sh MESH-DIRECTORY}"
+cd "${1:?usage: fill.sh MESH-DIRECTORY PID}"
+testnet=${2:?}
 export KEYMESH_CONTEXT=$PWD/context.toml
 aws_1=i-0c1f2a9be47d30615 aws_2=i-04b8d6e2f1a7c5930 gcp=5520817363410278194 azure=3f1b0c52-7a94-4d1e-8c66-92d0e5b7a418
+old=i-09e5a3c7b1d8f6042
 
 # Enrols a machine: CLOUD ACCOUNT REGION ZONE INSTANCE.
 enrol() {
@@ -26,9 +30,11 @@ enrol() {
     kill "$metadata"
 }
 
-# Requests a key from the console's node: MACHINE KEY. Some of these requests are refused.
+# Requests a key from a node: NODE MACHINE KEY. Some of these requests are refused.
 request() {
-    keymesh-agent key get "$2" --config agent.toml --identity "$1.key" --node "$aws_1_door" --wait 1 \
+    local door
+    door=$(sed -n 's/^door = "\(.*\)"/\1/p' "$1/node.toml" | head -n 1)
+    keymesh-agent key get "$3" --config agent.toml --identity "$2.key" --node "$door" --wait 1 \
         --out-fd 3 3> /dev/null || true
 }
 
@@ -61,6 +67,7 @@ done
 keymesh agent config --out agent.toml "${names[@]}"
 enrol aws 123456789012 eu-west-1 eu-west-1a "$aws_1"
 enrol aws 123456789012 eu-west-1 eu-west-1b "$aws_2"
+enrol aws 123456789012 eu-west-1 eu-west-1b "$old"
 enrol gcp example-bank europe-west4 europe-west4-b "$gcp"
 enrol azure 8d2f6c1e-4b7a-4f39-9d05-1c3e5a7b9f20 westeurope westeurope "$azure"
 
@@ -71,24 +78,29 @@ for safe in safe-east safe-west; do keymesh holder new "$safe" --out "$safe.key"
 keymesh root holders safe-east.holder safe-west.holder --threshold 2 --yes
 keymesh backup create --to safe-east.holder backup
 keymesh backup verify backup --holder safe-east.key
+keymesh instance revoke "$old" --reason "the disk was sold"
 keymesh admin add bob=people/bob.key
 keymesh admin add cleo=people/cleo.key    # waits for Bob
 
-# The console needs a restart. This is the only process with the node's configuration.
-pkill -f "$PWD/aws-1/node.toml"
-while pgrep -f "$PWD/aws-1/node.toml" > /dev/null; do sleep 0.1; done
+# The console needs a restart.
+node=$(pgrep -P "$testnet" -f aws-1/node.toml)
+kill "$node"
+while pgrep -P "$testnet" -f aws-1/node.toml > /dev/null; do sleep 0.1; done
 printf '\n[console]\nlisten = "127.0.0.11:7402"\n' >> aws-1/node.toml
 keymesh run --config "$PWD/aws-1/node.toml" 2> logs/aws-1.console.log &
+echo $! > aws-1.pid
 for _ in {1..100}; do
     keymesh console login > /dev/null 2>&1 && break
     sleep 0.2
 done
 
-aws_1_door=$(grep -o '127.0.0.11:[0-9]*' context.toml)
-for key in postgres-1 postgres-1 gateway; do request "$aws_1" "payments/volumes/$key"; done
-request "$aws_2" payments/volumes/postgres-2
-request "$azure" payments/volumes/gateway
-request "$gcp" payments/volumes/queue
-request "$aws_2" ledger/archive/2025
-request "$gcp" ledger/archive/2026
+for key in postgres-1 postgres-2 gateway queue; do
+    request aws-1 "$aws_1" "payments/volumes/$key"
+    request aws-2 "$aws_2" "payments/volumes/$key"
+    request azure-1 "$azure" "payments/volumes/$key"
+done
+for _ in 1 2 3; do request aws-2 "$old" payments/volumes/postgres-2; done
+request gcp-1 "$gcp" payments/volumes/queue
+request aws-2 "$aws_2" ledger/archive/2025
+request gcp-1 "$gcp" ledger/archive/2026
 keymesh approval approve "$gcp" --as people/lea.key

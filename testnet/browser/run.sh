@@ -25,9 +25,8 @@ keymesh-testnet up --dir "$mesh" --binaries "$programs" > "$mesh.log" &
 testnet=$!
 end() {
     set +e
-    kill $testnet
-    # fill.sh started this node.
-    pkill -f "$mesh/aws-1/node.toml"
+    # fill.sh started the second one.
+    kill $testnet $(cat "$mesh/aws-1.pid" 2> /dev/null)
     while pgrep -f "$mesh" > /dev/null; do sleep 0.1; done
     rm -r "$mesh" "$mesh.log"
 }
@@ -36,7 +35,7 @@ until grep -qs ctrl-c "$mesh.log"; do
     kill -0 $testnet
     sleep 0.2
 done
-"$here/fill.sh" "$mesh" >> "$mesh.log" 2>&1 || { tail -n 20 "$mesh.log"; exit 1; }
+"$here/fill.sh" "$mesh" $testnet >> "$mesh.log" 2>&1 || { tail -n 20 "$mesh.log"; exit 1; }
 
 mkdir -p "$pictures"
-KEYMESH_CONTEXT=$mesh/context.toml node "$here/console.js" "$chromium" "$pictures"
+KEYMESH_CONTEXT=$mesh/context.toml node "$here/console.js" "$chromium" "$pictures" $testnet

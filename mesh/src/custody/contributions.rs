@@ -97,7 +97,8 @@ impl RecentContributions {
             | AuditKind::LeaseOpened
             | AuditKind::Start
             | AuditKind::ShareRepair
-            | AuditKind::ApprovalUse => false,
+            | AuditKind::ApprovalUse
+            | AuditKind::ConsoleQuery => false,
         };
         if let Some(asker) = record.asker
             && partial

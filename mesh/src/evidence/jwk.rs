@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::error::{EvidenceError, clip};
 use super::jws::Token;
 
+/// Maximum length of a person's ID token in bytes. It can list hundreds of groups.
+const ID_TOKEN_LIMIT: usize = 128 * 1024;
+
 /// The relevant fields of a JSON Web Key. Statements contain them in this order.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JsonWebKey {
@@ -93,12 +96,12 @@ pub(super) fn check_algorithm(token: &Token<'_>) -> Result<(), EvidenceError> {
     }
 }
 
-/// Returns the claims of a token that one of these keys signed.
+/// Returns the claims of a person's ID token that one of these keys signed.
 ///
 /// # Errors
 /// [`EvidenceError`] if the token is malformed or none of the keys signed it.
 pub fn verified_claims<T: DeserializeOwned>(token: &[u8], keys: &[JsonWebKey]) -> Result<T, EvidenceError> {
-    let token = Token::parse(token)?;
+    let token = Token::parse_within(token, ID_TOKEN_LIMIT)?;
     check_algorithm(&token)?;
     match keys.iter().any(|key| key.has_signed(&token)) {
         true => token.claims(),

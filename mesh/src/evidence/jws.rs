@@ -34,8 +34,13 @@ struct Header {
 impl<'t> Token<'t> {
     /// Splits a token into its parts.
     pub(super) fn parse(token: &'t [u8]) -> Result<Self, EvidenceError> {
-        if token.len() > TOKEN_LIMIT {
-            return Err(EvidenceError::TooLarge { size: token.len(), limit: TOKEN_LIMIT });
+        Self::parse_within(token, TOKEN_LIMIT)
+    }
+
+    /// Like [`Token::parse`], for a token of at most `limit` bytes.
+    pub(super) fn parse_within(token: &'t [u8], limit: usize) -> Result<Self, EvidenceError> {
+        if token.len() > limit {
+            return Err(EvidenceError::TooLarge { size: token.len(), limit });
         }
         let malformed = |part| move |_| EvidenceError::Malformed { part };
         let parts: Vec<&[u8]> = token.split(|byte| *byte == b'.').collect();

@@ -543,11 +543,13 @@ pub struct AuditQuery {
 impl AuditQuery {
     /// Returns true if a record matches. It ignores `after`, which refers to the position in the log.
     ///
-    /// Records of counted openings match only queries for their kind, because earlier clients cannot read them.
+    /// Records of counted openings and of consoles' queries match only queries for their kind, because earlier clients
+    /// cannot read them.
     pub fn wants(&self, record: &AuditRecord) -> bool {
         fn fits<T: PartialEq>(wanted: &Option<T>, found: &Option<T>) -> bool {
             wanted.is_none() || wanted == found
         }
+        let is_known_to_all = !matches!(record.kind, AuditKind::ApprovalUse | AuditKind::ConsoleQuery);
         fits(&self.tenant, &record.tenant)
             && fits(&self.instance, &record.instance)
             && fits(&self.zone, &record.zone)
@@ -556,7 +558,7 @@ impl AuditQuery {
             && fits(&self.key, &record.key)
             && fits(&self.keyring, &record.keyring)
             && self.outcome.is_none_or(|outcome| outcome == record.outcome)
-            && self.kind.map_or(record.kind != AuditKind::ApprovalUse, |kind| kind == record.kind)
+            && self.kind.map_or(is_known_to_all, |kind| kind == record.kind)
             && fits(&self.client, &record.client)
             && self.since.is_none_or(|since| record.time >= since)
             && self.until.is_none_or(|until| record.time < until)

@@ -39,6 +39,9 @@ pub enum AuditKind {
     /// A custodian counted an opening for which a machine uses approvals.
     #[n(8)]
     ApprovalUse,
+    /// A node showed requests for keys to a visitor of a web console. `asker` is the visitor.
+    #[n(9)]
+    ConsoleQuery,
 }
 
 /// The decision.

@@ -608,6 +608,16 @@ pub struct AwaitedEntry {
 }
 
 impl AwaitedEntry {
+    /// Adds what another node says about the same machine and key.
+    pub fn combine(&mut self, other: &Self) {
+        self.since = self.since.min(other.since);
+        self.last = self.last.max(other.last);
+        self.approvals = self.approvals.max(other.approvals);
+        self.required = self.required.max(other.required);
+        // A fact is unusual only if all nodes find it unusual.
+        self.unusual.retain(|what| other.unusual.contains(what));
+    }
+
     /// Returns true if the machine got the key after its last request, according to any node.
     pub fn is_received(&self, received: &[ReceivedEntry]) -> bool {
         let of = (self.agent, self.key);

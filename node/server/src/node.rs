@@ -48,6 +48,7 @@ use self::allowance::Allowance;
 use self::audit_search::Search;
 use self::auditor::Auditor;
 use self::console::Console;
+use self::console::queries::Queries;
 use self::crash::Crash;
 use self::custodian::Custodian;
 use self::ended_access::EndedAccess;
@@ -154,6 +155,8 @@ pub struct Node {
     pub(crate) ended: EndedAccess,
     /// Releases that wait for approvers.
     pub(crate) waiting: WaitingReleases,
+    /// Queries of web consoles.
+    pub(crate) queries: Queries,
 }
 
 /// The components of a new node. [`Node`] describes them.
@@ -219,6 +222,7 @@ impl Node {
             entries: Entries::default(),
             ended: EndedAccess::default(),
             waiting: WaitingReleases::default(),
+            queries: Queries::default(),
         }
     }
 

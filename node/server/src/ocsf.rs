@@ -17,7 +17,8 @@ fn activity(kind: AuditKind) -> (u32, &'static str) {
         | AuditKind::QuorumPartial
         | AuditKind::LeasePartial
         | AuditKind::LeaseOpened
-        | AuditKind::TangSeed => (2, "Read"),
+        | AuditKind::TangSeed
+        | AuditKind::ConsoleQuery => (2, "Read"),
         AuditKind::Enrolment => (1, "Create"),
         AuditKind::ShareRepair | AuditKind::ApprovalUse => (3, "Update"),
         AuditKind::Start => (99, "Other"),

@@ -3,11 +3,14 @@
 use std::net::SocketAddr;
 
 use keymesh::config::Console;
+use keymesh::node::console::Visitor;
+use keymesh::node::console::queries::{Message, Question};
 use keymesh_wire::api::{ConsoleLink, OpenConsole};
-use keymesh_wire::body::{Body, NewNamespace, Role, RoleGrant, Scope};
+use keymesh_wire::body::{Body, NewNamespace, NewPolicy, Role, RoleGrant, Scope};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::NamespaceId;
 use keymesh_wire::sign::Identity;
+use keymesh_wire::suite::LEVEL;
 
 use crate::support::raw::{Raw, Response};
 use crate::support::tool::Tool;
@@ -39,6 +42,14 @@ impl Browser {
         assert_eq!(response.status, 200, "{path}: {response:?}");
         assert!(response.head.contains("content-security-policy: default-src 'none';"), "{}", response.head);
         text(response)
+    }
+
+    /// Waits until a page contains a text, because a page does not wait long for a slow node. Returns the page.
+    fn shows(&self, path: &str, wanted: &str) -> String {
+        eventually(wanted, || {
+            let page = text(self.get(path));
+            (!page.contains("reload the page") && page.contains(wanted)).then_some(page)
+        })
     }
 
     /// Sends a form. `site` is the browser's word for the site of the page with the form.
@@ -104,8 +115,8 @@ fn an_admin_signs_in_with_a_link_and_sees_the_tenant() {
     for _ in 0..600 {
         assert_eq!(stranger.get("/nodes").status, 200);
     }
-    eventually("connected custodians", || browser.page("/").contains("class=\"lead good\"").then_some(()));
-    assert!(browser.page("/releases?machine=i-100").contains("payments/ring1/volume"));
+    eventually("connected custodians", || browser.page("/").contains("class=\"verdict good\"").then_some(()));
+    browser.shows("/releases?machine=i-100", "payments/ring1/volume");
     let key = browser.page("/keys?key=payments/ring1/volume");
     assert!(key.contains(":i-100"), "{key}");
     for shown in PAGES.iter().map(|path| browser.page(path)).chain([key]) {
@@ -118,6 +129,71 @@ fn an_admin_signs_in_with_a_link_and_sees_the_tenant() {
 
     assert_eq!(browser.post("/sign-out", "same-origin", "").status, 303);
     assert!(!browser.page("/nodes").contains("aws/a"), "the session has ended");
+    mesh.stop_all();
+}
+
+#[test]
+fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
+    let (mut mesh, console, mut acme) = acme_with_console();
+    let (tool, mut browser) = (Tool::new(&mesh, &acme.tenant), Browser::new(console));
+    browser.sign_in(tool.json(&["console", "login"])["url"].as_str().expect("a link"));
+    let (agent, stranger) = (acme.bind(101), identity(99));
+    acme.released(&mesh, 2, &agent);
+    acme.blind(&mesh, 1, &agent);
+    for place in [1, 2, 2] {
+        acme.release(&mesh, place, &stranger).expect_err("not enrolled");
+    }
+    let file = browser.shows("/releases?machine=-101&decision=allowed&format=csv", "\"released\"");
+    assert_eq!((file.matches("\"released\"").count(), file.matches("\"allowed\"").count()), (1, 1), "{file}");
+    browser.shows("/releases?decision=refused", "3 times");
+    browser.shows("/", "<b>3</b> allowed");
+    let wrong = browser.get("/releases?machine=i-10&since=yesterday");
+    assert!(wrong.status == 400 && text(wrong).contains("value=\"i-10\""), "the form keeps its values");
+
+    // A machine waits at one node, and gets its key from another.
+    let text = "forbid(principal, action, resource) unless { context.approvals >= 1 };";
+    let scope = Scope::Namespace(*acme.tenant.read().namespaces.keys().next().expect("a namespace"));
+    acme.tenant.say(&Body::SetPolicy(NewPolicy { scope, text: text.to_owned() }), &admin(), vec![]);
+    eventually("a request that waits", || {
+        acme.release(&mesh, 1, &agent).err().filter(|error| error.contains("approv"))
+    });
+    browser.shows("/pending", "0 of 1");
+    tool.output(0, &["role", "grant", &format!("bob={}", admin().principal()), "approver"]);
+    eventually("an approval", || tool.run(&["approval", "approve", "i-101"]).status.success().then_some(()));
+    acme.released(&mesh, 2, &agent);
+    browser.shows("/pending", "No machine waits.");
+    assert_eq!(tool.json(&["approval", "list"])["waiting"], serde_json::json!([]));
+
+    let lost = format!("of {} are missing", mesh.config(2).name);
+    mesh.stop(2);
+    browser.shows("/releases", &lost);
+    browser.shows("/", "class=\"verdict warn\"");
+    assert!(browser.get("/releases?format=csv").head.contains("incomplete.csv"));
+    mesh.stop_all();
+}
+
+#[test]
+fn a_node_answers_and_records_only_queries_of_the_tenants_nodes_for_its_readers() {
+    let (mut mesh, _, mut acme) = acme_with_console();
+    acme.tenant.say(&Body::AdoptLevel(LEVEL), &admin(), vec![]);
+    let (node, tenant, stranger) = (mesh.node(1).clone(), acme.tenant.id, identity(99).principal());
+    eventually("the level", || (node.view().tenant(&tenant)?.tenant().level == Some(LEVEL)).then_some(()));
+    let visitor = |principal, account: &str| Visitor { principal, tenant, account: Some(account.to_owned()) };
+    for (from, visitor) in
+        [(stranger, visitor(admin().principal(), "from-outside")), (mesh.id(0), visitor(stranger, "without-role"))]
+    {
+        for question in [Question::Day, Question::Waiting, Question::Requests(Default::default())] {
+            let query = Message::Query { id: 1, visitor: visitor.clone(), question };
+            mesh.block_on(async { node.on_console_message(from, query) });
+        }
+    }
+    let jane = visitor(admin().principal(), "jane");
+    eventually("all answers", || mesh.block_on(mesh.node(0).last_day(&jane)).filter(|(_, missing)| missing.is_empty()));
+    let tool = Tool::new(&mesh, &acme.tenant);
+    let recorded = tool.output(0, &["audit", "--kind", "console-query", "--format", "jsonl"]);
+    assert!(recorded.matches("account jane").count() >= 3, "{recorded}");
+    assert!(!recorded.contains("from-outside") && !recorded.contains("without-role"), "{recorded}");
+    assert!(!tool.output(0, &["audit"]).contains("console-query"));
     mesh.stop_all();
 }
 
@@ -138,10 +214,14 @@ fn people_see_only_what_their_roles_permit() {
     let opened = eventually("the role", || link(&acme, &auditor).ok());
     let mut browser = Browser::new(console);
     browser.sign_in(&opened.url);
-    for path in PAGES.into_iter().chain(["/machines?machine=i-100", "/releases?machine=i-100"]) {
+    let filtered = ["/machines?machine=i-100", "/releases?machine=i-100", "/releases?key=ring", "/keys?key=ring"];
+    for path in
+        PAGES.into_iter().chain(filtered).chain(["/machines?format=csv", "/releases?format=csv", "/keys?format=csv"])
+    {
         let shown = browser.page(path);
         assert!(!shown.contains("ring1") && !shown.contains(":i-100"), "{path}: {shown}");
     }
+    browser.shows("/", "<b>0</b> allowed");
     let hidden = browser.get(&format!("/keys?key={}", acme.leased.key));
     assert_eq!(hidden.status, 404);
     assert!(!text(hidden).contains("volume"));
@@ -150,7 +230,7 @@ fn people_see_only_what_their_roles_permit() {
     other.sign_in(&link(&acme, &admin()).expect("a link").url);
     let mut tab = Raw::connect(console);
     let mut reload = || {
-        tab.send(format!("GET / HTTP/1.1\r\nHost: console\r\nCookie: {}\r\n\r\n", browser.cookie).as_bytes());
+        tab.send(format!("GET /tenants HTTP/1.1\r\nHost: console\r\nCookie: {}\r\n\r\n", browser.cookie).as_bytes());
         tab.read().status
     };
     assert!((0..1000).any(|_| reload() == 429), "one person has a limit");

@@ -48,6 +48,7 @@ fn name(kind: AuditKind) -> &'static str {
         AuditKind::ShareRepair => "share repair",
         AuditKind::TangSeed => "tang seed",
         AuditKind::ApprovalUse => "approval use",
+        AuditKind::ConsoleQuery => "console query",
     }
 }
 

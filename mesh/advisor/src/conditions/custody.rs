@@ -44,27 +44,6 @@ impl CommitteeHealth {
     pub fn spare(&self) -> Option<usize> {
         self.able.checked_sub(self.threshold)
     }
-
-    /// Says what this means for the tenant, if no other committee can lose fewer custodians.
-    pub fn headline(&self) -> String {
-        match self.spare() {
-            None => "Too few custodians answer: key releases stop, at the latest when leases end".to_owned(),
-            Some(0) => "Just enough custodians answer: if one more fails, key releases stop".to_owned(),
-            Some(1) => "Enough custodians answer: one more can fail".to_owned(),
-            Some(more) => format!("Enough custodians answer: {more} more can fail"),
-        }
-    }
-
-    /// Describes how many custodians the committee can lose before releases stop.
-    pub fn describe(&self) -> String {
-        let Self { able, threshold, .. } = self;
-        match self.spare() {
-            None => format!("This committee opens no keys: {able} custodians answer, and {threshold} are needed"),
-            Some(0) => "This committee cannot lose another node".to_owned(),
-            Some(1) => "This committee can lose one more node".to_owned(),
-            Some(more) => format!("This committee can lose {more} more nodes"),
-        }
-    }
 }
 
 /// Returns the committees of the roots in use, with the custodians that can contribute.
@@ -140,27 +119,4 @@ fn describe(state: &TenantState, around: &Surroundings, able: usize, members: us
     let silent: Vec<&NodeId> = custodians.into_iter().filter(|node| !around.up.contains(*node)).collect();
     let numbers = format!("{able} of {} can contribute, and {needed} are needed", count(members, "custodian"));
     if silent.is_empty() { numbers } else { format!("{numbers}; missing: {}", around.name_all(silent)) }
-}
-
-#[cfg(test)]
-mod tests {
-    use keymesh_snapshots::assert_snapshot;
-
-    use super::*;
-
-    #[test]
-    fn the_number_of_nodes_that_can_fail_is_described() {
-        let health = |able| CommitteeHealth {
-            root: RootId::from_bytes([1; 32]),
-            number: 1,
-            custodians: 5,
-            able,
-            threshold: 3,
-            votes: 4,
-            changes: 4,
-        };
-        assert!(health(2).spare() < Some(0));
-        let describe = |able| format!("{}\n{}", health(able).headline(), health(able).describe());
-        assert_snapshot!("committee-health", describe(5), describe(4), describe(3), describe(2));
-    }
 }

@@ -207,12 +207,7 @@ impl ApprovalOverview {
             for entry in releases.waiting {
                 receipts.entry((entry.agent, entry.key)).or_default().extend(entry.receipt);
                 let known = waiting.entry((entry.agent, entry.key)).or_insert_with(|| entry.clone());
-                known.since = known.since.min(entry.since);
-                known.last = known.last.max(entry.last);
-                known.approvals = known.approvals.max(entry.approvals);
-                known.required = known.required.max(entry.required);
-                // A fact is unusual only if all nodes find it unusual.
-                known.unusual.retain(|what| entry.unusual.contains(what));
+                known.combine(&entry);
             }
             for entry in releases.decisions {
                 let known = decisions.entry(entry.statement).or_insert_with(|| entry.clone());

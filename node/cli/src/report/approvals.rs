@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use keymesh_advisor::proposal::NO_REQUEST;
 use keymesh_mesh::evidence::forms::provider_of;
 use keymesh_wire::body::{InstanceFacts, Verdict};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry, DecisionEntry};
@@ -16,9 +17,6 @@ use crate::text::table::Table;
 use crate::text::time::{as_moment, moment};
 use crate::text::view::View;
 use crate::text::words::machine;
-
-/// The request in a statement that withdraws a decision. No receipt has this hash, so the statement permits nothing.
-pub const NO_REQUEST: BlobHash = BlobHash::from_bytes([0; 32]);
 
 /// The result of `keymesh approval list`.
 #[derive(Debug, Serialize)]

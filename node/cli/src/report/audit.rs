@@ -213,6 +213,7 @@ fn kind(kind: AuditKind) -> &'static str {
         AuditKind::ShareRepair => "share-repair",
         AuditKind::TangSeed => "tang-seed",
         AuditKind::ApprovalUse => "approval-use",
+        AuditKind::ConsoleQuery => "console-query",
     }
 }
 

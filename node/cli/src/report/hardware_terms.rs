@@ -1,6 +1,7 @@
 //! The hardware terms of roots: keys in hardware security modules without which a root opens nothing. A preview.
 
 use data_encoding::HEXLOWER;
+use keymesh_advisor::words::with_hardware_terms;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Root, ServedTerm};
 use keymesh_wire::body::HardwareTerm;
@@ -107,13 +108,7 @@ pub fn terms(tenant: &TenantState, root: &Root, names: &Names) -> Vec<HardwareTe
 
 /// Describes what opens a root: its committees, and its hardware terms.
 pub fn opens_with<'t>(committees: &[Committee], terms: impl IntoIterator<Item = &'t HardwareTerm>) -> String {
-    let terms = terms.into_iter().map(|term| format!(" AND {}", words(term)));
-    layout::phrase(committees) + &terms.collect::<String>()
-}
-
-/// Returns the name of a term for a sentence.
-pub fn words(term: &HardwareTerm) -> String {
-    format!("hardware term {} (preview)", term.name)
+    with_hardware_terms(layout::phrase(committees), terms)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::words;
 use keymesh_wire::body::{CommitteeSpec, Placement};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::limits;
@@ -173,11 +174,7 @@ impl Committee {
 
     /// Describes its members by the owners of their hardware: `the 5 of aws`, `5 at aws, azure and gcp`.
     pub fn whose(&self) -> String {
-        let providers: Vec<String> = self.shares_by(|member| &member.provider).into_keys().collect();
-        match providers.as_slice() {
-            [one] => format!("the {} of {one}", self.members.len()),
-            several => format!("{} at {}", self.members.len(), list_words(several)),
-        }
+        words::whose(self.members.iter().map(|member| member.provider.as_str()))
     }
 
     /// Describes what opens it: `3 of the 5 of aws`, `3 of 5 at aws, azure and gcp`.
@@ -302,14 +299,9 @@ pub fn custodians_of_several(committees: &[Committee]) -> Vec<String> {
 
 /// Describes what opens a root: `3 of the 5 of aws AND 2 of the 3 of own`.
 pub fn phrase(committees: &[Committee]) -> String {
-    let each: Vec<String> = committees.iter().map(Committee::phrase).collect();
-    let alike = |phrase: &String| each.iter().filter(|other| *other == phrase).count() > 1;
-    let phrases = each.iter().zip(committees).map(|(phrase, committee)| match alike(phrase) {
-        // Committees with the same description are distinguished by their members.
-        true => format!("{phrase} ({})", list_words(&committee.names())),
-        false => phrase.clone(),
-    });
-    phrases.collect::<Vec<_>>().join(" AND ")
+    words::all_committees(
+        &committees.iter().map(|committee| (committee.phrase(), committee.names())).collect::<Vec<_>>(),
+    )
 }
 
 /// Returns the zones whose loss leaves too few custodians in every committee to make a revocation effective.

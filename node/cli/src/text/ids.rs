@@ -1,12 +1,7 @@
 //! Ids that are short enough to read and type.
 
-/// Number of digits of the shortest ids. Commands that destroy or revoke something accept no shorter ones.
-pub const MIN_ID_DIGITS: usize = 8;
-
-/// Shortens an id to a prefix that commands accept.
-pub fn short(id: &impl ToString) -> String {
-    Ids { digits: Some(MIN_ID_DIGITS) }.show(id)
-}
+use keymesh_advisor::words::digits;
+pub use keymesh_advisor::words::{MIN_ID_DIGITS, short, shorten_ids};
 
 /// The length of the ids in one list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,32 +35,6 @@ impl Ids {
         }
         id
     }
-}
-
-/// Shortens the complete ids in a text.
-pub fn shorten_ids(text: &str) -> String {
-    let short = |word: &str| match digits(word) {
-        digits if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) => {
-            word[..word.len() - digits.len() + MIN_ID_DIGITS].to_owned()
-        }
-        _ => word.to_owned(),
-    };
-    let is_in_word = |character: char| character.is_ascii_alphanumeric() || character == '_';
-    let (mut shortened, mut word) = (String::new(), String::new());
-    for character in text.chars() {
-        if is_in_word(character) {
-            word.push(character);
-        } else {
-            shortened.push_str(&short(&std::mem::take(&mut word)));
-            shortened.push(character);
-        }
-    }
-    shortened + &short(&word)
-}
-
-/// Returns an id without its prefix, such as `key_`.
-fn digits(id: &str) -> &str {
-    id.split_once('_').map_or(id, |(_, digits)| digits)
 }
 
 #[cfg(test)]

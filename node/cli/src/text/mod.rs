@@ -7,7 +7,6 @@ pub mod generated;
 pub mod golden;
 pub mod ids;
 pub mod names;
-pub mod natural_order;
 pub mod output;
 pub mod page;
 pub mod table;
@@ -16,6 +15,7 @@ pub mod time;
 pub mod view;
 pub mod words;
 
+pub use keymesh_advisor::natural_order;
 use serde::Serialize;
 
 use view::View;

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 
+pub use keymesh_advisor::words::exact;
 use keymesh_wire::printable::is_hidden;
 pub use keymesh_wire::printable::{count, list_words, printable};
 use serde::Serialize;
@@ -89,13 +90,6 @@ pub fn print_error(text: &str, json: &Value, as_json: bool) {
     let error =
         if as_json { escaped(&json!({"error": json}).to_string()) } else { harmless(&format!("keymesh: {text}")) };
     let _ = writeln!(io::stderr().lock(), "{error}");
-}
-
-/// Returns text in which nothing is hidden or looks like something else: all characters except printable ASCII become
-/// `\u{…}`.
-pub fn exact(text: &str) -> String {
-    let shown = |c: char| if matches!(c, ' '..='~') { c.to_string() } else { c.escape_unicode().to_string() };
-    text.chars().map(shown).collect()
 }
 
 /// Like [`printable`], for text of several lines.

@@ -1,11 +1,9 @@
 //! Durations and times, as users write and read them.
 
-use keymesh_mesh::evidence::rfc3339;
+pub use keymesh_advisor::words::{exact_span, moment};
 use keymesh_wire::duration::DurationError;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serializer;
-
-use super::output::count;
 
 /// Parses a duration in an argument: see [`keymesh_wire::duration`].
 pub fn parse_span(text: &str) -> Result<Millis, DurationError> {
@@ -37,25 +35,10 @@ impl Offset {
     }
 }
 
-/// Formats a time in UTC.
-pub fn moment(wall: WallTime) -> String {
-    rfc3339::format(wall)
-}
-
 /// Formats the distance between now and a time, in the past or future.
 pub fn distance(now: WallTime, then: WallTime) -> String {
     let span = now.distance(then);
     if then > now { format!("in {span}") } else { format!("{span} ago") }
-}
-
-/// Formats a duration exactly, in the longest unit that divides it.
-pub fn exact_span(span: Millis) -> String {
-    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second")];
-    let divides = |(unit, _): &(u64, &str)| span.0 > 0 && span.0.is_multiple_of(*unit);
-    match units.into_iter().find(divides) {
-        Some((unit, name)) => count(usize::try_from(span.0 / unit).unwrap_or(usize::MAX), name),
-        None => format!("{} ms", span.0),
-    }
 }
 
 /// Serialises a time as [`moment`] formats it.

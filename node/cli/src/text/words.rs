@@ -1,23 +1,13 @@
 //! Words for states, classes and parties that several reports and errors name.
 
-use keymesh_wire::body::{CustodyClass, HolderSet, KeyState, Subject};
+pub use keymesh_advisor::words::{holder_names, state_word};
+use keymesh_wire::body::{CustodyClass, HolderSet, Subject};
 use keymesh_wire::time::WallTime;
 
 use super::time::moment;
 
 /// A note on a key or keyring that has its name together with another one.
 pub const AMBIGUOUS: &str = "ambiguous name: use the id or rename";
-
-/// Returns the name of a state.
-pub fn state_word(state: KeyState) -> &'static str {
-    match state {
-        KeyState::Active => "active",
-        KeyState::Suspended => "suspended",
-        KeyState::Deactivated => "deactivated",
-        KeyState::Compromised => "compromised",
-        KeyState::Destroyed => "destroyed",
-    }
-}
 
 /// Returns the name of a custody class, also for JSON.
 pub fn class_word(class: &CustodyClass) -> &'static str {
@@ -54,9 +44,4 @@ pub fn machine(instance: &str) -> &str {
 pub fn holder_name(set: &HolderSet, index: u8) -> String {
     let holder = usize::from(index).checked_sub(1).and_then(|place| set.holders.get(place));
     holder.map_or_else(|| format!("holder-{index}"), |holder| holder.name.clone())
-}
-
-/// Returns the names of recovery holders, which are unique in a set.
-pub fn holder_names(set: &HolderSet) -> Vec<String> {
-    set.holders.iter().map(|holder| holder.name.clone()).collect()
 }

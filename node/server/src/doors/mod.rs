@@ -6,6 +6,7 @@
 
 pub mod console;
 pub mod native;
+pub mod peers;
 
 use std::fmt;
 use std::net::SocketAddr;

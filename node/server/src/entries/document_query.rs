@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::names::Names;
+use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_mesh::replica::Replica;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
@@ -11,6 +13,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use tokio::sync::oneshot;
 
+use super::changes::{self, Change};
 use super::{PAGE_BYTES, custody, revocations};
 
 /// A query about a document, with the channel for the response.
@@ -26,6 +29,10 @@ pub enum DocumentQuery {
     EffectiveSince(Vec<StatementId>, oneshot::Sender<Vec<Option<WallTime>>>),
     /// The latest decisions of approvers, newest first, and all that are in effect.
     Decisions(oneshot::Sender<Vec<DecisionEntry>>),
+    /// The latest changes that people made.
+    Changes(Names, oneshot::Sender<Vec<Change>>),
+    /// What these proposals would change.
+    Proposals(Vec<StatementId>, Names, oneshot::Sender<Vec<(Change, GatheredDetails)>>),
 }
 
 /// Number of a document's newest statements that are searched for decisions of approvers.
@@ -53,6 +60,11 @@ impl DocumentQuery {
                 drop(to.send(since.collect()));
             }
             Self::Decisions(to) => drop(to.send(decisions(document))),
+            Self::Changes(names, to) => drop(to.send(changes::latest(document, &names))),
+            Self::Proposals(ids, names, to) => {
+                let mesh = document.tenant().and_then(|tenant| replica.document(&tenant.mesh.into())?.mesh());
+                drop(to.send(changes::proposals(document, &ids, mesh, &names)));
+            }
         }
     }
 }

@@ -69,7 +69,8 @@ pub fn is_spelt_like(id: &str, text: &str) -> bool {
     spelling::distance(text, id).min(spelling::distance(text, machine(id))) <= MAX_WRONG_CHARACTERS
 }
 
-fn entry(state: &TenantState, id: &str, enrolment: &Enrolment) -> InstanceEntry {
+/// Converts an instance of the state to its entry.
+pub fn entry(state: &TenantState, id: &str, enrolment: &Enrolment) -> InstanceEntry {
     let claim = |claim: &Claim| {
         let holds = |holder: &Claim| holder.agent == claim.agent && is_same_instance(&holder.facts, &claim.facts);
         let roots = state.live_roots().filter(|root| enrolment.holders.get(&root.id).is_some_and(holds));

@@ -9,6 +9,7 @@
 //!
 //! [`TenantState`]: keymesh_mesh::state::TenantState
 
+pub mod changes;
 pub mod ciphertexts;
 pub mod clients;
 pub mod custody;

@@ -5,6 +5,7 @@
 //! [`crate::disk::audit_log::index`] describes how records are found and when they are verified. [`copies`] finds the
 //! records that this node keeps for other nodes.
 
+pub mod day;
 pub mod newest;
 pub mod record_copies;
 
@@ -138,6 +139,13 @@ impl Readable {
     /// Returns the records that belong to these scopes of a tenant.
     pub fn new(tenant: Arc<TenantView>, scopes: BTreeSet<Scope>) -> Self {
         if scopes.contains(&Scope::Tenant) { Self::All } else { Self::Within(tenant, scopes) }
+    }
+
+    fn scopes(&self) -> BTreeSet<Scope> {
+        match self {
+            Self::All => BTreeSet::from([Scope::Tenant]),
+            Self::Within(_, scopes) => scopes.clone(),
+        }
     }
 
     fn contains(&self, record: &AuditRecord) -> bool {

@@ -4,6 +4,8 @@
 //! limited to one person and one tenant. Only hashes of their secrets are in memory. Each person can occupy only a few
 //! links and sessions, so nobody can lock out others.
 
+pub mod queries;
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -12,6 +14,7 @@ use keymesh_client::system::random_bytes;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{PrincipalId, TenantId};
 use keymesh_wire::time::{BootTime, Millis, WallTime};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The path of the page that a link opens. The link's secret is in the query as `link`.
@@ -20,13 +23,15 @@ pub const SIGN_IN: &str = "/sign-in";
 pub const LINK_LIFETIME: Millis = Millis::seconds(60);
 /// Maximum duration of a session.
 pub const SESSION_LIFETIME: Millis = Millis::seconds(8 * 3600);
+/// Maximum number of characters of an account's name.
+pub const MAX_ACCOUNT_CHARACTERS: usize = 100;
 /// Maximum number of links or sessions.
 const MAX_TICKETS: usize = 1000;
 /// Maximum number of links or sessions of one person. A new one replaces the oldest.
 const MAX_TICKETS_OF_ONE: usize = 10;
 
 /// A person who may use the console, and the tenant that the session shows.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Visitor {
     /// The principal whose rights determine what the person sees.
     pub principal: PrincipalId,
@@ -52,11 +57,26 @@ pub struct Console {
     certificate: ConsoleCertificate,
     links: Tickets,
     sessions: Tickets,
+    /// The last person whom each reader could not sign in, because it has no role. The configuration limits the readers.
+    turned_away: Mutex<BTreeMap<(TenantId, PrincipalId), (Visitor, WallTime)>>,
 }
 
 impl Console {
     pub fn new(url: String, certificate: ConsoleCertificate) -> Self {
-        Self { url, certificate, links: Tickets::new(LINK_LIFETIME), sessions: Tickets::new(SESSION_LIFETIME) }
+        let (links, sessions) = (Tickets::new(LINK_LIFETIME), Tickets::new(SESSION_LIFETIME));
+        Self { url, certificate, links, sessions, turned_away: Mutex::default() }
+    }
+
+    /// Remembers that a person could not sign in, because the reader has no role.
+    pub fn turn_away(&self, visitor: Visitor, now: WallTime) {
+        let mut turned_away = self.turned_away.lock().unwrap_or_else(PoisonError::into_inner);
+        turned_away.insert((visitor.tenant, visitor.principal), (visitor, now));
+    }
+
+    /// Returns the last person whom each reader of a tenant could not sign in, with the time.
+    pub fn turned_away(&self, tenant: TenantId) -> Vec<(Visitor, WallTime)> {
+        let turned_away = self.turned_away.lock().unwrap_or_else(PoisonError::into_inner);
+        turned_away.values().filter(|(visitor, _)| visitor.tenant == tenant).cloned().collect()
     }
 
     /// Returns the SHA-256 of the certificate as hex, if the node created that itself.

@@ -67,7 +67,7 @@ impl Node {
         let fork = self.custodian.memory.lock().agents.follow_other(&self.view(), from, &shown);
         match fork {
             Some(fork) => self.report_fork(shown.tenant, fork),
-            None => self.waiting.received_elsewhere((shown.tenant, shown.agent, shown.key), clock::now()),
+            None => self.waiting.released((shown.tenant, shown.agent, shown.key), false, clock::now()),
         }
     }
 }

@@ -63,21 +63,18 @@ impl WaitingReleases {
         }
     }
 
-    /// Remembers that an agent got a key with approvals.
-    pub fn received(&self, of: Of, now: Now) {
+    /// Remembers that an agent got a key, from any node, if its request waited here. With approvals, it is remembered in
+    /// any case, because the request may have waited at other nodes.
+    pub fn released(&self, of: Of, is_approved: bool, now: Now) {
+        if !is_approved && !self.waiting.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&of) {
+            return;
+        }
         let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
         if received.len() >= MAX_REQUESTS {
             received.retain(|_, at| now.boot.since(at.boot) < ABANDONED_AGE);
         }
         if received.len() < MAX_REQUESTS || received.contains_key(&of) {
             received.insert(of, now);
-        }
-    }
-
-    /// Remembers that an agent got a key from another node, if its request waited here.
-    pub fn received_elsewhere(&self, of: Of, now: Now) {
-        if self.waiting.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&of) {
-            self.received(of, now);
         }
     }
 
@@ -199,9 +196,11 @@ mod tests {
         };
         releases.note(&request, needed(), at(1));
         assert!(!is_received(1));
-        releases.received((tenant, agent, key), at(2));
+        releases.released((tenant, agent, key), true, at(2));
         assert!(is_received(3));
         releases.note(&request, needed(), at(4));
         assert!(!is_received(5), "it requests the key again");
+        releases.released((tenant, agent, key), false, at(6));
+        assert!(is_received(7), "the policy no longer needs approvals");
     }
 }

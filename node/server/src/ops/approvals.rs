@@ -4,6 +4,8 @@
 //! many approvals are missing, and approvers see the request in a list with earlier decisions. Every other request gets
 //! the usual refusal.
 
+use std::collections::BTreeMap;
+
 use keymesh_mesh::release::{ApprovalNeeded, ReleaseRequest, approvals_needed};
 use keymesh_mesh::state::tenant::Opening;
 use keymesh_mesh::view::View;
@@ -99,18 +101,25 @@ impl Node {
     fn with_anomalies(&self, view: &View, tenant: TenantId, mut waiting: Vec<AwaitedEntry>) -> Vec<AwaitedEntry> {
         let others = view.tenants.get(&tenant).filter(|_| !waiting.is_empty());
         let others = others.into_iter().flat_map(|held| held.tenant().enrolments.iter());
-        let mut alone: Vec<[bool; 3]> = vec![[true; 3]; waiting.len()];
+        // Up to two machines with each image, zone and launcher. One of them may be the waiting machine itself.
+        let mut machines: [BTreeMap<&str, Vec<&str>>; 3] = Default::default();
         for (instance, enrolment) in others {
             let Some(known) = enrolment.holder().map(|claim| &claim.facts) else { continue };
-            for (entry, alone) in waiting.iter().zip(&mut alone).filter(|(entry, _)| entry.facts.instance != *instance)
-            {
-                let facts = &entry.facts;
-                let is_same =
-                    [facts.image == known.image, facts.zone == known.zone, facts.launched_by == known.launched_by];
-                alone.iter_mut().zip(is_same).for_each(|(alone, is_same)| *alone &= !is_same);
+            for (machines, value) in machines.iter_mut().zip([&known.image, &known.zone, &known.launched_by]) {
+                let machines = machines.entry(value).or_default();
+                if machines.len() < 2 {
+                    machines.push(instance);
+                }
             }
         }
-        for (entry, [image, zone, launch]) in waiting.iter_mut().zip(alone) {
+        for entry in &mut waiting {
+            let facts = &entry.facts;
+            let is_alone = |(machines, value): (&BTreeMap<&str, Vec<&str>>, &String)| {
+                machines.get(value.as_str()).into_iter().flatten().all(|machine| *machine == facts.instance)
+            };
+            let [images, zones, launchers] = &machines;
+            let [image, zone, launch] =
+                [(images, &facts.image), (zones, &facts.zone), (launchers, &facts.launched_by)].map(is_alone);
             let first = !self.custodian.memory.lock().agents.knows((tenant, entry.agent, entry.key));
             let found = [
                 (first, Anomaly::FirstTime),

@@ -1,41 +1,48 @@
 //! What people see in the web console. As at every other door, the rights of the caller in the tenant decide.
 //!
-//! Guarantees: each function returns at most [`PAGE`] entries and examines a limited number, however many exist.
+//! [`peers`] queries the other nodes of the tenant, and [`releases`] and [`waiting`] combine their answers.
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+mod peers;
+mod releases;
+mod waiting;
+
+use std::ops::Bound;
 use std::sync::Arc;
 
+use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::proposal::GatheredDetails;
+use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::{TenantView, View};
-use keymesh_wire::api::{AuditEntry, AuditQuery, ConsoleLink};
-use keymesh_wire::audit::{AuditKind, Outcome};
+use keymesh_wire::api::ConsoleLink;
 use keymesh_wire::body::InstanceFacts;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
+use keymesh_wire::ids::{KeyId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::time::WallTime;
+use tokio::sync::oneshot;
 
+pub use self::peers::Missing;
+pub use self::releases::{Line, ReleaseCount, Releases};
+pub use self::waiting::AllWaiting;
 use super::entries::VisiblePart;
 use super::{Caller, Reader};
 use crate::clock;
-use crate::disk::audit_log::index::Index;
+use crate::entries::changes::Change;
+use crate::entries::document_query::DocumentQuery;
 use crate::node::Node;
-use crate::node::audit_search::newest::read_newest;
 use crate::node::console::{LINK_LIFETIME, Visitor};
 
 /// Maximum number of entries on a page.
 pub const PAGE: usize = 100;
 /// Maximum number of machines for which a page evaluates the policies.
-const MAX_EVALUATED: usize = 1000;
+pub const MAX_EVALUATED: usize = 20_000;
 /// Maximum number of tenants that are examined for a page.
 const MAX_EXAMINED_TENANTS: usize = 10_000;
-/// Maximum number of releases that are counted by zone and machine.
-const MAX_COUNTED: usize = 2000;
-/// Maximum number of zones or machines with a count.
-const MAX_COUNTS: usize = 20;
-/// The records of requests for keys: to a lessee, and to a custodian.
-const RELEASES: [AuditKind; 2] = [AuditKind::Release, AuditKind::QuorumPartial];
+
+/// Returns the principal and tenant with whose rights a visitor reads.
+pub fn caller_of(visitor: &Visitor) -> Caller {
+    Caller { principal: visitor.principal, tenant: visitor.tenant }
+}
 
 /// A tenant as a visitor sees it.
 pub struct VisibleTenant(VisiblePart);
@@ -64,28 +71,6 @@ pub struct TenantPage {
     pub next: Option<TenantId>,
 }
 
-/// Requests for keys that a node decided, the newest first.
-#[derive(Debug, Default)]
-pub struct Releases {
-    pub records: Vec<AuditEntry>,
-    /// The value of `before` for the next page.
-    pub next: Option<u64>,
-    /// The number of requests in the counts.
-    pub counted: usize,
-    pub zones: Vec<ReleaseCount>,
-    pub machines: Vec<ReleaseCount>,
-    /// A description of what is wrong with the audit log.
-    pub broken: Option<String>,
-}
-
-/// The requests from one zone or machine.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ReleaseCount {
-    pub name: String,
-    pub released: usize,
-    pub refused: usize,
-}
-
 /// Machines that would get a key now.
 #[derive(Debug, Default)]
 pub struct Openers {
@@ -94,14 +79,13 @@ pub struct Openers {
     pub examined: usize,
     /// The number of machines whose access depends on how often they used an approval.
     pub uncertain: usize,
-    /// The value of `after` for the next page.
-    pub next: Option<PrincipalId>,
+    /// True if there are more than [`MAX_EVALUATED`] machines.
+    pub has_more: bool,
 }
 
 /// A machine that would get a key now.
 #[derive(Debug, Clone)]
 pub struct Opener {
-    pub agent: PrincipalId,
     pub facts: InstanceFacts,
     /// True if it gets the key only for a volume, not for a service.
     pub is_for_volumes: bool,
@@ -142,38 +126,80 @@ impl Node {
         self.search(move || tenants_of(&view, principal, after)).await
     }
 
-    /// Returns requests for keys in this node's audit log that match the query and that the caller may see, and counts
-    /// the newest ones by zone and machine.
+    /// Runs `read` on a separate thread, with the part of the tenant that the caller may see. It contains all keys, but
+    /// those of other keyrings must be left out.
+    ///
+    /// # Errors
+    /// As [`Node::visible_tenant`], and [`Code::Unavailable`].
+    pub async fn read_keys<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        read: impl FnOnce(&TenantState) -> T + Send + 'static,
+    ) -> Result<T, WireError> {
+        let seen = self.visible_tenant(caller)?;
+        self.search(move || read(seen.state())).await
+    }
+
+    /// Like [`Node::read_keys`], for the machines and revocations that the caller may see. `read` must use nothing else.
+    ///
+    /// # Errors
+    /// As [`Node::read_keys`].
+    pub async fn read_machines<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        read: impl FnOnce(&TenantState) -> T + Send + 'static,
+    ) -> Result<T, WireError> {
+        let VisibleTenant(seen) = self.visible_tenant(caller)?;
+        self.search(move || read(&seen.with_machines())).await
+    }
+
+    /// Returns the latest changes of a tenant, for callers who may see all of it.
     ///
     /// # Errors
     /// [`WireError::refused`], [`Code::Unavailable`].
-    pub async fn newest_releases(
-        self: &Arc<Self>,
-        caller: &Caller,
-        query: AuditQuery,
-        before: Option<u64>,
-    ) -> Result<Releases, WireError> {
-        let (tenant, query, readable) = self.readable(Some(caller), query)?;
-        let search = move |index: &mut Index| {
-            let (mut page, mut zones, mut machines) = (Releases::default(), BTreeMap::new(), BTreeMap::new());
-            let end = read_newest(index, (tenant, &query, &RELEASES), &readable, before, |entry| {
-                page.counted += 1;
-                count(&mut zones, entry.record.zone.as_ref(), entry.record.outcome);
-                count(&mut machines, entry.record.instance.as_ref(), entry.record.outcome);
-                if page.records.len() < PAGE {
-                    page.records.push(entry);
-                }
-                if page.counted < MAX_COUNTED { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            });
-            let has_more = page.counted > page.records.len();
-            page.next = if has_more { page.records.last().map(|entry| entry.sequence) } else { end.next };
-            (page.zones, page.machines, page.broken) = (most(zones), most(machines), end.broken);
-            page
-        };
-        self.audit_search.ask(search).await
+    pub async fn latest_changes(&self, caller: &Caller) -> Result<Vec<Change>, WireError> {
+        let ((to, changes), names) = (oneshot::channel(), self.names_for(caller)?);
+        self.ask_document(caller.tenant.into(), DocumentQuery::Changes(names, to), changes).await
     }
 
-    /// Returns the machines that would get a key now, for callers who may see the whole tenant.
+    /// Returns what these proposals would change, for callers who may see the whole tenant.
+    ///
+    /// # Errors
+    /// As [`Node::latest_changes`].
+    pub async fn proposals(
+        &self,
+        caller: &Caller,
+        ids: Vec<StatementId>,
+    ) -> Result<Vec<(Change, GatheredDetails)>, WireError> {
+        let ((to, proposals), names) = (oneshot::channel(), self.names_for(caller)?);
+        self.ask_document(caller.tenant.into(), DocumentQuery::Proposals(ids, names, to), proposals).await
+    }
+
+    /// Like [`Node::proposals`], with the lines that `keymesh pending` prints.
+    ///
+    /// # Errors
+    /// As [`Node::latest_changes`].
+    pub async fn proposals_in_detail(
+        &self,
+        caller: &Caller,
+        ids: Vec<StatementId>,
+    ) -> Result<Vec<(Change, Vec<String>)>, WireError> {
+        let proposals = self.proposals(caller, ids).await?.into_iter();
+        self.search(move || proposals.map(|(change, details)| (change, details.finish().lines)).collect()).await
+    }
+
+    /// Returns the names of nodes and people, for callers who may see the whole tenant.
+    fn names_for(&self, caller: &Caller) -> Result<Names, WireError> {
+        let tenant = self.visible_tenant(caller)?.whole().cloned().ok_or_else(WireError::refused)?;
+        let names = match self.mesh_state.load().as_deref() {
+            Some(DocumentState::Mesh(mesh)) => Names::of_mesh(mesh),
+            Some(DocumentState::Tenant(_)) | None => Names::default(),
+        };
+        Ok(names.with_tenant(tenant.tenant()))
+    }
+
+    /// Returns the machines that would get a key now, of those that `wants` accepts, for callers who may see the whole
+    /// tenant.
     ///
     /// # Errors
     /// [`WireError::refused`]; for authorised callers also [`Code::NotFound`] and [`Code::Unavailable`].
@@ -181,14 +207,14 @@ impl Node {
         &self,
         caller: &Caller,
         key: KeyId,
-        after: Option<PrincipalId>,
+        wants: impl Fn(&InstanceFacts) -> bool + Send + 'static,
     ) -> Result<Openers, WireError> {
         let tenant = self.visible_tenant(caller)?.whole().cloned().ok_or_else(WireError::refused)?;
         if !tenant.tenant().keys.contains_key(&key) {
             return Err(WireError::new(Code::NotFound, format!("the tenant has no key {key}")));
         }
         let now = clock::wall();
-        self.search(move || openers_of(&tenant, key, after, now)).await
+        self.search(move || openers_of(&tenant, key, wants, now)).await
     }
 }
 
@@ -212,48 +238,23 @@ fn tenants_of(view: &View, principal: PrincipalId, after: Option<TenantId>) -> T
     page
 }
 
-fn openers_of(tenant: &Arc<TenantView>, key: KeyId, after: Option<PrincipalId>, now: WallTime) -> Openers {
-    let range: (Bound<PrincipalId>, Bound<PrincipalId>) =
-        (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+fn openers_of(tenant: &Arc<TenantView>, key: KeyId, wants: impl Fn(&InstanceFacts) -> bool, now: WallTime) -> Openers {
     // How often nodes used approvals is in all of their logs, and this node has only its own.
-    let logs = ApprovalLogs::default();
-    let (mut found, mut last) = (Openers::default(), None);
-    for (agent, bound) in tenant.agents.range(range) {
-        if found.machines.len() == PAGE || found.examined == MAX_EVALUATED {
-            found.next = last;
+    let (logs, mut found) = (ApprovalLogs::default(), Openers::default());
+    let machines = tenant.agents.iter().filter_map(|(agent, bound)| Some((agent, &bound.values().next()?.claim.facts)));
+    for (agent, facts) in machines.filter(|(_, facts)| wants(facts)) {
+        if found.examined == MAX_EVALUATED {
+            found.has_more = true;
             break;
         }
-        last = Some(*agent);
         found.examined += 1;
         let outlook = outlook(tenant, *agent, key, now, &logs);
-        match (&outlook.refused, bound.values().next()) {
-            (None, Some(bound)) => found.machines.push(Opener {
-                agent: *agent,
-                facts: bound.claim.facts.clone(),
-                is_for_volumes: outlook.without_receipt.is_some() || outlook.is_for_one_request,
-            }),
-            (Some(_), _) if !outlook.unknown.is_empty() => found.uncertain += 1,
-            _ => {}
+        if outlook.refused.is_none() {
+            let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
+            found.machines.push(Opener { facts: facts.clone(), is_for_volumes });
+        } else if !outlook.unknown.is_empty() {
+            found.uncertain += 1;
         }
     }
     found
-}
-
-fn count(counts: &mut BTreeMap<String, ReleaseCount>, name: Option<&String>, outcome: Outcome) {
-    // Requests from unknown machines have none.
-    let Some(name) = name else { return };
-    let of_name = counts.entry(name.clone()).or_default();
-    match outcome {
-        Outcome::Allowed => of_name.released += 1,
-        Outcome::Refused => of_name.refused += 1,
-    }
-}
-
-/// Returns the highest counts.
-fn most(counts: BTreeMap<String, ReleaseCount>) -> Vec<ReleaseCount> {
-    let mut counts: Vec<ReleaseCount> =
-        counts.into_iter().map(|(name, count)| ReleaseCount { name, ..count }).collect();
-    counts.sort_by_key(|count| std::cmp::Reverse(count.released + count.refused));
-    counts.truncate(MAX_COUNTS);
-    counts
 }

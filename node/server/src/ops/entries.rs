@@ -66,7 +66,7 @@ impl VisiblePart {
     }
 
     /// Returns the tenant with the machines and revocations that the caller may see. This may take time.
-    fn with_machines(&self) -> Cow<'_, TenantState> {
+    pub(super) fn with_machines(&self) -> Cow<'_, TenantState> {
         match self {
             Self::Part { whole, scopes, .. } if !scopes.is_empty() => {
                 Cow::Owned(whole.tenant().with_machines_in(scopes))

@@ -18,7 +18,7 @@ use keymesh_wire::gateway::GatewayRequest;
 use keymesh_wire::ids::NodeId;
 
 use super::quorum::open_request;
-use super::{Allowance, Caller, Node, served};
+use super::{Allowance, Caller, Node, REFUSED_BY_CUSTODIANS, served};
 use crate::clock;
 
 impl Node {
@@ -73,7 +73,7 @@ impl Node {
             Err(error) => error,
         };
         let reason = match error.code {
-            Code::Refused => "custodians refused; their audit logs say why",
+            Code::Refused => REFUSED_BY_CUSTODIANS,
             Code::Throttled => "the client has used up its hourly limit at the custodians",
             _ => return Err(error),
         };

@@ -43,6 +43,9 @@ pub use release::Released;
 /// Time that a release waits for a lease.
 pub const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The reason that a node records if it would have permitted a request, but the custodians did not.
+pub const REFUSED_BY_CUSTODIANS: &str = "custodians refused; their audit logs say why";
+
 /// The identity that a session proved, and the tenant for which it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caller {

@@ -23,7 +23,7 @@ use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::QuorumRequest;
 use tokio::time::Instant;
 
-use super::{Allowance, Caller, Node, served};
+use super::{Allowance, Caller, Node, REFUSED_BY_CUSTODIANS, served};
 use crate::gather::ResponseCollector;
 use crate::{clock, custodian};
 
@@ -97,15 +97,13 @@ impl Node {
         if let Err(error) = &answered
             && error.code == Code::Refused
         {
-            let reason = "custodians refused; their audit logs say why";
-            let refused = AuditRecord { reason: Some(reason.to_owned()), outcome: Outcome::Refused, ..record };
+            let reason = Some(REFUSED_BY_CUSTODIANS.to_owned());
+            let refused = AuditRecord { reason, outcome: Outcome::Refused, ..record };
             self.audit.record(&refused).await?;
             self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
         }
         let answer = answered?;
-        if is_approved {
-            self.waiting.received((request.tenant, request.agent, request.key), clock::now());
-        }
+        self.waiting.released((request.tenant, request.agent, request.key), is_approved, clock::now());
         if let Some(shown) = VerifiedReceipt::of(&request) {
             self.announce_receipt(&shown);
         }

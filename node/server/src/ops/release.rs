@@ -115,12 +115,12 @@ impl Node {
         }
     }
 
-    /// Remembers the approvals that a release used.
+    /// Remembers the approvals that a release used, and that the machine no longer waits.
     fn note_release(&self, record: &AuditRecord, request: &ReleaseRequest) {
         if record.approvals.is_some() {
             self.custodian.memory.note_release(record);
-            self.waiting.received((request.tenant, request.agent, request.key), clock::now());
         }
+        self.waiting.released((request.tenant, request.agent, request.key), record.approvals.is_some(), clock::now());
     }
 
     /// Returns the error for a missing lease. It names the committee of which too few custodians are connected, or the

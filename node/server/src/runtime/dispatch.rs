@@ -21,7 +21,7 @@ use crate::disk::{Batch, RedbStore, Store};
 use crate::node::Node;
 use crate::node::warnings::{TAMPERING_WARNING_TIME, Warning};
 use crate::transport::{Channel, Event, Events};
-use crate::{clock, custodian};
+use crate::{clock, custodian, doors};
 
 /// Interval at which a node sends hellos to its peers.
 const HELLO_INTERVAL: Duration = Duration::from_secs(2);
@@ -64,6 +64,7 @@ pub async fn events(node: Arc<Node>, mut events: Events) {
                 }
             }
             Event::Frame { from, channel: Channel::Addresses, bytes } => node.on_addresses(from, &bytes),
+            Event::Frame { from, channel: Channel::Console, bytes } => doors::peers::receive(&node, from, &bytes),
             Event::Misbehaved { from, what } => node.warn(format!("{from} {what}")),
         }
     }

@@ -28,11 +28,14 @@ pub enum Channel {
     Compare,
     /// Messages between custodians that a common peer passes on. Optional.
     Relay,
+    /// Queries of web consoles, and their answers. Optional.
+    Console,
 }
 
 impl Channel {
     /// Every channel, in the order of [`Channel::index`].
-    pub const ALL: [Self; 6] = [Self::Spread, Self::Custody, Self::Addresses, Self::Repair, Self::Compare, Self::Relay];
+    pub const ALL: [Self; 7] =
+        [Self::Spread, Self::Custody, Self::Addresses, Self::Repair, Self::Compare, Self::Relay, Self::Console];
 
     pub(super) const COUNT: usize = Self::ALL.len();
 
@@ -45,6 +48,7 @@ impl Channel {
             Self::Repair => "/keymesh/repair/1",
             Self::Compare => "/keymesh/compare/1",
             Self::Relay => "/keymesh/relay/1",
+            Self::Console => "/keymesh/console/1",
         }
     }
 
@@ -53,7 +57,7 @@ impl Channel {
     pub const fn is_optional(self) -> bool {
         match self {
             Self::Spread | Self::Custody => false,
-            Self::Addresses | Self::Repair | Self::Compare | Self::Relay => true,
+            Self::Addresses | Self::Repair | Self::Compare | Self::Relay | Self::Console => true,
         }
     }
 
@@ -65,6 +69,7 @@ impl Channel {
             Self::Repair => 3,
             Self::Compare => 4,
             Self::Relay => 5,
+            Self::Console => 6,
         }
     }
 }
@@ -78,6 +83,7 @@ impl fmt::Display for Channel {
             Self::Repair => "repair",
             Self::Compare => "compare",
             Self::Relay => "relay",
+            Self::Console => "console",
         })
     }
 }

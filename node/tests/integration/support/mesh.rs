@@ -116,6 +116,11 @@ impl Mesh {
         self.runtime.block_on(Running::open_and_start(config))
     }
 
+    /// Returns the state of a node that runs in this process.
+    pub fn node(&self, place: usize) -> &std::sync::Arc<keymesh::node::Node> {
+        self.running[&place].node()
+    }
+
     /// Runs a future on the nodes' runtime and waits for it.
     pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.block_on(work)

@@ -43,8 +43,8 @@ pub struct Filter {
     /// Show only records with this decision
     #[arg(long, value_name = "allowed|refused", value_parser = decision)]
     pub decision: Option<Outcome>,
-    /// Show only this kind: release, quorum-partial, lease-partial, enrolment, lease-opened, share-repair, tang-seed or
-    /// approval-use
+    /// Show only this kind: release, quorum-partial, lease-partial, enrolment, lease-opened, share-repair, tang-seed,
+    /// approval-use or console-query
     #[arg(long, value_name = "KIND", value_parser = record_kind)]
     pub kind: Option<AuditKind>,
 }
@@ -60,8 +60,8 @@ fn decision(text: &str) -> Result<Outcome, String> {
 fn record_kind(text: &str) -> Result<AuditKind, String> {
     let found: Result<AuditKind, _> = serde_json::from_value(trim_copied(text).to_lowercase().into());
     found.map_err(|_| {
-        "the kinds are release, quorum-partial, lease-partial, enrolment, lease-opened, share-repair, tang-seed and \
-         approval-use"
+        "the kinds are release, quorum-partial, lease-partial, enrolment, lease-opened, share-repair, tang-seed, \
+         approval-use and console-query"
             .to_owned()
     })
 }

@@ -1,13 +1,16 @@
 use keymesh_snapshots::assert_snapshot;
-use keymesh_wire::body::{ClientOperation, ClientProtocol, EpochRef, NewHalt, Person, Role};
+use keymesh_wire::body::{
+    Body, ClientOperation, ClientProtocol, Credential, EpochRef, Forgetting, NewClient, NewHalt, NewRoles, Person,
+    Role, Scope,
+};
 use keymesh_wire::ids::{BlobHash, KeyId, RootId};
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{Millis, WallTime};
+use serde_json::{Value, json};
 
-use super::facts::text_of;
-use super::policy::difference;
 use super::summary::describe;
 use super::*;
 use crate::test_document::{TestDocument, key_of, person};
+use crate::text::names::Names;
 
 /// Returns the summary of a proposal by Ann, its details in lines, and the same as JSON.
 fn shown(document: &mut TestDocument, body: &Body) -> (String, Vec<String>, Value) {
@@ -115,14 +118,8 @@ fn a_client_is_shown_next_to_the_registration_that_it_replaces() {
 }
 
 #[test]
-fn voters_of_the_mesh_are_shown_next_to_the_present_ones() {
+fn voters_and_lost_nodes_of_the_mesh_are_shown() {
     let [first, second] = ["n1", "v2"].map(|name| key_of(name).principal());
-    let names = Names::default().with(first, "n1".into()).with(second, "v2".into());
-    let mut details = Details::default();
-    details.voters(&BTreeSet::from([first]), &[second], &names);
-    assert_eq!(details.lines, ["voters:".to_owned(), format!("  - n1 ({first})"), format!("  + v2 ({second})")]);
-    assert_eq!(details.json["voters"], json!({"before": [first], "after": [second]}));
-
     let mut mesh = TestDocument::mesh();
     let (summary, lines, json) = shown(&mut mesh, &Body::NameVoters(Vec::new()));
     assert_snapshot!("proposal-of-chosen-voters", summary, lines.join("\n"));
@@ -130,35 +127,4 @@ fn voters_of_the_mesh_are_shown_next_to_the_present_ones() {
     let (summary, lines, json) = shown(&mut mesh, &Body::DeclareLost(vec![first, second]));
     assert_snapshot!("proposal-of-lost-nodes", summary, lines.join("\n"));
     assert_eq!(json["nodes"], json!([first, second]));
-}
-
-#[test]
-fn a_policy_shows_what_changes_and_hides_nothing() {
-    let old = "// für alle\npermit (principal, action, resource)\nwhen { context.launched_by == \"deploy\" };\n";
-    let new = old.replace("deploy", "d\u{435}ploy").replace("alle", "alle\u{202e}");
-    assert_eq!(
-        difference(old, &new),
-        [
-            "@@ -1,3 +1,3 @@",
-            "-// für alle",
-            "+// für alle\u{fffd}",
-            " permit (principal, action, resource)",
-            "-when { context.launched_by == \"deploy\" };",
-            "+when { context.launched_by == \"d\\u{435}ploy\" };",
-        ]
-    );
-    assert_eq!(difference(old, old.trim_end()), Vec::<String>::new());
-    assert_eq!(difference("", "a\rb\n"), ["@@ -0,0 +1 @@", "+a\\u{d}b"]);
-}
-
-#[test]
-fn a_fingerprint_is_written_as_openssl_does() {
-    assert_eq!(fingerprint(&[0x5f, 0x03, 0xab]), "5F:03:AB");
-}
-
-#[test]
-fn an_address_cannot_look_like_two() {
-    assert_eq!(text_of(&json!(["10.0.0.5:7400", "10.0.0.6:7400"])), "10.0.0.5:7400, 10.0.0.6:7400");
-    assert_eq!(text_of(&json!(["10.0.0.5:7400, 10.0.0.6:7400"])), "\"10.0.0.5:7400, 10.0.0.6:7400\"");
-    assert_eq!(text_of(&json!(["a -> b"])), "\"a -> b\"");
 }

@@ -6,7 +6,10 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
+use keymesh_wire::error::WireError;
 use keymesh_wire::time::Millis;
+
+use super::csv::Csv;
 
 /// The headers of every response.
 const HEADERS: [(&str, &str); 8] = [
@@ -35,8 +38,8 @@ pub(super) enum SentWith {
 }
 
 /// Returns a response with this content.
-pub(super) fn respond(status: StatusCode, media: &'static str, content: String) -> Response {
-    let mut response = Response::new(Body::from(content));
+pub(super) fn respond(status: StatusCode, media: &'static str, content: impl Into<Body>) -> Response {
+    let mut response = Response::new(content.into());
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
@@ -49,6 +52,23 @@ pub(super) fn respond(status: StatusCode, media: &'static str, content: String) 
 /// Returns a page.
 pub(super) fn html(status: StatusCode, page: String) -> Response {
     respond(status, "text/html; charset=utf-8", page)
+}
+
+/// Returns a file that the browser saves.
+pub(super) fn file(Csv { name, bytes }: Csv) -> Response {
+    let mut response = respond(StatusCode::OK, "text/csv; charset=utf-8", bytes);
+    // The pages choose the names, so they always fit a header.
+    if let Ok(value) = HeaderValue::from_str(&format!("attachment; filename=\"{name}.csv\"")) {
+        response.headers_mut().insert(header::CONTENT_DISPOSITION, value);
+    }
+    response
+}
+
+/// Returns the status of a page with this error.
+pub(super) fn status_of(error: Option<&WireError>) -> StatusCode {
+    error
+        .map_or(Ok(StatusCode::OK), |error| StatusCode::from_u16(error.code.status()))
+        .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// Makes the browser continue at another address.

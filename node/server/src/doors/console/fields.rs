@@ -33,6 +33,11 @@ impl Fields {
         self.0.get(name).map(|value| value.trim())
     }
 
+    /// Returns true if the visitor asks for a file instead of a page.
+    pub(super) fn is_download(&self) -> bool {
+        self.text("format") == Some("csv")
+    }
+
     /// Parses a field, if it is there.
     ///
     /// # Errors

@@ -4,16 +4,21 @@
 //! and shows no key. Apart from signing in and out, requests change nothing. Each page has a limited number of entries,
 //! and names the command with the same result.
 //!
-//! [`sign_in`] lets people in, [`pages`] has a file for each page, and [`layout`] what they have in common.
+//! [`sign_in`] lets people in, [`pages`] has a file for each page, and [`layout`], [`parts`] and [`list`] what they
+//! have in common.
 
 mod answer;
 mod certificate;
 mod client_address;
 mod command;
+mod csv;
 mod fields;
+mod icons;
 mod layout;
+mod list;
 mod oidc;
 mod pages;
+mod parts;
 mod sign_in;
 
 use std::net::IpAddr;
@@ -32,11 +37,11 @@ use keymesh_listener::{Listener, Protocol, http};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::PrincipalId;
 
-use self::answer::{cookie, html, respond};
+use self::answer::{cookie, file, html, respond, status_of};
 use self::client_address::{client_of, has_unknown_proxy};
 use self::fields::Fields;
 use self::oidc::SignIn;
-use self::pages::{Visit, person};
+use self::pages::{Reply, Visit, person};
 use super::Door;
 use crate::clock;
 use crate::config;
@@ -53,6 +58,8 @@ const MAX_FORM_BYTES: usize = 4096;
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of pages per second, and in a burst, for each signed-in person and for all together.
 const PAGES: [(u32, u32); 2] = [(15, 150), (50, 500)];
+/// The same for files, and for other pages that take long.
+const COSTLY_PAGES: [(u32, u32); 2] = [(1, 60), (2, 120)];
 /// Maximum number of steps at the identity provider per second, and in a burst, for each network and for all together. Anyone
 /// can cause them, and they make this node send requests. Other requests of strangers cost less than their connections,
 /// which are limited. The limit for a network is high enough for all people behind a reverse proxy that is not configured.
@@ -69,6 +76,7 @@ struct Shared {
     proxies: Vec<IpAddr>,
     has_warned: AtomicBool,
     pages: SharedLimit<Person>,
+    costly_pages: SharedLimit<Person>,
     provider_steps: SharedLimit<ClientNetwork>,
 }
 
@@ -88,11 +96,16 @@ pub fn bind(config: &config::Console) -> Result<Door, ConsoleError> {
         // A door is opened only once.
         let _ = node.console.set(Console::new(url, certificate));
         let cookie = format!("__Host-keymesh-{}", node.me.short());
-        let [each, all] = PAGES;
-        let pages = SharedLimit::new(each, all);
-        let [each, all] = PROVIDER_STEPS;
-        let provider_steps = SharedLimit::new(each, all);
-        WebConsole(Arc::new(Shared { node, cookie, oidc, proxies, has_warned: false.into(), pages, provider_steps }))
+        WebConsole(Arc::new(Shared {
+            node,
+            cookie,
+            oidc,
+            proxies,
+            has_warned: false.into(),
+            pages: SharedLimit::new(PAGES[0], PAGES[1]),
+            costly_pages: SharedLimit::new(COSTLY_PAGES[0], COSTLY_PAGES[1]),
+            provider_steps: SharedLimit::new(PROVIDER_STEPS[0], PROVIDER_STEPS[1]),
+        }))
     }))
 }
 
@@ -117,14 +130,16 @@ impl WebConsole {
 }
 
 impl Shared {
-    async fn route(&self, peer: IpAddr, head: &Parts, body: Body) -> Result<Response, WireError> {
+    async fn route(self: &Arc<Self>, peer: IpAddr, head: &Parts, body: Body) -> Result<Response, WireError> {
         let missing = || WireError::new(Code::Unavailable, "the console is starting; try again");
         let console = self.node.console.get().ok_or_else(missing)?;
         let (now, headers) = (clock::now(), &head.headers);
         let fields = Fields::parse(head.uri.query().unwrap_or_default())?;
         match (&head.method, head.uri.path()) {
-            (&Method::GET, "/style.css") => Ok(respond(StatusCode::OK, "text/css; charset=utf-8", STYLE.to_owned())),
-            (&Method::GET, SIGN_IN) => sign_in::show(self, console, &fields, now),
+            (&Method::GET | &Method::HEAD, "/style.css") => {
+                Ok(respond(StatusCode::OK, "text/css; charset=utf-8", STYLE))
+            }
+            (&Method::GET | &Method::HEAD, SIGN_IN) => sign_in::show(self, console, &fields, now),
             (&Method::POST, SIGN_IN) => sign_in::start(self, console, (headers, &form(body).await?), now),
             (&Method::POST, "/sign-out") => sign_in::end(self, console, headers, now),
             (&Method::GET, "/oidc") => {
@@ -135,7 +150,7 @@ impl Shared {
                 self.limit_provider_steps(peer, headers)?;
                 sign_in::finish_oidc(self, console, (headers, &fields), now).await
             }
-            (&Method::GET, path) => {
+            (&Method::GET | &Method::HEAD, path) => {
                 let visitor = cookie(headers, &self.cookie).and_then(|session| console.visitor(session, now.boot));
                 match visitor {
                     Some(visitor) => self.page(path, visitor, fields).await,
@@ -147,17 +162,16 @@ impl Shared {
     }
 
     /// Shows a page to a visitor.
-    async fn page(&self, path: &str, visitor: Visitor, fields: Fields) -> Result<Response, WireError> {
+    async fn page(self: &Arc<Self>, path: &str, visitor: Visitor, fields: Fields) -> Result<Response, WireError> {
         limit(&self.pages, (visitor.principal, visitor.account.clone()))?;
-        let visit = Visit::new(self.node.clone(), visitor, fields)?;
-        let (status, page) = match pages::open(path, &visit).await {
-            Ok(page) => (StatusCode::OK, page),
-            Err(error) => {
-                let status = StatusCode::from_u16(error.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-                (status, pages::problem(&error))
-            }
-        };
-        Ok(html(status, visit.render(&page)))
+        let visit = Visit::new(self.clone(), visitor, fields).map_err(|error| match error.code {
+            Code::Refused => WireError::new(Code::Refused, "your role in this tenant has ended; ask one of its admins"),
+            _ => error,
+        })?;
+        Ok(match pages::open(path, &visit).await.unwrap_or_else(|error| Reply::Page(pages::problem(error))) {
+            Reply::Page(page) => html(status_of(page.problem.as_ref()), visit.render(&page)),
+            Reply::File(csv) => file(csv),
+        })
     }
 
     fn limit_provider_steps(&self, peer: IpAddr, headers: &HeaderMap) -> Result<(), WireError> {

@@ -8,15 +8,17 @@ use axum::response::Response;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::time::{Millis, Now};
-use maud::{Markup, html};
+use maud::html;
 
 use super::Shared;
-use super::answer::{SentWith, cookie, html as page, is_from_own_page, redirect, with_cookie};
+use super::answer::{SentWith, cookie, html as page, is_from_own_page, redirect, status_of, with_cookie};
 use super::command::ShellCommand;
 use super::fields::Fields;
-use super::layout::{command, message, name, outside};
+use super::layout::outside;
 use super::oidc::login_state::LIFE;
+use super::parts::{command, name, problem};
 use crate::node::console::{Console, SESSION_LIFETIME, SIGN_IN, Visitor};
+use crate::ops::console::caller_of;
 
 /// The error for a link that was used or has expired.
 const OLD_LINK: &str = "this link works once and for a minute; get a new one";
@@ -64,9 +66,35 @@ pub(super) async fn finish_oidc(
     now: Now,
 ) -> Result<Response, WireError> {
     let visitors = shared.provider()?.finish(fields, cookie(headers, &shared.state_cookie()), now).await?;
+    let visitors = with_roles(shared, console, visitors, now)?;
     let invite = |visitor: Visitor| console.invite(visitor.clone(), now.boot).map(|link| (link, visitor));
     let page = offer(shared, visitors.into_iter().map(invite).collect::<Result<_, _>>()?);
     Ok(with_cookie(page, &shared.state_cookie(), "", Millis(0), SentWith::Links))
+}
+
+/// Returns the visitors whose readers see something. Tells the operator and the tenants' admins about the others.
+fn with_roles(shared: &Shared, console: &Console, visitors: Vec<Visitor>, now: Now) -> Result<Vec<Visitor>, WireError> {
+    let (view, mut admitted, mut refusal) = (shared.node.view(), Vec::new(), None);
+    for visitor in visitors {
+        if shared.node.visible_tenant(&caller_of(&visitor)).is_ok() {
+            admitted.push(visitor);
+            continue;
+        }
+        let (tenant, reader, account) = (visitor.tenant, visitor.principal, visitor.account.clone());
+        let (why, helper) = match view.tenant(&tenant) {
+            Some(_) => {
+                ("its reader has no role in the tenant", "an admin of the tenant, who finds this on the overview")
+            }
+            None => ("this node does not serve its tenant", "the operator of this node to check `oidc.readers`"),
+        };
+        tracing::warn!(account, %tenant, %reader, "refused a sign-in: an entry of `oidc.readers` matches, but {why}");
+        refusal = Some(format!("your account is known here, but {why}; ask {helper}"));
+        console.turn_away(visitor, now.wall);
+    }
+    match refusal {
+        Some(refusal) if admitted.is_empty() => Err(WireError::new(Code::Refused, refusal)),
+        _ => Ok(admitted),
+    }
 }
 
 fn ensure_own_page(headers: &HeaderMap) -> Result<(), WireError> {
@@ -94,17 +122,11 @@ fn offer(shared: &Shared, links: Vec<(String, Visitor)>) -> Response {
 pub(super) fn explain(shared: &Shared, error: Option<&WireError>) -> Response {
     let content = html! {
         @if let Some(error) = error { (problem(error)) }
-        p { "Run this command on the machine with your key, and open the link that it prints:" }
-        (command(&ShellCommand::new("console login")))
         @if shared.oidc.is_some() {
-            p { "Without a key: " a #oidc href="/oidc" { "sign in with your account" } }
+            p { a #oidc .button.primary href="/oidc" { "Sign in with your account" } }
         }
+        p { "Run this command on the machine with your key, if you have one, and open the link that it prints:" }
+        (command(&ShellCommand::new("console login")))
     };
-    let status = error.and_then(|error| StatusCode::from_u16(error.code.status()).ok()).unwrap_or(StatusCode::OK);
-    page(status, outside("Sign in to keymesh", "sign-in", &content))
-}
-
-/// Shows an error.
-pub(super) fn problem(error: &WireError) -> Markup {
-    html! { p #problem .notice { (message(&error.message)) } }
+    page(status_of(error), outside("Sign in to keymesh", "sign-in", &content))
 }

@@ -1,58 +1,159 @@
-//! The newest records of a tenant, for people who page back through the log.
+//! The newest requests for keys in a node's log, for people who page back through the logs of all nodes.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
 
-use keymesh_wire::api::{AuditEntry, AuditQuery};
-use keymesh_wire::audit::{AuditKind, AuditRecord};
+use keymesh_advisor::paths::key_path;
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::api::AuditQuery;
+use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
+use keymesh_wire::time::{Millis, WallTime};
+use serde::{Deserialize, Serialize};
 
 use super::{Field, Readable, index_query, term};
-use crate::disk::audit_log::index::Index;
+use crate::disk::audit_log::index::{Index, IndexQuery};
 
-/// Maximum number of records that are examined for one page.
-const MAX_EXAMINED: usize = 10_000;
+/// The records of requests for keys: to a lessee, and to a custodian.
+const KINDS: [AuditKind; 2] = [AuditKind::Release, AuditKind::QuorumPartial];
+/// Number of lines at which a window ends. Equal refusals are one line.
+pub(super) const MAX_LINES: usize = 1000;
+/// Size as JSON at which a window ends, and the size that it never exceeds by much. It has to fit a frame.
+const MAX_BYTES: (usize, usize) = (500_000, 900_000);
+/// Maximum size of a request's time and number as JSON.
+const REQUEST_BYTES: usize = 45;
+/// Time for one search. It examines at least [`MAX_LINES`] records, so that it makes progress on a slow machine.
+pub(super) const MAX_TIME: Duration = Duration::from_millis(500);
+/// Maximum number of records that are passed over because they are too new. A file of the log has fewer.
+const MAX_SKIPPED: usize = 1_000_000;
+/// Time by which the order of the log can differ from the order of the decisions.
+const DISORDER: Millis = Millis::seconds(1);
 
-/// The end of a search for the newest records.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct SearchEnd {
-    /// The number of the last examined record, if there may be older ones.
-    pub next: Option<u64>,
+/// Selects requests.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct RequestFilter {
+    /// The conditions that the index can use.
+    pub exact: AuditQuery,
+    /// Parts of the machine's id, the zone, the key's path and the client's name, in lower case.
+    pub machine: Option<String>,
+    pub zone: Option<String>,
+    pub key: Option<String>,
+    pub client: Option<String>,
+}
+
+impl RequestFilter {
+    fn wants(&self, record: &AuditRecord, state: &TenantState) -> bool {
+        let has = |part: &Option<String>, text: &Option<String>| {
+            part.as_ref().is_none_or(|part| text.as_ref().is_some_and(|text| text.to_lowercase().contains(part)))
+        };
+        self.exact.wants(record)
+            && has(&self.machine, &record.instance)
+            && has(&self.zone, &record.zone)
+            && has(&self.client, &record.client)
+            && (self.key.is_none() || has(&self.key, &record.key.map(|key| key_path(state, &key))))
+    }
+}
+
+/// Who requested which key, and the decision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Decided {
+    pub agent: Option<PrincipalId>,
+    pub instance: Option<String>,
+    pub zone: Option<String>,
+    pub key: Option<KeyId>,
+    pub client: Option<String>,
+    /// The recorded reason, if the request was refused.
+    pub refusal: Option<String>,
+    /// True if the node decided as one of several custodians, each of which records the request.
+    pub is_shared: bool,
+}
+
+impl Decided {
+    fn of(record: AuditRecord) -> Self {
+        let AuditRecord { asker, instance, zone, key, client, reason, outcome, kind, .. } = record;
+        let refusal = (outcome == Outcome::Refused).then(|| reason.unwrap_or_default());
+        Self { agent: asker, instance, zone, key, client, refusal, is_shared: kind == AuditKind::QuorumPartial }
+    }
+}
+
+/// The newest matching requests of one node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct RequestWindow {
+    /// Each decision with the times and [numbers](number_of) of its requests.
+    pub requests: Vec<(Decided, Vec<(WallTime, u64)>)>,
+    /// If the search ended early: the window contains all requests after this time, and only some of the others.
+    pub complete_after: Option<WallTime>,
     /// A description of what is wrong with the log.
     pub broken: Option<String>,
 }
 
-/// Passes a tenant's records of these kinds to `take`, the newest first, until `take` breaks. Leaves out those that do
-/// not match the query, that the reader may not see, or that have no lower number than `before`.
-pub fn read_newest(
-    index: &mut Index,
-    (tenant, query, kinds): (TenantId, &AuditQuery, &[AuditKind]),
-    readable: &Readable,
-    before: Option<u64>,
-    mut take: impl FnMut(AuditEntry) -> ControlFlow<()>,
-) -> SearchEnd {
-    let updated = index.update(false);
+/// Returns a number that identifies a request on all nodes.
+pub(super) fn number_of(record: &AuditRecord) -> u64 {
+    record.request.as_bytes().as_chunks().0.iter().fold(0, |number, bytes| number ^ u64::from_be_bytes(*bytes))
+}
+
+/// Returns the index search for a tenant's requests for keys.
+pub(super) fn requests_query(tenant: TenantId, query: &AuditQuery, readable: &Readable) -> IndexQuery {
     let mut wanted = index_query(tenant, query, readable);
     if wanted.any_of.is_empty() {
-        wanted.any_of = kinds.iter().map(|kind| term(&tenant, Field::Kind, &[*kind as u8])).collect();
+        wanted.any_of = KINDS.iter().map(|kind| term(&tenant, Field::Kind, &[*kind as u8])).collect();
     }
-    let (mut examined, mut next) = (0, None);
-    let found = index.find_newest(&wanted, before.unwrap_or(u64::MAX), |stored| {
-        examined += 1;
-        let record = codec::decode::<AuditRecord>(&stored.payload, AuditRecord::LIMIT).ok();
-        let record = record.filter(|record| kinds.contains(&record.kind) && query.wants(record));
-        let taken = match record.filter(|record| readable.contains(record)) {
-            Some(record) => take(AuditEntry { sequence: stored.seq, record }),
-            None => ControlFlow::Continue(()),
+    wanted
+}
+
+/// Returns true if a record is about a request for a key of this tenant, and the reader may see it.
+pub(super) fn is_request(record: &AuditRecord, tenant: TenantId, readable: &Readable) -> bool {
+    record.tenant == Some(tenant) && KINDS.contains(&record.kind) && readable.contains(record)
+}
+
+/// Returns the newest requests for a tenant's keys that match the filter and that the reader may see.
+pub fn read_newest(
+    index: &mut Index,
+    state: &TenantState,
+    filter: &RequestFilter,
+    readable: &Readable,
+) -> RequestWindow {
+    let updated = index.update(false);
+    let (started, AuditQuery { since, until, .. }) = (Instant::now(), &filter.exact);
+    let mut requests: BTreeMap<Decided, Vec<(WallTime, u64)>> = BTreeMap::new();
+    let (mut examined, mut skipped, mut lines, mut bytes, mut end) = (0, 0, 0, 0, None);
+    let found = index.find_newest(&requests_query(state.tenant, &filter.exact, readable), u64::MAX, |stored| {
+        let Ok(record) = codec::decode::<AuditRecord>(&stored.payload, AuditRecord::LIMIT) else {
+            return ControlFlow::Continue(());
         };
-        if taken.is_continue() && examined < MAX_EXAMINED {
+        let (time, number) = (record.time, number_of(&record));
+        if until.is_some_and(|until| time >= until) && skipped < MAX_SKIPPED {
+            skipped += 1;
             return ControlFlow::Continue(());
         }
-        next = Some(stored.seq);
-        ControlFlow::Break(())
+        examined += 1;
+        if lines >= MAX_LINES || bytes >= MAX_BYTES.0 || examined > MAX_LINES && started.elapsed() > MAX_TIME {
+            end.get_or_insert(time);
+        }
+        if let Some(end) = end.filter(|end| time <= *end) {
+            return if time.plus(DISORDER) < end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+        }
+        if bytes >= MAX_BYTES.1 {
+            end = Some(time);
+            return ControlFlow::Break(());
+        }
+        if is_request(&record, state.tenant, readable) && filter.wants(&record, state) {
+            let decided = Decided::of(record);
+            let is_new = !requests.contains_key(&decided);
+            lines += usize::from(is_new || decided.refusal.is_none());
+            bytes += REQUEST_BYTES + if is_new { serde_json::to_vec(&decided).map_or(0, |json| json.len()) } else { 0 };
+            requests.entry(decided).or_default().push((time, number));
+        }
+        ControlFlow::Continue(())
     });
     if found.is_err() {
         index.require_full_read();
     }
-    SearchEnd { next, broken: updated.and(found).err().map(|error| error.to_string()) }
+    RequestWindow {
+        requests: requests.into_iter().collect(),
+        complete_after: end.filter(|end| since.is_none_or(|since| *end >= since)),
+        broken: updated.and(found).err().map(|error| error.to_string()),
+    }
 }

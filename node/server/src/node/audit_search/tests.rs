@@ -182,30 +182,46 @@ fn a_reader_of_one_namespace_gets_only_its_records_on_full_pages() {
 }
 
 #[test]
-fn pages_of_the_newest_records_have_no_gaps() {
+fn windows_of_the_newest_requests_have_no_gaps() {
+    // Concurrent requests reach the log in another order than their times.
+    let shuffled = |n: u64| AuditRecord { time: WallTime((n ^ 6) * 10), ..record(n) };
     let dir = tempfile::tempdir().expect("a folder");
-    fill(dir.path(), (1..=300).map(record));
+    fill(dir.path(), (1..=3500).map(shuffled));
     let mut index = Index::new(dir.path(), ID, describe);
-    let query = AuditQuery { tenant: Some(tenant(1)), zone: record(2).zone, ..AuditQuery::default() };
-    let (mut found, mut before) = (Vec::new(), None);
+    let state = TenantState::empty(tenant(1), MeshId::from_bytes([1; 32]), "acme".to_owned(), 1);
+    let mut filter = newest::RequestFilter { zone: Some("eu-west".to_owned()), ..Default::default() };
+    let (mut found, mut windows) = (Vec::new(), 0);
     loop {
-        let mut page = Vec::new();
-        let take = |entry: AuditEntry| {
-            page.push(entry.sequence);
-            if page.len() < 7 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        };
-        let asked = (tenant(1), &query, &[AuditKind::Release][..]);
-        let end = newest::read_newest(&mut index, asked, &Readable::All, before, take);
-        assert_eq!(end.broken, None);
-        found.append(&mut page);
-        before = end.next;
-        if before.is_none() {
-            break;
-        }
+        let window = newest::read_newest(&mut index, &state, &filter, &Readable::All);
+        assert_eq!(window.broken, None);
+        let times = window.requests.iter().flat_map(|(_, times)| times);
+        found.extend(times.filter(|(time, _)| Some(*time) > window.complete_after).map(|(_, number)| *number));
+        windows += 1;
+        let Some(end) = window.complete_after else { break };
+        filter.exact.until = Some(WallTime(end.0 + 1));
     }
-    let expected: Vec<u64> = (1..=300).rev().filter(|n| query.wants(&record(*n))).collect();
-    assert!(expected.len() > 20);
-    assert_eq!(found, expected);
+    found.sort_unstable();
+    let is_wanted = |record: AuditRecord| record.tenant == Some(tenant(1)) && record.zone.as_deref() != Some(ZONES[2]);
+    assert_eq!(found, (1..=3500).filter(|n| is_wanted(record(*n))).collect::<Vec<_>>());
+    assert!(windows > 1);
+}
+
+#[test]
+fn a_day_counts_each_request_once_and_forgets_earlier_hours() {
+    // Each hour has 100 requests of the tenant, of which 4 are refused.
+    let at = |n: u64| AuditRecord { time: WallTime(n * day::HOUR / 200), ..record(n) };
+    let dir = tempfile::tempdir().expect("a folder");
+    fill(dir.path(), (0..300).map(at));
+    let (mut index, counters) = (Index::new(dir.path(), ID, describe), day::DayCounters::default());
+    let mut count = |hour: u64| {
+        let day = counters.count(&mut index, tenant(1), &Readable::All, WallTime(hour * day::HOUR));
+        assert!(!day.is_partial);
+        day.hours.iter().map(|(number, hour)| (*number, hour.allowed.total(), hour.refused.total())).collect::<Vec<_>>()
+    };
+    assert_eq!(count(1), [(0, 96, 4), (1, 48, 2)]);
+    fill(dir.path(), (300..400).map(at));
+    assert_eq!(count(23), [(0, 96, 4), (1, 96, 4)]);
+    assert_eq!(count(24), [(1, 96, 4)]);
 }
 
 /// Prints figures for `docs/measurements.md`: run it with `--nocapture` and RECORDS=10000000 in a release build.

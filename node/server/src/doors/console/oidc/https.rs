@@ -23,8 +23,8 @@ use crate::config::HttpsUrl;
 
 /// Time limit for a request, including the connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of a response, in bytes.
-const MAX_RESPONSE_BYTES: usize = 256 * 1024;
+/// Maximum size of a response, in bytes. Entra ID lists up to 11,000 groups.
+const MAX_RESPONSE_BYTES: usize = 512 * 1024;
 /// The files in which systems keep the authorities that they trust: Debian, Fedora and Red Hat, openSUSE, Alpine.
 const SYSTEM: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
@@ -56,31 +56,22 @@ impl HttpsClient {
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 
-    pub(super) async fn get(&self, url: &HttpsUrl) -> io::Result<(StatusCode, Vec<u8>)> {
-        self.send(url, Request::get(target(url)), Body::empty()).await
-    }
-
-    /// Sends a form, with the value of the `Authorization` field if there is one.
-    pub(super) async fn post_form(
+    /// Sends a request, with the value of the `Authorization` field if there is one. With a media type and a body it is
+    /// a POST, and otherwise a GET.
+    pub(super) async fn send(
         &self,
         url: &HttpsUrl,
         authorization: Option<&str>,
-        form: String,
+        body: Option<(&'static str, String)>,
     ) -> io::Result<(StatusCode, Vec<u8>)> {
-        let request = Request::post(target(url)).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let (request, body) = match body {
+            Some((media, body)) => (Request::post(target(url)).header(CONTENT_TYPE, media), Body::from(body)),
+            None => (Request::get(target(url)), Body::empty()),
+        };
         let request = match authorization {
             Some(value) => request.header(AUTHORIZATION, value),
             None => request,
         };
-        self.send(url, request, Body::from(form)).await
-    }
-
-    async fn send(
-        &self,
-        url: &HttpsUrl,
-        request: axum::http::request::Builder,
-        body: Body,
-    ) -> io::Result<(StatusCode, Vec<u8>)> {
         let request = request
             .header(HOST, url.authority())
             .header(ACCEPT, "application/json")

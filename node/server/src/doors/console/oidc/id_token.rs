@@ -6,8 +6,6 @@ use serde_json::{Map, Value};
 
 /// Difference between the clocks of node and provider that is tolerated.
 const CLOCK_TOLERANCE: Millis = Millis::seconds(60);
-/// Maximum number of characters of an account's name.
-const MAX_ACCOUNT_CHARACTERS: usize = 100;
 
 /// What a token must contain.
 #[derive(Debug, Clone, Copy)]
@@ -15,24 +13,15 @@ pub(super) struct Expected<'e> {
     pub(super) issuer: &'e str,
     pub(super) client_id: &'e str,
     pub(super) nonce: &'e str,
-    /// The claim that determines what the person sees.
-    pub(super) claim: &'e str,
     pub(super) now: WallTime,
 }
 
-/// A person whom the identity provider authenticated.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Account {
-    /// The name of the account, to show it.
-    pub(super) name: String,
-    /// The values of the claim.
-    pub(super) values: Vec<String>,
-}
+/// What the identity provider says about a person.
+pub(super) type Claims = Map<String, Value>;
 
-/// Returns the person whom a token describes, or the reason why it is not accepted.
-pub(super) fn verify(token: &str, keys: &[JsonWebKey], expected: &Expected<'_>) -> Result<Account, String> {
-    let claims: Map<String, Value> =
-        verified_claims(token.as_bytes(), keys).map_err(|error| format!("the ID token: {error}"))?;
+/// Returns the claims of a token, or the reason why it is not accepted.
+pub(super) fn verify(token: &str, keys: &[JsonWebKey], expected: &Expected<'_>) -> Result<Claims, String> {
+    let claims: Claims = verified_claims(token.as_bytes(), keys).map_err(|error| format!("the ID token: {error}"))?;
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     let time = |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| WallTime((seconds * 1000.0) as u64));
     let wrong = |what: &str| Err(format!("the ID token has another {what} than expected"));
@@ -56,17 +45,14 @@ pub(super) fn verify(token: &str, keys: &[JsonWebKey], expected: &Expected<'_>) 
     if [time("iat"), time("nbf")].into_iter().flatten().any(|start| start > expected.now.plus(CLOCK_TOLERANCE)) {
         return Err("the ID token is not valid yet, or the node's clock is wrong".to_owned());
     }
-    let Some(subject) = text("sub") else { return wrong("subject") };
-    // People may enter any address that they have not confirmed.
-    if expected.claim == "email" && claims.get("email_verified") != Some(&Value::Bool(true)) {
-        return Err("the provider has not verified the e-mail address".to_owned());
+    if text("sub").is_none() {
+        return wrong("subject");
     }
-    let name = text("preferred_username").or(text("email")).or(text("name")).unwrap_or(subject);
-    Ok(Account { name: name.chars().take(MAX_ACCOUNT_CHARACTERS).collect(), values: texts(claims.get(expected.claim)) })
+    Ok(claims)
 }
 
 /// Returns the texts in a claim, which has one or a list.
-fn texts(claim: Option<&Value>) -> Vec<String> {
+pub(super) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
         Some(Value::String(text)) => vec![text.clone()],
         Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -99,22 +85,17 @@ mod tests {
     #[test]
     fn a_valid_token_names_the_person_and_the_groups() {
         let signer = Signer::root("login", KeyType::P256);
-        let expected =
-            Expected { issuer: "https://login.example", client_id: "keymesh", nonce: "n-1", claim: "groups", now: NOW };
+        let expected = Expected { issuer: "https://login.example", client_id: "keymesh", nonce: "n-1", now: NOW };
         let verified = verify(&token(&signer, &claims()), &keys(&signer), &expected).expect("valid");
-        assert_eq!(verified, Account { name: "jane".into(), values: vec!["ops".into(), "audit".into()] });
+        assert_eq!(Value::Object(verified), claims());
         let stranger = Signer::root("login", KeyType::P256);
         verify(&token(&stranger, &claims()), &keys(&signer), &expected).expect_err("another key");
-        let by_address = Expected { claim: "email", ..expected };
-        let error = verify(&token(&signer, &claims()), &keys(&signer), &by_address).expect_err("not verified");
-        assert!(error.contains("e-mail"), "{error}");
     }
 
     #[test]
     fn a_token_for_another_purpose_or_time_is_refused() {
         let signer = Signer::root("login", KeyType::P256);
-        let expected =
-            Expected { issuer: "https://login.example", client_id: "keymesh", nonce: "n-1", claim: "groups", now: NOW };
+        let expected = Expected { issuer: "https://login.example", client_id: "keymesh", nonce: "n-1", now: NOW };
         for (name, value, says) in [
             ("iss", json!("https://other.example"), "issuer"),
             ("aud", json!("other"), "audience"),

@@ -3,6 +3,7 @@
 //! The configuration maps values of a claim to readers: principals to whom a tenant's admins granted the role
 //! `auditor`. So the operator of a node decides who signs in, and each tenant decides what its readers see.
 
+mod account;
 mod https;
 mod id_token;
 pub(super) mod login_state;
@@ -20,7 +21,8 @@ use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::Now;
 use serde::Deserialize;
 
-use self::id_token::{Account, Expected, verify};
+use self::account::{Account, AccountError};
+use self::id_token::{Claims, Expected, verify};
 use self::login_state::{Derived, StateKey};
 use self::provider::{Metadata, Provider};
 use super::fields::{Fields, link};
@@ -30,6 +32,9 @@ use crate::node_key::{NodeKeyError, SecretSource};
 
 /// The page to which the provider returns people.
 pub(super) const CALLBACK: &str = "/oidc/callback";
+
+/// Maximum number of characters of a provider's reason in the log. Any browser can send one.
+const MAX_LOGGED: usize = 300;
 
 /// The reason why people cannot sign in through a provider.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +65,7 @@ pub(super) struct SignIn {
 #[derive(Deserialize)]
 struct Tokens {
     id_token: String,
+    access_token: Option<String>,
 }
 
 impl SignIn {
@@ -129,13 +135,17 @@ impl SignIn {
             state.ok_or_else(|| refused("this sign-in took too long, or began in another browser; try again"))?;
         if let Some(error) = fields.text("error") {
             let why = fields.text("error_description").unwrap_or(error);
+            let logged: String = why.chars().take(MAX_LOGGED).collect();
+            tracing::warn!(reason = logged, "the identity provider refused a sign-in to the console");
             return Err(refused(&format!("the identity provider did not sign you in: {why}")));
         }
         let code = fields.text("code").ok_or_else(|| refused("the identity provider sent no code; try again"))?;
         let metadata = self.provider.metadata(now.boot).await.map_err(unavailable)?;
-        let token = self.exchange(&metadata, code, state).await?;
-        let account = self.account(&token, state, now).await?;
-        let readers = self.oidc.readers.iter().filter(|reader| account.values.contains(&reader.value));
+        let Tokens { id_token, access_token } = self.exchange(&metadata, code, state).await?;
+        let claims = self.claims(&id_token, state, now).await?;
+        let account = Account::read((&self.provider, &metadata), claims, &self.oidc.claim, access_token.as_deref());
+        let account = account.await.map_err(unreadable)?;
+        let readers = self.oidc.readers.iter().filter(|reader| account.has(&reader.value));
         let visitors: Vec<Visitor> = readers
             .map(|reader| Visitor {
                 principal: reader.reader,
@@ -163,8 +173,8 @@ impl SignIn {
         Ok(visitors)
     }
 
-    /// Exchanges a code for an ID token.
-    async fn exchange(&self, metadata: &Metadata, code: &str, state: &str) -> Result<String, WireError> {
+    /// Exchanges a code for tokens.
+    async fn exchange(&self, metadata: &Metadata, code: &str, state: &str) -> Result<Tokens, WireError> {
         let verifier = self.states.derive(Derived::Verifier, state);
         let (id, secret) = (escaped(&self.oidc.client_id), escaped(self.secret.expose_str().unwrap_or_default()));
         let mut form = format!(
@@ -180,23 +190,21 @@ impl SignIn {
             }
         };
         let answer = self.provider.post(&metadata.token_endpoint, authorization.as_deref(), form).await;
-        let tokens: Tokens = answer.map_err(unavailable)?;
-        Ok(tokens.id_token)
+        answer.map_err(unavailable)
     }
 
-    /// Returns the person whom an ID token describes.
-    async fn account(&self, token: &str, state: &str, now: Now) -> Result<Account, WireError> {
+    /// Verifies an ID token, and returns its claims.
+    async fn claims(&self, token: &str, state: &str, now: Now) -> Result<Claims, WireError> {
         let nonce = self.states.derive(Derived::Nonce, state);
         let expected = Expected {
             issuer: self.oidc.issuer.as_str(),
             client_id: &self.oidc.client_id,
             nonce: &nonce,
-            claim: &self.oidc.claim,
             now: now.wall,
         };
         let keys = self.provider.keys(now.boot).await.map_err(unavailable)?;
         let verified = match verify(token, &keys, &expected) {
-            Ok(account) => return Ok(account),
+            Ok(claims) => return Ok(claims),
             // The provider may have a new key since.
             Err(error) => match self.provider.newer_keys(now.boot).await {
                 Some(keys) => verify(token, &keys, &expected),
@@ -205,8 +213,27 @@ impl SignIn {
         };
         verified.map_err(|error| {
             tracing::warn!(error, "refused a sign-in to the console");
-            refused("the identity provider's answer is not valid; the log of this node says why")
+            refused(&format!("the identity provider's answer is not valid ({error}); ask the operator of this node"))
         })
+    }
+}
+
+/// Returns the error for a person whose account cannot be read, and logs the reason for the operator.
+fn unreadable(error: AccountError) -> WireError {
+    match error {
+        AccountError::UnverifiedAddress => {
+            tracing::warn!("refused a sign-in to the console: the provider has not verified the e-mail address");
+            refused("the identity provider has not verified your e-mail address; confirm it there, and try again")
+        }
+        AccountError::Link(error) => {
+            let remedy = "add `User.Read` to `oidc.scopes`, or let Entra ID send only the groups of this application";
+            tracing::warn!(error, "refused a sign-in to the console: cannot follow the link to the groups; {remedy}");
+            refused(&format!(
+                "you are in so many groups that the identity provider sent only a link to them, which did not work; ask \
+                 the operator of this node to {remedy}"
+            ))
+        }
+        AccountError::Userinfo(error) => unavailable(error),
     }
 }
 

@@ -32,6 +32,9 @@ pub(super) struct Metadata {
     pub(super) token_endpoint: HttpsUrl,
     #[serde(deserialize_with = "url")]
     jwks_uri: HttpsUrl,
+    /// Most sign-ins do not need it, so an invalid one is ignored.
+    #[serde(default, deserialize_with = "optional_url")]
+    pub(super) userinfo_endpoint: Option<HttpsUrl>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
@@ -46,6 +49,10 @@ impl Metadata {
 fn url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HttpsUrl, D::Error> {
     let text = String::deserialize(deserializer)?;
     text.parse::<HttpsUrl>().map_err(|error| serde::de::Error::custom(format!("`{text}` is {error}")))
+}
+
+fn optional_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HttpsUrl>, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.and_then(|text| text.parse().ok()))
 }
 
 /// A key in the provider's list. Its `use` field states its purpose.
@@ -123,7 +130,7 @@ impl Provider {
     }
 
     async fn get<T: DeserializeOwned>(&self, url: &HttpsUrl) -> Result<T, String> {
-        read(url, self.client.get(url).await)
+        read(url, self.client.send(url, None, None).await)
     }
 
     /// Sends a form and decodes the answer.
@@ -133,7 +140,18 @@ impl Provider {
         authorization: Option<&str>,
         form: String,
     ) -> Result<T, String> {
-        read(url, self.client.post_form(url, authorization, form).await)
+        read(url, self.client.send(url, authorization, Some(("application/x-www-form-urlencoded", form))).await)
+    }
+
+    /// Asks about the person with this access token, with a body in JSON if there is one, and decodes the answer.
+    pub(super) async fn ask_for<T: DeserializeOwned>(
+        &self,
+        token: &str,
+        url: &HttpsUrl,
+        body: Option<&str>,
+    ) -> Result<T, String> {
+        let body = body.map(|body| ("application/json", body.to_owned()));
+        read(url, self.client.send(url, Some(&format!("Bearer {token}")), body).await)
     }
 }
 

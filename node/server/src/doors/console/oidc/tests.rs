@@ -35,6 +35,8 @@ struct Issuer {
     signer: Signer,
     /// The claims of the next token.
     claims: Mutex<Value>,
+    /// The answer of the userinfo endpoint.
+    userinfo: Mutex<Value>,
     /// The form of the last request for a token.
     form: Mutex<String>,
 }
@@ -56,7 +58,13 @@ impl Issuer {
         let socket = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("a port");
         let url = format!("https://{}", socket.local_addr().expect("an address"));
         let signer = Signer::root("key-1", KeyType::P256);
-        let issuer = Arc::new(Self { url, signer, claims: Mutex::default(), form: Mutex::default() });
+        let issuer = Arc::new(Self {
+            url,
+            signer,
+            claims: Mutex::default(),
+            userinfo: Mutex::default(),
+            form: Mutex::default(),
+        });
         let serving = issuer.clone();
         tokio::spawn(async move {
             let tls = TlsAcceptor::from(Arc::new(tls));
@@ -79,7 +87,7 @@ impl Issuer {
         let answer = match head.uri.path() {
             "/.well-known/openid-configuration" => json!({
                 "issuer": self.url, "authorization_endpoint": at("/login?theme=dark"),
-                "token_endpoint": at("/token"), "jwks_uri": at("/keys"),
+                "token_endpoint": at("/token"), "jwks_uri": at("/keys"), "userinfo_endpoint": at("/userinfo"),
             })
             .to_string(),
             "/keys" => bundle(&self.signer).replace("\"jwt-svid\"", "\"sig\""),
@@ -88,7 +96,13 @@ impl Issuer {
                 *self.form.lock().expect("no panic") = String::from_utf8(form.to_vec()).expect("text");
                 assert_eq!(head.headers["authorization"], format!("Basic {}", BASE64.encode(b"keymesh:s%20cret")));
                 let claims = self.claims.lock().expect("no panic").clone();
-                json!({"id_token": token(&self.signer, &claims), "token_type": "Bearer"}).to_string()
+                json!({"id_token": token(&self.signer, &claims), "access_token": "a-1"}).to_string()
+            }
+            "/userinfo" if head.headers["authorization"] == "Bearer a-1" => {
+                self.userinfo.lock().expect("no panic").to_string()
+            }
+            "/v1.0/me/getMemberObjects" if head.method == "POST" && head.headers["authorization"] == "Bearer a-1" => {
+                json!({"value": ["guests", "finance"]}).to_string()
             }
             _ => {
                 let mut missing = Response::new(Body::from("no such page"));
@@ -157,6 +171,47 @@ async fn a_person_signs_in_as_the_readers_of_the_groups() {
         *issuer.claims.lock().expect("no panic") = claims;
         let error = sign_in.finish(&returned, Some(&state), now).await.expect_err(name);
         assert_eq!(error.code, Code::Refused, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn groups_are_found_where_each_provider_keeps_them() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let issuer = Issuer::start(&folder.path().join("ca.pem")).await;
+    let (mut sign_in, now) = (sign_in(folder.path(), &issuer.url), clock::now());
+    let (_, state) = sign_in.begin(now).await.expect("a page");
+    let returned = Fields::parse(&format!("code=c-1&state={state}")).expect("fields");
+    let link = |url: &str| json!({"_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": url}}});
+    let many: Vec<String> = (0..199).map(|number| format!("{number:036}")).chain(["finance".to_owned()]).collect();
+    let (none, refused, address) = (json!({"sub": "1"}), Err(Code::Refused), json!({"email": "finance"}));
+    for (claim, mut claims, userinfo, expected) in [
+        ("groups", json!({"groups": many}), &none, Ok(1)),
+        ("groups", json!({"groups": ["/finance"]}), &none, Ok(1)),
+        ("groups", json!({"groups": ["/other/finance", "//finance"]}), &none, refused),
+        ("groups", json!({}), &json!({"sub": "1", "groups": ["ops"]}), Ok(2)),
+        ("groups", json!({}), &json!({"sub": "2", "groups": ["ops"]}), Err(Code::Unavailable)),
+        ("groups", json!({}), &none, refused),
+        // The link's host gets no token.
+        ("groups", link("https://127.0.0.1:1/t/users/1/getMemberObjects"), &none, Ok(1)),
+        ("groups", link(&format!("{}/users/1/getMemberObjects", issuer.url)), &none, refused),
+        ("groups", link(&format!("{}/other", issuer.url)), &none, refused),
+        ("email", json!({"email": "finance", "email_verified": true}), &none, Ok(1)),
+        ("email", json!({"email": "finance", "email_verified": false}), &none, refused),
+        ("email", address.clone(), &json!({"sub": "1", "email": "finance", "email_verified": true}), Ok(1)),
+        ("email", address, &json!({"sub": "1", "email_verified": true}), refused),
+    ] {
+        let nonce = sign_in.states.derive(Derived::Nonce, &state);
+        let common =
+            json!({"iss": issuer.url, "aud": "keymesh", "sub": "1", "nonce": nonce, "exp": now.wall.0 / 1000 + 60});
+        common.as_object().into_iter().flatten().for_each(|(name, value)| claims[name] = value.clone());
+        (*issuer.claims.lock().expect("no panic"), sign_in.oidc.claim) = (claims.clone(), claim.to_owned());
+        *issuer.userinfo.lock().expect("no panic") = userinfo.clone();
+        let visitors = sign_in.finish(&returned, Some(&state), now).await;
+        assert_eq!(
+            visitors.map(|visitors| visitors.len()).map_err(|error| error.code),
+            expected,
+            "{claims} {userinfo}"
+        );
     }
 }
 

@@ -1,18 +1,34 @@
 //! The clients of gateways, and how to connect more.
 
+use keymesh_advisor::words;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::NewClient;
-use keymesh_wire::entries::{ClientEntry, Clients};
 use keymesh_wire::error::WireError;
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
 
-use super::Visit;
+use super::{Reply, Visit};
 use crate::doors::console::command::ShellCommand;
 use crate::doors::console::fields::link;
-use crate::doors::console::layout::{Page, command, moment, name, next_page, table};
+use crate::doors::console::layout::Page;
+use crate::doors::console::list::{Column, List, Rows};
+use crate::doors::console::parts::{command, moment, short_name, table, time_in};
 use crate::entries::paths::keyring_path;
-use crate::ops::console::PAGE;
+
+pub(super) static CLIENTS: List<6> = List {
+    id: "clients",
+    path: "/clients",
+    filter: ["client", "Any part of a client's name, keyring or protocol", "kmip"],
+    noun: "client",
+    columns: [
+        Column::text("Name"),
+        Column::text("Keyring"),
+        Column::text("Protocol"),
+        Column::text("Operations"),
+        Column::value("Gateways"),
+        Column::value("Ends"),
+    ],
+};
 
 /// Programs that can use keys without changes, their protocol, and the page of the manual about them.
 const PROTOCOLS: &[(&str, &str, &str)] = &[
@@ -23,30 +39,32 @@ const PROTOCOLS: &[(&str, &str, &str)] = &[
     ("AWS KMS", "xks", "clients/aws-xks.md"),
 ];
 
-pub(super) async fn open(visit: &Visit) -> Result<Page, WireError> {
-    let clients = visit.node.clients(Some(&visit.caller()), visit.document()).await?;
-    let from = visit.fields.parsed::<usize>("from")?.unwrap_or(0);
-    let content = content(visit.state(), &clients, from, visit.now);
-    Ok(Page { id: "clients", title: "Clients", commands: vec![visit.command("client list")], content })
+pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
+    let (clients, state) =
+        (visit.node.clients(Some(&visit.caller()), visit.caller().tenant.into()).await?, visit.state());
+    let rows = CLIENTS.selection(&visit.fields).select(clients.clients.iter().map(|entry| row(state, &entry.client)));
+    let commands = vec![visit.command("client list")];
+    Ok(Reply::of(&rows, |rows| Page::new("clients", "Clients", commands, content(state, rows, visit.now))))
 }
 
-/// Shows a page that starts with client number `from`.
-pub(super) fn content(state: &TenantState, clients: &Clients, from: usize, now: WallTime) -> Markup {
-    let cells = |entry: &ClientEntry| -> [Markup; 6] {
-        let NewClient { name: called, keyring, protocol, gateways, operations, until, .. } = &entry.client;
-        let operations: Vec<String> = operations.iter().map(ToString::to_string).collect();
+fn row(state: &TenantState, client: &NewClient) -> [String; 6] {
+    let NewClient { name, keyring, protocol, gateways, operations, until, .. } = client;
+    let operations: Vec<String> = operations.iter().map(ToString::to_string).collect();
+    let (keyring, until) = (keyring_path(state, keyring), until.map(words::moment).unwrap_or_default());
+    [name.clone(), keyring, protocol.to_string(), operations.join(", "), gateways.len().to_string(), until]
+}
+
+pub(super) fn content(state: &TenantState, rows: &Rows<6>, now: WallTime) -> Markup {
+    let cells = |[called, keyring, protocol, operations, gateways, until]: &[String; 6]| {
         [
-            html! { a href=(link("/releases", &[("client", Some(called.as_str()))])) { (name(called)) } },
-            name(&keyring_path(state, keyring)),
+            html! { a href=(link("/releases", &[("client", Some(called))])) { (short_name(called)) } },
+            short_name(keyring),
             html! { (protocol) },
-            html! { (operations.join(", ")) },
-            html! { (gateways.len()) },
-            html! { @if let Some(until) = until { (moment(*until, now)) } },
+            html! { (operations) },
+            html! { (gateways) },
+            time_in(until, now, moment),
         ]
     };
-    let rows: Vec<[Markup; 6]> = clients.clients.iter().skip(from).take(PAGE).map(cells).collect();
-    let next = (clients.clients.len() > from.saturating_add(PAGE)).then(|| (from + PAGE).to_string());
-    let titles = ["Name", "Keyring", "Protocol", "Operations", "Gateways", "Ends"];
     let guide = |(programs, protocol, page): &(&str, &str, &str)| -> [Markup; 3] {
         // `--gateway` takes several machines, so another option has to follow it.
         let add = ShellCommand::new("client add").option("gateway", "MACHINE").option("protocol", protocol);
@@ -55,9 +73,8 @@ pub(super) fn content(state: &TenantState, clients: &Clients, from: usize, now: 
     };
     let guides: Vec<[Markup; 3]> = PROTOCOLS.iter().map(guide).collect();
     html! {
-        h2 { "Registered clients of gateways" }
-        (table("clients", titles, &rows, "You see no client."))
-        (next_page(next.map(|next| link("/clients", &[("from", Some(next.as_str()))]))))
+        p.intro { "A client is a program, such as a database, that uses keys through a gateway." }
+        (rows.table("You see no client.", cells))
         h2 { "Connect a program" }
         p { "Machines with encrypted volumes run " code { "keymesh-agent" } ". Other programs connect to a gateway." }
         (table("protocols", ["Program", "To register it", "Manual"], &guides, ""))

@@ -1,28 +1,63 @@
 //! The keys that the visitor sees, and the machines that would get one now.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use keymesh_advisor::words::{self, state_word};
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::Lookup;
-use keymesh_wire::entries::{KeyEntry, KeyQuery, Page as Listed};
+use keymesh_mesh::state::tenant::{Key, Lookup};
+use keymesh_wire::body::InstanceFacts;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
-use keymesh_wire::printable::count;
+use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
 
-use super::Visit;
+use super::{Reply, Visit};
 use crate::doors::console::fields::link;
-use crate::doors::console::layout::{Page, command, moment, name, next_page, table};
+use crate::doors::console::layout::Page;
+use crate::doors::console::list::{Column, List, Rows};
+use crate::doors::console::parts::{Tone, badge, command, counted, machine, moment, name, number, short_name, time_in};
 use crate::entries::paths::{key_path, keyring_path};
-use crate::ops::console::{Opener, Openers, PAGE};
+use crate::ops::console::{MAX_EVALUATED, Opener};
 
-pub(super) async fn open(visit: &Visit) -> Result<Page, WireError> {
+/// The number of keys above which their list takes long.
+const MANY_KEYS: usize = 20_000;
+
+static KEYS: List<5> = List {
+    id: "keys",
+    path: "/keys",
+    filter: ["key", "Any part of a key's path or state", "payments db"],
+    noun: "key",
+    columns: [
+        Column::text("Key"),
+        Column::text("State"),
+        Column::value("Versions"),
+        Column::value("Expires"),
+        Column::value("Id"),
+    ],
+};
+
+pub(super) static OPENERS: List<5> = List {
+    id: "openers",
+    path: "/keys",
+    filter: ["machine", "Any part of a machine's id, zone, image or launcher", "i-0abc eu-west"],
+    noun: "machine",
+    columns: [
+        Column::text("Machine"),
+        Column::text("Zone"),
+        Column::text("Image"),
+        Column::text("Launched by"),
+        Column::text("For"),
+    ],
+};
+
+pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let Some(text) = visit.fields.text("key") else { return list(visit, None).await };
-    match (find_key(visit.state(), text), find_keyring(visit.state(), text)) {
-        (Ok(key), _) => access(visit, key).await,
-        (Err(_), Some(keyring)) => list(visit, Some(keyring)).await,
-        (Err(error), None) => Err(error),
+    match find_key(visit.state(), text) {
+        Ok(Some(key)) => access(visit, key).await,
+        Ok(None) => list(visit, None).await,
+        // The list shows all keys with this path.
+        Err(error) if error.code == Code::Ambiguous => list(visit, None).await,
+        Err(error) => list(visit, Some(error)).await,
     }
 }
 
@@ -34,121 +69,124 @@ fn find_keyring(state: &TenantState, path: &str) -> Option<KeyringId> {
     Some(keyring)
 }
 
-/// Finds a key that the visitor sees, by its path or id.
-pub(super) fn find_key(state: &TenantState, text: &str) -> Result<KeyId, WireError> {
-    let missing = || {
-        let what = format!("you see no key `{text}`; write a path such as payments/disks/web, or an id");
-        WireError::new(Code::NotFound, what)
-    };
+/// Finds a key that the visitor sees, by its whole path or id. Returns `None` for other texts, which may be parts of
+/// paths.
+pub(super) fn find_key(state: &TenantState, text: &str) -> Result<Option<KeyId>, WireError> {
     if let Ok(id) = text.parse::<KeyId>() {
-        // The visible part of a tenant contains all keys, but only the keyrings that the visitor sees.
-        let is_visible = state.keys.get(&id).is_some_and(|key| state.keyrings.contains_key(&key.keyring));
-        return if is_visible { Ok(id) } else { Err(missing()) };
+        let missing = || WireError::new(Code::NotFound, format!("you see no key `{text}`; try a part of its path"));
+        return state.keys.get(&id).filter(|key| is_visible(state, key)).map(|_| Some(id)).ok_or_else(missing);
     }
     let parts = text.trim_matches('/').rsplit_once('/');
     let found = parts.and_then(|(keyring, key)| Some(state.find_key(find_keyring(state, keyring)?, key)));
     match found {
-        Some(Lookup::One(key)) => Ok(key),
+        Some(Lookup::One(key)) => Ok(Some(key)),
         Some(Lookup::Ambiguous(keys)) => {
             let ids: Vec<String> = keys.iter().map(ToString::to_string).collect();
             Err(WireError::new(Code::Ambiguous, format!("several keys are called `{text}`: {}", ids.join(", "))))
         }
-        Some(Lookup::None) | None => Err(missing()),
+        Some(Lookup::None) | None => Ok(None),
     }
 }
 
-/// Lists all keys, or the keys of one keyring.
-async fn list(visit: &Visit, keyring: Option<KeyringId>) -> Result<Page, WireError> {
-    let after = visit.fields.parsed::<KeyId>("after")?;
-    let query = KeyQuery { keyring, after, limit: Some(PAGE), ..KeyQuery::default() };
-    let keys = visit.node.keys(Some(&visit.caller()), visit.document(), query).await?;
-    let keyring = keyring.map(|keyring| keyring_path(visit.state(), &keyring));
-    let content = keys_content(visit.state(), &keys, keyring.as_deref(), visit.now);
-    let commands = vec![visit.command("key list").optional("keyring", keyring.as_deref())];
-    Ok(Page { id: "keys", title: "Keys", commands, content })
+/// The visible part of a tenant contains all keys, but only the keyrings that the visitor sees.
+fn is_visible(state: &TenantState, key: &Key) -> bool {
+    state.keyrings.contains_key(&key.keyring)
 }
 
-/// Shows a page of keys. `keyring` is the path of their keyring if the visitor chose one.
-fn keys_content(state: &TenantState, keys: &Listed<KeyEntry, KeyId>, keyring: Option<&str>, now: WallTime) -> Markup {
-    // Pages are ordered by id, because names can change between them.
-    let by_path: BTreeMap<(String, KeyId), &KeyEntry> =
-        keys.entries.iter().map(|entry| ((key_path(state, &entry.key), entry.key), entry)).collect();
-    let cells = |((path, key), entry): (&(String, KeyId), &&KeyEntry)| -> [Markup; 4] {
+/// Lists the keys that match the filter.
+async fn list(visit: &Visit, problem: Option<WireError>) -> Result<Reply, WireError> {
+    if visit.state().keys.len() > MANY_KEYS {
+        visit.limit_costly()?;
+    }
+    let selection = KEYS.selection(&visit.fields);
+    let caller = visit.caller();
+    let rows = visit.node.read_keys(&caller, move |state| {
+        let row = |(id, key): (&KeyId, &Arc<Key>)| {
+            let (path, expires) = (key_path(state, id), state.expiry_of(id).map(words::moment).unwrap_or_default());
+            [path, state_word(key.state).to_owned(), key.versions.len().to_string(), expires, id.to_string()]
+        };
+        selection.select(state.keys.iter().filter(|(_, key)| is_visible(state, key)).map(row))
+    });
+    let keyring = visit.fields.text("key").and_then(|text| find_keyring(visit.state(), text));
+    let keyring = keyring.map(|keyring| keyring_path(visit.state(), &keyring));
+    let commands = vec![visit.command("key list").optional("keyring", keyring.as_deref())];
+    Ok(Reply::of(&rows.await?, |rows| Page {
+        problem,
+        ..Page::new("keys", "Keys", commands, keys_content(rows, visit.now))
+    }))
+}
+
+fn keys_content(rows: &Rows<5>, now: WallTime) -> Markup {
+    let cells = |[path, state, versions, expires, id]: &[String; 5]| {
         [
-            html! { a href=(link("/keys", &[("key", Some(key.to_string().as_str()))])) { (name(path)) } },
-            html! { (format!("{:?}", entry.state).to_lowercase()) },
-            html! { (entry.versions.len()) },
-            html! { @if let Some(expires) = entry.expires { (moment(expires, now)) } },
+            html! { a href=(link("/keys", &[("key", Some(id))])) { (short_name(path)) } },
+            badge(state, if state == "active" { Tone::Good } else { Tone::Quiet }),
+            html! { (versions) },
+            time_in(expires, now, moment),
         ]
     };
-    let rows: Vec<[Markup; 4]> = by_path.iter().map(cells).collect();
-    let next = keys.next.map(|after| link("/keys", &[("key", keyring), ("after", Some(after.to_string().as_str()))]));
     html! {
-        p { "Choose a key to see which machines could open it now." }
-        form #find .filter action="/keys" {
-            label {
-                "Key or keyring"
-                input type="text" name="key" placeholder="payments/disks/web" value=(keyring.unwrap_or_default());
-            }
-            button type="submit" { "Show" }
-        }
-        (table("keys", ["Key", "State", "Versions", "Expires"], &rows, "No key is on this page."))
-        (next_page(next))
+        p.intro { "Choose a key to see which machines could open it now." }
+        (rows.table("You see no key yet.", cells))
     }
 }
 
-async fn access(visit: &Visit, key: KeyId) -> Result<Page, WireError> {
+async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
     let (state, path) = (visit.state(), key_path(visit.state(), &key));
     // A key that was renamed on both sides of a partition has no unique path.
     let shown = if path.contains('|') { key.to_string() } else { path.clone() };
     let commands = vec![visit.command("report access").argument(&shown)];
-    let page = |content| Page { id: "keys", title: "Who could open this key now", commands, content };
+    let page = |content| Page::new("keys", "Who could open this key now", commands, content);
     if visit.tenant.whole().is_none() {
-        return Ok(page(html! {
+        return Ok(Reply::Page(page(html! {
             p { "Only people who may read the whole tenant see which machines could open " (name(&path)) "." }
-        }));
+        })));
     }
-    let after = visit.fields.parsed::<PrincipalId>("after")?;
-    let openers = visit.node.openers_of(&visit.caller(), key, after).await?;
+    visit.limit_costly()?;
+    let selection = OPENERS.selection(&visit.fields).keeping("key", key.to_string());
+    let filter = selection.clone();
+    let wants =
+        move |of: &InstanceFacts| filter.wants([&of.instance, &of.zone, &of.image, &of.launched_by].into_iter());
+    let openers = visit.node.openers_of(&visit.caller(), key, wants).await?;
+    let mut rows = selection.sort(openers.machines.into_iter().map(opener_row));
+    if openers.has_more {
+        rows.gaps.push(format!("Only {} machines were examined. Narrow the filter.", number(MAX_EVALUATED)));
+    }
+    if openers.uncertain > 0 {
+        rows.gaps.push(format!(
+            "For {}, it depends on how often they used an approval. `keymesh report access` finds that out.",
+            counted(openers.uncertain, "more machine")
+        ));
+    }
     let keyring = state.keys.get(&key).map(|key| key.keyring);
     let view = visit.node.view();
     let is_halted = keyring.is_some_and(|keyring| view.halt_of(state, &keyring, visit.now).is_some());
     let explain = visit.command("policy explain").argument("MACHINE").argument(&shown);
-    Ok(page(html! {
-        (access_content(&path, &key, &openers, is_halted))
-        h2 { "Why a machine gets it or not" }
-        (command(&explain))
+    Ok(Reply::of(&rows, |rows| {
+        page(html! {
+            (access_content(&path, &key, rows, is_halted))
+            h2 { "Why a machine gets it or not" }
+            (command(&explain))
+        })
     }))
 }
 
-pub(super) fn access_content(path: &str, key: &KeyId, openers: &Openers, is_halted: bool) -> Markup {
-    let cells = |machine: &Opener| -> [Markup; 5] {
-        let Opener { facts, is_for_volumes, .. } = machine;
-        [
-            html! {
-                a href=(link("/releases", &[("machine", Some(facts.instance.as_str()))])) { (name(&facts.instance)) }
-            },
-            name(&facts.zone),
-            html! { @if !facts.image.is_empty() { (name(&facts.image)) } },
-            name(&facts.launched_by),
-            html! { (if *is_for_volumes { "volumes" } else { "volumes and services" }) },
-        ]
+pub(super) fn opener_row(Opener { facts, is_for_volumes }: Opener) -> [String; 5] {
+    let purpose = if is_for_volumes { "volumes" } else { "volumes and services" };
+    [facts.instance, facts.zone, facts.image, facts.launched_by, purpose.to_owned()]
+}
+
+pub(super) fn access_content(path: &str, key: &KeyId, rows: &Rows<5>, is_halted: bool) -> Markup {
+    let cells = |[id, zone, image, launcher, purpose]: &[String; 5]| {
+        [machine(id), short_name(zone), short_name(image), short_name(launcher), html! { (purpose) }]
     };
-    let rows: Vec<[Markup; 5]> = openers.machines.iter().map(cells).collect();
-    let (key, after) = (key.to_string(), openers.next.map(|after| after.to_string()));
-    let next = after.map(|after| link("/keys", &[("key", Some(key.as_str())), ("after", Some(after.as_str()))]));
-    let examined = format!("None of the {} on this page.", count(openers.examined, "machine"));
     html! {
-        p .lead { (name(path)) }
-        @if is_halted { p.notice { "Key releases are halted, so no machine gets the key until the halt ends." } }
-        p { "Machines that would get the key, according to the policies and revocations that this node knows:" }
-        (table("openers", ["Machine", "Zone", "Image", "Launched by", "For"], &rows, &examined))
-        @if openers.uncertain > 0 {
-            p #uncertain {
-                "For " (count(openers.uncertain, "more machine")) ", it depends on how often they used an approval. "
-                "The command below reads this from the logs of all nodes."
-            }
+        p.lead { (name(path)) }
+        @if is_halted { p.notice.bad { "Key releases are halted, so no machine gets the key until the halt ends." } }
+        p.intro {
+            "These machines would get the key, according to the policies and revocations that this node knows. "
+            a href=(link("/releases", &[("key", Some(key.to_string().as_str()))])) { "Who asked for it" }
         }
-        (next_page(next))
+        (rows.table("No machine would get this key.", cells))
     }
 }

@@ -17,22 +17,40 @@ use std::sync::Arc;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId};
+use keymesh_wire::ids::{NodeId, PrincipalId};
+use keymesh_wire::printable::list_words;
 use keymesh_wire::time::WallTime;
 use maud::html;
 
 use super::command::ShellCommand;
+use super::csv::Csv;
 use super::fields::Fields;
 use super::layout::{self, Frame, Page};
-use super::sign_in;
+use super::list::Rows;
+use super::{Shared, limit};
 use crate::clock;
 use crate::node::Node;
 use crate::node::console::Visitor;
+use crate::node::console::queries::Silence;
 use crate::ops::Caller;
-use crate::ops::console::VisibleTenant;
+use crate::ops::console::{Missing, VisibleTenant, caller_of};
+
+/// What a visitor gets.
+pub(super) enum Reply {
+    Page(Page),
+    File(Csv),
+}
+
+impl Reply {
+    /// Returns a list as a file if the visitor asked for that, and otherwise the page that shows it.
+    fn of<const N: usize>(rows: &Rows<N>, page: impl FnOnce(&Rows<N>) -> Page) -> Self {
+        rows.download().map_or_else(|| Self::Page(page(rows)), Self::File)
+    }
+}
 
 /// A visitor's request for a page.
 pub(super) struct Visit {
+    shared: Arc<Shared>,
     node: Arc<Node>,
     visitor: Visitor,
     fields: Fields,
@@ -47,18 +65,19 @@ impl Visit {
     ///
     /// # Errors
     /// [`WireError::refused`], [`Code::NotServedHere`].
-    pub(super) fn new(node: Arc<Node>, visitor: Visitor, fields: Fields) -> Result<Self, WireError> {
-        let caller = Caller { principal: visitor.principal, tenant: visitor.tenant };
-        let (tenant, members) = (node.visible_tenant(&caller)?, node.view().members.clone());
-        Ok(Self { node, visitor, fields, tenant, members, now: clock::wall() })
+    pub(super) fn new(shared: Arc<Shared>, visitor: Visitor, fields: Fields) -> Result<Self, WireError> {
+        let node = shared.node.clone();
+        let (tenant, members) = (node.visible_tenant(&caller_of(&visitor))?, node.view().members.clone());
+        Ok(Self { shared, node, visitor, fields, tenant, members, now: clock::wall() })
     }
 
     fn caller(&self) -> Caller {
-        Caller { principal: self.visitor.principal, tenant: self.visitor.tenant }
+        caller_of(&self.visitor)
     }
 
-    fn document(&self) -> DocumentId {
-        self.visitor.tenant.into()
+    /// Returns an error if the visitor has asked for too many pages or files that take long.
+    fn limit_costly(&self) -> Result<(), WireError> {
+        limit(&self.shared.costly_pages, (self.visitor.principal, self.visitor.account.clone()))
     }
 
     /// Returns the visible part of the tenant.
@@ -76,6 +95,11 @@ impl Visit {
         person(self.state(), &self.members, id)
     }
 
+    /// Returns sentences that say whose answers are missing, and why. Each starts with `what`.
+    fn missing(&self, what: &str, missing: &Missing) -> Vec<String> {
+        describe_missing(what, missing.iter().map(|(node, why)| (self.person(node), *why)))
+    }
+
     /// Renders a page for the visitor.
     pub(super) fn render(&self, page: &Page) -> String {
         let person = self.visitor.account.clone().unwrap_or_else(|| self.person(&self.visitor.principal));
@@ -88,7 +112,10 @@ impl Visit {
 ///
 /// # Errors
 /// [`Code::NotFound`], and the errors of its data.
-pub(super) async fn open(path: &str, visit: &Visit) -> Result<Page, WireError> {
+pub(super) async fn open(path: &str, visit: &Visit) -> Result<Reply, WireError> {
+    if visit.fields.is_download() {
+        visit.limit_costly()?;
+    }
     match path {
         "/" => overview::open(visit).await,
         "/nodes" => nodes::open(visit).await,
@@ -103,15 +130,29 @@ pub(super) async fn open(path: &str, visit: &Visit) -> Result<Page, WireError> {
 }
 
 /// Returns a page that shows an error.
-pub(super) fn problem(error: &WireError) -> Page {
-    let content = if error.code == Code::Refused {
+pub(super) fn problem(mut error: WireError) -> Page {
+    if error.code == Code::Refused {
         // The visitor has signed in, so the general message would mislead.
-        let what = "Your roles do not permit this. Ask an admin of the tenant to make you an auditor.";
-        html! { p #problem .notice { (what) } }
-    } else {
-        sign_in::problem(error)
+        error.message = "your roles do not permit this; ask an admin of the tenant to make you an auditor".to_owned();
+    }
+    Page { problem: Some(error), ..Page::new("problem", "This page cannot be shown", Vec::new(), html! {}) }
+}
+
+fn describe_missing(what: &str, missing: impl Iterator<Item = (String, Silence)>) -> Vec<String> {
+    let mut by_reason: BTreeMap<Silence, Vec<String>> = BTreeMap::new();
+    missing.for_each(|(name, why)| by_reason.entry(why).or_default().push(name));
+    let describe = |(why, mut names): (Silence, Vec<String>)| {
+        let why = match why {
+            Silence::Unconnected => "no connection",
+            Silence::EarlierVersion => "earlier version of keymesh; only the command line can ask there",
+            Silence::Late => "no answer in time; reload the page",
+            Silence::Busy => "too busy, or unable to record the query; reload the page",
+            Silence::Refused => "your role or this node is not known there",
+        };
+        names.sort();
+        format!("{what} {} are missing ({why}).", list_words(&names))
     };
-    Page { id: "problem", title: "This page cannot be shown", commands: Vec::new(), content }
+    by_reason.into_iter().map(describe).collect()
 }
 
 /// Returns the name of a person, node or agent in a tenant, or the start of the id if it has none.

@@ -1,186 +1,267 @@
-//! The overview: whether keys are released, and what needs attention.
+//! The overview: whether machines get their keys, what needs a decision or attention, and what changed.
 
-use std::collections::BTreeSet;
+mod attention;
+mod chart;
+mod drawing;
+#[cfg(test)]
+mod tests;
+mod verdict;
 
-use keymesh_advisor::conditions::{
-    self, CommitteeHealth, Condition, Finding, Releases, Surroundings, answer, committees, joined,
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_advisor::conditions::Finding;
+use keymesh_advisor::natural_order::natural_key;
+use keymesh_advisor::words::shorten_ids;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::halts::Halt;
 use keymesh_wire::api::{DocumentStatus, Status};
-use keymesh_wire::body::Scope;
+use keymesh_wire::body::{NodeCard, Scope};
 use keymesh_wire::error::WireError;
-use keymesh_wire::ids::{KeyringId, NodeId};
+use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::printable::count;
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
 
-use super::Visit;
-use super::pending::awaited;
-use crate::doors::console::layout::{Page, flagged, message, moment, name, table};
-use crate::entries::paths::{keyring_path, scope_path};
+use self::attention::Item;
+use self::verdict::Verdict;
+use super::nodes::connected;
+use super::{Reply, Visit, person};
+use crate::doors::console::icons::Icon;
+use crate::doors::console::layout::{Banner, Page};
+use crate::doors::console::parts::{ago, clock, counted, message, name, sentence};
+use crate::entries::changes::Change;
+use crate::entries::instances;
+use crate::entries::paths::scope_path;
+use crate::node::console::Visitor;
+use crate::ops::console::{AllWaiting, caller_of};
 
-/// What the overview shows.
-pub(super) struct Overview<'o> {
-    pub(super) state: &'o TenantState,
+/// Time after which the page reloads itself, in seconds. The stylesheet marks a page that is much older.
+const REFRESH_SECONDS: u32 = 15;
+/// Maximum number of proposals that the page names.
+const MAX_PROPOSALS: usize = 3;
+
+/// What this node knows about a tenant's health.
+struct Overview<'o> {
+    state: &'o TenantState,
     /// True if the visitor sees the whole tenant.
-    pub(super) is_whole: bool,
-    pub(super) status: &'o Status,
+    is_whole: bool,
+    status: &'o Status,
+    members: &'o BTreeMap<NodeId, NodeCard>,
+    /// The nodes that serve machines, as far as this node knows.
+    up: BTreeSet<NodeId>,
     /// The halt of all tenants' releases.
-    pub(super) mesh_halt: Option<&'o Halt>,
+    mesh_halt: Option<&'o Halt>,
     /// The conditions of all tenants' keys, as the node last found them.
-    pub(super) of_keys: &'o [Finding],
-    pub(super) now: WallTime,
+    of_keys: &'o [Finding],
+    /// People who could not sign in, because their reader has no role.
+    turned_away: &'o [(Visitor, WallTime)],
+    now: WallTime,
 }
 
-pub(super) async fn open(visit: &Visit) -> Result<Page, WireError> {
-    let waiting = waiting(awaited(visit).await?.len(), visit.state().pending.len());
-    let (status, view, of_keys) = (visit.node.status().await?, visit.node.view(), visit.node.health.of_keys.load());
+impl Overview<'_> {
+    fn name(&self, node: &NodeId) -> String {
+        person(self.state, self.members, node)
+    }
+
+    /// Returns the tenant's nodes by zone, ordered by name.
+    fn zones(&self) -> BTreeMap<&str, Vec<NodeId>> {
+        let mut zones: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+        self.state.nodes.values().for_each(|placed| zones.entry(&placed.zone).or_default().push(placed.node));
+        zones.values_mut().for_each(|nodes| nodes.sort_by_cached_key(|node| natural_key(self.name(node))));
+        zones
+    }
+}
+
+pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
+    let (node, state, caller) = (&visit.node, visit.state(), visit.caller());
+    let ids = state.pending.iter().take(MAX_PROPOSALS).map(|pending| pending.statement).collect();
+    let (status, waiting, day, changes, proposals) = tokio::join!(
+        node.status(),
+        node.all_waiting(&visit.visitor),
+        node.last_day(&visit.visitor),
+        node.latest_changes(&caller),
+        node.proposals(&caller, ids),
+    );
+    let (status, view, of_keys) = (status?, node.view(), node.health.of_keys.load());
+    let proposals: Vec<Change> = proposals.into_iter().flatten().map(|(change, _)| change).collect();
+    let is_whole = visit.tenant.whole().is_some();
+    let mut turned_away = node.console.get().map(|console| console.turned_away(state.tenant)).unwrap_or_default();
+    turned_away.retain(|(visitor, _)| is_whole && node.visible_tenant(&caller_of(visitor)).is_err());
+    let mut up = connected(&status);
+    up.retain(|id| *id != node.me || node.not_serving_reason().is_none());
     let overview = Overview {
-        state: visit.state(),
-        is_whole: visit.tenant.whole().is_some(),
+        state,
+        is_whole,
         status: &status,
+        members: &visit.members,
+        up,
         mesh_halt: view.halt.as_deref(),
         of_keys: &of_keys,
+        turned_away: &turned_away,
         now: visit.now,
     };
+    let items = attention::items(&overview);
+    let (is_paused, has_details) =
+        (visit.fields.text("refresh") == Some("off"), visit.fields.text("details").is_some());
+    let content = html! {
+        (halts(&overview))
+        div.board {
+            div {
+                (decisions(&overview, &waiting, &proposals))
+                (needs_attention(&overview, &items, has_details))
+                @if let Ok(changes) = &changes { (what_changed(&overview, changes)) }
+            }
+            div {
+                section #mesh .card { h2 { "Nodes and zones" } (drawing::mesh(&overview)) }
+                @if let Some((day, missing)) = &day {
+                    section #day .card {
+                        h2 { "Requests for keys in the last 24 hours" }
+                        (chart::chart(day, &visit.missing("The numbers of", missing), visit.now))
+                    }
+                }
+                (recovery(&overview))
+            }
+        }
+    };
     let commands = ["status", "root status", "halt status"].map(|words| visit.command(words));
-    let content = html! { (waiting) (content(&overview)) };
-    Ok(Page { id: "overview", title: "Overview", commands: commands.into(), content })
+    let refusals =
+        day.filter(|(_, missing)| missing.is_empty()).and_then(|(day, _)| chart::only_refusals(&day, visit.now));
+    let banner = banner(verdict(&overview, &items).noting(refusals), is_paused, visit.now);
+    Ok(Reply::Page(Page { banner: Some(banner), ..Page::new("overview", "Overview", commands.into(), content) }))
 }
 
-/// Links to the machines and proposals that wait for a decision, if there are any.
-fn waiting(machines: usize, proposals: usize) -> Markup {
-    let kinds = [(machines, "machine"), (proposals, "proposal")].into_iter().filter(|(number, _)| *number > 0);
-    let kinds: Vec<String> = kinds.map(|(number, noun)| count(number, noun)).collect();
-    html! {
-        @if !kinds.is_empty() {
-            p #waiting .notice { "Waiting for a decision: " a href="/pending" { (kinds.join(" and ")) } }
+fn verdict(overview: &Overview<'_>, items: &[Item]) -> Verdict {
+    Verdict::of(overview, &items.iter().filter_map(|item| item.condition).collect::<Vec<_>>())
+}
+
+fn banner(Verdict { tone, headline, second, notes }: Verdict, is_paused: bool, now: WallTime) -> Banner {
+    let content = html! {
+        section #releases class={ "verdict " (tone.class()) } {
+            (tone.icon())
+            div {
+                h1 { (name(&headline)) }
+                p #health .second { (name(&second)) }
+                @if !notes.is_empty() { p { (name(&notes.join(" "))) } }
+            }
+            p #time {
+                (clock(now))
+                @if is_paused {
+                    span { "Paused. " a href="/" { "Resume" } }
+                } @else {
+                    span { "Updates every " (REFRESH_SECONDS) " s. " a href="/?refresh=off" { "Pause" } }
+                }
+            }
         }
-    }
-}
-
-pub(super) fn content(overview: &Overview<'_>) -> Markup {
-    let state = overview.state;
-    let committees = committees(state, &surroundings(overview));
-    let attention = Attention::of(overview);
-    let releases = answer(&[(state.name.clone(), attention.releases)]);
-    html! {
-        (halts(overview))
-        p #releases .lead .good[attention.releases == Releases::Work] .bad[attention.releases != Releases::Work] {
-            "Now: " (releases)
-        }
-        (health(&committees))
-        h2 { "Needs attention" }
-        @if attention.lines.is_empty() {
-            p #warnings .good { "None" }
-        } @else {
-            ul #warnings { @for line in &attention.lines { li { (message(&with_names(overview, line))) } } }
-        }
-        h2 { "Backups and recovery" }
-        (recovery(overview))
-    }
-}
-
-/// What needs attention in the tenant, on this node and in the mesh.
-struct Attention {
-    releases: Releases,
-    lines: Vec<String>,
-}
-
-impl Attention {
-    fn of(overview: &Overview<'_>) -> Self {
-        let Overview { state, status, .. } = overview;
-        let (tenant, reported) = (state.tenant, status.conditions.as_deref().unwrap_or_default());
-        let found: Vec<(&Condition, String)> = if overview.is_whole {
-            let of_keys = overview.of_keys.iter().filter(|finding| finding.subject.tenant() == Some(tenant)).cloned();
-            let found = conditions::of_tenant(state, &surroundings(overview)).into_iter().chain(of_keys);
-            found.map(|finding| (finding.condition, finding.text())).collect()
-        } else {
-            // The visitor sees a part of the tenant, from which nothing follows about the rest.
-            let of_tenant = reported.iter().filter(|condition| condition.tenants.contains(&tenant));
-            let known = of_tenant.filter_map(|condition| Condition::with_code(&condition.code));
-            known.map(|condition| (condition, condition.sentence.to_owned())).collect()
-        };
-        let leases = status.leases.iter().filter(|lease| lease.tenant == tenant).map(|lease| lease.remaining).max();
-        let others = || reported.iter().filter(|condition| condition.tenants.is_empty());
-        let of_mesh = others().filter_map(|condition| Condition::with_code(&condition.code));
-        let releases = Releases::under(found.iter().map(|(condition, _)| *condition).chain(of_mesh), leases);
-        let line = |(condition, text): &(&Condition, String)| joined(text, &condition.remedy_for(&state.name));
-        let others = others().map(|condition| joined(&condition.what, &condition.remedy));
-        let is_new = |warning: &&String| !reported.iter().any(|of| joined(&of.what, &of.remedy) == **warning);
-        let events = status.warnings.iter().filter(is_new).cloned();
-        Self { releases, lines: found.iter().map(line).chain(others).chain(events).collect() }
-    }
-}
-
-fn surroundings(overview: &Overview<'_>) -> Surroundings {
-    let peers = &overview.status.peers;
-    Surroundings {
-        now: overview.now,
-        up: connected(overview.status),
-        names: peers.iter().map(|peer| (peer.node, peer.name.clone())).collect(),
-        ..Surroundings::default()
-    }
-}
-
-/// Returns this node, and the nodes that it reaches.
-pub(super) fn connected(status: &Status) -> BTreeSet<NodeId> {
-    let peers = status.peers.iter().filter(|peer| peer.reachable || peer.relayed).map(|peer| peer.node);
-    peers.chain([status.node]).collect()
-}
-
-/// Replaces ids in a warning by names that the visitor sees.
-fn with_names(overview: &Overview<'_>, warning: &str) -> String {
-    let Overview { state, status, .. } = overview;
-    let find = |id: &str| {
-        if let Ok(node) = NodeId::from_text(id) {
-            return status.peers.iter().find(|peer| peer.node == node).map(|peer| peer.name.clone());
-        }
-        let keyring = KeyringId::from_text(id).ok().filter(|keyring| state.keyrings.contains_key(keyring))?;
-        Some(keyring_path(state, &keyring))
+        @if !is_paused { p #stale .notice.bad { "This page has not been updated for a minute, so it may be wrong." } }
     };
-    let word = |word: &str| {
-        let id = word.trim_end_matches([':', ',', ';']);
-        find(id).map_or_else(|| word.to_owned(), |known| word.replace(id, &known))
-    };
-    warning.split(' ').map(word).collect::<Vec<_>>().join(" ")
+    Banner { tone, title: headline, refresh: (!is_paused).then_some(REFRESH_SECONDS), content }
 }
 
-fn health(committees: &[CommitteeHealth]) -> Markup {
-    let weakest = committees.iter().min_by_key(|committee| committee.spare());
-    let rows: Vec<[Markup; 5]> = committees
-        .iter()
-        .map(|committee| {
-            [
-                html! { "root_" (committee.root.short()) "…, committee " (committee.number) },
-                html! { (committee.able) " of " (committee.custodians) },
-                html! { (committee.threshold) },
-                html! { (committee.votes) },
-                flagged(&committee.describe(), committee.spare().is_none()),
-            ]
-        })
-        .collect();
-    let titles = ["Root key", "Custodians that answer", "Needed for releases", "Needed for new machines", "Meaning"];
+fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]) -> Markup {
+    // The others only have to ask again.
+    let undecided =
+        waiting.machines.iter().filter(|entry| entry.required.is_none_or(|required| entry.approvals < required));
+    let machines = undecided.clone().map(|entry| entry.agent).collect::<BTreeSet<_>>().len();
+    let more = overview.state.pending.len().saturating_sub(proposals.len());
+    let item = |what: Markup, below: Markup| {
+        html! { li { span.mark.accent { (Icon::Question) } div { p { a href="/pending" { (what) } } p.meta { (below) } } } }
+    };
     html! {
-        @if let Some(weakest) = weakest {
-            p #health .lead .good[weakest.spare() > Some(0)] .bad[weakest.spare() <= Some(0)] { (weakest.headline()) }
+        section #decisions .card {
+            h2 { "Needs a decision" }
+            @if machines + more + proposals.len() > 0 {
+                ul #waiting .items {
+                    @if let Some(since) = undecided.map(|entry| entry.since).min() {
+                        (item(
+                            html! {
+                                @if waiting.has_more { "At least " }
+                                (counted(machines, "machine")) @if machines == 1 { " waits" } @else { " wait" }
+                                " for approval"
+                            },
+                            html! { "The first one asked " (ago(since, overview.now)) },
+                        ))
+                    }
+                    @for change in proposals {
+                        (item(
+                            sentence(&in_short(overview.state, &change.what)),
+                            html! { "Proposed by " (name(&change.by)) " " (ago(change.time, overview.now)) },
+                        ))
+                    }
+                    @if more > 0 { (item(html! { (count(more, "further proposal")) }, html! { "Admins have to agree" })) }
+                }
+            } @else if !waiting.missing.is_empty() {
+                p.empty { "Nothing at the nodes that answer." }
+            } @else if overview.is_whole {
+                p.empty { "Nothing." }
+            } @else {
+                p.empty { "Nothing that you see." }
+            }
         }
-        (table("committees", titles, &rows, "This tenant has no root key yet: create one with `keymesh root create`"))
     }
+}
+
+fn needs_attention(overview: &Overview<'_>, items: &[Item], has_details: bool) -> Markup {
+    let (details, urgent): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| item.is_detail);
+    html! {
+        section #attention .card {
+            h2 { "Needs attention" }
+            @if urgent.is_empty() {
+                p #warnings .empty { "Nothing urgent." }
+            } @else {
+                (attention::list(overview, "warnings", urgent.into_iter()))
+            }
+            @if has_details {
+                (attention::list(overview, "details", details.into_iter()))
+            } @else if !details.is_empty() {
+                p.meta { a href="/?details=all" { "Details and suggestions (" (details.len()) ")" } }
+            }
+        }
+    }
+}
+
+fn what_changed(overview: &Overview<'_>, changes: &[Change]) -> Markup {
+    html! {
+        section #changes .card {
+            h2 { "What changed" }
+            @if changes.is_empty() { p.empty { "No recent changes." } }
+            ul.timeline {
+                @for change in changes {
+                    li { p { (sentence(&in_short(overview.state, &change.what))) } p.meta { (name(&change.by)) ", " (ago(change.time, overview.now)) } }
+                }
+            }
+        }
+    }
+}
+
+/// Shortens the description of a change: machines instead of their agents, and no ids next to names.
+fn in_short(state: &TenantState, what: &str) -> String {
+    let machine = |word: &str| {
+        let agent = PrincipalId::from_text(word).ok()?;
+        state.enrolments_of(&agent).next().map(|(id, _)| format!("of {}", instances::machine(id)))
+    };
+    let is_id = |word: &&str| {
+        word.strip_prefix('(')
+            .and_then(|rest| rest.strip_suffix(')'))
+            .is_some_and(|id| PrincipalId::from_text(id).is_ok())
+    };
+    let words =
+        what.split(' ').filter(|word| !is_id(word)).map(|word| machine(word).unwrap_or_else(|| word.to_owned()));
+    shorten_ids(&words.collect::<Vec<_>>().join(" ").replace("agent of ", "machine "))
 }
 
 fn halts(overview: &Overview<'_>) -> Markup {
     let active = overview.state.halts.iter().filter(|(_, halt)| halt.is_active(overview.now));
-    let describe = |scope: &Scope| format!("Key releases in {} are halted", scope_path(overview.state, scope));
-    let tenant = active.map(|(scope, halt)| (describe(scope), halt));
-    let mesh = overview.mesh_halt.map(|halt| ("Key releases of all tenants are halted".to_owned(), halt));
-    let halts: Vec<(String, &Halt)> = mesh.into_iter().chain(tenant).collect();
+    let place = |scope: &Scope| match scope {
+        Scope::Tenant => "this tenant".to_owned(),
+        part => scope_path(overview.state, part),
+    };
+    let mesh = overview.mesh_halt.map(|halt| ("all tenants".to_owned(), halt));
     html! {
-        @for (what, halt) in &halts {
-            div.notice.halt {
-                p { strong { (name(what)) } " since " (moment(halt.since, overview.now)) ": " (name(&halt.reason)) }
-                @if let Some(until) = halt.until { p { "Ends " (moment(until, overview.now)) } }
+        @for (place, halt) in mesh.into_iter().chain(active.map(|(scope, halt)| (place(scope), halt))) {
+            p.notice.bad.halt {
+                strong { "Key releases in " (name(&place)) " were halted " (ago(halt.since, overview.now)) ": " }
+                (name(&halt.reason))
+                @if let Some(until) = halt.until { " (ends " (ago(until, overview.now)) ")" }
             }
         }
     }
@@ -193,22 +274,25 @@ fn recovery(overview: &Overview<'_>) -> Markup {
     let drills: Vec<Option<WallTime>> =
         state.newest_recovery_sets().map(|set| set.last_drill(*now).map(|drill| drill.time)).collect();
     html! {
-        dl {
-            dt { "Last verified backup" }
-            dd #backup {
-                @match backup {
-                    Some(backup) => (moment(backup.created, *now)),
-                    None => span.bad { (message("none: run `keymesh backup create` and `keymesh backup verify`")) },
+        section #recovery .card {
+            h2 { "Backups and recovery" }
+            dl {
+                dt { "Last verified backup" }
+                dd #backup {
+                    @match backup {
+                        Some(backup) => (ago(backup.created, *now)),
+                        None => span.warn { (message("none: run `keymesh backup create` and `keymesh backup verify`")) },
+                    }
                 }
-            }
-            @if overview.is_whole {
-                dt { "Last drill of the recovery holders" }
-                dd #drill {
-                    @if drills.is_empty() { span.bad { (message("no holders: run `keymesh root holders`")) } }
-                    @for drill in &drills {
-                        @match drill {
-                            Some(time) => (moment(*time, *now)),
-                            None => span.bad { (message("never: run `keymesh root drill`")) },
+                @if overview.is_whole {
+                    dt { "Last drill of a recovery" }
+                    dd #drill {
+                        @if drills.is_empty() { span.warn { (message("no recovery holders: run `keymesh root holders`")) } }
+                        @for drill in &drills {
+                            @match drill {
+                                Some(time) => p { (ago(*time, *now)) },
+                                None => p.warn { (message("never: run `keymesh root drill`")) },
+                            }
                         }
                     }
                 }

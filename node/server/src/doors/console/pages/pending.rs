@@ -1,97 +1,189 @@
 //! What waits for a person: proposals of admins, and machines that need an approval. The console decides nothing, but
 //! shows the commands for that.
 
+use keymesh_advisor::words::{self, shorten_ids};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::document::{LostRight, Pending};
-use keymesh_wire::entries::{Anomaly, AwaitedEntry, PendingApprovals};
-use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::entries::{Anomaly, AwaitedEntry};
+use keymesh_wire::error::WireError;
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
 
-use super::Visit;
+use super::{Reply, Visit};
 use crate::doors::console::command::ShellCommand;
-use crate::doors::console::layout::{Page, command, message, moment, name, table};
+use crate::doors::console::csv::Csv;
+use crate::doors::console::layout::Page;
+use crate::doors::console::list::{Column, List, Rows};
+use crate::doors::console::parts::{
+    Tone, ago, badge, command, counted, download, gaps, machine, name, sentence, time_in,
+};
+use crate::entries::changes::Change;
 use crate::entries::paths::key_path;
-use crate::ops::console::PAGE;
 
-pub(super) async fn open(visit: &Visit) -> Result<Page, WireError> {
-    let awaited = awaited(visit).await?;
-    let person = |id: &PrincipalId| visit.person(id);
-    let content = content(visit.state(), &awaited, &person, visit.now);
-    let commands = ["pending", "approval list"].map(|words| visit.command(words));
-    Ok(Page { id: "pending", title: "Pending approvals and proposals", commands: commands.into(), content })
+/// Maximum number of proposals on the page.
+const MAX_PROPOSALS: usize = 30;
+
+pub(super) static WAITING: List<8> = List {
+    id: "waiting-machines",
+    path: "/pending",
+    filter: ["machine", "Any part of a machine's id, key, zone or launcher", "i-0abc ledger"],
+    noun: "request",
+    columns: [
+        Column::value("Since"),
+        Column::text("Machine"),
+        Column::text("Key"),
+        Column::text("Zone"),
+        Column::text("Launched by"),
+        Column::value("Approvals"),
+        Column::value("Unusual"),
+        Column::value("Key id"),
+    ],
+};
+
+const PROPOSALS: [Column; 6] = [
+    Column::value("Proposed"),
+    Column::text("Proposed by"),
+    Column::text("Change"),
+    Column::text("Details"),
+    Column::value("Admins"),
+    Column::value("Statement"),
+];
+
+/// A proposal with everything that it would change.
+pub(super) struct Proposal<'p> {
+    pub(super) pending: &'p Pending,
+    pub(super) change: Change,
+    pub(super) details: Vec<String>,
 }
 
-/// Returns the releases that wait for approvals at this node, as far as the visitor sees them.
-pub(super) async fn awaited(visit: &Visit) -> Result<Vec<AwaitedEntry>, WireError> {
-    match visit.node.awaited_releases(Some(&visit.caller()), visit.document()).await {
-        Ok(PendingApprovals { mut waiting, received, .. }) => {
-            waiting.retain(|entry| !entry.is_received(&received));
-            Ok(waiting)
-        }
-        // This needs the role of an approver or auditor.
-        Err(error) if error.code == Code::Refused => Ok(Vec::new()),
-        Err(error) => Err(error),
+pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
+    let state = visit.state();
+    let hidden = state.pending.len().checked_sub(MAX_PROPOSALS).filter(|hidden| *hidden > 0);
+    let hidden = hidden.map(|more| format!("`keymesh pending` shows {}.", counted(more, "more proposal")));
+    if visit.fields.is_download() && visit.fields.text("list") == Some("proposals") {
+        let rows: Vec<[String; 6]> = proposals(visit).await?.iter().map(proposal_row).collect();
+        return Ok(Reply::File(Csv::new("proposals", &PROPOSALS, &rows, hidden.as_slice())));
     }
-}
-
-fn warning(lost: LostRight) -> &'static str {
-    match lost {
-        LostRight::Suspended => "suspended since: endorse only if you know why this is needed",
-        LostRight::Ended => "no longer has this right: endorse only if you know why this is needed",
+    let waiting = visit.node.all_waiting(&visit.visitor).await;
+    let mut rows = WAITING.selection(&visit.fields).select(waiting.machines.iter().map(|entry| row(state, entry)));
+    rows.gaps.extend(visit.missing("Machines that wait at", &waiting.missing));
+    let more = "More machines wait than a page can show. `keymesh approval list` shows all.";
+    rows.gaps.extend(waiting.has_more.then(|| more.to_owned()));
+    if let Some(file) = rows.download() {
+        return Ok(Reply::File(file));
     }
-}
-
-pub(super) fn content(
-    state: &TenantState,
-    awaited: &[AwaitedEntry],
-    person: &dyn Fn(&PrincipalId) -> String,
-    now: WallTime,
-) -> Markup {
-    let about = |words| ShellCommand::new(words).option("tenant", &state.name);
-    let machine = |entry: &AwaitedEntry| -> [Markup; 5] {
-        let approve = about("approval approve").option("key", &entry.key.to_string()).argument(&entry.facts.instance);
-        let is_noted = |anomaly: &Anomaly| entry.unusual.iter().any(|noted| noted == anomaly.name());
-        let required = entry.required.map_or_else(|| "?".to_owned(), |required| required.to_string());
-        [
-            html! {
-                (name(&entry.facts.instance)) br;
-                small { (name(&entry.facts.zone)) ", launched by " (name(&entry.facts.launched_by)) }
-                @for anomaly in Anomaly::ALL.into_iter().filter(is_noted) { br; small.bad { (anomaly.describe()) } }
-            },
-            name(&key_path(state, &entry.key)),
-            moment(entry.since, now),
-            html! { (entry.approvals) " of " (required) },
-            command(&approve),
-        ]
+    let none = match (waiting.is_hidden, waiting.missing.is_empty()) {
+        (true, _) => "Only approvers, auditors and admins see the machines that wait.",
+        (false, true) => "No machine waits.",
+        (false, false) => "No machine waits at the nodes that answered.",
     };
-    let proposal = |pending: &Pending| -> [Markup; 4] {
-        let lost = pending.lost_right(&state.admins);
-        // `keymesh endorse` refuses such a proposal unless its author is named.
-        let author = lost.map(|_| pending.author.to_string());
-        let endorse = about("endorse").optional("by", author.as_deref()).argument(&pending.statement.to_string());
-        [
-            html! { (pending.kind) },
-            html! {
-                (name(&person(&pending.author))) br; small { "who_" (pending.author.short()) "…" }
-                @if let Some(lost) = lost { br; small.bad { (warning(lost)) } }
-            },
-            html! { (pending.persons.len()) " of " (pending.required) },
-            command(&endorse),
-        ]
-    };
-    let machines: Vec<[Markup; 5]> = awaited.iter().take(PAGE).map(machine).collect();
-    let proposals: Vec<[Markup; 4]> = state.pending.iter().take(PAGE).map(proposal).collect();
-    let hidden = (awaited.len() + state.pending.len()).saturating_sub(machines.len() + proposals.len());
-    let of_machines = ["Machine", "Key", "Since", "Approvals", "To approve"];
-    let of_proposals = ["Change", "Proposed by", "Admins", "To endorse"];
-    html! {
-        h2 { "Machines that wait for an approval at this node" }
-        (table("machines", of_machines, &machines, "No machine waits here."))
+    let proposals = proposals(visit).await?;
+    let content = html! {
         h2 { "Proposals of admins" }
-        p { (message("First read what a proposal changes: `keymesh pending` shows all of it.")) }
-        (table("proposals", of_proposals, &proposals, "No proposal is waiting that you see."))
-        @if hidden > 0 { p { (hidden) " more: see the commands below" } }
+        (gaps(hidden.as_slice()))
+        @if !proposals.is_empty() {
+            p.summary { (counted(proposals.len(), "proposal")) (download("/pending?list=proposals&format=csv")) }
+            ul #proposals .cards { @for shown in &proposals { (proposal(state, shown, visit.now)) } }
+        } @else if visit.tenant.whole().is_some() {
+            p #proposals .empty { "No proposal waits." }
+        } @else {
+            p #proposals .empty { "Only people who may read the whole tenant see proposals." }
+        }
+        h2 { "Machines that wait for an approval" }
+        (machines(&state.name, &rows, none, visit.now))
+    };
+    let commands = ["pending", "approval list"].map(|words| visit.command(words));
+    Ok(Reply::Page(Page::new("pending", "Pending decisions", commands.into(), content)))
+}
+
+async fn proposals(visit: &Visit) -> Result<Vec<Proposal<'_>>, WireError> {
+    let pending = &visit.state().pending;
+    if pending.is_empty() {
+        return Ok(Vec::new());
     }
+    let ids = pending.iter().take(MAX_PROPOSALS).map(|pending| pending.statement).collect();
+    let proposal = |(change, details): (Change, Vec<String>)| {
+        Some(Proposal {
+            pending: pending.iter().find(|pending| pending.statement == change.statement)?,
+            change,
+            details,
+        })
+    };
+    Ok(visit.node.proposals_in_detail(&visit.caller(), ids).await?.into_iter().filter_map(proposal).collect())
+}
+
+fn proposal_row(Proposal { pending, change, details }: &Proposal<'_>) -> [String; 6] {
+    let (by, admins) = (format!("{} ({})", change.by, pending.author), agreed(pending));
+    [words::moment(change.time), by, change.what.clone(), details.join(" | "), admins, change.statement.to_string()]
+}
+
+fn agreed(pending: &Pending) -> String {
+    format!("{} of {}", pending.persons.len(), pending.required)
+}
+
+pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, now: WallTime) -> Markup {
+    let Proposal { pending, change, details } = proposal;
+    let lost = pending.lost_right(&state.admins);
+    // `keymesh endorse` refuses such a proposal unless its author is named.
+    let author = lost.map(|_| pending.author.to_string());
+    let endorse = ShellCommand::new("endorse").option("tenant", &state.name).optional("by", author.as_deref());
+    let class = |line: &str| match line.strip_prefix("  ").and_then(|line| line.chars().next()) {
+        Some('+') => Some("added"),
+        Some('-') => Some("removed"),
+        _ => line.contains("WARNING").then_some("bad"),
+    };
+    html! {
+        li.card {
+            h3 { (sentence(&shorten_ids(&change.what))) " " (badge(&format!("{} admins", agreed(pending)), Tone::Warn)) }
+            p.meta {
+                "Proposed by " (name(&change.by)) " (" (words::short(&pending.author)) ") " (ago(change.time, now))
+            }
+            @if let Some(lost) = lost {
+                p.bad {
+                    @match lost {
+                        LostRight::Suspended => "Its author was suspended since.",
+                        LostRight::Ended => "Its author no longer has this right.",
+                    }
+                    " Endorse it only if you know why it is needed."
+                }
+            }
+            @if !details.is_empty() {
+                pre.details { @for line in details { span class=[class(line)] { (name(line)) } "\n" } }
+            }
+            p.meta { "To agree, another admin runs:" }
+            (command(&endorse.argument(&pending.statement.to_string())))
+        }
+    }
+}
+
+pub(super) fn row(state: &TenantState, entry: &AwaitedEntry) -> [String; 8] {
+    let is_noted = |anomaly: &Anomaly| entry.unusual.iter().any(|noted| noted == anomaly.name());
+    let unusual: Vec<&str> = Anomaly::ALL.into_iter().filter(is_noted).map(Anomaly::describe).collect();
+    let required = entry.required.map_or_else(|| "?".to_owned(), |required| required.to_string());
+    [
+        words::moment(entry.since),
+        entry.facts.instance.clone(),
+        key_path(state, &entry.key),
+        entry.facts.zone.clone(),
+        entry.facts.launched_by.clone(),
+        format!("{} of {required}", entry.approvals),
+        unusual.join("; "),
+        entry.key.to_string(),
+    ]
+}
+
+pub(super) fn machines(tenant: &str, rows: &Rows<8>, none: &str, now: WallTime) -> Markup {
+    let card = |[since, id, path, zone, launcher, approvals, unusual, key]: &[String; 8]| {
+        let approve = ShellCommand::new("approval approve").option("tenant", tenant).option("key", key).argument(id);
+        html! {
+            li.card {
+                h3 { (machine(id)) " asks for " (name(path)) " " (badge(&format!("{approvals} approvals"), Tone::Warn)) }
+                p.meta { "In " (name(zone)) ", launched by " (name(launcher)) ". First asked " (time_in(since, now, ago)) "." }
+                @if !unusual.is_empty() { p.warn { "Unusual: " (unusual) "." } }
+                p.meta { "To approve, an approver runs:" }
+                (command(&approve))
+            }
+        }
+    };
+    rows.around(none, &html! { ul #waiting-machines .cards { @for row in &rows.rows { (card(row)) } } })
 }

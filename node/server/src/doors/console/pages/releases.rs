@@ -1,116 +1,193 @@
-//! Key releases and refusals, from this node's audit log.
+//! Key releases and refusals, from the audit logs of all nodes.
 
-use keymesh_wire::api::{AuditEntry, AuditQuery};
-use keymesh_wire::audit::{AuditKind, Outcome};
+mod reasons;
+
+use std::time::Duration;
+
+use keymesh_advisor::words::{self, shorten_ids};
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::api::AuditQuery;
+use keymesh_wire::audit::Outcome;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::KeyId;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::moment::TimeInput;
-use keymesh_wire::printable::count;
+use keymesh_wire::printable::{list_words, printable};
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
 
-use super::Visit;
+use self::reasons::{Explanation, explain};
 use super::keys::find_key;
-use super::machines::full_id;
+use super::{Reply, Visit};
 use crate::doors::console::command::ShellCommand;
+use crate::doors::console::csv::Csv;
 use crate::doors::console::fields::{Fields, link};
-use crate::doors::console::layout::{Page, flagged, moment, name, next_page, table};
+use crate::doors::console::layout::Page;
+use crate::doors::console::list::Column;
+use crate::doors::console::parts::{
+    Tone, ago, badge, counted, download, flagged, gaps, machine, message, moment, name, number, pager, short_name,
+    table,
+};
+use crate::entries::instances;
 use crate::entries::paths::key_path;
-use crate::ops::console::{ReleaseCount, Releases};
+use crate::node::audit_search::newest::{Decided, RequestFilter};
+use crate::ops::console::{Line, PAGE, ReleaseCount, Releases};
 
-/// The number of machines in the summary.
-const MOST_ACTIVE: usize = 5;
+/// The number of lines of a page and of a file, each with the time after which no more are searched for.
+const AMOUNTS: [(usize, Duration); 2] = [(PAGE, Duration::from_secs(1)), (20_000, Duration::from_secs(15))];
 /// The fields of the filter, with their labels and an example of each.
 const FILTER: &[(&str, &str, &str)] = &[
     ("machine", "Machine", "i-0abc"),
-    ("zone", "Zone", "aws/eu-west-1a"),
-    ("key", "Key", "payments/disks/web"),
+    ("zone", "Zone", "eu-west"),
+    ("key", "Key", "payments"),
     ("client", "Client", "vcenter"),
     ("since", "Since", "7d"),
     ("until", "Until", "2027-06-30"),
 ];
+const COLUMNS: [Column; 13] = [
+    Column::value("Time"),
+    Column::value("Decision"),
+    Column::text("Machine"),
+    Column::text("Zone"),
+    Column::text("Key"),
+    Column::text("Client"),
+    Column::value("Requests"),
+    Column::value("First request"),
+    Column::text("Nodes"),
+    Column::text("Reason"),
+    Column::text("What would change it"),
+    Column::text("Recorded reason"),
+    Column::value("Agent"),
+];
 
-pub(super) async fn open(visit: &Visit) -> Result<Page, WireError> {
+/// What the lines of a page need to name keys and nodes.
+pub(super) struct Context<'c> {
+    pub(super) state: &'c TenantState,
+    pub(super) node: &'c (dyn Fn(&NodeId) -> String + Sync),
+    pub(super) now: WallTime,
+}
+
+pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
+    let (fields, audit) = (&visit.fields, visit.command("audit"));
+    let page = |command, content| Page::new("releases", "Key releases", vec![command], content);
+    let filter = match filter_of(visit).await {
+        Ok(filter) => filter,
+        Err(error) => return Ok(Reply::Page(Page { problem: Some(error), ..page(audit, form(fields)) })),
+    };
+    let amount = AMOUNTS[usize::from(fields.is_download())];
+    let releases = visit.node.newest_releases(&visit.visitor, filter.clone(), amount).await?;
+    let mut gaps = visit.missing("The releases of", &releases.missing);
+    let damage = |(node, what)| format!("The audit log of {} is damaged: {what}", visit.person(node));
+    gaps.extend(releases.broken.iter().map(damage));
+    let context = Context { state: visit.state(), node: &|node| visit.person(node), now: visit.now };
+    if fields.is_download() {
+        let older = |next| format!("Requests before {} did not fit. Download them with Until.", words::moment(next));
+        gaps.extend(releases.next.map(older));
+        let rows: Vec<[String; 13]> = releases.lines.iter().map(|line| row(line, &context)).collect();
+        return Ok(Reply::File(Csv::new("releases", &COLUMNS, &rows, &gaps)));
+    }
+    Ok(Reply::Page(page(command(audit, fields, &filter, &releases), content(&releases, &gaps, fields, &context))))
+}
+
+/// Reads the form. The whole name of a machine or key selects only that one, and any other text all that contain it.
+async fn filter_of(visit: &Visit) -> Result<RequestFilter, WireError> {
     let fields = &visit.fields;
-    let key = fields.text("key").map(|text| find_key(visit.state(), text)).transpose()?;
     let time = |name: &str| -> Result<Option<WallTime>, WireError> {
         Ok(fields.parsed::<TimeInput>(name)?.map(|time| time.before(visit.now)))
     };
-    let instance = match fields.text("machine") {
-        Some(text) => Some(full_id(visit, text).await?),
+    let (since, until) = (time("since")?, time("until")?);
+    if since.zip(until).is_some_and(|(since, until)| since >= until) {
+        return Err(WireError::new(Code::Malformed, "the period ends before it starts; swap Since and Until"));
+    }
+    let until = until.into_iter().chain(fields.parsed::<u64>("before")?.map(WallTime)).min();
+    let outcome = match fields.text("decision") {
+        None => None,
+        Some("allowed") => Some(Outcome::Allowed),
+        Some("refused") => Some(Outcome::Refused),
+        Some(_) => return Err(WireError::new(Code::Malformed, "decision: expected allowed or refused")),
+    };
+    let key = fields.text("key").map(|text| find_key(visit.state(), text)).transpose()?.flatten();
+    let instance = match fields.text("machine").map(str::to_owned) {
+        Some(text) => visit.node.read_machines(&visit.caller(), move |state| full_id(state, &text)).await?,
         None => None,
     };
-    let query = AuditQuery {
-        instance,
-        zone: fields.text("zone").map(str::to_owned),
-        key,
-        since: time("since")?,
-        until: time("until")?,
-        outcome: outcome(fields)?,
-        client: fields.text("client").map(str::to_owned),
-        ..AuditQuery::default()
-    };
-    let releases = visit.node.newest_releases(&visit.caller(), query, fields.parsed::<u64>("before")?).await?;
-    let path = |key: &KeyId| key_path(visit.state(), key);
-    let command = command(visit.command("audit"), fields);
-    let content = content(&releases, fields, &path, visit.now);
-    Ok(Page { id: "releases", title: "Key releases", commands: vec![command], content })
+    let part = |name: &str| fields.text(name).map(str::to_lowercase);
+    Ok(RequestFilter {
+        machine: part("machine").filter(|_| instance.is_none()),
+        zone: part("zone"),
+        key: part("key").filter(|_| key.is_none()),
+        client: part("client"),
+        exact: AuditQuery { instance, key, since, until, outcome, ..AuditQuery::default() },
+    })
 }
 
-fn outcome(fields: &Fields) -> Result<Option<Outcome>, WireError> {
-    match fields.text("decision") {
-        None => Ok(None),
-        Some("allowed") => Ok(Some(Outcome::Allowed)),
-        Some("refused") => Ok(Some(Outcome::Refused)),
-        Some(_) => Err(WireError::new(Code::Malformed, "decision: expected allowed or refused")),
+/// Returns the id of the only machine with this id, or with this last part of it, which the cloud's console shows.
+fn full_id(state: &TenantState, text: &str) -> Option<String> {
+    if state.enrolments.contains_key(text) {
+        return Some(text.to_owned());
     }
+    let mut found = state.enrolments.keys().filter(|id| instances::machine(id).eq_ignore_ascii_case(text));
+    found.next().filter(|_| found.next().is_none()).cloned()
 }
 
-/// Returns the command that shows the same records of all nodes.
-fn command(command: ShellCommand, fields: &Fields) -> ShellCommand {
-    let options = ["zone", "key", "client", "since", "until", "decision"];
-    let command = command.optional("instance", fields.text("machine"));
-    options.into_iter().fold(command, |command, option| command.optional(option, fields.text(option)))
-}
-
-pub(super) fn content(releases: &Releases, fields: &Fields, path: &dyn Fn(&KeyId) -> String, now: WallTime) -> Markup {
-    let rows: Vec<[Markup; 6]> = releases.records.iter().map(|entry| cells(entry, path, now)).collect();
-    let names = FILTER.iter().map(|(name, ..)| *name).chain(["decision"]);
-    let filter_fields: Vec<(&str, Option<&str>)> = names.map(|name| (name, fields.text(name))).collect();
-    // A link with the same filter, except for one field.
-    let with = |name: &str, value: &str| {
-        let others = filter_fields.iter().copied().filter(|(field, _)| *field != name);
-        link("/releases", &others.chain([(name, Some(value))]).collect::<Vec<_>>())
+/// Returns the command that shows the same records, and more if the filter has parts of names, which it does not know.
+fn command(command: ShellCommand, fields: &Fields, filter: &RequestFilter, releases: &Releases) -> ShellCommand {
+    let whole = |name: &str, of: fn(&Decided) -> Option<&str>| {
+        fields.text(name).filter(|text| releases.lines.first().is_some_and(|line| of(&line.decided) == Some(text)))
     };
-    let next = releases.next.map(|before| with("before", &before.to_string()));
-    let most_active = &releases.machines[..releases.machines.len().min(MOST_ACTIVE)];
-    let titles = ["Time", "Decision", "Machine", "Zone", "Key", "Reason"];
+    let command = command
+        .optional("instance", filter.exact.instance.as_deref())
+        .optional("key", filter.exact.key.and(fields.text("key")))
+        .optional("zone", whole("zone", |decided| decided.zone.as_deref()))
+        .optional("client", whole("client", |decided| decided.client.as_deref()));
+    ["since", "until", "decision"]
+        .into_iter()
+        .fold(command, |command, option| command.optional(option, fields.text(option)))
+}
+
+pub(super) fn content(releases: &Releases, missing: &[String], fields: &Fields, context: &Context<'_>) -> Markup {
+    let rows: Vec<[Markup; 5]> = releases.lines.iter().map(|line| cells(line, context)).collect();
+    // A link with the same filter, except for one field.
+    let with = |name: &str, value: Option<&str>| {
+        let others = FILTER.iter().map(|(name, ..)| *name).chain(["decision"]).filter(|other| *other != name);
+        link("/releases", &others.map(|other| (other, fields.text(other))).chain([(name, value)]).collect::<Vec<_>>())
+    };
+    let newest = fields.text("before").map(|_| ("Newest requests", with("before", None)));
+    let older = releases.next.map(|next| ("Older requests", with("before", Some(&next.0.to_string()))));
+    let none = match (releases.next, missing) {
+        (Some(next), _) => {
+            format!("No request since {} matches. Older ones were not searched yet.", words::moment(next))
+        }
+        (None, []) => "No request matches, on any node.".to_owned(),
+        (None, _) => "No request matches on the other nodes.".to_owned(),
+    };
     html! {
-        (filter(fields))
-        @if let Some(broken) = &releases.broken { p.notice { "The audit log is damaged: " (name(broken)) } }
-        p { "From the audit log of this node. The command below reads those of all nodes." }
-        @if releases.counted > 0 {
-            h2 { "The newest " (count(releases.counted, "request")) }
+        (form(fields))
+        (gaps(missing))
+        @if releases.machines.len() > 1 {
+            h2 { "The newest " (counted(releases.counted, "request")) }
             div.columns {
-                (counts("by-zone", "Zone", &releases.zones, &|zone| with("zone", zone)))
-                (counts("by-machine", "Most active machines", most_active, &|machine| with("machine", machine)))
+                (counts("by-zone", "Most active zones", &releases.zones, &|zone| with("zone", Some(zone))))
+                (counts("by-machine", "Most active machines", &releases.machines, &|id| with("machine", Some(id))))
             }
         }
         h2 { "Requests" }
-        (table("releases", titles, &rows, "No request matches."))
-        (next_page(next))
+        @if !rows.is_empty() {
+            p.summary {
+                @if missing.is_empty() { "From all nodes, the newest first" } @else { "The newest first" }
+                (download(&with("format", Some("csv"))))
+            }
+        }
+        (table("releases", ["Time", "Decision", "Machine", "Key", "Details"], &rows, &none))
+        (pager(newest, older))
     }
 }
 
-fn filter(fields: &Fields) -> Markup {
+fn form(fields: &Fields) -> Markup {
     let decision = fields.text("decision").unwrap_or_default();
     html! {
         form #filter .filter action="/releases" {
             @for (field, label, example) in FILTER {
-                label {
-                    (label)
-                    input type="text" name=(field) placeholder=(example) value=(fields.text(field).unwrap_or_default());
-                }
+                label { (label) input type="search" name=(field) placeholder=(example) value=[fields.text(field)]; }
             }
             label {
                 "Decision"
@@ -120,7 +197,7 @@ fn filter(fields: &Fields) -> Markup {
                     }
                 }
             }
-            button type="submit" { "Show" }
+            button type="submit" { "Filter" }
         }
     }
 }
@@ -129,37 +206,85 @@ fn filter(fields: &Fields) -> Markup {
 fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str) -> String) -> Markup {
     let cells = |count: &ReleaseCount| -> [Markup; 3] {
         [
-            html! { a href=(filtered(&count.name)) { (name(&count.name)) } },
-            html! { (count.released) },
-            flagged(&count.refused.to_string(), count.refused > 0),
+            html! { a href=(filtered(&count.name)) title=(printable(&count.name)) { (short_name(instances::machine(&count.name))) } },
+            html! { (number(count.released)) },
+            flagged(&number(count.refused), count.refused > 0),
         ]
     };
     table(id, [title, "Allowed", "Refused"], &counts.iter().map(cells).collect::<Vec<_>>(), "None is known.")
 }
 
-fn cells(entry: &AuditEntry, path: &dyn Fn(&KeyId) -> String, now: WallTime) -> [Markup; 6] {
-    let record = &entry.record;
-    let decision = match (record.outcome, record.kind) {
-        (Outcome::Refused, _) => "refused",
-        (Outcome::Allowed, AuditKind::QuorumPartial) => "allowed, as one of several custodians",
-        (Outcome::Allowed, _) => "released",
-    };
+/// Returns the decision. A custodian only allows a release, which needs several of them.
+fn decision(decided: &Decided) -> &'static str {
+    match decided.refusal {
+        Some(_) => "refused",
+        None if decided.is_shared => "allowed",
+        None => "released",
+    }
+}
+
+impl Context<'_> {
+    fn nodes(&self, line: &Line) -> String {
+        let mut names: Vec<String> = line.nodes.iter().map(self.node).collect();
+        names.sort();
+        list_words(&names)
+    }
+}
+
+fn row(line: &Line, context: &Context<'_>) -> [String; 13] {
+    let Decided { agent, instance, zone, key, client, refusal, .. } = line.decided.clone();
+    let (why, remedy) = refusal.as_deref().map(explain).map(|it| (it.why, it.remedy.to_owned())).unwrap_or_default();
     [
-        moment(record.time, now),
-        flagged(decision, record.outcome == Outcome::Refused),
+        words::moment(line.last),
+        decision(&line.decided).to_owned(),
+        instance.unwrap_or_default(),
+        zone.unwrap_or_default(),
+        key.map(|key| key_path(context.state, &key)).unwrap_or_default(),
+        client.unwrap_or_default(),
+        line.requests.to_string(),
+        words::moment(line.first),
+        context.nodes(line),
+        why,
+        remedy,
+        refusal.unwrap_or_default(),
+        agent.map(|agent| agent.to_string()).unwrap_or_default(),
+    ]
+}
+
+fn cells(line: &Line, context: &Context<'_>) -> [Markup; 5] {
+    let Decided { agent, instance, zone, key, client, refusal, is_shared } = &line.decided;
+    let key = key.map(|key| (key.to_string(), key_path(context.state, &key)));
+    [
+        moment(line.last, context.now),
         html! {
-            @match &record.instance {
-                Some(machine) => a href=(link("/releases", &[("machine", Some(machine.as_str()))])) { (name(machine)) },
-                None => "unknown",
-            }
-            @if let Some(client) = &record.client { br; small { "for the client " (name(client)) } }
+            (badge(decision(&line.decided), if refusal.is_some() { Tone::Bad } else { Tone::Good }))
+            @if line.requests > 1 { small { (number(line.requests)) " times" } }
         },
-        name(record.zone.as_deref().unwrap_or("unknown")),
         html! {
-            @if let Some(key) = &record.key {
-                a href=(link("/keys", &[("key", Some(key.to_string().as_str()))])) { (name(&path(key))) }
+            @match (instance, agent) {
+                (Some(id), _) => (machine(id)),
+                (None, agent) => { "unknown" @if let Some(agent) = agent { small { (words::short(agent)) } } }
+            }
+            @if let Some(zone) = zone { small { (short_name(zone)) } }
+            @if let Some(client) = client { small { "for the client " (short_name(client)) } }
+        },
+        html! {
+            @match &key {
+                Some((id, path)) if id != path => a href=(link("/keys", &[("key", Some(id))])) { (short_name(path)) },
+                Some((id, _)) => (shorten_ids(id)),
+                None => {}
             }
         },
-        html! { @if let Some(reason) = &record.reason { (name(reason)) } },
+        html! {
+            @if let Some(Explanation { why, remedy }) = refusal.as_deref().map(explain) {
+                span.reason { (name(&why)) }
+                small { (message(remedy)) }
+            }
+            small {
+                "By " (name(&context.nodes(line)))
+                @if *is_shared && refusal.is_none() { ", each with its part" }
+                @if line.requests > 1 { ", first " (ago(line.first, context.now)) }
+            }
+        },
     ]
 }

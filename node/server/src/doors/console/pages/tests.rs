@@ -3,35 +3,36 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::document::Pending;
-use keymesh_mesh::state::halts::Halt;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_wire::api::{AuditEntry, PeerStatus, Status};
-use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::body::{InstanceFacts, Person, Scope};
-use keymesh_wire::entries::{Anomaly, AwaitedEntry, ClaimEntry, Clients, DenialStatus, InstanceEntry, Page as Listed};
-use keymesh_wire::ids::{KeyId, MeshId, RequestId, StatementId, TenantId};
+use keymesh_snapshots::assert_snapshot;
+use keymesh_wire::api::{PeerStatus, Status};
+use keymesh_wire::body::{InstanceFacts, Person};
+use keymesh_wire::entries::{Anomaly, AwaitedEntry, ClaimEntry, DenialStatus, InstanceEntry};
+use keymesh_wire::ids::{KeyId, MeshId, StatementId, TenantId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::Millis;
 use maud::Markup;
 
-use super::overview::Overview;
 use super::*;
-use crate::ops::console::{Opener, Openers, PAGE, ReleaseCount, Releases, TenantPage};
+use crate::doors::console::list::List;
+use crate::entries::changes::Change;
+use crate::node::audit_search::newest::Decided;
+use crate::ops::console::{Line, Opener, PAGE, ReleaseCount, Releases, TenantPage};
 
 /// A name that would be a script, another word of a command, or reversed text.
-const WRONG: &str = "\"><script>alert(1)</script>'; reboot \u{202e}";
-const NOW: WallTime = WallTime(1_800_000_000_000);
+pub(super) const WRONG: &str = "\"><script>alert(1)</script>'; reboot \u{202e}";
+pub(super) const NOW: WallTime = WallTime(1_800_000_000_000);
 
-fn id(byte: u8) -> PrincipalId {
+pub(super) fn id(byte: u8) -> PrincipalId {
     PrincipalId::from_bytes([byte; 32])
 }
 
-fn tenant() -> TenantState {
+pub(super) fn tenant() -> TenantState {
     TenantState::empty(TenantId::from_bytes([1; 32]), MeshId::from_bytes([2; 32]), "acme".to_owned(), 1)
 }
 
 /// Returns a page as text, after a check that the wrong name did nothing.
-fn harmless(content: Markup) -> String {
+pub(super) fn harmless(content: Markup) -> String {
     let shown = content.into_string();
     assert!(!shown.contains("<script") && !shown.contains('\u{202e}'), "{shown}");
     assert!(shown.contains("&lt;script&gt;alert(1)&lt;/script&gt;"), "the name is missing: {shown}");
@@ -52,7 +53,7 @@ fn facts() -> InstanceFacts {
     }
 }
 
-fn status(peers: u16) -> Status {
+pub(super) fn status(peers: u16) -> Status {
     let peer = |number: u16| PeerStatus {
         node: PrincipalId::from_bytes([number.to_be_bytes(); 16].concat().try_into().expect("32 bytes")),
         name: WRONG.into(),
@@ -80,57 +81,53 @@ fn status(peers: u16) -> Status {
     }
 }
 
-#[test]
-fn the_overview_shows_warnings_halts_and_what_was_never_tested() {
-    let mut state = tenant();
-    let halt = Halt {
-        statement: StatementId::from_bytes([3; 32]),
-        reason: WRONG.into(),
-        by: BTreeSet::new(),
-        since: NOW,
-        until: None,
-        witnesses: BTreeSet::new(),
-    };
-    state.halts.insert(Scope::Tenant, halt);
-    let status = status(2);
-    let overview = Overview { state: &state, is_whole: true, status: &status, mesh_halt: None, of_keys: &[], now: NOW };
-    let shown = harmless(overview::content(&overview));
-    assert!(shown.contains("class=\"notice halt\"") && shown.contains("keymesh root create"), "{shown}");
-    assert!(shown.contains("keymesh backup verify") && shown.contains("keymesh root holders"), "{shown}");
-    let part = overview::content(&Overview { is_whole: false, ..overview }).into_string();
-    assert!(!part.contains("id=\"drill\""), "only readers of the whole tenant see recovery holders");
+fn rows<const N: usize>(list: &'static List<N>, query: &str, all: impl IntoIterator<Item = [String; N]>) -> Rows<N> {
+    list.selection(&Fields::parse(query).expect("fields")).select(all.into_iter())
 }
 
 #[test]
 fn a_page_of_nodes_is_limited_and_starts_with_those_that_need_attention() {
     let (state, status) = (tenant(), status(250));
-    let shown = harmless(nodes::content(&state, &status, 0));
-    let table = shown.split("<table id=\"nodes\">").nth(1).expect("a table");
+    let page = |query| nodes::content(&rows(&nodes::NODES, query, nodes::rows(&state, &status)), &status);
+    let shown = harmless(page(""));
+    let table =
+        shown.split("<table id=\"nodes\">").nth(1).and_then(|rest| rest.split("</table>").next()).expect("a table");
     assert_eq!(table.matches("<tr>").count(), PAGE + 1, "with the titles");
     assert!(shown.contains("href=\"/nodes?from=100\""), "{shown}");
     assert!(!table.contains(">yes<"), "the first page has only nodes without a connection");
-    assert!(!nodes::content(&state, &status, 200).into_string().contains("id=\"next\""));
+    assert!(!page("from=200").into_string().contains("id=\"next\""));
 }
 
 #[test]
 fn releases_are_counted_and_can_be_filtered() {
-    let mut record = AuditRecord::new(AuditKind::Release, Outcome::Refused, NOW, id(9), RequestId::from_bytes([1; 16]));
-    (record.instance, record.zone, record.reason) = (Some(WRONG.into()), Some(WRONG.into()), Some(WRONG.into()));
-    record.key = Some(KeyId::from_bytes([5; 32]));
-    let of_zone = ReleaseCount { name: WRONG.into(), released: 0, refused: 1 };
+    let wrong = || Some(WRONG.to_owned());
+    let key = Some(KeyId::from_bytes([5; 32]));
+    let decided =
+        Decided { instance: wrong(), zone: wrong(), client: wrong(), refusal: wrong(), key, ..Decided::default() };
+    let counts = vec![ReleaseCount { name: WRONG.into(), released: 0, refused: 1 }; 2];
     let releases = Releases {
-        records: vec![AuditEntry { sequence: 7, record }],
-        next: Some(7),
-        counted: 1,
-        zones: vec![of_zone.clone()],
-        machines: vec![of_zone],
-        broken: None,
+        lines: vec![Line { decided, requests: 1200, first: NOW, last: NOW, nodes: BTreeSet::from([id(9)]) }],
+        next: Some(WallTime(7)),
+        zones: counts.clone(),
+        machines: counts,
+        ..Releases::default()
     };
     let fields = Fields::parse("decision=refused&zone=%22%3E%3Cscript%3E").expect("fields");
-    let shown = harmless(releases::content(&releases, &fields, &|_| WRONG.to_owned(), NOW));
+    let context = releases::Context { state: &tenant(), node: &|_| WRONG.to_owned(), now: NOW };
+    let shown = harmless(releases::content(&releases, &[WRONG.into()], &fields, &context));
+    assert!(shown.contains("1,200 times"), "{shown}");
     assert!(shown.contains("value=\"&quot;&gt;&lt;script&gt;\""), "the filter keeps its values: {shown}");
     assert!(shown.contains("zone=%22%3E%3Cscript%3E&amp;decision=refused&amp;before=7"), "{shown}");
     assert!(shown.contains("<option value=\"refused\" selected>"), "{shown}");
+}
+
+#[test]
+fn nodes_whose_answers_are_missing_are_named_with_the_reason() {
+    use Silence::*;
+    let missing =
+        [("n2", Unconnected), ("n1", Unconnected), ("n3", EarlierVersion), ("n4", Late), ("n5", Busy), ("n6", Refused)];
+    let described = describe_missing("The releases of", missing.into_iter().map(|(name, why)| (name.to_owned(), why)));
+    assert_snapshot!("missing-answers", described.join("\n"));
 }
 
 #[test]
@@ -146,7 +143,8 @@ fn commands_to_approve_contain_the_machine_as_one_word() {
         unusual: vec!["only-zone".into(), WRONG.into()],
         receipt: None,
     };
-    let shown = harmless(pending::content(&tenant(), &[entry], &|_| WRONG.to_owned(), NOW));
+    let shown =
+        harmless(pending::machines("acme", &rows(&pending::WAITING, "", [pending::row(&tenant(), &entry)]), "", NOW));
     let command = shown.split("approval approve").nth(1).and_then(|rest| rest.split("</code>").next());
     let command = command.expect("a command");
     assert!(command.ends_with("&lt;/script&gt;'\\''; reboot \u{fffd}'"), "{command}");
@@ -159,8 +157,10 @@ fn proposals_of_people_without_the_right_are_marked() {
     let person = Person { principal: id(4), name: WRONG.into() };
     state.admins.insert(id(4), Admin { person, suspended: false });
     let statement = StatementId::from_bytes([3; 32]);
-    state.pending.push(Pending { statement, kind: "grant", author: id(4), persons: vec![id(4)], required: 2 });
-    let shown = |state: &TenantState| harmless(pending::content(state, &[], &|_| WRONG.to_owned(), NOW));
+    let pending = Pending { statement, kind: "grant", author: id(4), persons: vec![id(4)], required: 2 };
+    let change = Change { statement, what: WRONG.into(), by: WRONG.into(), time: NOW };
+    let proposal = pending::Proposal { pending: &pending, change, details: vec![format!("  +{WRONG}")] };
+    let shown = |state: &TenantState| harmless(pending::proposal(state, &proposal, NOW));
     assert!(!shown(&state).contains("--by"));
     state.admins.clear();
     let marked = shown(&state);
@@ -178,31 +178,33 @@ fn machines_can_be_found_and_revoked_ones_are_marked() {
         forks: Vec::new(),
     };
     let entry = |claims| InstanceEntry { instance: WRONG.into(), bound: false, claims };
-    let machines = Listed { entries: vec![entry(vec![claim]), entry(Vec::new())], next: Some("aws:1:i-2".to_owned()) };
-    let shown = harmless(machines::content(&machines, Some("i-0abc")));
-    assert!(shown.contains("<span class=\"bad\">revoked</span>") && shown.contains("not enrolled"), "{shown}");
-    assert!(shown.contains("href=\"/machines?machine=i-0abc&amp;after=aws%3A1%3Ai-2\""), "{shown}");
+    let all = [entry(vec![claim]), entry(Vec::new())].map(|entry| machines::row(&entry));
+    let shown = harmless(machines::content(&rows(&machines::MACHINES, "machine=ALERT", all)));
+    assert!(shown.contains("<span class=\"badge bad\">revoked</span>") && shown.contains("not enrolled"), "{shown}");
 }
 
 #[test]
 fn other_pages_keep_names_as_text() {
-    let opener = Opener { agent: id(4), facts: facts(), is_for_volumes: true };
-    let openers = Openers { machines: vec![opener], examined: 1, uncertain: 2, next: Some(id(4)) };
-    let shown = harmless(keys::access_content(WRONG, &KeyId::from_bytes([5; 32]), &openers, true));
-    assert!(shown.contains("2 more machines") && shown.contains("&amp;after=who_04"), "{shown}");
+    let openers = rows(&keys::OPENERS, "", [keys::opener_row(Opener { facts: facts(), is_for_volumes: true })]);
+    harmless(keys::access_content(WRONG, &KeyId::from_bytes([5; 32]), &openers, true));
     let tenants = TenantPage { tenants: vec![(TenantId::from_bytes([1; 32]), WRONG.into())], next: None };
     let shown = harmless(tenants::content(&tenants, &TenantId::from_bytes([2; 32]), false));
     assert!(shown.contains("keymesh console login --tenant ten_01") && !shown.contains("/oidc"), "{shown}");
     let shown = harmless(tenants::content(&tenants, &TenantId::from_bytes([1; 32]), true));
     assert!(!shown.contains("keymesh console login --tenant ten_01") && shown.contains("/oidc"), "{shown}");
-    let shown = clients::content(&tenant(), &Clients::default(), 0, NOW).into_string();
+    let shown = clients::content(
+        &tenant(),
+        &rows(&clients::CLIENTS, "", [[WRONG, WRONG, "kmip", "get", "1", ""].map(str::to_owned)]),
+        NOW,
+    );
+    let shown = harmless(shown);
     assert!(shown.contains("client add --gateway MACHINE --protocol kmip --tenant acme"), "{shown}");
 }
 
 #[test]
 fn an_error_names_a_key_that_the_visitor_does_not_see() {
-    for key in [KeyId::from_bytes([5; 32]).to_string(), "payments/disks/web".to_owned()] {
-        let error = keys::find_key(&tenant(), &key).expect_err("no such key");
-        assert!(error.code == Code::NotFound && error.message.contains(&format!("`{key}`")), "{error}");
-    }
+    let key = KeyId::from_bytes([5; 32]).to_string();
+    let error = keys::find_key(&tenant(), &key).expect_err("no such key");
+    assert!(error.code == Code::NotFound && error.message.contains(&format!("`{key}`")), "{error}");
+    assert_eq!(keys::find_key(&tenant(), "payments/disks/web"), Ok(None), "it may be a part of a path");
 }

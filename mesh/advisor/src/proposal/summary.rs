@@ -4,17 +4,15 @@ use keymesh_mesh::evidence;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, CommitteeSpec, EditOp, Forgetting, Named, Scope, Subject, Verdict};
 use keymesh_wire::ids::{KeyId, StatementId};
+use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::statement::CheckedStatement;
 
-use crate::report::approvals::NO_REQUEST;
-use crate::report::hardware_terms;
-use crate::text::ids::short;
-use crate::text::names::{Names, key_path, scope_path};
-use crate::text::output::{count, exact, list_words};
-use crate::text::time::{exact_span, moment};
-use crate::text::words::holder_names;
+use super::NO_REQUEST;
+use crate::names::Names;
+use crate::paths::{key_path, scope_path};
+use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short};
 
-/// Summarises what a proposal would do in one line. For the full content, see [`details`](super::proposal::details).
+/// Summarises what a proposal would do in one line. For the full content, see [`details`](super::details).
 pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String {
     let Some(body) = document.graph().get(id).and_then(|statement| statement.body()) else {
         return "a proposal that needs a newer version of keymesh".to_owned();
@@ -47,7 +45,7 @@ pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String 
         }
         Body::DisplaceNode(node) => format!("displace node {}", names.name(node)),
         Body::ProposeRoot(spec) => {
-            let parts = spec.committees.iter().map(committee).chain(spec.hardware.iter().map(hardware_terms::words));
+            let parts = spec.committees.iter().map(committee).chain(spec.hardware.iter().map(hardware_term));
             format!("create a root: {}", parts.collect::<Vec<_>>().join(" AND "))
         }
         Body::ReshareRoot(change) => {

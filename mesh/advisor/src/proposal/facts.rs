@@ -7,8 +7,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Details;
-use crate::text::names::{Names, scope_path};
-use crate::text::output::exact;
+use crate::names::Names;
+use crate::paths::scope_path;
+use crate::words::exact;
 
 impl Details {
     /// Adds a fact whose text differs from its JSON.

@@ -3,12 +3,12 @@
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
+use keymesh_wire::printable::printable;
 use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::Details;
-use crate::text::ids::short;
-use crate::text::output::{exact, printable};
+use crate::words::{exact, short};
 
 impl Details {
     pub(super) fn policy(
@@ -25,7 +25,6 @@ impl Details {
             (Some(earlier), Some(later)) => graph.precedes(earlier, later),
             _ => false,
         };
-        let mut diffs = Vec::new();
         for head in heads.iter().filter(|head| head.statement != *id) {
             let what = if is_before(&head.statement, id) {
                 "replaces"
@@ -35,20 +34,28 @@ impl Details {
                 "WARNING: its author did not know this policy, which stays in force next to it:"
             };
             self.lines.push(format!("{what} {}", short(&head.statement)));
-            diffs.push(difference(&head.text, text));
+            self.policies.push((head.text.to_string(), text.to_owned()));
         }
-        if diffs.is_empty() {
+        if self.policies.is_empty() {
             let now = if heads.is_empty() { "no policy is in force there now" } else { "it is in force already:" };
             self.lines.push(now.to_owned());
-            diffs.push(difference("", text));
+            self.policies.push((String::new(), text.to_owned()));
+        }
+        let before: Vec<Value> =
+            heads.iter().map(|head| json!({"statement": head.statement, "text": head.text})).collect();
+        self.json.insert("policy".to_owned(), json!({"before": before, "after": text}));
+    }
+
+    /// Adds the differences between the policies, which are the last lines.
+    pub(super) fn compare_policies(&mut self) {
+        let diffs: Vec<Vec<String>> = self.policies.drain(..).map(|(old, new)| difference(&old, &new)).collect();
+        if diffs.is_empty() {
+            return;
         }
         for diff in &diffs {
             let same = diff.is_empty().then(|| "  the text does not change".to_owned());
             self.lines.extend(diff.iter().map(|line| format!("  {line}")).chain(same));
         }
-        let before: Vec<Value> =
-            heads.iter().map(|head| json!({"statement": head.statement, "text": head.text})).collect();
-        self.json.insert("policy".to_owned(), json!({"before": before, "after": text}));
         self.json.insert("diff".to_owned(), diffs.iter().map(|diff| diff.join("\n")).collect::<Vec<_>>().into());
     }
 }

@@ -2,16 +2,14 @@
 
 use data_encoding::HEXLOWER;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::Root;
+use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_wire::body::{CommitteeSpec, HolderSet, Reshare, RootReplacement, RootRetirement, RootSpec};
 use keymesh_wire::ids::{NodeId, RootId};
 use serde_json::{Value, json};
 
 use super::Details;
-use crate::report::hardware_terms;
-use crate::report::trust_report::layout_of;
-use crate::text::names::Names;
-use crate::text::words::holder_names;
+use crate::names::Names;
+use crate::words::{all_committees, holder_names, whose, with_hardware_terms};
 
 impl Details {
     pub(super) fn new_root(&mut self, root: RootId, spec: &RootSpec, tenant: &TenantState, names: &Names) {
@@ -62,9 +60,14 @@ impl Details {
         self.fact("root", new.root);
         let now = tenant.roots.get(&new.root).and_then(|root| root.replaced_by);
         self.change("replaced_by", now, Some(new.by));
+        let provider = |node: NodeId| tenant.nodes.get(&node).map_or("unknown", |placed| placed.provider.as_str());
         let opens = |root: &Root| {
+            let committee = |RootCommittee { spec, .. }: &RootCommittee| {
+                let providers = spec.members.iter().copied().map(provider);
+                (format!("{} of {}", spec.threshold, whose(providers)), names.list(&spec.members))
+            };
             let terms = root.hardware.iter().map(|served| &served.term);
-            hardware_terms::opens_with(&layout_of(root, tenant, names), terms)
+            with_hardware_terms(all_committees(&root.committees.iter().map(committee).collect::<Vec<_>>()), terms)
         };
         let opens = tenant.roots.get(&new.by).map(opens);
         self.fact("opens_the_new_root", opens);

@@ -1,0 +1,73 @@
+//! Names of persons and nodes, for output.
+
+use std::collections::BTreeMap;
+
+use keymesh_mesh::state::tenant::Admin;
+use keymesh_mesh::state::{MeshState, TenantState};
+use keymesh_wire::ids::PrincipalId;
+
+use crate::natural_order::natural_key;
+use crate::words::short;
+
+/// Names of principals, from documents.
+#[derive(Debug, Clone, Default)]
+pub struct Names(BTreeMap<PrincipalId, String>);
+
+impl Names {
+    /// Returns the names of the mesh's operators and nodes.
+    pub fn of_mesh(mesh: &MeshState) -> Self {
+        Self::default().with_mesh(mesh)
+    }
+
+    /// Adds the names of the mesh's operators and nodes.
+    pub fn with_mesh(mut self, mesh: &MeshState) -> Self {
+        self.0.extend(mesh.admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())));
+        self.0.extend(mesh.nodes.iter().map(|(id, card)| (*id, card.name.clone())));
+        self
+    }
+
+    /// Returns the names of a document's admins.
+    pub fn of_admins(admins: &BTreeMap<PrincipalId, Admin>) -> Self {
+        Self(admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())).collect())
+    }
+
+    /// Adds the names of a tenant's admins and holders of roles.
+    pub fn with_tenant(mut self, tenant: &TenantState) -> Self {
+        self.0.extend(tenant.grants.iter().map(|grant| (grant.principal, grant.name.clone())));
+        self.0.extend(tenant.admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())));
+        self
+    }
+
+    /// Adds one name, unless the principal has one.
+    pub fn with(mut self, id: PrincipalId, name: String) -> Self {
+        self.0.entry(id).or_insert(name);
+        self
+    }
+
+    /// Returns the name, or a prefix of the id if there is none.
+    pub fn name(&self, id: &PrincipalId) -> String {
+        self.0.get(id).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(id))
+    }
+
+    /// Returns the name with the full id. Use it where a name alone could mislead, because the proposer chooses it.
+    pub fn with_id(&self, id: &PrincipalId) -> String {
+        self.0.get(id).filter(|name| !name.is_empty()).map_or_else(|| id.to_string(), |name| format!("{name} ({id})"))
+    }
+
+    /// Returns all principals with this name.
+    pub fn called<'n>(&'n self, name: &'n str) -> impl Iterator<Item = PrincipalId> + 'n {
+        self.0.iter().filter(move |(_, known)| *known == name).map(|(id, _)| *id)
+    }
+
+    /// Returns several names in natural order.
+    pub fn sorted<'a>(&self, ids: impl IntoIterator<Item = &'a PrincipalId>) -> Vec<String> {
+        let mut names = self.list(ids);
+        names.sort_by_cached_key(|name| natural_key(name.as_str()));
+        names
+    }
+
+    /// Returns several names in the given order.
+    pub fn list<'a>(&self, ids: impl IntoIterator<Item = &'a PrincipalId>) -> Vec<String> {
+        ids.into_iter().map(|id| self.name(id)).collect()
+    }
+}

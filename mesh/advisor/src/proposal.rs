@@ -1,0 +1,494 @@
+//! The full content of a proposal and the difference from the current state, so that admins see what they endorse.
+//!
+//! Guarantees: everything that a proposal signs is shown, next to what it replaces. Persons and nodes are shown with
+//! their full id, because the proposer chooses names. Free text passes through [`exact`], so it cannot hide anything,
+//! control the terminal or look like output of this program.
+
+mod facts;
+mod policy;
+mod roots;
+pub mod summary;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use data_encoding::HEXLOWER;
+use keymesh_mesh::evidence;
+use keymesh_mesh::state::halts::Halt;
+use keymesh_mesh::state::tenant::{Admin, GrantedRole};
+use keymesh_mesh::state::{Document, MeshState, TenantState};
+use keymesh_wire::body::{
+    Body, Credential, Delegation, EvidenceRoot, Forgetting, KeyState, NewClient, NewRoles, NodeCard, Placement,
+    Restore, Scope, Subject,
+};
+use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, RootId, StatementId};
+use keymesh_wire::printable::{list_words, printable};
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::Millis;
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::names::Names;
+use crate::paths::{key_path, scope_path};
+use crate::words::{exact, exact_span, moment, state_word};
+
+/// The request in a statement that withdraws a decision. No receipt has this hash, so the statement permits nothing.
+pub const NO_REQUEST: BlobHash = BlobHash::from_bytes([0; 32]);
+
+/// The content of a proposal, as text and as JSON.
+#[derive(Debug, Default)]
+pub struct Details {
+    /// One line for each fact.
+    pub lines: Vec<String>,
+    /// The same facts by name, for scripts. A fact that replaces another is an object with `before` and `after`.
+    pub json: Map<String, Value>,
+    /// The policies that are not compared yet: each one in force, and the proposed one.
+    policies: Vec<(String, String)>,
+}
+
+/// The details of a proposal before the comparison of policies, which can take long and needs no document.
+#[derive(Debug)]
+pub struct GatheredDetails(Details);
+
+impl GatheredDetails {
+    /// Reads everything that a proposal would change. `mesh` provides the nodes' own facts.
+    pub fn of(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
+        let mut details = Details::default();
+        match (document.graph().get(id).and_then(CheckedStatement::body), document.mesh(), document.tenant()) {
+            (Some(body), Some(mesh), _) => details.of_mesh(body, mesh, names),
+            (Some(body), _, Some(tenant)) => details.of_tenant(document, id, body, tenant, mesh, names),
+            _ => {}
+        }
+        Self(details)
+    }
+
+    /// Compares the policies, and returns all details.
+    pub fn finish(mut self) -> Details {
+        self.0.compare_policies();
+        self.0
+    }
+}
+
+/// Returns everything that a proposal would change. `mesh` provides the nodes' own facts.
+pub fn details(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Details {
+    GatheredDetails::of(document, id, mesh, names).finish()
+}
+
+impl Details {
+    fn of_mesh(&mut self, body: &Body, mesh: &MeshState, names: &Names) {
+        match body {
+            Body::AdmitNode(card) => self.node(mesh.nodes.get(&card.node), card, mesh, names),
+            Body::RemoveNode(node) => {
+                self.fact("node", node);
+                if let Some(card) = mesh.nodes.get(node) {
+                    self.fact("zone", &card.zone);
+                    self.fact("provider", &card.provider);
+                    self.fact("mesh_addresses", &card.mesh);
+                }
+            }
+            Body::NameVoters(nodes) => self.voters(&mesh.voters, nodes, names),
+            Body::DeclareLost(nodes) => self.node_list(nodes, names),
+            Body::Resume(_) => self.halts(mesh.halt.iter().map(|halt| ("all tenants".to_owned(), halt)), names),
+            Body::Restore(restore) => self.restore(restore, names),
+            body => self.of_people(body, mesh.endorsements, &mesh.admins, names),
+        }
+    }
+
+    /// Adds the details of kinds that exist in both a mesh and a tenant.
+    fn of_people(&mut self, body: &Body, endorsements: u8, admins: &BTreeMap<PrincipalId, Admin>, names: &Names) {
+        let is_suspended = |who: &PrincipalId| admins.get(who).map(|admin| admin.suspended);
+        let others = |who: &PrincipalId| admins.keys().filter(|admin| *admin != who).count();
+        match body {
+            Body::AddAdmin(person) => {
+                self.fact("person", person.principal);
+                self.fact("name", &person.name);
+                self.namesakes(&person.name, &person.principal, names);
+                self.change("admins", Some(admins.len()), Some(others(&person.principal) + 1));
+            }
+            Body::RemoveAdmin(who) => {
+                self.person("person", who, names);
+                self.change("admins", Some(admins.len()), Some(others(who)));
+            }
+            Body::SuspendAdmin(who) => {
+                self.person("person", who, names);
+                self.change("suspended", is_suspended(who), Some(true));
+            }
+            Body::LiftSuspension(who) => {
+                self.person("person", who, names);
+                self.change("suspended", is_suspended(who), Some(false));
+            }
+            Body::AdoptLevel(level) => self.fact("level", level),
+            Body::SetEndorsements(number) => self.change("endorsements", Some(endorsements), Some(*number)),
+            // The other kinds exist only in tenants.
+            _ => {}
+        }
+    }
+
+    fn of_tenant(
+        &mut self,
+        document: &Document,
+        id: &StatementId,
+        body: &Body,
+        tenant: &TenantState,
+        mesh: Option<&MeshState>,
+        names: &Names,
+    ) {
+        match body {
+            Body::AddAdmin(_)
+            | Body::RemoveAdmin(_)
+            | Body::SuspendAdmin(_)
+            | Body::LiftSuspension(_)
+            | Body::SetEndorsements(_)
+            | Body::AdoptLevel(_) => self.of_people(body, tenant.endorsements, &tenant.admins, names),
+            Body::PlaceNode(placed) => {
+                let card = mesh.and_then(|mesh| mesh.nodes.get(&placed.node));
+                self.placement(tenant.nodes.get(&placed.node), placed, card, names);
+            }
+            Body::DisplaceNode(node) => {
+                self.person("node", node, names);
+                if let Some(placed) = tenant.nodes.get(node) {
+                    self.fact("zone", &placed.zone);
+                    self.fact("provider", &placed.provider);
+                }
+                self.custodian_of(tenant, node);
+            }
+            Body::ProposeRoot(spec) => self.new_root(RootId::from(*id), spec, tenant, names),
+            Body::ReshareRoot(change) => self.reshare(change, tenant, names),
+            Body::NameHolders(new) => self.recovery_holders(new, tenant),
+            Body::ReplaceRoot(new) => self.root_replacement(new, tenant, names),
+            Body::RetireRoot(new) => self.root_retirement(new, tenant),
+            Body::DeclareLost(nodes) => {
+                self.node_list(nodes, names);
+                if !tenant.lost.is_empty() {
+                    let each: Vec<String> = tenant.lost.iter().map(|id| names.with_id(id)).collect();
+                    self.fact_as("lost_already", &tenant.lost, each.join(", "));
+                }
+            }
+            Body::Restore(restore) => self.restore(restore, names),
+            Body::WaiveDenials(waiver) => {
+                self.person("admin", &waiver.admin, names);
+                let since = tenant.restored.as_ref().map(|restored| restored.since);
+                self.fact_as("lost_denials_since", since, since.map_or_else(|| "the backup".to_owned(), moment));
+            }
+            Body::Grant(grant) => {
+                self.fact("person", grant.principal);
+                self.fact("name", &grant.name);
+                self.namesakes(&grant.name, &grant.principal, names);
+                self.fact("role", grant.role);
+                self.scope(tenant, &grant.scope);
+                self.roles_now(tenant, &grant.principal);
+            }
+            Body::Delegate(Delegation { principal, name, namespace, roles, until }) => {
+                let (principal, name, scope) = (*principal, name.clone(), Scope::Namespace(*namespace));
+                self.assignment(
+                    tenant,
+                    &NewRoles { principal, name, scope, roles: roles.clone(), until: *until },
+                    names,
+                );
+            }
+            Body::AssignRoles(new) => self.assignment(tenant, new, names),
+            Body::ForgetInstances(Forgetting::Instances(instances)) => self.fact("instances", instances),
+            Body::ForgetInstances(Forgetting::After(after)) => {
+                let words = |after: Option<Millis>| after.map_or_else(|| "never".to_owned(), exact_span);
+                let now = tenant.forget_after;
+                let text = format!("{} -> {}", words(now), words(*after));
+                self.fact_as("forget_after", json!({"before": now, "after": after}), text);
+            }
+            Body::RevokeGrant(gone) => {
+                self.person("person", &gone.principal, names);
+                self.fact("role", gone.role);
+                self.scope(tenant, &gone.scope);
+            }
+            Body::SetQuota(quota) => {
+                self.scope(tenant, &quota.scope);
+                let now = tenant.quotas.get(&quota.scope).copied();
+                let words = |keys: Option<u64>| keys.map_or_else(|| "any number".to_owned(), |keys| keys.to_string());
+                self.fact_as(
+                    "keys",
+                    json!({"before": now, "after": quota.keys}),
+                    format!("{} -> {}", words(now), words(quota.keys)),
+                );
+            }
+            Body::SetMaxAge(limit) => {
+                self.scope(tenant, &limit.scope);
+                let now = tenant.max_ages.get(&limit.scope).copied();
+                let words = |age: Option<Millis>| age.map_or_else(|| "any age".to_owned(), exact_span);
+                let text = format!("{} -> {}", words(now), words(limit.age));
+                self.fact_as("max_age", json!({"before": now, "after": limit.age}), text);
+            }
+            Body::SetPolicy(policy) => {
+                self.scope(tenant, &policy.scope);
+                self.policy(document, id, tenant, &policy.scope, &policy.text);
+            }
+            Body::AddClient(new) => self.client(new, tenant),
+            Body::TrustEvidence(root) => self.evidence(root, tenant),
+            Body::SetKeyState(change) => {
+                self.fact_as("key", change.key, format!("{} ({})", key_path(tenant, &change.key), change.key));
+                let now = tenant.keys.get(&change.key).map(|key| key.state);
+                self.change("state", now.map(state_word), Some(state_word(change.state)));
+            }
+            Body::Lift(targets) => {
+                let targets: Vec<Value> =
+                    targets.iter().map(|target| self.taken_back(document, target, tenant, names)).collect();
+                self.json.insert("takes_back".to_owned(), targets.into());
+            }
+            Body::Resume(scope) => {
+                self.scope(tenant, scope);
+                let ended = tenant.halts.iter().filter(|(halted, _)| tenant.covers(scope, halted));
+                self.halts(ended.map(|(halted, halt)| (scope_path(tenant, halted), halt)), names);
+            }
+            Body::BeginHistory(new) => {
+                self.fact("agent", new.agent);
+                let is_its = |id: &&String| tenant.enrolments.get(*id).is_some_and(|one| one.is_held_by(&new.agent));
+                self.fact("instances", tenant.enrolments.keys().filter(is_its).collect::<Vec<_>>());
+                self.fact_as("until", new.until, moment(new.until));
+                let forks = tenant.histories.get(&new.agent).map_or(0, |history| history.forks.len());
+                self.fact("alarms", forks);
+            }
+            // These take effect at once or belong to the mesh, so a tenant's admins never endorse them.
+            Body::MeshGenesis(_)
+            | Body::TenantGenesis(_)
+            | Body::AdmitNode(_)
+            | Body::RemoveNode(_)
+            | Body::Endorse(_)
+            | Body::Withdraw(_)
+            | Body::NameVoters(_)
+            | Body::VerifyBackup(_)
+            | Body::Resubmitted(_)
+            | Body::Edit(_)
+            | Body::AttestRoot(_)
+            | Body::CreateNamespace(_)
+            | Body::CreateKeyring(_)
+            | Body::OpenGeneration(_)
+            | Body::AttestGeneration(_)
+            | Body::AccuseGeneration(_)
+            | Body::CreateKey(_)
+            | Body::AddVersion(_)
+            | Body::DistrustEvidence(_)
+            | Body::VoteEnrolment(_)
+            | Body::Revoke(_)
+            | Body::Halt(_)
+            | Body::Witness(_)
+            | Body::Rename(_)
+            | Body::RefreshShares(_)
+            | Body::Sharing(_)
+            | Body::AccuseCustodian(_)
+            | Body::Approve(_)
+            | Body::ReportFork(_)
+            | Body::CopyHeader(_)
+            | Body::SetExpiry(_)
+            | Body::ConfirmErasure(_)
+            | Body::DealToHolders(_)
+            | Body::PassDrill(_)
+            | Body::DealForRecovery(_)
+            | Body::ServeHardware(_)
+            | Body::CopyGeneration(_)
+            | Body::RevokeClient(_)
+            | Body::SetAttributes(_)
+            | Body::Block(_) => {}
+        }
+    }
+
+    fn node(&mut self, now: Option<&NodeCard>, card: &NodeCard, mesh: &MeshState, names: &Names) {
+        self.fact("node", card.node);
+        self.change("name", now.map(|now| &now.name), Some(&card.name));
+        self.namesakes(&card.name, &card.node, names);
+        self.change("zone", now.map(|now| &now.zone), Some(&card.zone));
+        self.change("provider", now.map(|now| &now.provider), Some(&card.provider));
+        self.change("mesh_addresses", now.map(|now| &now.mesh), Some(&card.mesh));
+        self.change("client_addresses", now.map(|now| &now.door), Some(&card.door));
+        self.change("sealing_key", now.map(|now| HEXLOWER.encode(&now.sealing)), Some(HEXLOWER.encode(&card.sealing)));
+        let nodes = mesh.nodes.len();
+        self.change("nodes", Some(nodes), Some(nodes + usize::from(now.is_none())));
+    }
+
+    fn placement(&mut self, now: Option<&Placement>, placed: &Placement, card: Option<&NodeCard>, names: &Names) {
+        self.person("node", &placed.node, names);
+        self.change("zone", now.map(|now| &now.zone), Some(&placed.zone));
+        self.change("provider", now.map(|now| &now.provider), Some(&placed.provider));
+        self.change("leases_keyrings", now.map(|now| now.lessee), Some(placed.lessee));
+        if placed.own || now.is_some_and(|now| now.own) {
+            self.change("own_hardware", now.map(|now| now.own), Some(placed.own));
+        }
+        let sealing = HEXLOWER.encode(&placed.sealing);
+        self.change("sealing_key", now.map(|now| HEXLOWER.encode(&now.sealing)), Some(sealing));
+        // The proposer chose these facts, whereas the mesh has them from the node itself.
+        let Some(card) = card else { return };
+        let facts = [("zone", &card.zone, &placed.zone), ("provider", &card.provider, &placed.provider)];
+        let mut differs: Vec<&str> =
+            facts.into_iter().filter(|(_, known, stated)| known != stated).map(|(what, ..)| what).collect();
+        differs.extend((card.sealing != placed.sealing).then_some("sealing key"));
+        if !differs.is_empty() {
+            let text = format!("WARNING: the mesh has another {} for this node", differs.join(" and another "));
+            self.fact_as("differs_from_mesh", &differs, text);
+        }
+    }
+
+    /// Adds new roles, next to those that the person has.
+    fn assignment(&mut self, tenant: &TenantState, new: &NewRoles, names: &Names) {
+        self.fact("person", new.principal);
+        self.fact("name", &new.name);
+        self.namesakes(&new.name, &new.principal, names);
+        if let [role] = new.roles.as_slice() {
+            self.fact("role", role);
+            self.json.insert("roles".to_owned(), json!(new.roles));
+        } else {
+            self.fact("roles", &new.roles);
+        }
+        self.scope(tenant, &new.scope);
+        self.fact_as("until", new.until, new.until.map_or_else(|| "no end".to_owned(), moment));
+        self.roles_now(tenant, &new.principal);
+    }
+
+    fn voters(&mut self, now: &BTreeSet<NodeId>, named: &[NodeId], names: &Names) {
+        let line = |mark: &str, node: &NodeId| format!("  {mark} {}", names.with_id(node));
+        self.lines.push(if named.is_empty() { "voters: chosen by the mesh" } else { "voters:" }.to_owned());
+        let gone = now.iter().filter(|node| !named.is_empty() && !named.contains(node));
+        self.lines.extend(gone.map(|node| line("-", node)));
+        self.lines.extend(named.iter().map(|node| line(if now.contains(node) { " " } else { "+" }, node)));
+        self.json.insert("voters".to_owned(), json!({"before": now, "after": named}));
+    }
+
+    /// Adds the halts that end, each with the path of its scope.
+    fn halts<'h>(&mut self, halts: impl Iterator<Item = (String, &'h Halt)>, names: &Names) {
+        let halts: Vec<Value> = halts
+            .map(|(scope, halt)| {
+                let by = list_words(&names.list(&halt.by));
+                self.lines.push(format!("ends the halt of {scope} by {by}: {}", printable(&halt.reason)));
+                json!({"statement": halt.statement, "scope": scope, "by": halt.by, "reason": halt.reason})
+            })
+            .collect();
+        self.json.insert("ends".to_owned(), halts.into());
+    }
+
+    fn restore(&mut self, restore: &Restore, names: &Names) {
+        self.fact("last_block_in_backup", restore.block);
+        self.node_list(&restore.nodes, names);
+    }
+
+    fn custodian_of(&mut self, tenant: &TenantState, node: &NodeId) {
+        let roots: Vec<RootId> =
+            tenant.roots.values().filter(|root| root.has_custodian(node)).map(|root| root.id).collect();
+        self.fact("custodian_of", roots);
+    }
+
+    fn roles_now(&mut self, tenant: &TenantState, who: &PrincipalId) {
+        let roles: Vec<&GrantedRole> = tenant.grants.iter().filter(|grant| grant.principal == *who).collect();
+        let admin = tenant.admins.contains_key(who).then(|| "admin".to_owned());
+        let each: Vec<String> = admin.into_iter().chain(roles.iter().map(|role| role_words(tenant, role))).collect();
+        let text = if each.is_empty() { "none".to_owned() } else { each.join(", ") };
+        self.fact_as("roles_now", roles, text);
+    }
+
+    /// Adds a client to register, next to the registration that it replaces.
+    fn client(&mut self, new: &NewClient, tenant: &TenantState) {
+        let now = tenant.client(&new.keyring, &new.name).map(|client| &client.new);
+        let machine = |agent: &PrincipalId| {
+            let mut machines = tenant.enrolments_of(agent).filter(|(_, enrolment)| enrolment.is_held_by(agent));
+            machines.next().map_or_else(|| agent.to_string(), |(instance, _)| format!("{agent} ({})", exact(instance)))
+        };
+        let key = |key: &KeyId| format!("{} ({key})", key_path(tenant, key));
+        self.fact("client", &new.name);
+        self.scope(tenant, &Scope::Keyring(new.keyring));
+        self.change("protocol", now.map(|now| now.protocol), Some(new.protocol));
+        self.list("credentials", now.map(|now| &now.credentials[..]), &new.credentials, "none", credential);
+        self.list("gateways", now.map(|now| &now.gateways[..]), &new.gateways, "none", machine);
+        self.list("keys", now.map(|now| &now.keys[..]), &new.keys, "all keys of the keyring", key);
+        self.change("operations", now.map(|now| &now.operations), Some(&new.operations));
+        self.change("hourly_limit", now.map(|now| now.hourly), Some(new.hourly));
+        let end = |client: &NewClient| client.until.map_or_else(|| "no end".to_owned(), moment);
+        self.change("until", now.map(end), Some(end(new)));
+        if let Some(index) = new.index {
+            self.change("attributes_key", now.and_then(|now| now.index), Some(index));
+        }
+    }
+
+    fn evidence(&mut self, root: &EvidenceRoot, tenant: &TenantState) {
+        self.fact("evidence", root.kind);
+        let hash = Sha256::digest(&root.certificate);
+        self.fact_as("sha256", HEXLOWER.encode(&hash), fingerprint(&hash));
+        self.json.insert("fingerprint".to_owned(), fingerprint(&hash).into());
+        let subject = |root: &[u8], kind| evidence::describe(kind, root).map(|trusted| trusted.subject);
+        match evidence::describe(root.kind, &root.certificate) {
+            Ok(trusted) => {
+                self.fact("subject", &trusted.subject);
+                let (from, until) = trusted.validity.unzip();
+                let text = trusted.validity.map(|(from, until)| format!("{} to {}", moment(from), moment(until)));
+                let text = text.unwrap_or_else(|| "without an end".to_owned());
+                self.fact_as("valid", json!({"from": from, "until": until}), text);
+                let known = tenant.evidence_roots.iter().filter(|(_, (kind, other))| {
+                    *other != root.certificate && subject(other, *kind).is_ok_and(|other| other == trusted.subject)
+                });
+                let known: Vec<String> = known.map(|(hash, _)| fingerprint(hash.as_bytes())).collect();
+                if !known.is_empty() {
+                    self.fact("trusted_with_this_subject", known);
+                }
+            }
+            Err(error) => self.fact_as("subject", Value::Null, format!("this version cannot read it: {error}")),
+        }
+        let of_kind = tenant.evidence_roots.values().filter(|(kind, _)| *kind == root.kind).count();
+        self.fact("trusted_of_this_kind", of_kind);
+    }
+
+    fn taken_back(&mut self, document: &Document, target: &StatementId, tenant: &TenantState, names: &Names) -> Value {
+        let Some(statement) = document.graph().get(target) else {
+            self.lines.push(format!("reverts {target}, which is unknown here"));
+            return json!({"statement": target});
+        };
+        let mut inner = Self::default();
+        inner.fact("statement", target);
+        match statement.body() {
+            Some(Body::Revoke(revocation)) => {
+                match &revocation.subject {
+                    Subject::Instance(instance) => inner.fact("revoked_instance", instance),
+                    Subject::Agent(agent) => inner.fact("revoked_agent", agent),
+                }
+                inner.fact_as("reason", &revocation.reason, printable(&revocation.reason));
+            }
+            Some(Body::SetKeyState(change)) => {
+                inner.fact_as("key", change.key, format!("{} ({})", key_path(tenant, &change.key), change.key));
+                inner.fact("was_made", state_word(change.state));
+                let now = tenant.keys.get(&change.key).map_or(KeyState::Active, |key| key.state);
+                inner.fact("state_now", state_word(now));
+            }
+            Some(Body::SetExpiry(expiry)) => {
+                match &expiry.key {
+                    Some(key) => inner.fact_as("key", key, format!("{} ({key})", key_path(tenant, key))),
+                    None => inner.scope(tenant, &Scope::Keyring(expiry.keyring)),
+                }
+                inner.fact_as("expires", expiry.until, moment(expiry.until));
+            }
+            body => inner.fact("kind", body.map_or("unknown", Body::kind)),
+        }
+        inner.person("by", &statement.author(), names);
+        inner.fact_as("time", statement.time(), moment(statement.time()));
+        self.lines.push("reverts:".to_owned());
+        self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
+        Value::Object(inner.json)
+    }
+}
+
+/// Formats a role with its scope, its end and, if it was delegated, its sponsor.
+pub fn role_words(tenant: &TenantState, role: &GrantedRole) -> String {
+    let until = role.until.map(|until| format!(" until {}", moment(until))).unwrap_or_default();
+    let sponsor = role.sponsor.map(|sponsor| Names::default().with_tenant(tenant).with_id(&sponsor));
+    let sponsor = sponsor.map(|sponsor| format!(" sponsored by {sponsor}")).unwrap_or_default();
+    format!("{} in {}{until}{sponsor}", role.role, scope_path(tenant, &role.scope))
+}
+
+/// Describes what a client proves its identity with.
+fn credential(credential: &Credential) -> String {
+    match credential {
+        Credential::Certificate { key, until } => format!("certificate with key {key} until {}", moment(*until)),
+        Credential::Secret(key) => format!("secret with key {key}"),
+        Credential::AccessKey { id, secret } => format!("access key {} with its secret in {secret}", exact(id)),
+        Credential::Token(hash) => format!("URL token with hash {hash}"),
+    }
+}
+
+/// Formats a SHA-256 like `openssl x509 -fingerprint -sha256`.
+fn fingerprint(hash: &[u8]) -> String {
+    hash.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,44 @@
+use super::facts::text_of;
+use super::policy::difference;
+use super::*;
+
+#[test]
+fn voters_of_the_mesh_are_shown_next_to_the_present_ones() {
+    let [first, second] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+    let names = Names::default().with(first, "n1".into()).with(second, "v2".into());
+    let mut details = Details::default();
+    details.voters(&BTreeSet::from([first]), &[second], &names);
+    assert_eq!(details.lines, ["voters:".to_owned(), format!("  - n1 ({first})"), format!("  + v2 ({second})")]);
+    assert_eq!(details.json["voters"], json!({"before": [first], "after": [second]}));
+}
+
+#[test]
+fn a_policy_shows_what_changes_and_hides_nothing() {
+    let old = "// für alle\npermit (principal, action, resource)\nwhen { context.launched_by == \"deploy\" };\n";
+    let new = old.replace("deploy", "d\u{435}ploy").replace("alle", "alle\u{202e}");
+    assert_eq!(
+        difference(old, &new),
+        [
+            "@@ -1,3 +1,3 @@",
+            "-// für alle",
+            "+// für alle\u{fffd}",
+            " permit (principal, action, resource)",
+            "-when { context.launched_by == \"deploy\" };",
+            "+when { context.launched_by == \"d\\u{435}ploy\" };",
+        ]
+    );
+    assert_eq!(difference(old, old.trim_end()), Vec::<String>::new());
+    assert_eq!(difference("", "a\rb\n"), ["@@ -0,0 +1 @@", "+a\\u{d}b"]);
+}
+
+#[test]
+fn a_fingerprint_is_written_as_openssl_does() {
+    assert_eq!(fingerprint(&[0x5f, 0x03, 0xab]), "5F:03:AB");
+}
+
+#[test]
+fn an_address_cannot_look_like_two() {
+    assert_eq!(text_of(&json!(["10.0.0.5:7400", "10.0.0.6:7400"])), "10.0.0.5:7400, 10.0.0.6:7400");
+    assert_eq!(text_of(&json!(["10.0.0.5:7400, 10.0.0.6:7400"])), "\"10.0.0.5:7400, 10.0.0.6:7400\"");
+    assert_eq!(text_of(&json!(["a -> b"])), "\"a -> b\"");
+}

@@ -1,0 +1,101 @@
+//! A drawing of the tenant's nodes: their zones, who holds a part of the root key, and what a failure would stop.
+
+use keymesh_advisor::conditions::{CommitteeHealth, Surroundings, committees};
+use keymesh_advisor::words::short;
+use keymesh_wire::ids::NodeId;
+use keymesh_wire::printable::count;
+use maud::{Markup, html};
+
+use super::Overview;
+use super::verdict::Reserve;
+use crate::doors::console::icons::Icon;
+use crate::doors::console::parts::{Tone, name, short_name};
+
+/// Maximum number of zones, and of nodes in each, that are drawn.
+const MAX_DRAWN: (usize, usize) = (12, 6);
+
+pub(super) fn mesh(overview: &Overview<'_>) -> Markup {
+    let committees = committees(overview.state, &Surroundings { up: overview.up.clone(), ..Surroundings::default() });
+    let mut zones: Vec<(&str, Vec<NodeId>)> = overview.zones().into_iter().collect();
+    if zones.len() > MAX_DRAWN.0 {
+        zones.sort_by_key(|(_, nodes)| nodes.iter().all(|node| overview.up.contains(node)));
+    }
+    let has_several_roots = committees.iter().filter(|committee| committee.number == 1).count() > 1;
+    html! {
+        @if !committees.is_empty() {
+            div #committees .root {
+                @for shown in &committees { (committee(shown, has_several_roots, committees.len() > 1)) }
+            }
+        }
+        ul #zones .zones .linked[!committees.is_empty()] {
+            @for (called, nodes) in zones.iter().take(MAX_DRAWN.0) { (zone(overview, called, nodes)) }
+        }
+        @if zones.len() > MAX_DRAWN.0 { p.meta { a href="/nodes" { (count(zones.len() - MAX_DRAWN.0, "more zone")) } } }
+    }
+}
+
+/// Draws the parts of the root key that one committee holds.
+fn committee(committee: &CommitteeHealth, has_several_roots: bool, has_others: bool) -> Markup {
+    let CommitteeHealth { root, number, custodians, able, threshold, .. } = committee;
+    html! {
+        div.committee {
+            span.parts aria-hidden="true" {
+                @for part in 0..*custodians { span.part.lost[part >= *able] { (Icon::Key) } }
+            }
+            p {
+                strong .bad[able < threshold] { (able) " of " (custodians) " parts of the root key are available." }
+                " Releasing a key needs " (threshold) "."
+                @if has_others { small { " Group " (number) @if has_several_roots { " of " (short(root)) } } }
+            }
+        }
+    }
+}
+
+fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Markup {
+    let up = nodes.iter().filter(|node| overview.up.contains(node)).count();
+    let mut drawn = nodes.to_vec();
+    drawn.sort_by_key(|node| overview.up.contains(node));
+    html! {
+        li.zone .down[up == 0] {
+            h3 { (name(called)) }
+            ul {
+                @for id in drawn.iter().take(MAX_DRAWN.1) { (node(overview, id)) }
+                @if nodes.len() > MAX_DRAWN.1 { li.meta { (count(nodes.len() - MAX_DRAWN.1, "more node")) } }
+            }
+            @if up == 0 {
+                p.outlook.bad { strong { "This zone is down." } }
+            } @else if let Some((tone, what)) = without(overview, nodes) {
+                p.outlook { "If this zone fails: " strong class=(tone.class()) { (what) } }
+            }
+        }
+    }
+}
+
+fn node(overview: &Overview<'_>, id: &NodeId) -> Markup {
+    let is_up = overview.up.contains(id);
+    let is_custodian = overview.state.live_roots().any(|root| !root.retired && root.has_custodian(id));
+    html! {
+        li.node .down[!is_up] {
+            (if is_up { Icon::Check } else { Icon::Cross })
+            (short_name(&overview.name(id)))
+            span.state { @if is_up { "up" } @else { "down" } }
+            @if is_custodian {
+                span.part .lost[!is_up] role="img" aria-label="holds a part of the root key"
+                    title="A custodian: it holds a part of the root key" { (Icon::Key) }
+            }
+        }
+    }
+}
+
+/// Says what happens if these nodes fail, too. Returns `None` if keys are not released anyway.
+fn without(overview: &Overview<'_>, failed: &[NodeId]) -> Option<(Tone, String)> {
+    Reserve::of(overview.state, &overview.up)?.spare?;
+    let up = overview.up.iter().filter(|node| !failed.contains(node)).copied().collect();
+    let Reserve { spare, opens, waiting, .. } = Reserve::of(overview.state, &up)?;
+    Some(match (spare, waiting) {
+        (None, _) if opens => (Tone::Bad, "releases of leased keys stop".to_owned()),
+        (None, _) => (Tone::Bad, "key releases stop".to_owned()),
+        (Some(_), Some(waiting)) => (Tone::Quiet, format!("only {waiting} have to wait")),
+        (Some(_), None) => (Tone::Good, "nothing stops".to_owned()),
+    })
+}

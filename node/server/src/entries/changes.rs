@@ -1,0 +1,58 @@
+//! What people changed and proposed in a tenant, in the words of `keymesh pending`.
+
+use keymesh_advisor::names::Names;
+use keymesh_advisor::proposal::GatheredDetails;
+use keymesh_advisor::proposal::summary::describe;
+use keymesh_mesh::state::{Document, MeshState};
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::StatementId;
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
+
+/// Number of a document's newest statements that are searched for changes.
+const MAX_SEARCHED: usize = 200_000;
+/// Maximum number of changes in a response.
+const MAX_CHANGES: usize = 5;
+
+/// A change or a proposal.
+#[derive(Debug, Clone)]
+pub struct Change {
+    pub statement: StatementId,
+    pub what: String,
+    /// The name of its author.
+    pub by: String,
+    pub time: WallTime,
+}
+
+impl Change {
+    fn of(document: &Document, statement: &CheckedStatement, names: &Names) -> Self {
+        let (id, by) = (statement.id(), names.name(&statement.author()));
+        Self { statement: id, what: describe(document, &id, names), by, time: statement.time() }
+    }
+}
+
+/// Returns the latest changes that took effect, the newest first. Leaves out the routine of nodes and agents.
+pub fn latest(document: &Document, names: &Names) -> Vec<Change> {
+    let Some(tenant) = document.tenant() else { return Vec::new() };
+    let newest = document.graph().entries().iter().rev().take(MAX_SEARCHED).map(|entry| &entry.statement);
+    let changes = newest.filter(|statement| !tenant.nodes.contains_key(&statement.author())).filter_map(|statement| {
+        let body = statement.body().filter(|body| !matches!(body, Body::Endorse(_) | Body::Withdraw(_)))?;
+        let change = document.is_in_effect(&statement.id()).then(|| Change::of(document, statement, names))?;
+        // Routine statements have no description.
+        (change.what != body.kind()).then_some(change)
+    });
+    changes.take(MAX_CHANGES).collect()
+}
+
+/// Returns what these proposals would change.
+pub fn proposals(
+    document: &Document,
+    ids: &[StatementId],
+    mesh: Option<&MeshState>,
+    names: &Names,
+) -> Vec<(Change, GatheredDetails)> {
+    let describe = |id: &StatementId| {
+        Some((Change::of(document, document.graph().get(id)?, names), GatheredDetails::of(document, id, mesh, names)))
+    };
+    ids.iter().filter_map(describe).collect()
+}
