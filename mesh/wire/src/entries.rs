@@ -17,6 +17,7 @@
 //! | `/approvals` | | [`PendingApprovals`], also available to approvers |
 //! | `/parents` | | [`Parents`] |
 //! | `/statements` | [`StatementQuery`] | [`StatementPage`]: the whole document, also that of the mesh |
+//! | `/statements/{statement}` | | [`StatementProgress`], also in the mesh's document |
 //! | `/blobs` | [`CiphertextQuery`] | [`CiphertextPage`]: all ciphertexts |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -710,4 +711,23 @@ pub struct CiphertextPage {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Parents {
     pub parents: Vec<StatementId>,
+}
+
+/// How far a statement has got on one node. Clients only wait for it, and decide nothing by it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatementProgress {
+    pub stage: Stage,
+    /// The nodes to which this one passes on statements now.
+    pub connected: Vec<NodeId>,
+}
+
+/// The stages of a statement on a node, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Stage {
+    /// The node lacks the statement, one of its ancestors, or the whole document.
+    Missing,
+    /// The statement has no effect, or waits for endorsements or a block.
+    Stored,
+    Effective,
 }

@@ -4,19 +4,23 @@
 //! would store and forward a void statement without effect, so the command refuses to send one. If an equal proposal is
 //! pending, the command endorses that one, and if it is in effect, nothing is left to do ([`super::equal_proposal`]).
 //!
+//! A command ends when the next one can build on it: voters have confirmed the change, custodians have created a new root,
+//! and the nodes have all this ([`super::spread`]).
+//!
 //! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_mesh::state::authority::Authority;
-use keymesh_mesh::state::tenant::Admin;
+use keymesh_mesh::state::tenant::{Admin, Root};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::{BlobHash, DocumentId, PrincipalId, StatementId, TenantId};
+use keymesh_wire::entries::Stage;
+use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::sign::Signer;
 use keymesh_wire::statement::CheckedStatement;
@@ -29,6 +33,7 @@ use super::equal_proposal::{self, EqualProposal};
 use super::final_rights::settled_document;
 use super::partial_tenant::PartialTenant;
 use super::right::Right;
+use super::spread::AwaitedChange;
 use crate::error::{CliError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal};
 use crate::text::names::Names;
@@ -54,6 +59,9 @@ pub trait BaseState {
         self.status(statement) == StatementStatus::Agreed
     }
 
+    /// Returns the whole document, if it was read.
+    fn whole_document(&self) -> Option<&Document>;
+
     /// Returns the pending proposal that `who` can support instead of proposing `body`. `unsent` are the statements
     /// that were signed here.
     fn equal_proposal(
@@ -73,6 +81,8 @@ pub trait BaseState {
 
 /// Time that a command waits for the document's voters to confirm a change.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a command waits for custodians to create a root.
+const GENERATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Statements that were signed on one document and are not sent yet.
 #[derive(Debug)]
@@ -139,7 +149,7 @@ impl ChangeSet {
         self.record_denials(env);
         let lacking = |door: &Door| self.held.lacking(door);
         let delivery = connect::deliver(env, &self.doors, lacking, &self.blobs, NodeSelection::All)?;
-        self.wait_for_voters(env);
+        self.wait_until_usable(env, &delivery);
         Ok(self.sent(delivery))
     }
 }
@@ -227,7 +237,7 @@ impl<G: BaseState> ChangeSet<G> {
         let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
         let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
         let delivery = connect::deliver(env, &self.doors, |_| statements.clone(), &self.blobs, targets)?;
-        self.wait_for_voters(env);
+        self.wait_until_usable(env, &delivery);
         Ok(self.sent(delivery))
     }
 
@@ -252,17 +262,68 @@ impl<G: BaseState> ChangeSet<G> {
         }
     }
 
-    /// Waits until the document's voters make agreed statements final, so that the next command can build on them.
-    fn wait_for_voters(&mut self, env: &Env) {
-        let (until, mut pause) = (Instant::now() + CONFIRMATION_TIMEOUT, Duration::from_millis(50));
-        let is_agreed = |held: &G, change: &Change| change.statement().is_some_and(|made| held.is_agreed(made));
-        while self.changes.iter().any(|change| is_agreed(&self.held, change)) && Instant::now() < until {
+    /// Waits until the next command can build on the changes, as far as that depends only on nodes.
+    fn wait_until_usable(&mut self, env: &Env, delivery: &Delivery) {
+        self.wait_while(env, CONFIRMATION_TIMEOUT, |set| {
+            set.changes.iter().filter_map(Change::statement).any(|made| set.held.is_agreed(made))
+        });
+        let absent: BTreeSet<NodeId> = delivery.failed.iter().filter_map(|(door, _)| door.node).collect();
+        self.wait_while(env, GENERATION_TIMEOUT, |set| set.new_roots().any(|root| is_in_progress(root, &absent)));
+        let serving = match self.held.whole_document() {
+            Some(document) => document.state().serving_nodes(),
+            None => self.held.tenant().nodes.keys().copied().collect(),
+        };
+        let serves = |door: &&Door| door.node.is_some_and(|node| serving.contains(&node) && !absent.contains(&node));
+        let (accepted, others) =
+            self.doors.iter().filter(serves).cloned().partition(|door| delivery.accepted.contains(door));
+        let behind: Vec<String> =
+            self.awaited().wait(env, accepted, others).into_iter().map(|door| door.name).collect();
+        if !behind.is_empty() {
+            env.progress(format_args!(
+                "note: this change has not reached {} yet; see `keymesh status`",
+                list_words(&behind)
+            ));
+        }
+    }
+
+    /// Reads the document again while something is in progress.
+    fn wait_while(&mut self, env: &Env, within: Duration, is_pending: impl Fn(&Self) -> bool) {
+        let (until, mut pause) = (Instant::now() + within, Duration::from_millis(50));
+        while is_pending(self) && Instant::now() < until {
             thread::sleep(pause);
             pause = (pause * 2).min(Duration::from_secs(1));
             if self.held.reread(env).is_err() {
                 return;
             }
         }
+    }
+
+    /// Returns the proposals that the changes make or endorse.
+    fn proposals(&self) -> impl Iterator<Item = &CheckedStatement> {
+        let about = self.changes.iter().filter_map(Change::statement).filter_map(|made| match made.body() {
+            Some(Body::Endorse(proposal)) => self.held.find(proposal),
+            _ => Some(made),
+        });
+        about.filter(|made| made.body().is_some_and(|body| body.endorsement_rule() != EndorsementRule::Single))
+    }
+
+    /// Returns the roots on which the admins agreed with these changes.
+    fn new_roots(&self) -> impl Iterator<Item = &Root> {
+        let tenant = self.held.whole_document().and_then(Document::tenant);
+        self.proposals().filter_map(move |proposal| tenant?.roots.get(&RootId::from(proposal.id())))
+    }
+
+    /// Returns what shows that a node has the changes. The last statement builds on all others.
+    fn awaited(&self) -> AwaitedChange {
+        let last = self.changes.iter().rev().find_map(|change| change.signed.as_ref());
+        let effective = self.proposals().filter(|proposal| self.held.status(proposal) == StatementStatus::Effective);
+        let mut statements: Vec<_> = last.map(|last| (last.id(), Stage::Stored)).into_iter().collect();
+        statements.extend(effective.map(|proposal| (proposal.id(), Stage::Effective)));
+        // The custodians' attestations of a new root are the newest statements or their ancestors.
+        if let Some(document) = self.held.whole_document().filter(|_| self.new_roots().any(|root| root.live)) {
+            statements.extend(document.graph().heads().map(|head| (*head, Stage::Stored)));
+        }
+        AwaitedChange { document: self.document(), statements }
     }
 
     fn sent(self, delivery: Delivery) -> SubmitReport<G> {
@@ -327,6 +388,10 @@ impl BaseState for FetchedDocument {
         status_of(&self.document, &about) == StatementStatus::Agreed
     }
 
+    fn whole_document(&self) -> Option<&Document> {
+        Some(&self.document)
+    }
+
     fn equal_proposal(
         &mut self,
         _: &Env,
@@ -350,6 +415,12 @@ impl BaseState for FetchedDocument {
         };
         Ok(())
     }
+}
+
+/// Returns true if the custodians of a root are about to create it. That needs all of them.
+fn is_in_progress(root: &Root, absent: &BTreeSet<NodeId>) -> bool {
+    root.committees.iter().any(|committee| committee.public.is_none())
+        && !absent.iter().any(|node| root.has_custodian(node))
 }
 
 /// Returns the error for a statement in a tenant to which `who` has no right.

@@ -101,19 +101,25 @@ pub fn trust(env: &Env, mesh: MeshId) -> Trust {
 
 /// Connects to a node's door.
 pub fn open(env: &Env, door: &Door, mesh: MeshId) -> Result<Client, ClientError> {
-    let trust = door.node.map_or_else(|| trust(env, mesh), Trust::Pinned);
-    let (address, within) = (door.address, connect_timeout(env.timeout()));
-    if env.was_silent(address) {
-        return Err(ClientError::Timeout { address, doing: "connecting", within });
+    let connected = open_within(env, door, mesh, connect_timeout(env.timeout()));
+    if !env.was_silent(door.address) {
+        env.addresses.note(door.address, connected.is_ok());
     }
-    let connected = Client::connect(address, &trust, within);
-    env.addresses.note(address, connected.is_ok());
     if matches!(connected, Err(ClientError::Timeout { .. })) {
-        env.note_silent(address);
+        env.note_silent(door.address);
     }
     let mut client = connected?;
     client.set_timeout(env.timeout());
     Ok(client)
+}
+
+/// Connects with another time limit, also for responses. A node that is slower does not count as failed.
+pub fn open_within(env: &Env, door: &Door, mesh: MeshId, within: Duration) -> Result<Client, ClientError> {
+    let trust = door.node.map_or_else(|| trust(env, mesh), Trust::Pinned);
+    if env.was_silent(door.address) {
+        return Err(ClientError::Timeout { address: door.address, doing: "connecting", within });
+    }
+    Client::connect(door.address, &trust, within)
 }
 
 /// Connects and opens a session for a tenant.

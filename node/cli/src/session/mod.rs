@@ -38,5 +38,6 @@ pub mod right;
 pub mod root_lookup;
 pub mod sealing;
 pub mod signer;
+pub mod spread;
 pub mod subject;
 pub mod tenant_lookup;

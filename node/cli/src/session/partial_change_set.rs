@@ -3,8 +3,8 @@
 //! A custodian provides their parents. The signer's right is checked against the tenant's overview, so that the user
 //! learns of a missing right at once; every node checks it again when it receives the statement.
 
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::graph::Insertion;
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
@@ -85,6 +85,13 @@ impl BaseState for PartialTenant {
         match &self.source {
             Source::Whole(held) => held.is_agreed(statement),
             Source::Quorum(_) => self.status(statement) == StatementStatus::Agreed,
+        }
+    }
+
+    fn whole_document(&self) -> Option<&Document> {
+        match &self.source {
+            Source::Whole(held) => Some(&held.document),
+            Source::Quorum(_) => None,
         }
     }
 

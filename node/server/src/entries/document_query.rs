@@ -7,7 +7,7 @@ use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_mesh::replica::Replica;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
-use keymesh_wire::entries::{DecisionEntry, StatementPage};
+use keymesh_wire::entries::{DecisionEntry, Stage, StatementPage};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
@@ -21,6 +21,8 @@ use super::{PAGE_BYTES, custody, revocations};
 pub enum DocumentQuery {
     /// The statements after the first N, in order of arrival.
     Statements(u64, oneshot::Sender<StatementPage>),
+    /// The stage of one statement.
+    Stage(StatementId, oneshot::Sender<Stage>),
     /// The parents for this author's next statement.
     Parents(PrincipalId, oneshot::Sender<Vec<StatementId>>),
     /// The statements that prove who the custodians are.
@@ -53,6 +55,7 @@ impl DocumentQuery {
                     drop(to.send(page));
                 }
             }
+            Self::Stage(statement, to) => drop(to.send(stage(document, &statement))),
             Self::Parents(author, to) => drop(to.send(document.graph().parents_for(&author))),
             Self::Custody(to) => drop(to.send(custody::custody_proof(document))),
             Self::EffectiveSince(denials, to) => {
@@ -66,6 +69,15 @@ impl DocumentQuery {
                 drop(to.send(changes::proposals(document, &ids, mesh, &names)));
             }
         }
+    }
+}
+
+/// Returns how far a statement has got in a document.
+fn stage(document: &Document, statement: &StatementId) -> Stage {
+    match (document.graph().contains(statement), document.is_in_effect(statement)) {
+        (false, _) => Stage::Missing,
+        (true, false) => Stage::Stored,
+        (true, true) => Stage::Effective,
     }
 }
 

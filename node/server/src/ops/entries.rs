@@ -15,7 +15,7 @@ use keymesh_mesh::view::TenantView;
 use keymesh_wire::body::Scope;
 use keymesh_wire::entries::{
     CiphertextPage, Clients, CustodyProof, InstanceEntry, InstanceQuery, KeyEntry, KeyQuery, Page, Parents,
-    RevocationEntry, RevocationQuery, ShownAuthor, StatementPage, TenantOverview, Usage,
+    RevocationEntry, RevocationQuery, ShownAuthor, Stage, StatementPage, StatementProgress, TenantOverview, Usage,
 };
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, StatementId, TenantId};
@@ -250,6 +250,18 @@ impl Node {
         let author = caller.ok_or_else(WireError::refused)?.principal;
         let (to, parents) = oneshot::channel();
         Ok(Parents { parents: self.ask_document(document, DocumentQuery::Parents(author, to), parents).await? })
+    }
+
+    /// Returns how far a statement has got on this node. It needs no session, because the caller already knows the id, and a
+    /// document that the node lacks looks like one without the statement.
+    ///
+    /// # Errors
+    /// [`Code::Unavailable`].
+    pub async fn progress(&self, document: DocumentId, statement: StatementId) -> Result<StatementProgress, WireError> {
+        let (to, stage) = oneshot::channel();
+        self.send_query(Command::Query(document, DocumentQuery::Stage(statement, to))).await?;
+        let connected = self.peers.all().into_iter().filter(|peer| peer.up).map(|peer| peer.card.node).collect();
+        Ok(StatementProgress { stage: stage.await.unwrap_or(Stage::Missing), connected })
     }
 
     /// Returns the part of a tenant that the caller may see.

@@ -1,5 +1,6 @@
 //! Requests for parts of a tenant's document.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -8,10 +9,11 @@ use axum::http::Uri;
 use axum::routing::get;
 use keymesh_wire::entries::{
     CiphertextPage, CiphertextQuery, Clients, CustodyProof, InstanceEntry, InstanceQuery, KeyEntry, KeyQuery, Page,
-    Parents, PendingApprovals, RevocationEntry, RevocationQuery, StatementPage, StatementQuery, TenantOverview, Usage,
+    Parents, PendingApprovals, RevocationEntry, RevocationQuery, StatementPage, StatementProgress, StatementQuery,
+    TenantOverview, Usage,
 };
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{DocumentId, KeyId, StatementId};
+use keymesh_wire::ids::{IdError, KeyId, StatementId};
 use serde::de::DeserializeOwned;
 
 use super::Shared;
@@ -37,6 +39,7 @@ pub(super) fn routes() -> Vec<Route> {
         ("get", "/v1/documents/{document}/approvals", get(approvals)),
         ("get", "/v1/documents/{document}/parents", get(parents)),
         ("get", "/v1/documents/{document}/statements", get(statements)),
+        ("get", "/v1/documents/{document}/statements/{statement}", get(progress)),
         ("get", "/v1/documents/{document}/blobs", get(ciphertexts)),
     ]
 }
@@ -106,6 +109,10 @@ async fn statements(
     Ok(Json(shared.node.statements(connection.caller().as_ref(), id(&name)?, after).await?))
 }
 
+async fn progress(State(shared): Node, Path((name, statement)): Path<(String, String)>) -> Answer<StatementProgress> {
+    Ok(Json(shared.node.progress(id(&name)?, id(&statement)?).await?))
+}
+
 async fn ciphertexts(
     State(shared): Node,
     Extension(connection): Conn,
@@ -116,7 +123,7 @@ async fn ciphertexts(
     Ok(Json(shared.node.ciphertexts(connection.caller().as_ref(), id(&name)?, query.after).await?))
 }
 
-fn id(text: &str) -> Result<DocumentId, WireError> {
+fn id<T: FromStr<Err = IdError>>(text: &str) -> Result<T, WireError> {
     text.parse().map_err(|error| WireError::new(Code::Malformed, format!("the path: {error}")))
 }
 
