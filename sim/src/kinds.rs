@@ -90,6 +90,7 @@ kinds! { Body, STATEMENTS, statement,
     SetAttributes by "client",
     WaiveDenials by "edit",
     CopyHeader by "nodes, after copy_header",
+    AcceptProvider by "reshare_unsoundly",
     AdoptLevel by "begin",
 }
 

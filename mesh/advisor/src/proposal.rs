@@ -153,6 +153,7 @@ impl Details {
             }
             Body::ProposeRoot(spec) => self.new_root(RootId::from(*id), spec, tenant, names),
             Body::ReshareRoot(change) => self.reshare(change, tenant, names),
+            Body::AcceptProvider(provider) => self.accepted_provider(provider, tenant, names),
             Body::NameHolders(new) => self.recovery_holders(new, tenant),
             Body::ReplaceRoot(new) => self.root_replacement(new, tenant, names),
             Body::RetireRoot(new) => self.root_retirement(new, tenant),

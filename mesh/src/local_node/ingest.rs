@@ -100,7 +100,9 @@ impl LocalNode {
     /// Returns the reason why a statement has no effect, for the client that submitted it.
     fn why_invalid(&self, id: &StatementId) -> String {
         let lone = self.document_store.all().find_map(|document| match document.graph().get(id)?.body() {
-            Some(Body::ProposeRoot(spec)) => lone_provider(spec, &document.tenant()?.nodes),
+            Some(Body::ProposeRoot(spec)) => {
+                document.tenant().and_then(|tenant| lone_provider(spec, &tenant.nodes, &tenant.accepted_providers))
+            }
             Some(_) | None => None,
         });
         let reason = self.document_store.all().find_map(|document| document.doubt(id));

@@ -4,6 +4,8 @@
 //! committees, it is enough that one of them is below its threshold there, because all are needed. Shares on the tenant's
 //! own hardware ([`Placement::own`]) are no provider's. The check uses facts that the tenant signed; they do not include
 //! who shares a building or an employer.
+//!
+//! The only exception is a provider that the admins accepted by name ([`keymesh_wire::body::Body::AcceptProvider`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,10 +21,13 @@ pub struct LoneProvider {
     pub held: Vec<(usize, usize)>,
 }
 
-/// Returns the first provider, by name, that could open a root with these committees alone.
-pub fn lone_provider(spec: &RootSpec, placed: &BTreeMap<NodeId, Placement>) -> Option<LoneProvider> {
-    let providers: BTreeSet<&str> = placed.values().map(|placement| placement.provider.as_str()).collect();
-    providers.into_iter().find_map(|provider| {
+/// Returns the first provider, by name, that could open a root with these committees alone and is not `accepted`.
+pub fn lone_provider(
+    spec: &RootSpec,
+    placed: &BTreeMap<NodeId, Placement>,
+    accepted: &BTreeSet<String>,
+) -> Option<LoneProvider> {
+    restricted_providers(placed, accepted).into_iter().find_map(|provider| {
         let held: Vec<(usize, usize)> = spec
             .committees
             .iter()
@@ -31,6 +36,26 @@ pub fn lone_provider(spec: &RootSpec, placed: &BTreeMap<NodeId, Placement>) -> O
         let alone = held.iter().all(|(held, threshold)| held >= threshold);
         alone.then(|| LoneProvider { provider: provider.to_owned(), held })
     })
+}
+
+/// Returns all providers that could open a root with these committees alone, also accepted ones.
+pub fn providers_that_open_alone<'p>(
+    committees: &[&CommitteeSpec],
+    placed: &'p BTreeMap<NodeId, Placement>,
+) -> Vec<&'p str> {
+    let opens = |provider: &&str| {
+        !committees.is_empty() && committees.iter().all(|committee| is_enough_at(provider, committee, placed))
+    };
+    restricted_providers(placed, &BTreeSet::new()).into_iter().filter(opens).collect()
+}
+
+/// Returns the providers that must not be able to open a root alone.
+pub fn restricted_providers<'p>(
+    placed: &'p BTreeMap<NodeId, Placement>,
+    accepted: &BTreeSet<String>,
+) -> BTreeSet<&'p str> {
+    let providers = placed.values().map(|placement| placement.provider.as_str());
+    providers.filter(|provider| !accepted.contains(*provider)).collect()
 }
 
 /// Returns true if a provider has the threshold of members in a committee.
@@ -61,6 +86,11 @@ mod tests {
     use keymesh_wire::body::CommitteeSpec;
 
     use super::*;
+
+    /// Checks a layout of a tenant that accepted no provider.
+    fn lone_provider(spec: &RootSpec, placed: &BTreeMap<NodeId, Placement>) -> Option<LoneProvider> {
+        super::lone_provider(spec, placed, &BTreeSet::new())
+    }
 
     fn node(number: u8) -> NodeId {
         NodeId::from_bytes([number; 32])
@@ -105,6 +135,16 @@ mod tests {
         assert_eq!(lone_provider(&spec(&[(&[0, 1, 2], 2), (&[3, 4, 5], 2)]), &placed), None);
         assert_eq!(lone_provider(&spec(&[(&[0, 1, 2], 2), (&[2, 3, 4], 2)]), &placed), None);
         assert!(lone_provider(&spec(&[(&[0, 1, 2], 2)]), &placed).is_some());
+    }
+
+    #[test]
+    fn the_acceptance_of_one_provider_does_not_hide_another() {
+        let placed = placed(&["a", "a", "b", "b"]);
+        let lone = |accepted: &[&str]| {
+            let accepted = accepted.iter().map(|name| (*name).to_owned()).collect();
+            super::lone_provider(&spec(&[(&[0, 1, 2, 3], 2)]), &placed, &accepted).map(|lone| lone.provider)
+        };
+        assert_eq!([lone(&["a"]), lone(&["b"]), lone(&["a", "b"])], [Some("b".into()), Some("a".into()), None]);
     }
 
     #[test]

@@ -168,6 +168,9 @@ pub struct TenantState {
     pub admins: BTreeMap<PrincipalId, Admin>,
     /// The nodes that store its document, with the facts about them that the tenant trusts.
     pub nodes: BTreeMap<NodeId, Placement>,
+    /// The providers that may open its roots alone, because more than half of the admins accepted that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub accepted_providers: BTreeSet<String>,
     pub roots: OrdMap<RootId, Root>,
     pub namespaces: OrdMap<NamespaceId, Namespace>,
     pub keyrings: OrdMap<KeyringId, Keyring>,

@@ -291,6 +291,10 @@ pub enum Body {
     /// Stores or removes the copy of a volume's header. A node signs it for an agent.
     #[n(89)]
     CopyHeader(#[n(0)] SignedHeaderChange),
+    /// Proposes to accept that the provider with this name could open the tenant's roots alone. Takes effect when more than
+    /// half of the admins have endorsed it, and never ends, because the provider may keep what it has read.
+    #[n(90)]
+    AcceptProvider(#[n(0)] String),
 }
 
 /// A person who signs statements.

@@ -108,6 +108,7 @@ impl Body {
             Self::SetAttributes(new)  => ("set-attributes",       3, Single,   AtOnce,    Free,    Key(new.key)),
             Self::WaiveDenials(_)     => ("waive-denials",        4, Majority, WhenFinal, Pivotal, Description),
             Self::CopyHeader(signed)  => ("copy-header",          4, Single,   AtOnce,    Free,    Header(&signed.change)),
+            Self::AcceptProvider(_)   => ("accept-provider",      4, Majority, WhenFinal, Pivotal, Root),
 
             Self::AdoptLevel(_)       => ("adopt-level",          4, Majority, WhenFinal, Pivotal, Rules),
         };
@@ -214,6 +215,7 @@ impl Body {
             Self::SetAttributes(new)   => (suspended, stays, no,  in_keyring(KeyMaker, new.keyring), Always),
             Self::WaiveDenials(_)      => (suspended, ends,  no,  Admin, Always),
             Self::CopyHeader(_)        => (never,     stays, no,  Node, Always),
+            Self::AcceptProvider(_)    => (suspended, ends,  yes, TenantAdmin, Always),
 
             Self::AdoptLevel(_)        => (suspended, ends,  no,  Admin, Always),
         };
@@ -448,6 +450,7 @@ impl Body {
             | Self::VerifyBackup(_)
             | Self::AddClient(_)
             | Self::RevokeClient(_)
+            | Self::AcceptProvider(_)
             | Self::AdoptLevel(_) => References::default(),
         }
     }

@@ -88,6 +88,7 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
     differ(found, "histories", &facts.histories, &histories.collect());
     let headers = state.header_copies.iter().map(|(of, stored)| (*of, (stored.change.time, stored.change.ciphertext)));
     differ(found, "copies of headers", &facts.headers, &headers.collect());
+    differ(found, "accepted providers", &facts.accepted_providers, &state.accepted_providers);
     differ(found, "quotas", &facts.quotas, &state.quotas);
     differ(found, "halts", &facts.halts, &state.halts.iter().map(|(scope, known)| (*scope, halt(known))).collect());
     differ(found, "maximum ages", &facts.max_ages, &state.max_ages);

@@ -142,6 +142,8 @@ pub struct Facts {
     pub members: BTreeSet<NodeId>,
     /// The nodes on which a tenant is placed.
     pub nodes: BTreeMap<NodeId, Placement>,
+    /// The providers that may open a root alone.
+    pub accepted_providers: BTreeSet<String>,
     /// Roles with their holders, scopes and names, and who answers for the holder of a delegated role.
     pub grants: BTreeSet<(PrincipalId, Role, Scope, String, Option<PrincipalId>)>,
     /// Effective policies. A scope can have several after a partition.
@@ -211,6 +213,7 @@ impl Facts {
         (facts.blocks, facts.is_at_level_3) = (rights.blocks(), rights.is_at_level_3());
         facts.voters = rights.voters();
         facts.members = read.members();
+        facts.accepted_providers = read.accepted_providers();
         facts.waiting = read.waiting();
         (facts.lost, facts.endorsements) = (rights.lost(), rights.endorsements());
         facts.fields = read.fields();
@@ -665,6 +668,14 @@ impl Reading<'_, '_> {
             }
         }
         gateways
+    }
+
+    fn accepted_providers(&self) -> BTreeSet<String> {
+        let provider = |place| match self.log.body(place) {
+            Some(Body::AcceptProvider(provider)) => Some(provider.clone()),
+            _ => None,
+        };
+        self.counting("accept-provider").into_iter().filter_map(provider).collect()
     }
 
     fn evidence(&self) -> BTreeSet<BlobHash> {

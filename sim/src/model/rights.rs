@@ -57,6 +57,7 @@ fn needs(body: &Body) -> Needs {
         | Body::ReplaceRoot(_)
         | Body::RetireRoot(_)
         | Body::WaiveDenials(_)
+        | Body::AcceptProvider(_)
         | Body::AdoptLevel(_) => Needs::Majority,
         Body::AdmitNode(_)
         | Body::RemoveNode(_)

@@ -246,14 +246,20 @@ impl Run {
     }
 
     /// Proposes a committee of nodes of a single provider, which could open the root alone unless another committee is
-    /// out of its reach. Sometimes adds a node that is not placed.
+    /// out of its reach. Sometimes adds a node that is not placed, or proposes to accept the provider instead.
     fn reshare_unsoundly(&mut self, tenant: usize, node: usize, sharing: EpochRef) {
         let Some(state) = self.state(node, tenant) else { return };
         let mut by_provider: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
         for (id, placement) in &state.nodes {
             by_provider.entry(placement.provider.as_str()).or_default().push(*id);
         }
-        let together = by_provider.into_values().max_by_key(Vec::len).unwrap_or_default();
+        let (provider, together) = by_provider.into_iter().max_by_key(|(_, nodes)| nodes.len()).unwrap_or_default();
+        let acceptance = Body::AcceptProvider(provider.to_owned());
+        let can_accept = state.is_in_use(&acceptance) && !together.is_empty() && state.accepted_providers.is_empty();
+        if can_accept && draw::chance(&mut self.world.rng, 300) {
+            self.say(tenant, node, &acceptance, Vec::new(), FollowUp::Nothing);
+            return;
+        }
         let bad = |id: &NodeId| self.world.index_of(id).is_none_or(|place| self.is_bad(place));
         let mut members: Vec<NodeId> = together.into_iter().filter(|id| !bad(id)).take(MEMBERS).collect();
         let stranger = draw::chance(&mut self.world.rng, 300);
@@ -451,8 +457,8 @@ impl Run {
     }
 }
 
-/// I1: returns true if, with a new committee, every provider stays below the threshold of at least one required
-/// committee, whichever members were proposed for the others.
+/// I1: returns true if, with a new committee, every provider that the admins did not accept stays below the threshold of at
+/// least one required committee, whichever members were proposed for the others.
 fn is_sound(state: &TenantState, sharing: EpochRef, spec: &CommitteeSpec) -> bool {
     let Some(root) = state.roots.get(&sharing.root) else { return false };
     let placed = spec.members.iter().all(|member| state.nodes.contains_key(member));
@@ -462,7 +468,7 @@ fn is_sound(state: &TenantState, sharing: EpochRef, spec: &CommitteeSpec) -> boo
     };
     let providers: BTreeSet<&str> = state.nodes.values().map(|at| at.provider.as_str()).collect();
     placed
-        && providers.into_iter().all(|provider| {
+        && providers.into_iter().filter(|provider| !state.accepted_providers.contains(*provider)).all(|provider| {
             (0u8..).zip(&root.committees).any(|(number, part)| match number == sharing.committee {
                 true => !opens(spec, provider),
                 false => !part.specs.iter().any(|spec| opens(spec, provider)),

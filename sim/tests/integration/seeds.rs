@@ -74,6 +74,7 @@ fn the_mesh_recovers_from_random_scenarios() {
         "Restore",
         "Resubmitted",
         "WaiveDenials",
+        "AcceptProvider",
         "Withdraw",
         "NameHolders",
         "DealToHolders",

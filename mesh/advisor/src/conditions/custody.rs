@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::layout::providers_that_open_alone;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_wire::ids::{NodeId, RootId};
 use keymesh_wire::printable::count;
 
 use super::Surroundings;
+use super::tenant::some_of;
 
 /// A committee of a root in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +112,21 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
     };
     let (safe, members, threshold) = roots(state).find_map(of_root)?;
     Some(describe(state, around, safe, members, threshold))
+}
+
+/// A provider has enough shares to open a root alone. Without the admins' acceptance, that happens only if they place a
+/// custodian again with other facts.
+pub(super) fn one_provider(state: &TenantState, _: &Surroundings) -> Option<String> {
+    let of_root = |root: &Root| {
+        let committees: Vec<_> = root.committees.iter().map(|committee| &committee.spec).collect();
+        providers_that_open_alone(&committees, &state.nodes)
+    };
+    let providers: BTreeSet<&str> = state.live_roots().flat_map(of_root).collect();
+    let describe = |provider: &str| match state.accepted_providers.contains(provider) {
+        true => format!("{provider}, which the admins accepted"),
+        false => format!("{provider}, which the admins did not accept"),
+    };
+    some_of(providers.into_iter().map(describe).collect())
 }
 
 /// Describes how many custodians can contribute, and names the nodes that do not answer.

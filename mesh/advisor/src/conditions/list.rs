@@ -283,6 +283,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("full-quota", Info, Check::Keys(keys::full_quotas))
         .says("nine tenths of a quota are used")
         .remedy("raise it with `keymesh namespace quota PATH 100000 --tenant TENANT`, or destroy old keys"),
+    Condition::new("one-provider", Info, Check::Tenant(custody::one_provider))
+        .says("one provider has enough shares of the root key to open it alone")
+        .remedy("add nodes elsewhere, then move the keys: `keymesh root replace --to \"2 of NODE NODE NODE\" --tenant TENANT`"),
     Condition::new("one-zone", Info, Check::Tenant(tenant::one_zone))
         .says("the failure of a single zone stops key releases")
         .remedy("add custodians in other zones: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant TENANT`"),

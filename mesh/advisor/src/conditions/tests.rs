@@ -91,6 +91,18 @@ fn a_root_without_recovery_holders_is_reported() {
 }
 
 #[test]
+fn a_provider_that_could_open_a_root_is_named() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let details = |tenant: &TenantState| custody::one_provider(tenant, &reaching(&NODES, NOW));
+    tenant.accepted_providers.insert("aws".into());
+    assert_eq!(details(&tenant), None, "two shares of three");
+    tenant.nodes.get_mut(&who("n5")).expect("placed").provider = "aws".into();
+    let accepted = details(&tenant).expect("three shares");
+    tenant.accepted_providers.clear();
+    assert!(accepted.contains("aws") && details(&tenant).is_some_and(|other| other != accepted));
+}
+
+#[test]
 fn custodians_without_a_share_do_not_count() {
     let tenant = state(&TestTenant::new().tenant);
     let root = tenant.live_root().expect("a root").id;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::Zone;
 
 /// The maximum number of zones in a plan.
-const MAX_ZONES: usize = 12;
+pub(super) const MAX_ZONES: usize = 12;
 /// The maximum length of a provider's name, because the names of its nodes begin with it.
 const MAX_PROVIDER_BYTES: usize = 40;
 /// The maximum length of a domain, so that nodes' names fit in front of it.
@@ -145,6 +145,11 @@ impl Answers {
         Ok(())
     }
 
+    /// Returns true if at least one zone is named.
+    pub fn has_zones(&self) -> bool {
+        !(self.clouds.is_empty() && self.own.is_empty() && self.service_provider.is_empty())
+    }
+
     /// Checks each zone, and that every provider belongs to one question.
     fn check_zones(&self) -> Result<(), AnswerError> {
         let mut zones: BTreeSet<&str> = BTreeSet::new();
@@ -155,6 +160,10 @@ impl Answers {
             let wrong = |problem| Err(AnswerError { field, problem });
             for zone in named {
                 let Some(provider) = provider_of(zone) else {
+                    let small = zone.to_lowercase();
+                    if provider_of(&small).is_some() {
+                        return wrong(format!("`{zone}` has capitals; write `{small}`"));
+                    }
                     let start: String = zone.chars().take(80).collect();
                     let example = if field == "own" { "bank/hall-1" } else { "aws/eu-west-1a" };
                     return wrong(format!("`{start}` is no zone; write `provider/zone`, such as `{example}`"));
@@ -170,28 +179,26 @@ impl Answers {
             if zones.len() > MAX_ZONES {
                 return wrong(format!("a plan has at most {MAX_ZONES} zones; add others later"));
             }
-            if zones.is_empty() && field == "own" {
-                return wrong("name at least one zone, in `clouds` or here".to_owned());
+            if !self.has_zones() && field == "service_provider" {
+                return wrong("name at least one zone: of a cloud, of your own or of a service provider".to_owned());
             }
         }
         Ok(())
     }
 
-    /// Checks that no cloud would own all nodes, and that there is one service provider at most.
+    /// Checks that there is one service provider at most.
     fn check_owners(&self) -> Result<(), AnswerError> {
-        let providers = |zones: &[String]| -> BTreeSet<String> {
-            zones.iter().filter_map(|zone| provider_of(zone)).map(str::to_owned).collect()
-        };
-        let (clouds, services) = (providers(&self.clouds), providers(&self.service_provider));
-        let problem = match clouds.first() {
-            _ if services.len() > 1 => "name the zones of one service provider only".to_owned(),
-            Some(cloud) if clouds.len() == 1 && self.own.is_empty() && services.is_empty() => format!(
-                "{cloud} could open every key alone; add a zone of another cloud to `clouds`, a hall of your own data centre \
-                 to `own`, or a service provider here"
-            ),
-            _ => return Ok(()),
-        };
-        Err(AnswerError { field: "service_provider", problem })
+        if providers_of(&self.service_provider).len() > 1 {
+            let problem = "name the zones of one service provider only".to_owned();
+            return Err(AnswerError { field: "service_provider", problem });
+        }
+        Ok(())
+    }
+
+    /// Returns the provider that would have all nodes, unless the tenant has hardware of its own.
+    pub(super) fn only_provider(&self) -> Option<&str> {
+        let providers = &providers_of(&self.clouds) | &providers_of(&self.service_provider);
+        providers.first().copied().filter(|_| providers.len() == 1 && self.own.is_empty())
     }
 
     /// Returns the zones of each committee. A service provider and its customer each have their own.
@@ -201,6 +208,8 @@ impl Answers {
                 name: name.clone(),
                 provider: provider_of(name).unwrap_or_default().to_owned(),
                 own,
+                is_accepted: self.only_provider().is_some(),
+                nodes: None,
             };
             named.iter().map(zone).collect()
         };
@@ -208,6 +217,10 @@ impl Answers {
         let service_provider = zones(&self.service_provider, false);
         [service_provider, customer].into_iter().filter(|zones| !zones.is_empty()).collect()
     }
+}
+
+fn providers_of(zones: &[String]) -> BTreeSet<&str> {
+    zones.iter().filter_map(|zone| provider_of(zone)).collect()
 }
 
 /// Returns the provider in a zone that is written as `provider/zone`, or `None` for another text.
@@ -251,6 +264,7 @@ mod tests {
             (refusal(|answers| answers.domain = "keymesh example".into()), "`domain`: write a domain"),
             (refusal(|answers| answers.clouds.push("aws".into())), "`clouds`: `aws` is no zone; write `provider/zone`"),
             (refusal(|answers| answers.clouds.push("aws/a".into())), "`clouds`: aws/a is named twice"),
+            (refusal(|answers| answers.clouds.push("AWS/b".into())), "`clouds`: `AWS/b` has capitals; write `aws/b`"),
             (refusal(|answers| answers.own.push("aws/b".into())), "`own`: aws is also in `clouds`"),
             (refusal(|answers| answers.keys = 0), "`keys`: write a number from 1 to 10000000"),
             (refusal(|answers| answers.approvals = 4), "`approvals`: write a number from 1 to 3"),
@@ -260,14 +274,12 @@ mod tests {
     }
 
     #[test]
-    fn one_cloud_alone_is_refused() {
+    fn only_a_provider_with_all_nodes_has_to_be_accepted() {
         let alone = Answers { clouds: zones(&["aws/a", "aws/b", "aws/c"]), ..Answers::default() };
-        let error = alone.check().expect_err("refused");
-        assert!(error.field == "service_provider" && error.problem.contains("aws"), "{error}");
+        assert_eq!((alone.check(), alone.only_provider()), (Ok(()), Some("aws")));
         let hosted = Answers { service_provider: zones(&["hoster/a"]), ..alone.clone() };
-        assert_eq!(hosted.check(), Ok(()));
-        let error = Answers { clouds: Vec::new(), ..hosted }.check().expect_err("refused");
-        assert_eq!(error.field, "own", "the customer needs nodes, too");
-        assert_eq!(Answers { own: zones(&["bank/hall-1"]), ..alone }.check(), Ok(()));
+        assert_eq!(hosted.only_provider(), None);
+        assert_eq!(Answers { clouds: Vec::new(), ..hosted }.only_provider(), Some("hoster"));
+        assert_eq!(Answers { own: zones(&["bank/hall-1"]), ..alone }.only_provider(), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses the custodians of a committee: the fewest with which key releases and changes survive the wanted failures.
 //!
 //! The custodians at one provider are distributed evenly over its zones, which is best for every wish. So the search only
-//! has to try how many there are at each provider, and which threshold they have. Providers with equally many zones are
+//! has to try how many there are at each provider, and which threshold they have. Providers with equal zones are
 //! interchangeable, and the first of them gets at least as many custodians as the next.
 
 use std::cmp::Reverse;
@@ -22,6 +22,10 @@ pub(super) struct Zone {
     pub provider: String,
     /// True if the hardware belongs to the tenant.
     pub own: bool,
+    /// True if the admins accept that the provider could open the root alone.
+    pub is_accepted: bool,
+    /// The number of nodes there, if they exist already.
+    pub nodes: Option<usize>,
 }
 
 /// What a committee can open: the root, or only together with other committees.
@@ -44,8 +48,26 @@ pub(super) struct Choice {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Provider<'z> {
     name: &'z str,
-    zones: usize,
+    /// The maximum number of custodians in each zone.
+    zones: Vec<usize>,
     own: bool,
+    is_accepted: bool,
+}
+
+impl Provider<'_> {
+    /// Distributes custodians over the zones, as evenly as their nodes permit.
+    fn spread(&self, share: usize) -> Vec<usize> {
+        let mut held = vec![0; self.zones.len()];
+        let rounds = (0..share).flat_map(|round| (0..self.zones.len()).filter(move |zone| round < self.zones[*zone]));
+        rounds.take(share).for_each(|zone| held[zone] += 1);
+        held
+    }
+
+    /// Returns the number of custodians in its fullest zone.
+    fn most_in_a_zone(&self, share: usize) -> usize {
+        let is_enough = |most: &usize| self.zones.iter().map(|nodes| nodes.min(most)).sum::<usize>() >= share;
+        (0..share).find(is_enough).unwrap_or(share)
+    }
 }
 
 /// A possible committee.
@@ -78,10 +100,14 @@ pub(super) fn quorum(members: usize, threshold: u8, faults: u32) -> Quorum {
 
 fn providers_of(zones: &[Zone]) -> Vec<Provider<'_>> {
     let mut providers: Vec<Provider<'_>> = Vec::new();
-    for zone in zones {
-        match providers.iter_mut().find(|provider| provider.name == zone.provider) {
-            Some(provider) => provider.zones += 1,
-            None => providers.push(Provider { name: &zone.provider, zones: 1, own: zone.own }),
+    for Zone { provider: name, own, is_accepted, nodes, .. } in zones {
+        let nodes = nodes.unwrap_or(usize::MAX).min(MAX_CUSTODIANS.into());
+        match providers.iter_mut().find(|provider| provider.name == name) {
+            Some(provider) => {
+                provider.zones.push(nodes);
+                provider.own &= own;
+            }
+            None => providers.push(Provider { name, zones: vec![nodes], own: *own, is_accepted: *is_accepted }),
         }
     }
     providers
@@ -91,12 +117,14 @@ fn providers_of(zones: &[Zone]) -> Vec<Provider<'_>> {
 fn distributions(count: usize, providers: &[Provider<'_>]) -> Vec<Vec<usize>> {
     let mut all: Vec<Vec<usize>> = vec![Vec::new()];
     for (place, provider) in providers.iter().enumerate() {
-        let is_like = |other: &Provider<'_>| (other.zones, other.own) == (provider.zones, provider.own);
+        let is_like = |other: &Provider<'_>| {
+            (&other.zones, other.own, other.is_accepted) == (&provider.zones, provider.own, provider.is_accepted)
+        };
         let like = providers[..place].iter().rposition(is_like);
         let mut extended = Vec::new();
         for shares in all {
             let left = count - shares.iter().sum::<usize>();
-            let most = like.map_or(left, |like| left.min(shares[like]));
+            let most = like.map_or(left, |like| left.min(shares[like])).min(provider.zones.iter().sum());
             extended.extend((0..=most).map(|share| [shares.as_slice(), &[share]].concat()));
         }
         all = extended;
@@ -111,7 +139,7 @@ impl Candidate<'_> {
         let shares = self.providers.iter().zip(self.shares);
         let lost = shares.map(|(provider, share)| match with {
             FailureDomain::Node => (*share).min(1),
-            FailureDomain::Zone => share.div_ceil(provider.zones),
+            FailureDomain::Zone => provider.most_in_a_zone(*share),
             FailureDomain::Provider => *share,
         });
         lost.max().unwrap_or_default()
@@ -122,7 +150,9 @@ impl Candidate<'_> {
     }
 
     fn fulfils(&self, power: Power, answers: &Answers) -> bool {
-        let opens_alone = |(provider, share): (&Provider<'_>, &usize)| !provider.own && *share >= self.quorum.to_open();
+        let opens_alone = |(provider, share): (&Provider<'_>, &usize)| {
+            !provider.own && !provider.is_accepted && *share >= self.quorum.to_open()
+        };
         let changes = [Operation::Enrolment, Operation::RightsChange, Operation::ShareChange, Operation::Revocation];
         (power == Power::WithOthers || !self.providers.iter().zip(self.shares).any(opens_alone))
             && self.survives(Operation::BlindRelease, answers.releases_survive)
@@ -145,15 +175,9 @@ impl Candidate<'_> {
 
     /// Distributes the custodians at each provider over its zones.
     fn choice(&self, zones: &[Zone]) -> Choice {
-        let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
-        let custodians = zones.iter().map(|zone| {
-            let place = seen.entry(&zone.provider).or_default();
-            let at = self.providers.iter().zip(self.shares).find(|(provider, _)| provider.name == zone.provider);
-            let share =
-                at.map_or(0, |(provider, share)| share / provider.zones + usize::from(*place < share % provider.zones));
-            *place += 1;
-            share
-        });
+        let spread = self.providers.iter().zip(self.shares).map(|(at, share)| (at.name, at.spread(*share).into_iter()));
+        let mut spread: BTreeMap<&str, _> = spread.collect();
+        let custodians = zones.iter().map(|zone| spread.get_mut(&*zone.provider).and_then(Iterator::next).unwrap_or(0));
         let threshold = u8::try_from(self.quorum.to_open()).expect("at most MAX_CUSTODIANS");
         Choice { custodians: custodians.collect(), threshold }
     }

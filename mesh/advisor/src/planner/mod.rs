@@ -1,12 +1,13 @@
 //! Plans a mesh: its nodes, committees and thresholds, from what its operators want.
 //!
 //! [`Plan::of`] returns the smallest mesh that fulfils the [`Answers`], or the nearest wishes that are possible. All numbers
-//! follow from the rules that nodes apply to a real mesh: no provider may open the root alone ([`keymesh_mesh::state::layout`]),
-//! and each [`Operation`] needs its quorum. Equal answers always give the same plan.
+//! follow from the rules that nodes apply to a real mesh: no provider may open the root alone ([`keymesh_mesh::state::layout`])
+//! unless it is the only one, and each [`Operation`] needs its quorum. Equal answers always give the same plan.
 //!
 //! The commands that build the mesh are in the command line, and `keymesh-testnet up --plan` starts it.
 
 mod answers;
+mod existing;
 mod failures;
 mod layout;
 mod requirements;
@@ -23,6 +24,7 @@ use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
 pub use answers::{AnswerError, Answers, FailureDomain, Hardware};
+pub use existing::committee_among;
 pub use failures::{BreakingPoint, Failure, Operation, Tolerance};
 use layout::{Choice, Power, Zone};
 pub use requirements::{Distance, NodeSize, RoundTrip};
@@ -35,6 +37,9 @@ pub struct Plan {
     pub nodes: Vec<PlannedNode>,
     /// The committees of the root. All of them are needed to open it.
     pub committees: Vec<PlannedCommittee>,
+    /// The provider that has all nodes, so that the admins have to accept that it could open the root alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_provider: Option<String>,
 }
 
 /// A node to start.
@@ -92,13 +97,15 @@ impl Plan {
     fn fulfil(answers: &Answers) -> Option<Self> {
         let committees = answers.committees();
         let power = if committees.len() == 1 { Power::Alone } else { Power::WithOthers };
-        let mut plan = Self { answers: answers.clone(), nodes: Vec::new(), committees: Vec::new() };
+        let accepted_provider = answers.only_provider().map(str::to_owned);
+        let mut plan = Self { answers: answers.clone(), nodes: Vec::new(), committees: Vec::new(), accepted_provider };
         for zones in committees {
             let choice = layout::choose(&zones, power, answers)?;
             plan.add_committee(&zones, &choice);
         }
         let (root, placed) = plan.root();
-        assert!(lone_provider(&root, &placed).is_none(), "nodes would refuse this plan: {plan:?}");
+        let accepted = plan.accepted_provider.iter().cloned().collect();
+        assert!(lone_provider(&root, &placed, &accepted).is_none(), "nodes would refuse this plan: {plan:?}");
         Some(plan)
     }
 
@@ -168,7 +175,13 @@ impl fmt::Display for PlannedCommittee {
 
 impl PlanError {
     fn impossible(answers: &Answers) -> Self {
-        let nearest = nearest(answers);
+        let least = || Answers {
+            releases_survive: FailureDomain::Node,
+            changes_survive: FailureDomain::Node,
+            dishonest_nodes: 0,
+            ..answers.clone()
+        };
+        let nearest = nearest(answers, &[]).unwrap_or_else(least);
         let (field, problem) = if nearest.changes_survive < answers.changes_survive {
             let lost = answers.changes_survive;
             ("changes_survive", format!("in these zones, changes cannot survive the loss of any one {lost}"))
@@ -186,8 +199,19 @@ impl PlanError {
     }
 }
 
-/// Returns the answers with the fewest changes of their wishes that make a plan possible.
-fn nearest(answers: &Answers) -> Answers {
+impl Answers {
+    /// Lowers the suggested answers as far as those in the `given` fields require it. If that does not help, the wishes stay
+    /// as they are.
+    pub fn adapted(mut self, given: &[&str]) -> Self {
+        if !given.contains(&"approvals") {
+            self.approvals = self.approvals.min(self.admins).max(1);
+        }
+        self.check().ok().and_then(|()| nearest(&self, given)).unwrap_or(self)
+    }
+}
+
+/// Returns the answers with the fewest changes of their wishes that make a plan possible. The `fixed` fields do not change.
+fn nearest(answers: &Answers, fixed: &[&str]) -> Option<Answers> {
     let domains = |most: FailureDomain| FailureDomain::ALL.into_iter().rev().filter(move |domain| *domain <= most);
     let steps = |wanted: FailureDomain, other: FailureDomain| wanted as usize - other as usize;
     let mut others = Vec::new();
@@ -197,6 +221,14 @@ fn nearest(answers: &Answers) -> Answers {
                 let releases = steps(answers.releases_survive, releases_survive);
                 let changes = steps(answers.changes_survive, changes_survive);
                 let dishonest = answers.dishonest_nodes - dishonest_nodes;
+                let changed = [
+                    ("releases_survive", releases),
+                    ("changes_survive", changes),
+                    ("dishonest_nodes", dishonest as usize),
+                ];
+                if changed.iter().any(|(field, steps)| *steps > 0 && fixed.contains(field)) {
+                    continue;
+                }
                 let distance = releases + changes + dishonest as usize;
                 let other = Answers { releases_survive, changes_survive, dishonest_nodes, ..answers.clone() };
                 // Of equally distant wishes, prefer to keep those about releases.
@@ -205,15 +237,7 @@ fn nearest(answers: &Answers) -> Answers {
         }
     }
     others.sort_by_key(|(distance, _)| *distance);
-    let least = Answers {
-        releases_survive: FailureDomain::Node,
-        changes_survive: FailureDomain::Node,
-        dishonest_nodes: 0,
-        ..answers.clone()
-    };
-    // The first are the answers themselves.
-    let mut others = others.into_iter().skip(1).map(|(_, other)| other);
-    others.find(|other| Plan::fulfil(other).is_some()).unwrap_or(least)
+    others.into_iter().map(|(_, other)| other).find(|other| Plan::fulfil(other).is_some())
 }
 
 /// Describes the wishes that differ, as lines in a file of answers.

@@ -112,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn plans_fulfil_their_wishes_and_no_provider_opens_the_root(answers in any_answers()) {
+    fn plans_fulfil_their_wishes_and_name_a_provider_that_opens_the_root(answers in any_answers()) {
         let Ok(plan) = Plan::of(&answers) else { return Ok(()) };
         let committees: Vec<Model> = plan.committees.iter().map(|committee| Model::of(&plan, committee)).collect();
         let all = bits(&plan, |_| true);
@@ -130,7 +130,9 @@ proptest! {
                 prop_assert!(works(&committees, operation, all & !lost(node, wish)), "{:?} without {}", operation, node.name);
             }
             let provider = bits(&plan, |other| other.provider == node.provider && !other.own);
-            prop_assert!(!works(&committees, Operation::BlindRelease, provider), "{} opens the root", node.provider);
+            let opens = works(&committees, Operation::BlindRelease, provider);
+            prop_assert_eq!(opens, provider == all, "only a provider with all nodes opens the root: {}", node.provider);
+            prop_assert_eq!(opens, plan.accepted_provider.as_ref() == Some(&node.provider));
         }
         let names: BTreeSet<&String> = plan.nodes.iter().map(|node| &node.name).collect();
         prop_assert_eq!(names.len(), plan.nodes.len());
@@ -232,6 +234,22 @@ fn usual_meshes_have_the_usual_committees() {
     assert_eq!(Plan::of(&own).expect("possible").nodes.len(), 4, "a node without a share serves the cloud");
     let hosted = Answers { clouds: Vec::new(), service_provider: zones("hoster", 3), ..own };
     assert_eq!(planned(&hosted), ["2 of hoster-1 hoster-2 hoster-3, faults 0", "2 of bank-1 bank-2 bank-3, faults 0"]);
+}
+
+#[test]
+fn suggested_answers_lead_every_company_to_a_plan() {
+    for (aws, gcp, own, hoster) in (1..81).map(|code| (code % 3, code / 3 % 3, code / 9 % 3, code / 27)) {
+        let answers = Answers {
+            clouds: [zones("aws", aws), zones("gcp", gcp)].concat(),
+            own: zones("bank", own),
+            service_provider: zones("hoster", hoster),
+            admins: 1,
+            ..Answers::default()
+        };
+        assert!(Plan::of(&answers.clone().adapted(&["admins"])).is_ok(), "{answers:?}");
+    }
+    let two_zones = Answers { clouds: [zones("aws", 1), zones("gcp", 1)].concat(), ..Answers::default() };
+    assert_eq!(two_zones.clone().adapted(&["releases_survive"]), two_zones, "a given wish is not lowered");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use data_encoding::HEXLOWER;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::layout::providers_that_open_alone;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_wire::body::{CommitteeSpec, HolderSet, Reshare, RootReplacement, RootRetirement, RootSpec};
 use keymesh_wire::ids::{NodeId, RootId};
@@ -26,6 +27,7 @@ impl Details {
             })
             .collect();
         self.json.insert("committees".to_owned(), committees.into());
+        self.lone_providers(spec.committees.iter(), tenant);
         if !spec.hardware.is_empty() {
             let each = spec.hardware.iter().map(|term| format!("{} {}", term.name, HEXLOWER.encode(&term.key)));
             self.fact_as("hardware_terms", &spec.hardware, each.collect::<Vec<_>>().join(", "));
@@ -40,6 +42,10 @@ impl Details {
         self.fact("committee", u32::from(sharing.committee) + 1);
         self.change("epoch", now.map(|now| now.epoch), Some(sharing.epoch));
         self.committee(now.map(|now| &now.spec), &change.spec, tenant, names);
+        let committees = (0..).zip(root.into_iter().flat_map(|root| &root.committees));
+        let specs =
+            committees.map(|(place, now): (u8, _)| if place == sharing.committee { &change.spec } else { &now.spec });
+        self.lone_providers(specs, tenant);
         if let Some(recovery) = &change.recovery {
             let set = tenant.recovery_sets.get(&recovery.set);
             let holders = set.map(|set| holder_names(&set.holders)).unwrap_or_default();
@@ -80,6 +86,21 @@ impl Details {
         self.fact("replaced_by", tenant.roots.get(&new.root).and_then(|root| root.replaced_by));
         self.fact("ends_older_versions", new.ends_versions);
         self.fact("older_versions", tenant.usage_of(&new.root).old_versions);
+    }
+
+    pub(super) fn accepted_provider(&mut self, provider: &str, tenant: &TenantState, names: &Names) {
+        self.fact("provider", provider);
+        let there = tenant.nodes.values().filter(|placed| placed.provider == provider && !placed.own);
+        let nodes: Vec<NodeId> = there.map(|placed| placed.node).collect();
+        self.fact_as("its_nodes", &nodes, names.sorted(&nodes).join(", "));
+    }
+
+    /// Names the providers that could open a root with these committees alone, so that no admin overlooks it.
+    fn lone_providers<'s>(&mut self, specs: impl Iterator<Item = &'s CommitteeSpec>, tenant: &TenantState) {
+        let alone = providers_that_open_alone(&specs.collect::<Vec<_>>(), &tenant.nodes);
+        if !alone.is_empty() {
+            self.fact_as("providers_that_open_it_alone", &alone, alone.join(", "));
+        }
     }
 
     /// Adds a committee, and its differences from the present one.

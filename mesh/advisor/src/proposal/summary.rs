@@ -57,6 +57,9 @@ pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String 
             let place = u32::from(sharing.committee) + 1;
             format!("give the custodians in committee {place} of root {} new shares", sharing.root)
         }
+        Body::AcceptProvider(provider) => {
+            format!("accept that provider {} could open roots alone, and decrypt every key under them", exact(provider))
+        }
         Body::NameHolders(new) => {
             let (threshold, names) = (new.threshold, holder_names(new));
             let each = list_words(&names);

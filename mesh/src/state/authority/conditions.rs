@@ -8,7 +8,7 @@ use keymesh_wire::kinds::Condition;
 use keymesh_wire::statement::CheckedStatement;
 
 use super::{Authority, Viewpoint};
-use crate::state::layout::{is_enough_at, lone_provider};
+use crate::state::layout::{is_enough_at, lone_provider, restricted_providers};
 
 impl Authority<'_> {
     pub(super) fn is_met(&self, condition: Condition<'_>, author: &PrincipalId, at: Viewpoint<'_>) -> bool {
@@ -26,7 +26,7 @@ impl Authority<'_> {
             Condition::NewRoot(spec) => {
                 let placed = self.placed(at);
                 spec.committees.iter().flat_map(|c| &c.members).all(|member| placed.contains_key(member))
-                    && lone_provider(spec, &placed).is_none()
+                    && lone_provider(spec, &placed, &self.accepted_providers(at)).is_none()
             }
             Condition::NewCustodians(change) => {
                 let placed = self.placed(at);
@@ -41,6 +41,12 @@ impl Authority<'_> {
             Condition::Replacement(new) => is_root(new.root) && is_root(new.by),
             Condition::ReplacedRoot(root) => self.is_replaced(&root, at),
         }
+    }
+
+    /// Returns the providers that may open the tenant's roots alone.
+    pub(in crate::state) fn accepted_providers(&self, at: Viewpoint<'_>) -> BTreeSet<String> {
+        let accepted = self.index.accept_provider.iter().filter(|(index, _)| self.effective(*index, at));
+        accepted.map(|(_, provider)| provider.clone()).collect()
     }
 
     /// Returns true if `node` is placed, and is a member of a committee that was proposed for a root or a reshare.
@@ -81,10 +87,10 @@ impl Authority<'_> {
         }
     }
 
-    /// Returns true if no provider could open the root alone after a reshare (I1). For the committees that do not
-    /// change, all sets of members count that they ever had, because old shares may still exist.
+    /// Returns true if only accepted providers could open the root alone after a reshare (I1). For the committees that do
+    /// not change, all sets of members count that they ever had, because old shares may still exist.
     fn is_sound(&self, change: &Reshare, placed: &BTreeMap<NodeId, Placement>, at: Viewpoint<'_>) -> bool {
-        let providers: BTreeSet<&str> = placed.values().map(|placement| placement.provider.as_str()).collect();
+        let providers = restricted_providers(placed, &self.accepted_providers(at));
         let root = self.graph.get(&change.sharing.root.into()).and_then(CheckedStatement::body);
         let Some(Body::ProposeRoot(spec)) = root else { return false };
         !providers.into_iter().any(|provider| {

@@ -49,6 +49,7 @@ pub(super) struct Kinds {
     pub(super) reshares: Vec<Index>,
     /// Replacements, by the root that they replace.
     pub(super) replacements: BTreeMap<RootId, Series>,
+    pub(super) accept_provider: Vec<(Index, String)>,
     /// Replacements and retirements of roots.
     pub(super) succession: Vec<Index>,
     pub(super) namespaces: BTreeMap<NamespaceId, (Index, Option<NamespaceId>)>,
@@ -114,6 +115,7 @@ impl Kinds {
                 self.replacements.entry(new.root).or_default().insert(column);
             }
             Some(Body::RetireRoot(_)) => self.succession.push(index),
+            Some(Body::AcceptProvider(provider)) => self.accept_provider.push((index, provider.clone())),
             Some(Body::DeclareLost(nodes)) => self.lost.push((index, nodes.clone())),
             Some(Body::SetEndorsements(_)) => self.endorsements.insert(column),
             Some(Body::AdoptLevel(level)) => self.adopt_level.push((index, *level)),

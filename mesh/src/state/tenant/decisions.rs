@@ -28,6 +28,7 @@ impl TenantState {
             }
             Body::TrustEvidence(root) => self.evidence_roots.contains_key(&BlobHash::of(&root.certificate)),
             Body::ProposeRoot(_) => self.roots.get(&RootId::from(id)).is_some_and(|root| root.live),
+            Body::AcceptProvider(provider) => self.accepted_providers.contains(provider),
             Body::NameHolders(_) => self.recovery_sets.contains_key(&id),
             Body::ReplaceRoot(new) => self.roots.get(&new.root).is_some_and(|root| root.replaced_by == Some(new.by)),
             Body::RetireRoot(new) => self.roots.get(&new.root).is_some_and(|root| root.retired),

@@ -25,7 +25,7 @@ use super::{Denial, Enrolment, Key, TenantState};
 use crate::accusation::{AccusationRejected, VerdictCache};
 use crate::mutant::{self, Mutant};
 use crate::state::admins::admins;
-use crate::state::authority::{Authority, EVERY_DOCUMENT, Rule};
+use crate::state::authority::{Authority, EVERY_DOCUMENT, Rule, Viewpoint};
 use crate::state::backups::last_verified;
 use crate::state::epochs::EpochLog;
 use crate::state::graph::{Graph, Index};
@@ -76,6 +76,7 @@ impl TenantState {
             endorsements,
             admins: BTreeMap::new(),
             nodes: BTreeMap::new(),
+            accepted_providers: BTreeSet::new(),
             roots: OrdMap::new(),
             namespaces: OrdMap::new(),
             keyrings: OrdMap::new(),
@@ -343,6 +344,7 @@ impl TenantState {
         let valid = in_effect(graph, authority, graph.frame());
         self.admins = admins(graph, authority, authority.founders());
         self.nodes = authority.placements();
+        self.accepted_providers = authority.accepted_providers(Viewpoint::End);
         self.lost = authority.lost();
         self.endorsements = u8::try_from(authority.endorsements()).unwrap_or(u8::MAX);
         self.pending = pending(graph, authority);

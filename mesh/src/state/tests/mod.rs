@@ -2,6 +2,7 @@
 //!
 //! Every hand-written case is folded in several orders of delivery and must have the same result in all of them (I3).
 
+mod accepted_providers;
 pub(crate) mod approvals;
 mod attributes;
 mod backups;

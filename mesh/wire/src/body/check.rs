@@ -79,6 +79,7 @@ impl Body {
                 genesis.nodes.iter().try_for_each(|placed| place(&placed.zone, &placed.provider))
             }
             Self::PlaceNode(placed) => place(&placed.zone, &placed.provider),
+            Self::AcceptProvider(provider) => name(provider),
             Self::ProposeRoot(spec) => {
                 if spec.committees.is_empty() || spec.committees.len() > limits::COMMITTEES {
                     return Err(BodyError::List { field: "committees", limit: limits::COMMITTEES });

@@ -88,7 +88,8 @@ pub enum Condition<'b> {
     Holders(StatementId),
     /// The admins named these recovery holders for the root.
     HolderDeal(&'b HolderDeal),
-    /// All custodians of the new root are nodes of the tenant, and no provider could open it alone.
+    /// All custodians of the new root are nodes of the tenant, and no provider could open it alone, unless the admins
+    /// accepted that.
     NewRoot(&'b RootSpec),
     /// The same is true after a change of custodians.
     NewCustodians(&'b Reshare),

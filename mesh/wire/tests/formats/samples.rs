@@ -268,6 +268,7 @@ pub fn bodies() -> Vec<Body> {
     let ciphertext = Some(BlobHash::from_bytes([0x7d; 32]));
     let change = HeaderChange { key: key(), volume: volume.principal(), agent: who(6), time: TIME, ciphertext };
     bodies.push(Body::CopyHeader(SignedHeaderChange::sign(change, &volume)));
+    bodies.push(Body::AcceptProvider("aws".into()));
     bodies
 }
 
@@ -341,6 +342,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::SetAttributes(_)
         | Body::WaiveDenials(_)
         | Body::CopyHeader(_)
+        | Body::AcceptProvider(_)
         | Body::AdoptLevel(_) => true,
         Body::Block(word) => match word.act {
             BlockMessage::Propose { .. }
@@ -367,7 +369,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 85;
+pub const KINDS: usize = 86;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

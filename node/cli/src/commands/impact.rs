@@ -13,6 +13,7 @@ use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
 
 use crate::error::CliError;
+use crate::report::layout::provider_power;
 use crate::session::audit_log::releases;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::env::Env;
@@ -33,6 +34,7 @@ pub const REVOKED: &str = "It gets no more keys, so its volumes do not open afte
 pub fn is_permanent(proposal: &Body) -> bool {
     match proposal {
         Body::SetKeyState(change) => change.state == KeyState::Destroyed,
+        Body::AcceptProvider(_) => true,
         other => permanent_effect(other).is_some(),
     }
 }
@@ -43,6 +45,10 @@ pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<Stri
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => {
             of_key(env, changes, &change.key, change.state)
         }
+        Body::AcceptProvider(provider) => vec![
+            format!("Roots may then have enough shares at {provider} alone. With these, {}", provider_power(provider)),
+            "This cannot be undone.".to_owned(),
+        ],
         other => permanent_effect(other).into_iter().map(str::to_owned).collect(),
     }
 }

@@ -15,7 +15,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{DESTROY_DELAY, Key, Keyring};
 use keymesh_wire::body::{
-    Body, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewKey, NewVersion, WrappedVersion, key_id,
+    Body, CustodyClass, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewKey, NewVersion, WrappedVersion, key_id,
 };
 use keymesh_wire::entries::KeyQuery;
 use keymesh_wire::ids::{KeyId, KeyringId, Nonce, StatementId, VersionId};
@@ -23,6 +23,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
 use crate::commands::impact;
+use crate::commands::keyring::defaults::{self, KeyringOfKey};
 use crate::commands::revocation::lift;
 use crate::error::CliError;
 use crate::report::generations::Members;
@@ -50,7 +51,12 @@ use rotate::Which;
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a key with its first version
-    #[command(after_help = "Example:\n  keymesh key create payments/volumes/web-1 --as ann.key")]
+    #[command(after_help = "\
+Examples:
+  keymesh key create web-1                        # in the keyring default/keys
+  keymesh key create payments/volumes/web-1 --as ann.key
+
+In a tenant without keyrings, the command creates the keyring, of class quorum: no node can read its keys.")]
     Create {
         /// Keyring and name, such as payments/volumes/web-1; the keyring may be given by id: ring_51f0…/web-1
         path: String,
@@ -356,8 +362,19 @@ fn caution(unattested: bool) -> Caution {
 }
 
 fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Result<Output, CliError> {
-    let (ring, name) = names::new_path(path)?;
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
+    let (ring, name) = match defaults::keyring_of_key(env, &mut changes, path)? {
+        (KeyringOfKey::Named(ring), name) => (ring, name),
+        (KeyringOfKey::First { keyring, path: ring }, name) => {
+            let path = format!("{ring}/{name}");
+            let new = add_new(env, &mut changes, (keyring, None), name, material)?;
+            let sent = changes.send(env, NodeSelection::First)?;
+            let class = Some(class_word(&CustodyClass::Quorum));
+            let outcome = created(sent.report(), sent.held.tenant(), (keyring, class), &path, new);
+            return Ok(outcome.line(defaults::first_keyring_note(&ring)).output());
+        }
+    };
+    let (ring, path) = (ring.as_str(), &format!("{ring}/{name}"));
     let keyring = names::keyring(changes.held.tenant(), ring)?;
     changes.held.load_named(keyring, &name)?;
     let same = |key: &Key| key.has_name(keyring, &name);

@@ -1,5 +1,6 @@
 //! `keymesh keyring`: manages groups of keys with one custody class. A keyring never changes its namespace.
 
+pub mod defaults;
 mod rotate;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -34,11 +35,13 @@ pub enum Command {
     /// Create a keyring; its custody class cannot be changed later
     #[command(after_help = "\
 Examples:
+  keymesh keyring create payments/vault
   keymesh keyring create payments/volumes --class leased --lease 60s --as ann.key
-  keymesh keyring create payments/vault --class quorum --as ann.key
 
-leased: any node can create keys during a partition; a lessee releases them alone while its lease lasts.
 quorum: no node ever sees a key; custodians open each version directly to the agent.
+leased: a node releases keys alone while its lease lasts, which is faster and survives a partition, but it can read them.
+
+A name alone is in the namespace `default`. The command creates that one, and a tenant's first namespace, if it is missing.
 
 With several live roots, the new keyring uses the root of the tenant's existing keyrings; --root selects another one.")]
     Create(Create),
@@ -93,7 +96,7 @@ pub struct Create {
     /// Namespace and name, such as payments/volumes
     path: String,
     /// Select the custody class of its keys
-    #[arg(long)]
+    #[arg(long, default_value = "quorum")]
     class: Class,
     /// Set the duration of a lease, for a leased keyring; revocations take at most this long [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
@@ -155,18 +158,20 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
 
 fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
     if create.class == Class::Quorum && create.lease.is_some() {
-        return Err(CliError::usage("--lease is for leased keyrings; keys of a quorum keyring are never leased"));
+        return Err(CliError::usage("--lease is for leased keyrings; keys of a quorum keyring are never leased")
+            .hint("add --class leased, if nodes may read its keys"));
     }
     if create.lease.is_some_and(|lease| !(limits::LEASE_MIN_MS..=limits::LEASE_MAX_MS).contains(&lease.0)) {
         return Err(CliError::new(ErrorKind::Statement, "--lease has to be 1 second to 1 day"));
     }
-    let (path, name) = names::new_path(&create.path)?;
+    let whole = defaults::keyring_path(&create.path);
+    let (path, name) = names::new_path(&whole)?;
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
-    let (namespace, root) = place(env, &mut changes.held, path, create.root.as_deref())?;
+    let (namespace, root) = place_new(env, &mut changes, path, create.root.as_deref())?;
     let tenant = changes.held.tenant();
     let is_chosen = tenant.live_roots().count() > 1;
     let twins = tenant.keyrings.iter().filter(|(_, ring)| ring.namespace == namespace && ring.names.contains(&name));
-    names::ensure_free("keyring", &create.path, twins.map(|(id, _)| id))?;
+    names::ensure_free("keyring", &whole, twins.map(|(id, _)| id))?;
     let nonce = Nonce::from_bytes(keymesh_client::system::random_bytes());
     let id = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
     let class = match create.class {
@@ -184,7 +189,21 @@ fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
         CustodyClass::Leased { lease, .. } => Some(*lease),
         CustodyClass::Quorum => None,
     };
-    Ok(created(sent, id, &create.path, class_word(&class), lease, root, is_chosen).output())
+    Ok(created(sent, id, &whole, class_word(&class), lease, root, is_chosen).output())
+}
+
+/// Like [`place`], and adds the namespace to `changes` if [`defaults`] permit that.
+fn place_new(
+    env: &Env,
+    changes: &mut ChangeSet<PartialTenant>,
+    namespace: &str,
+    root: Option<&str>,
+) -> Result<(NamespaceId, RootId), CliError> {
+    if !defaults::is_created(&changes.held, namespace) {
+        return place(env, &mut changes.held, namespace, root);
+    }
+    let ((), root) = with_root(env, &mut changes.held, root, |_| Ok(()))?;
+    Ok((defaults::add_namespaces(env, changes, namespace)?, root))
 }
 
 /// Returns the namespace and the root of a new keyring. Custodians that could open the root have to agree on it.
@@ -194,9 +213,19 @@ pub fn place(
     namespace: &str,
     root: Option<&str>,
 ) -> Result<(NamespaceId, RootId), CliError> {
+    with_root(env, part, root, |tenant| names::namespace(tenant, namespace))
+}
+
+/// Returns what `find` finds, and the root of a new keyring. Custodians that could open the root have to agree on both.
+fn with_root<T: PartialEq>(
+    env: &Env,
+    part: &mut PartialTenant,
+    root: Option<&str>,
+    find: impl Fn(&TenantState) -> Result<T, CliError>,
+) -> Result<(T, RootId), CliError> {
     let names = principal_names(env, part.tenant());
     let place = |tenant: &TenantState| {
-        let namespace = names::namespace(tenant, namespace)?;
+        let found = find(tenant)?;
         let root = match root {
             Some(root) => root_lookup::by_id(tenant, root, &names)?,
             None => root_lookup::for_new_keyring(tenant, &names)?,
@@ -204,7 +233,7 @@ pub fn place(
         if let Some(next) = root.replaced_by {
             return Err(CliError::usage(format!("root {} was replaced by {next}", root.id)).hint("use that one"));
         }
-        Ok::<_, CliError>((namespace, root.id))
+        Ok::<_, CliError>((found, root.id))
     };
     let found = place(part.tenant())?;
     part.agree_on_root(found.1, |tenant| place(tenant).is_ok_and(|other| other == found))?;

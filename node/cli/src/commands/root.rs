@@ -2,6 +2,7 @@
 //! replacement in [`replace`], and its recovery without custodians in [`holders`], [`drill`] and [`recover`]. [`hardware`]
 //! shows its hardware terms.
 
+mod accept_provider;
 pub mod change;
 pub mod drill;
 pub mod hardware;
@@ -10,6 +11,7 @@ pub mod recover;
 pub mod repair;
 pub mod replace;
 pub mod replace_lost;
+mod suggestion;
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -36,6 +38,7 @@ use crate::report::trust_report::root::CommitteeReport;
 use crate::report::{hardware_terms, trust_report};
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
+use crate::session::confirm::Consent;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_newest_rules;
@@ -52,6 +55,7 @@ pub enum Command {
     /// Propose a root: its custodians, and how many of them open it
     #[command(after_help = "\
 Examples:
+  keymesh root create                  # chooses custodians for the first root, as `keymesh plan` does
   keymesh root create --tenant acme --custodians n1 n2 n3 n4 n5 --threshold 3 --as ann.key
   keymesh root create --committee \"aws: 3 of a1 a2 a3 a4 a5\" --committee \"own: 2 of c1, c2 and c3, faults 0\"
 
@@ -61,7 +65,7 @@ requires all nodes of the committee to be at this provider.
 The smallest layouts that survive the loss of any one node:
   three providers  2 of 3, one node at each; any one provider can be lost
   two providers    3 of 4, two nodes at each; releases need both providers
-  one provider     none: it could open the root alone, which is refused. Run a node elsewhere
+  one provider     2 of 3, once you accept that it could open the root alone: keymesh root accept-provider aws
   own hardware     2 of 3, once you declare it: keymesh tenant place NODE --own
 
 PREVIEW: --hardware bank=bank.pem requires a key in an HSM, too. Without it, nothing under the root opens, so losing the
@@ -69,6 +73,15 @@ key is final. `keymesh node hardware` writes bank.pem. Use this only for tests: 
 
 More than half of the admins have to endorse a root. The custodians then create it together, so no one ever has it.")]
     Create(Create),
+    /// Propose to accept that one provider could open the roots alone, for a company with a single cloud
+    #[command(after_help = "\
+Example:
+  keymesh root accept-provider aws --as ann.key
+
+Nodes refuse a root that one provider could open alone, unless more than half of the admins have accepted this provider by
+name. It could then decrypt every key under such a root, without a record. Single nodes and single admins still cannot.
+`keymesh status` and `keymesh tenant trust-report` name the exception. Do not use --own for a provider's machines.")]
+    AcceptProvider(accept_provider::Acceptance),
     /// Show the status of roots, their custodians and pending changes
     #[command(after_help = "Examples:\n  keymesh root status --tenant acme\n  keymesh root status --wait=2m")]
     Status {
@@ -155,8 +168,8 @@ pub struct Create {
     /// open the root
     #[arg(long = "committee", value_name = "T of NODE ...", conflicts_with_all = ["custodians", "threshold", "faults"])]
     committees: Vec<CommitteeText>,
-    /// Use these nodes as the only committee, in the order of the shares
-    #[arg(long, num_args = 1.., required_unless_present = "committees", requires = "threshold", value_name = "NODE")]
+    /// Use these nodes as the only committee, in the order of the shares [default: chosen from the tenant's nodes]
+    #[arg(long, num_args = 1.., requires = "threshold", value_name = "NODE")]
     custodians: Vec<String>,
     /// Require this many of them to open the root
     #[arg(long, value_name = "T", requires = "custodians")]
@@ -168,6 +181,8 @@ pub struct Create {
     /// Preview: also require the key in an HSM whose public key is in this file; repeatable
     #[arg(long, value_name = "NAME=PUBLIC.pem", value_parser = hardware::term_file)]
     hardware: Vec<TermFile>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl Create {
@@ -187,6 +202,7 @@ impl Create {
 pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     match command {
         Command::Create(create) => propose(env, &create),
+        Command::AcceptProvider(acceptance) => accept_provider::run(env, &acceptance),
         Command::Status { wait } => status(env, wait),
         Command::Refresh(which) => change::refresh(env, &which),
         Command::Reshare(reshare) => change::reshare(env, &reshare),
@@ -206,21 +222,32 @@ fn propose(env: &Env, create: &Create) -> Result<Output, CliError> {
     if !hardware.is_empty() {
         ensure_newest_rules(env, tenant)?;
     }
-    let (specs, committees) = resolved_layout(tenant, &principal_names(env, tenant), &create.texts())?;
+    let (names, mut texts) = (principal_names(env, tenant), create.texts());
+    let is_suggested = texts.is_empty();
+    if is_suggested {
+        texts.push(suggestion::committee(tenant, &names)?);
+    }
+    let (specs, committees) = resolved_layout(tenant, &names, &texts)?;
     let warnings = warnings(&committees);
     let beside = root_lookup::live_roots_note(tenant);
     let opens_with = hardware_terms::opens_with(&committees, &hardware);
     let terms = hardware.iter().map(|term| term.name.clone()).collect();
     let body = Body::ProposeRoot(RootSpec { committees: specs, hardware });
-    let (root, sent) = match equal_root(&changes.held.document, &body) {
-        Some(known) => (known, SentReport::default()),
+    let (root, sent, held) = match equal_root(&changes.held.document, &body) {
+        Some(known) => (known, SentReport::default(), changes.held),
         None => {
+            if is_suggested {
+                suggestion::ensure_first(&changes.held.document, &body)?;
+                create.consent.ask(env, || suggestion::describe(&committees, &warnings))?;
+            }
             let id = changes.add(env, &body)?;
-            (RootId::from(id), changes.send(env, NodeSelection::All)?.report())
+            let sent = changes.send(env, NodeSelection::All)?;
+            (RootId::from(id), sent.report(), sent.held)
         }
     };
     let report = ProposedRoot {
         root,
+        live: held.tenant().roots.get(&root).is_some_and(|root| root.live),
         opens_with,
         committees: trust_report::committees(&committees),
         hardware: terms,
@@ -250,7 +277,7 @@ fn resolved_layout(
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
     if !specs.is_empty() {
-        layout::check(&specs, &committees)?;
+        layout::check(&specs, &committees, &tenant.accepted_providers)?;
     }
     Ok((specs, committees))
 }
@@ -259,6 +286,9 @@ fn resolved_layout(
 #[derive(Debug, Serialize)]
 struct ProposedRoot {
     root: RootId,
+    /// True if the custodians have created it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    live: bool,
     opens_with: String,
     committees: Vec<CommitteeReport>,
     /// The names of the hardware terms, which are a preview.
@@ -276,6 +306,7 @@ impl ProposedRoot {
     fn outcome(&self, sent: SentReport, view: &View) -> ChangeOutcome {
         let what = match sent.statements.is_empty() {
             true => format!("nothing to do: root {}, which {} open, exists already", self.root, self.opens_with),
+            false if self.live => format!("created root {}, which {} open; it is live", self.root, self.opens_with),
             false => format!("proposed root {}, which {} open", self.root, self.opens_with),
         };
         let preview = (!self.hardware.is_empty()).then(|| {
@@ -286,7 +317,9 @@ impl ProposedRoot {
             )
         });
         let paragraphs = self.beside.iter().cloned().chain([layout_text(&self.layout, view)]);
-        let outcome = ChangeOutcome::new(sent, what).facts(self).warnings(&self.warnings).lines(preview);
+        let awaited = (sent.is_effective() && !self.live)
+            .then_some("The root is not live yet; `keymesh root status` shows which custodians are missing");
+        let outcome = ChangeOutcome::new(sent, what).facts(self).lines(awaited).warnings(&self.warnings).lines(preview);
         outcome.lines(paragraphs.map(|text| format!("\n{text}")))
     }
 }
@@ -303,7 +336,9 @@ pub fn warnings(committees: &[Committee]) -> Vec<String> {
     let shared = (!shared.is_empty()).then(|| {
         format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
     });
+    let alone = layout::providers_that_open_alone(committees);
     [
+        (!alone.is_empty()).then(|| format!("{} could open the root alone", list_words(&alone))),
         say(layout::zones_that_stop_opening(committees), "stops every release that needs the custodians"),
         say(layout::zones_that_stop_enrolment(committees), "stops new instances from being bound to their keys"),
         say(layout::zones_that_delay_revocation(committees), "keeps revocations pending"),
@@ -388,6 +423,7 @@ mod tests {
         let layout = vec![committee(&["aws/a", "gcp/a", "azure/a"], 2, 0)];
         let mut report = ProposedRoot {
             root: RootId::from(StatementId::from_bytes([5; 32])),
+            live: false,
             opens_with: layout::phrase(&layout),
             committees: trust_report::committees(&layout),
             hardware: Vec::new(),

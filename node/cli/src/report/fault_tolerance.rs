@@ -18,7 +18,7 @@ pub const SMALLEST: &str = "\
 The smallest layouts that survive the loss of any one node:
   three providers  2 of 3, one node at each; any one provider can be lost
   two providers    3 of 4, two nodes at each; releases need both providers
-  one provider     none: it could open the root alone. Run a node elsewhere, for example on your own hardware
+  one provider     2 of 3, only if the admins accept that it could open the root alone
   own hardware     2 of 3, once you declare it: keymesh tenant place NODE --own";
 
 /// The number of further custodians of a committee that can fail before something stops.

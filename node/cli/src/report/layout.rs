@@ -2,8 +2,8 @@
 //! reports.
 //!
 //! Implements the layout part of I1: a root that one provider could open alone is refused, unless that provider holds
-//! fewer shares than the threshold in another required committee. The tenant's own hardware does not count as a
-//! provider's. All functions are pure and work on a proposed or existing layout.
+//! fewer shares than the threshold in another required committee, or the admins accepted it. The tenant's own hardware does
+//! not count as a provider's. All functions are pure and work on a proposed or existing layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +38,8 @@ pub enum LayoutError {
     TooMany { committees: usize },
     /// One provider could open the root (I1).
     #[error(
-        "provider {provider} would hold {}, so it could open the root alone. {}",
-        held_words(.held), way_out(.held)
+        "provider {provider} would hold {}, so it could open the root alone. {}\n{}",
+        held_words(.held), way_out(.held), how_to_accept(.provider)
     )]
     OneProvider {
         provider: String,
@@ -97,6 +97,19 @@ fn way_out(held: &[ProviderShares]) -> String {
             format!("Choose custodians so that every provider holds {}", most.collect::<Vec<_>>().join(" or "))
         }
     }
+}
+
+/// Says how admins permit that a provider could open a root alone.
+pub fn how_to_accept(provider: &str) -> String {
+    format!("If you trust {provider} with all your keys: keymesh root accept-provider {provider}")
+}
+
+/// Says what a provider can do that has enough shares of a root.
+pub fn provider_power(provider: &str) -> String {
+    format!(
+        "{provider} could read the shares in its nodes' memory, open the root key alone, and decrypt every key under it, of \
+         both classes, without a record in the audit log."
+    )
 }
 
 /// A committee with the known facts about its members.
@@ -196,8 +209,12 @@ impl Committee {
     }
 }
 
-/// Refuses committees with impossible numbers, and layouts that one provider could open alone.
-pub fn check(specs: &[CommitteeSpec], committees: &[Committee]) -> Result<(), LayoutError> {
+/// Refuses committees with impossible numbers, and layouts that one provider could open alone, unless it is `accepted`.
+pub fn check(
+    specs: &[CommitteeSpec],
+    committees: &[Committee],
+    accepted: &BTreeSet<String>,
+) -> Result<(), LayoutError> {
     if specs.len() > limits::COMMITTEES {
         return Err(LayoutError::TooMany { committees: specs.len() });
     }
@@ -212,7 +229,7 @@ pub fn check(specs: &[CommitteeSpec], committees: &[Committee]) -> Result<(), La
             return Err(LayoutError::Twice(twice.name.clone()));
         }
     }
-    match providers_that_open_alone(committees).into_iter().next() {
+    match providers_that_open_alone(committees).into_iter().find(|provider| !accepted.contains(provider)) {
         Some(provider) => {
             let held = committees.iter().map(|committee| ProviderShares {
                 custodians: committee.exposed_to(&provider),
@@ -374,7 +391,7 @@ pub(crate) mod tests {
     }
 
     fn checked(committees: &[Committee]) -> Result<(), LayoutError> {
-        check(&committees.iter().map(spec).collect::<Vec<_>>(), committees)
+        check(&committees.iter().map(spec).collect::<Vec<_>>(), committees, &BTreeSet::new())
     }
 
     const DEMO: [&str; 5] = ["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"];
@@ -494,8 +511,9 @@ pub(crate) mod tests {
                 let specs: Vec<CommitteeSpec> = layout.iter().map(spec).collect();
                 let committees: Vec<Committee> =
                     specs.iter().map(|spec| Committee::of(spec, &placed, ToString::to_string)).collect();
-                let by_nodes = lone_provider(&RootSpec::from(specs.clone()), &placed);
-                let by_us = match check(&specs, &committees) {
+                let accepted = own.iter().map(|_| "b".to_owned()).collect();
+                let by_nodes = lone_provider(&RootSpec::from(specs.clone()), &placed, &accepted);
+                let by_us = match check(&specs, &committees, &accepted) {
                     Err(LayoutError::OneProvider { provider, .. }) => Some(provider),
                     other => other.map(|()| None).expect("sound numbers"),
                 };

@@ -210,7 +210,7 @@ fn refused(document: &Document, tenant: &TenantState, names: &Names) -> Vec<Refu
         if let Some(Body::ProposeRoot(spec)) = statement.body() {
             let committee = |spec| Committee::of(spec, &tenant.nodes, |node| names.name(node));
             let committees: Vec<Committee> = spec.committees.iter().map(committee).collect();
-            let reason = match layout::check(&spec.committees, &committees) {
+            let reason = match layout::check(&spec.committees, &committees, &tenant.accepted_providers) {
                 Err(error) => error.to_string(),
                 Ok(()) => {
                     "its author had no right to propose it, or a custodian was not one of the tenant's nodes".into()

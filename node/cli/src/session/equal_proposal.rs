@@ -80,6 +80,7 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
             tenant.keys.get(&change.key).is_some_and(|key| key.state == change.state)
         }
         (Body::ForgetInstances(Forgetting::After(after)), _, Some(tenant)) => tenant.forget_after == *after,
+        (Body::AcceptProvider(provider), _, Some(tenant)) => tenant.accepted_providers.contains(provider),
         (Body::NameHolders(_), _, Some(tenant)) => tenant.recovery_sets.contains_key(&statement.id()),
         // These name what they change, which happens only once.
         (Body::Lift(_) | Body::ReshareRoot(_), _, Some(_)) => true,

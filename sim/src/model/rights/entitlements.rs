@@ -49,8 +49,19 @@ impl<'s> Rights<'s> {
         }
     }
 
-    /// Returns true if, after a reshare, each provider is below the threshold of one committee, in all epochs from
-    /// which it may have kept shares (I1).
+    /// Returns the providers of the tenant's nodes, except those that the admins accepted.
+    fn distrusted_providers(&self, from: Viewpoint<'s>) -> BTreeSet<String> {
+        let mut providers: BTreeSet<String> = self.placed(from).into_values().map(|at| at.provider).collect();
+        for place in self.log.of_kind("accept-provider").filter(|place| self.passed(from, *place)) {
+            if let Some(Body::AcceptProvider(provider)) = self.log.body(place) {
+                providers.remove(provider);
+            }
+        }
+        providers
+    }
+
+    /// Returns true if, after a reshare, each distrusted provider is below the threshold of one committee, in all epochs
+    /// from which it may have kept shares (I1).
     fn stays_sound(&self, from: Viewpoint<'s>, change: &Reshare) -> bool {
         let placed = self.placed(from);
         let root = self.log.place(&StatementId::from(change.sharing.root));
@@ -59,8 +70,7 @@ impl<'s> Rights<'s> {
         let mut parts: Vec<Vec<&CommitteeSpec>> =
             others.map(|committee| self.sharings(from, &EpochRef { committee, ..change.sharing })).collect();
         parts.push(vec![&change.spec]);
-        let providers: BTreeSet<&str> = placed.values().map(|at| at.provider.as_str()).collect();
-        providers.into_iter().all(|provider| {
+        self.distrusted_providers(from).iter().all(|provider| {
             parts.iter().any(|sharings| {
                 sharings.iter().all(|spec| {
                     let there = |member: &&NodeId| is_held_by(placed.get(*member), provider);
@@ -122,6 +132,7 @@ impl<'s> Rights<'s> {
                 (if tenant { self.is_at_level_3() } else { self.is_at_level_4() }) && self.is_admin(from, &who)
             }
             Body::WaiveDenials(_) => self.is_at_level_4() && self.is_admin(from, &who),
+            Body::AcceptProvider(_) => tenant && self.is_at_level_4() && self.is_admin(from, &who),
             Body::CopyHeader(_) => tenant && self.is_at_level_4() && self.placed(from).contains_key(&who),
             Body::VerifyBackup(_) | Body::Restore(_) => self.is_at_level_3() && self.is_admin(from, &who),
             Body::SetExpiry(expiry) => tenant && self.is_at_level_3() && may_in(&expiry.keyring, Role::KeyMaker),
@@ -180,7 +191,10 @@ impl<'s> Rights<'s> {
             }
             Body::ProposeRoot(spec) => {
                 let is_known = spec.hardware.is_empty() || self.is_at_level_3();
-                tenant && is_known && self.is_admin(from, &who) && is_sound(spec, &self.placed(from))
+                tenant
+                    && is_known
+                    && self.is_admin(from, &who)
+                    && is_sound(spec, &self.placed(from), &self.distrusted_providers(from))
             }
             Body::ReshareRoot(change) => {
                 let placed = self.placed(from);
@@ -277,15 +291,14 @@ fn is_held_by(placed: Option<&Placement>, provider: &str) -> bool {
     placed.is_some_and(|at| !at.own && at.provider == provider)
 }
 
-/// Returns true if all members are placed and each provider is below the threshold of some committee (I1).
-fn is_sound(spec: &RootSpec, placed: &BTreeMap<NodeId, Placement>) -> bool {
+/// Returns true if all members are placed and each of `providers` is below the threshold of some committee (I1).
+fn is_sound(spec: &RootSpec, placed: &BTreeMap<NodeId, Placement>, providers: &BTreeSet<String>) -> bool {
     let members = || spec.committees.iter().flat_map(|committee| &committee.members);
-    let providers: BTreeSet<&str> = placed.values().map(|at| at.provider.as_str()).collect();
-    let kept_out = |name: &str| {
+    let kept_out = |name: &String| {
         spec.committees.iter().any(|committee| {
             let shares = committee.members.iter().filter(|member| is_held_by(placed.get(*member), name)).count();
             shares < usize::from(committee.threshold)
         })
     };
-    members().all(|member| placed.contains_key(member)) && providers.into_iter().all(kept_out)
+    members().all(|member| placed.contains_key(member)) && providers.iter().all(kept_out)
 }

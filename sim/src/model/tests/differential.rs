@@ -343,8 +343,9 @@ impl Writer {
                 Body::SetExpiry(Expiry { keyring, key: (self.pick(2) == 0).then_some(key), until })
             }
             7 | 8 => {
-                let made = match self.pick(4) {
+                let made = match self.pick(5) {
                     0 => Some(self.about_hardware(view)),
+                    4 => Some(Body::AcceptProvider(["aws", "gcp"][self.pick(2)].into())),
                     1 => self.about_recovery(view),
                     _ => self.about_replacement(view),
                 };

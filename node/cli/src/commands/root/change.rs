@@ -90,7 +90,7 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
     specs[usize::from(sharing.committee)] = spec.clone();
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
-    layout::check(&specs, &committees)?;
+    layout::check(&specs, &committees, &tenant.accepted_providers)?;
     let warnings = crate::commands::root::warnings(&committees);
     let phrase = committees[usize::from(sharing.committee)].phrase();
     let committee = &root.committees[usize::from(sharing.committee)];

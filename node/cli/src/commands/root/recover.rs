@@ -184,7 +184,7 @@ fn proposals(
     }
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
-    layout::check(&specs, &committees)?;
+    layout::check(&specs, &committees, &tenant.accepted_providers)?;
     Ok((proposals, warnings(&committees)))
 }
 

@@ -3,6 +3,7 @@
 //! Shows the current state of I1 and I6. The report counts shares and signatures. It cannot know who shares a building,
 //! an employer or a password, and says so.
 
+pub mod accepted_providers;
 pub mod epochs;
 pub mod keyrings;
 pub mod layout;
@@ -25,6 +26,7 @@ use crate::text::names::Names;
 use crate::text::output::{count, indent, list_words, printable};
 use crate::text::table::Table;
 use crate::text::view::View;
+use accepted_providers::AcceptedProvider;
 use keyrings::KeyringReaders;
 use layout::providers_together;
 use own_hardware::OwnNode;
@@ -50,6 +52,9 @@ pub struct TrustReport {
     /// The nodes whose hardware belongs to the tenant itself, according to its admins.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_hardware: Vec<OwnNode>,
+    /// The providers that may open a root alone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted_providers: Vec<AcceptedProvider>,
     pub roots: Vec<RootTrust>,
     pub keyrings: Vec<KeyringReaders>,
     /// Active emergency stops of key releases.
@@ -67,6 +72,7 @@ impl TrustReport {
             endorsements: tenant.endorsements,
             people: People::of(tenant, names),
             own_hardware: own_hardware::own_nodes(document, tenant, names),
+            accepted_providers: AcceptedProvider::all(document, tenant, names),
             // An erased root cannot be opened.
             roots: (tenant.roots.values().filter(|root| root.live || !root.retired))
                 .map(|root| RootTrust::of(document, root, tenant, names, now))
@@ -88,6 +94,7 @@ impl TrustReport {
         let mut sections = vec![format!("Tenant {} ({})\n\n{}", self.name, self.tenant, indent(&self.people.text()))];
         sections.extend(self.halts.iter().map(|halt| format!("WARNING: {}", halt.describe())));
         sections.extend(self.own_words());
+        sections.extend(self.exceptions());
         for root in &self.roots {
             let state = root.decisions.state(root.live, "not live yet: nothing can be sealed to it");
             sections.push(format!("Root {} ({state})\n\n{}", root.root, indent(&root.text(view))));
@@ -98,6 +105,15 @@ impl TrustReport {
         sections.push(keyrings::describe(&self.keyrings));
         sections.push(LIMITS.to_owned());
         sections.join("\n\n")
+    }
+
+    /// Names the accepted providers, and what they could do.
+    fn exceptions(&self) -> impl Iterator<Item = String> {
+        self.accepted_providers.iter().map(|accepted| {
+            let opens =
+                |root: &RootTrust| root.providers_that_open_alone_with_older_shares.contains(&accepted.provider);
+            accepted.describe(self.roots.iter().any(opens))
+        })
     }
 
     /// Names the nodes on the tenant's own hardware, and who confirmed that.
@@ -130,6 +146,7 @@ impl TrustReport {
         lines.extend(full.lines().map(str::trim_start).filter(|line| line.starts_with("WARNING")).map(printable));
         lines.extend(self.roots.iter().flat_map(|root| root.accused.iter().flatten().map(Accused::describe)));
         lines.extend(self.own_words());
+        lines.extend(self.exceptions());
         let ids = view.ids(self.roots.iter().map(|root| root.root));
         for root in &self.roots {
             let state = root.decisions.describe(root.live).or_else(|| (!root.live).then(|| "not live yet".to_owned()));
@@ -199,6 +216,7 @@ mod tests {
             endorsements: 2,
             people: People::new(words(&["ann", "bob", "cal"]), Vec::new(), 2),
             own_hardware: Vec::new(),
+            accepted_providers: Vec::new(),
             roots: vec![RootTrust::new(
                 root,
                 vec![committee(&PLACES, 3, 1)],

@@ -1,0 +1,97 @@
+//! Defaults with which a tenant's first key needs no namespace and no keyring.
+//!
+//! The default class is `quorum`. A class is permanent: keys that nodes could read once have to be replaced, while a keyring
+//! that is too slow only needs a successor. Missing parts of a path are created only while the tenant has nothing that the
+//! user could have mistyped.
+
+use keymesh_mesh::state::tenant::Lookup;
+use keymesh_wire::body::{Body, CustodyClass, NewKeyring, NewNamespace, keyring_id};
+use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce};
+
+use crate::error::{CliError, ErrorKind};
+use crate::session::change_set::ChangeSet;
+use crate::session::env::Env;
+use crate::session::names;
+use crate::session::partial_tenant::PartialTenant;
+
+/// The namespace of keyrings whose path names none.
+pub const NAMESPACE: &str = "default";
+/// The keyring of keys whose path names none.
+const KEYRING: &str = "default/keys";
+
+/// The keyring of a new key.
+#[derive(Debug)]
+pub enum KeyringOfKey {
+    /// A keyring that should exist, as the user named it.
+    Named(String),
+    /// The tenant's first keyring, which the change set creates.
+    First { keyring: KeyringId, path: String },
+}
+
+/// Returns the keyring and the name for the path of a new key. If the tenant has no keyring, adds its first one to `changes`.
+pub fn keyring_of_key(
+    env: &Env,
+    changes: &mut ChangeSet<PartialTenant>,
+    path: &str,
+) -> Result<(KeyringOfKey, String), CliError> {
+    let is_bare = !path.contains('/');
+    let (ring, name) = if is_bare { (KEYRING, names::new_name(path)?) } else { names::new_path(path)? };
+    let tenant = changes.held.tenant();
+    if !changes.held.shows_everything() || !tenant.keyrings.is_empty() || is_id(ring, KeyringId::PREFIX) {
+        if is_bare && names::keyring(tenant, ring).is_err_and(|error| error.kind == ErrorKind::NotFound) {
+            return Err(CliError::usage(format!(
+                "`{name}` names no keyring, and tenant {} has no {KEYRING}",
+                tenant.name
+            ))
+            .hint(format!(
+                "write KEYRING/{name} with a keyring of `keymesh keyring list`, or run: keymesh keyring create keys"
+            )));
+        }
+        return Ok((KeyringOfKey::Named(ring.to_owned()), name));
+    }
+    if !ring.contains('/') && tenant.find_namespace(ring) != Lookup::None {
+        return Err(CliError::usage(format!("{ring} is a namespace, and keys are in keyrings"))
+            .hint(format!("write {ring}/keys/{name}")));
+    }
+    let path = keyring_path(ring);
+    let (parent, ring_name) = names::new_path(&path)?;
+    let (namespace, root) = super::place_new(env, changes, parent, None)?;
+    let nonce = Nonce::from_bytes(keymesh_client::system::random_bytes());
+    let keyring = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
+    let new = NewKeyring { nonce, namespace, name: ring_name, root, class: CustodyClass::Quorum };
+    changes.add(env, &Body::CreateKeyring(new))?;
+    Ok((KeyringOfKey::First { keyring, path }, name))
+}
+
+/// Describes a keyring that a command created for a key.
+pub fn first_keyring_note(path: &str) -> String {
+    format!(
+        "Created the keyring {path} of class quorum: no node can read its keys, and each release needs the custodians.\n\
+         For faster keys that nodes can read, see `keymesh keyring create --help`."
+    )
+}
+
+/// Returns the whole path of a new keyring.
+pub fn keyring_path(text: &str) -> String {
+    if text.contains('/') { text.to_owned() } else { format!("{NAMESPACE}/{text}") }
+}
+
+/// Returns true if a command creates this namespace for a new keyring: the default one, or the tenant's first.
+pub fn is_created(part: &PartialTenant, namespace: &str) -> bool {
+    let tenant = part.tenant();
+    let is_missing = tenant.find_namespace(namespace) == Lookup::None && !is_id(namespace, NamespaceId::PREFIX);
+    part.shows_everything() && is_missing && (namespace == NAMESPACE || tenant.namespaces.is_empty())
+}
+
+/// Adds a namespace and all that contain it to `changes`. None of them may exist.
+pub fn add_namespaces(env: &Env, changes: &mut ChangeSet<PartialTenant>, path: &str) -> Result<NamespaceId, CliError> {
+    let (parent, name) = match path.rsplit_once('/') {
+        Some((parent, name)) => (Some(add_namespaces(env, changes, parent)?), name),
+        None => (None, path),
+    };
+    Ok(changes.add(env, &Body::CreateNamespace(NewNamespace { parent, name: names::new_name(name)? }))?.into())
+}
+
+fn is_id(text: &str, prefix: &str) -> bool {
+    names::id_prefix(text, prefix).is_some()
+}
