@@ -1,4 +1,4 @@
-//! Three meshes from `keymesh plan` lose everything that their plans say they survive, and then one node more.
+//! Meshes from `keymesh plan` lose everything that their plans say they survive, and then one node more.
 //!
 //! Each case starts its own mesh from a file of answers in `testnet/plans`.
 
@@ -21,7 +21,7 @@ impl ScenarioSteps for Planned {
     const NAME: &'static str = "planned";
     const ABOUT: &'static str = "planned meshes lose everything that they should survive, and then one node more";
     const PLACES: &'static [Place] = &[];
-    const STEPS: &'static [Step<Self>] = &[THREE_CLOUDS, OWN_HALLS, SERVICE_PROVIDER];
+    const STEPS: &'static [Step<Self>] = &[THREE_CLOUDS, OWN_HALLS, SERVICE_PROVIDER, ONE_CLOUD];
     const PREPARES: Option<usize> = Some(0);
 
     fn new(net: Testnet) -> Self {
@@ -66,4 +66,10 @@ const SERVICE_PROVIDER: Step<Planned> = Step {
     run: |scenario, report| {
         scenario.test("service-provider", include_str!("../../plans/service-provider.toml"), report)
     },
+};
+
+const ONE_CLOUD: Step<Planned> = Step {
+    name: "one-cloud",
+    title: "Three zones of a single cloud, which the admins accept by name",
+    run: |scenario, report| scenario.test("one-cloud", include_str!("../../plans/one-cloud.toml"), report),
 };

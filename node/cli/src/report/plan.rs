@@ -8,11 +8,17 @@ use keymesh_advisor::planner::{
 };
 use serde::Serialize;
 
+use super::layout::provider_power;
 use super::lockout::{Admins, Role};
 use crate::text::Render;
 use crate::text::output::{count, indent, list_words};
 use crate::text::table::Table;
 use crate::text::view::{Detail, View};
+
+const PORTS: &str = "\
+Open these ports on each node's machine, and not to the public internet:
+7400, TCP and UDP  from the other nodes
+7401, TCP          from the other nodes, the admins, and the machines that request keys";
 
 /// A plan with everything that follows from it.
 #[derive(Debug, Serialize)]
@@ -38,6 +44,7 @@ pub struct PlanReport {
 
 /// Commands that one person runs at one place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(serde::Deserialize))]
 pub struct Step {
     /// Who runs them, or on which machine.
     pub place: String,
@@ -52,6 +59,13 @@ pub struct Step {
 impl PlanReport {
     pub fn of(plan: Plan, steps: Vec<Step>, simulation: String) -> Self {
         let admins = usize::try_from(plan.answers.admins).unwrap_or(usize::MAX);
+        let accepted = plan.accepted_provider.iter().map(|provider| {
+            format!(
+                "WARNING: all nodes are at {provider}. {} To exclude this, add a zone of \
+                 another cloud or a hall of your own.",
+                provider_power(provider)
+            )
+        });
         Self {
             tolerances: plan.tolerances(),
             breaking_point: plan.breaking_point(),
@@ -59,7 +73,7 @@ impl PlanReport {
             node_size: plan.node_size(),
             steps,
             simulation,
-            warnings: Admins::new(admins, Role::Admin).warning().into_iter().collect(),
+            warnings: accepted.chain(Admins::new(admins, Role::Admin).warning()).collect(),
             files: Vec::new(),
             plan,
         }
@@ -69,6 +83,15 @@ impl PlanReport {
 impl Render for PlanReport {
     fn text(&self, view: &View) -> String {
         let mut parts = vec![diagram(&self.plan)];
+        if let Some(page) = self.files.first().filter(|_| !view.is_full()) {
+            parts.push(format!("What can fail:\n{}", indent(&self.failures(view))));
+            parts.extend(self.warnings.iter().cloned());
+            parts.push(format!(
+                "{page} has the machines, their ports, and the {} steps that build the mesh.",
+                self.steps.len()
+            ));
+            return parts.join("\n\n");
+        }
         parts.extend(self.chapters(view).map(|(title, body)| format!("{title}:\n{}", indent(&body))));
         let steps = (1..).zip(&self.steps).map(|(number, step): (u32, _)| {
             let config = step.node_toml.iter().map(|toml| format!("\n  node.toml:\n{}", indent(&indent(toml))));
@@ -93,6 +116,7 @@ impl Render for PlanReport {
 pub fn markdown(report: &PlanReport) -> String {
     let view = View { width: None, detail: Detail::All };
     let mut page = format!("# The mesh {}\n\n```mermaid\n{}```\n", report.plan.answers.name, mermaid(&report.plan));
+    report.warnings.iter().for_each(|warning| page.push_str(&format!("\n{warning}\n")));
     for (title, body) in report.chapters(&view) {
         page.push_str(&format!("\n## {title}\n\n```text\n{body}\n```\n"));
     }
@@ -105,15 +129,19 @@ pub fn markdown(report: &PlanReport) -> String {
             ));
         }
     }
-    report.warnings.iter().for_each(|warning| page.push_str(&format!("\n{warning}\n")));
     page
 }
 
 impl PlanReport {
     /// Returns the title and the text of everything between the diagram and the steps.
     fn chapters(&self, view: &View) -> impl Iterator<Item = (&'static str, String)> {
-        [("What can fail", self.failures(view)), ("Machines", self.machines(view)), ("Distance", self.distances(view))]
-            .into_iter()
+        [
+            ("What can fail", self.failures(view)),
+            ("Machines", self.machines(view)),
+            ("Ports", PORTS.to_owned()),
+            ("Distance", self.distances(view)),
+        ]
+        .into_iter()
     }
 
     fn failures(&self, view: &View) -> String {
@@ -350,6 +378,15 @@ mod tests {
         ] {
             assert!(text.contains(expected), "`{expected}` in\n{text}");
         }
+    }
+
+    #[test]
+    fn a_terminal_gets_one_screen_if_the_steps_are_in_a_file() {
+        let mut report = report(&["aws/a", "aws/b", "aws/c"], &[], &[], 1);
+        report.files = vec!["keymesh-plan/plan.md".to_owned()];
+        let text = report.text(&View { width: Some(120), detail: Detail::Summary });
+        assert!(text.lines().count() <= 24 && text.contains("keymesh-plan/plan.md"), "{text}");
+        assert!(text.contains(&provider_power("aws")) && markdown(&report).contains(&provider_power("aws")));
     }
 
     #[test]

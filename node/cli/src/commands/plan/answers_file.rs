@@ -70,7 +70,8 @@ fn plan(text: &str) -> Result<Plan, String> {
         let answered = value_of(question.form, value.get_ref()).and_then(|value| question.answered(&answers, value));
         answers = answered.ok_or_else(|| format!("line {line}: `{name}`: write {}", question.form.expected()))?;
     }
-    Plan::of(&answers).map_err(|error| {
+    let given: Vec<&str> = fields.iter().map(|(name, _)| name.get_ref().as_ref()).collect();
+    Plan::of(&answers.adapted(&given)).map_err(|error| {
         let field = match &error {
             PlanError::Answer(error) => error.field,
             PlanError::Impossible { field, .. } => *field,
@@ -85,8 +86,7 @@ fn plan(text: &str) -> Result<Plan, String> {
 /// Converts a value to the one in [`Answers`], or returns `None` if it has another form.
 fn value_of(form: Form, value: &DeValue<'_>) -> Option<Value> {
     match form {
-        Form::Text => value.as_str().map(|text| json!(text)),
-        Form::OneOf(words) => value.as_str().filter(|text| words.contains(text)).map(|text| json!(text)),
+        Form::Text | Form::OneOf(_) => form.read(value.as_str()?),
         Form::Number => {
             let number = value.as_integer().filter(|number| number.radix() == 10)?;
             number.as_str().parse::<u32>().ok().map(|number| json!(number))
@@ -113,6 +113,7 @@ mod tests {
         let plans = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testnet/plans");
         for (file, committees) in [
             ("three-clouds.toml", vec!["3 of aws-1 aws-2 gcp-1 gcp-2 azure-1, faults 1"]),
+            ("one-cloud.toml", vec!["2 of aws-1 aws-2 aws-3, faults 0"]),
             ("own-halls.toml", vec!["2 of bank-1 bank-2 bank-3, faults 0"]),
             (
                 "service-provider.toml",
@@ -142,6 +143,14 @@ mod tests {
             let error = plan(&format!("{clouds}{wrong}\n")).expect_err(wrong);
             assert!(error.starts_with(expected), "{wrong}: {error}");
         }
-        assert!(plan("").expect_err("no zones").contains("`own`"));
+        assert!(plan("").expect_err("no zones").contains("at least one zone"));
+    }
+
+    #[test]
+    fn missing_answers_follow_from_the_others() {
+        for text in ["clouds = [\"aws/a\", \"gcp/b\"]\nadmins = 1", "own = [\"bank/hall-1\"]\nadmins = 1"] {
+            let answers = to_json(&plan(text).expect(text).answers);
+            assert_eq!((&answers["approvals"], &answers["releases_survive"]), (&json!(1), &json!("node")), "{text}");
+        }
     }
 }

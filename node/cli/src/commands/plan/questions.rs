@@ -4,7 +4,7 @@
 
 use std::io::{self, BufRead, Read as _, Write};
 
-use keymesh_advisor::planner::{Answers, Plan, PlanError};
+use keymesh_advisor::planner::{Answers, Plan};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
@@ -118,6 +118,10 @@ pub static QUESTIONS: [Question; 13] = [
 ];
 
 impl Form {
+    fn is_zones(self) -> bool {
+        matches!(self, Self::Zones)
+    }
+
     /// Describes what to write.
     pub fn expected(self) -> String {
         match self {
@@ -129,16 +133,16 @@ impl Form {
     }
 
     /// Converts a typed answer to the value in [`Answers`], or returns `None` if it has another form.
-    fn read(self, typed: &str) -> Option<Value> {
+    pub fn read(self, typed: &str) -> Option<Value> {
         match self {
             Self::Text => Some(json!(typed)),
             Self::Number => typed.parse::<u32>().ok().map(|number| json!(number)),
-            Self::Zones if typed == "none" => Some(json!([])),
+            Self::Zones if typed.eq_ignore_ascii_case("none") => Some(json!([])),
             Self::Zones => {
                 let zones = typed.split([' ', ',', '\t']).filter(|zone| !zone.is_empty());
                 Some(zones.collect())
             }
-            Self::OneOf(words) => words.contains(&typed).then(|| json!(typed)),
+            Self::OneOf(words) => words.iter().find(|word| word.eq_ignore_ascii_case(typed)).map(|word| json!(word)),
         }
     }
 }
@@ -187,8 +191,10 @@ pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, Cl
     writeln!(output, "Enter accepts the answer in brackets, `back` returns to the last question, and `quit` ends.")
         .map_err(failed)?;
     while let Some(question) = QUESTIONS.get(place) {
-        if question.is_wish() {
-            answers = possible(answers);
+        let given: Vec<&str> = QUESTIONS[..place].iter().map(|earlier| earlier.field).collect();
+        // The later suggestions depend on the zones and the admins.
+        if given.contains(&"admins") {
+            answers = answers.adapted(&given);
         }
         let typed = ask_one(question, &answers, input, output).map_err(failed)?;
         let answer = match typed.as_deref() {
@@ -209,20 +215,16 @@ pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, Cl
                 answers = answer;
                 place += 1;
             }
-            (problem, _) => {
+            (problem, answer) => {
                 writeln!(output, "{}", harmless(&problem.unwrap_or_default())).map_err(failed)?;
+                if let Some(answer) = answer.filter(|answer| question.form.is_zones() && !answer.has_zones()) {
+                    answers = answer;
+                    place = QUESTIONS.iter().position(|first| first.form.is_zones()).unwrap_or(place);
+                }
             }
         }
     }
     Plan::of(&answers).map_err(CliError::usage)
-}
-
-/// Returns the answers with the nearest wishes that are possible, as a suggestion.
-fn possible(answers: Answers) -> Answers {
-    match Plan::of(&answers) {
-        Err(PlanError::Impossible { nearest, .. }) => *nearest,
-        Ok(_) | Err(PlanError::Answer(_)) => answers,
-    }
 }
 
 /// Asks a question. Returns `None` at the end of the input.
@@ -281,10 +283,10 @@ mod tests {
     fn wrong_answers_are_explained_and_asked_again() {
         // The third line returns to the name.
         let rest = "\n".repeat(8);
-        let (plan, shown) = dialog(&format!("Acme\nbeta\nback\ngamma\n\naws/a\nnone\nnone\ngcp/a\n{rest}"));
+        let (plan, shown) = dialog(&format!("Acme\nbeta\nback\ngamma\n\nAWS/a\naws/a\nnone\ngcp/a\n{rest}"));
         assert_eq!(plan.expect("a plan").answers.name, "gamma");
         assert!(shown.contains("`Acme`"), "{shown}");
-        assert!(shown.contains("aws could open"), "{shown}");
+        assert!(shown.contains("`aws/a`"), "{shown}");
     }
 
     #[test]
@@ -292,6 +294,20 @@ mod tests {
         let (plan, shown) = dialog(&format!("\n\naws/a gcp/a\n{}zone\n\n\n", "\n".repeat(8)));
         assert!(shown.contains("[node] `releases_survive`"), "{shown}");
         assert_eq!(plan.expect("a plan").committees[0].to_string(), "3 of aws-1 aws-2 gcp-1 gcp-2, faults 1");
+    }
+
+    #[test]
+    fn one_cloud_and_one_admin_get_a_plan() {
+        let (plan, _) = dialog("\n\naws/a aws/b aws/c\n\n\n\n\nTPM\n1\n\n\n\n\n");
+        let Plan { answers, accepted_provider, .. } = plan.expect("a plan");
+        assert_eq!((accepted_provider.as_deref(), answers.approvals), (Some("aws"), 1));
+        assert_eq!(to_json(&answers)["hardware"], "tpm");
+    }
+
+    #[test]
+    fn without_any_zone_the_questions_about_zones_begin_again() {
+        let (plan, _) = dialog(&format!("{}aws/a{}", "\n".repeat(5), "\n".repeat(11)));
+        assert_eq!(plan.expect("a plan").answers.clouds, ["aws/a"]);
     }
 
     #[test]

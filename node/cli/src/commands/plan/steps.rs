@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::planner::{Hardware, Plan, PlannedCommittee, PlannedNode};
+use keymesh_advisor::planner::{Plan, PlannedCommittee};
+use keymesh_wire::quorum::majority;
 
+use super::node_step;
+use crate::report::layout::provider_power;
 use crate::report::plan::Step;
+use crate::text::output::list_words;
 
-/// The directory in which the package's service expects the node.
-const DIR: &str = "/var/lib/keymesh/node";
 /// The operators of a service provider, and how many of them have to agree.
 const OPERATORS: (u32, u32) = (3, 2);
 
@@ -15,11 +17,12 @@ const OPERATORS: (u32, u32) = (3, 2);
 struct Group {
     names: Vec<String>,
     /// The number of people who have to agree.
-    approvals: u32,
+    approvals: usize,
 }
 
 impl Group {
     fn of(role: &str, (number, approvals): (u32, u32)) -> Self {
+        let approvals = usize::try_from(approvals).unwrap_or(usize::MAX);
         Self { names: (1..=number).map(|number| format!("{role}-{number}")).collect(), approvals }
     }
 
@@ -37,28 +40,57 @@ impl Group {
         self.names.iter().map(person).collect()
     }
 
-    /// Explains who else has to act after a command.
-    fn consent(&self) -> String {
-        match self.approvals {
-            0 | 1 => String::new(),
-            needed => format!(" {needed} people have to agree; the output names the command for the others."),
-        }
+    /// Returns the step in which others endorse a guarded change of the first person, if that is needed.
+    fn endorse(&self, what: &str) -> Option<Step> {
+        endorsement(&self.names[1..self.approvals], what)
+    }
+
+    /// Like [`Group::endorse`], for a change that needs more than half of them.
+    fn endorse_by_majority(&self, what: &str) -> Option<Step> {
+        endorsement(&self.names[1..majority(self.names.len())], what)
     }
 }
 
-/// Returns the steps from the first key to the first keyring.
+/// Returns the step in which each of these people endorses the proposals of the previous one.
+fn endorsement(people: &[String], what: &str) -> Option<Step> {
+    let purpose = format!(
+        "Agrees to {what}; the next step fails without that. Read what the first command shows, and replace `stm_…` by the \
+         ids of all its proposals."
+    );
+    let commands = vec!["keymesh pending".to_owned(), "keymesh endorse stm_…".to_owned()];
+    (!people.is_empty()).then(|| step(list_words(people), purpose, commands))
+}
+
+/// Returns the steps from the first person's key to a backup and the first encrypted volume.
 pub fn steps(plan: &Plan) -> Vec<Step> {
-    let answers = &plan.answers;
+    let (answers, name) = (&plan.answers, &plan.answers.name);
     let admins = Group::of("admin", (answers.admins, answers.approvals));
     let is_hosted = !answers.service_provider.is_empty();
     // Without a service provider, the admins also operate the mesh.
     let operators = is_hosted.then(|| Group::of("operator", OPERATORS));
     let founders = operators.as_ref().unwrap_or(&admins);
-    let mut steps = vec![keys(&admins, operators.as_ref()), found(&answers.name, founders)];
-    steps.extend(plan.nodes.iter().map(|node| start(plan, node)));
+    let mut steps = vec![keys(&admins, operators.as_ref()), found(name, founders)];
+    steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node)));
     steps.push(admit(plan, founders));
-    steps.extend((founders.names.len() > 1 || is_hosted).then(|| invite(&answers.name, founders, &admins)));
-    steps.extend([tenant(plan, &admins, operators.as_ref()), root(plan, &admins), keyring(&admins, is_hosted)]);
+    steps.extend((founders.names.len() > 1 || is_hosted).then(|| invite(name, founders, &admins)));
+    steps.extend(founders.endorse("the admission of the nodes"));
+    steps.push(tenant(plan, &admins, operators.as_ref()));
+    if is_hosted {
+        // The operator is one of the admins until then, and has agreed.
+        let needed = majority(admins.names.len() + 1) - 1;
+        steps.extend(endorsement(&admins.names[..needed], "the removal of the operator"));
+    }
+    if let Some(provider) = &plan.accepted_provider {
+        steps.push(accept(name, provider, &admins));
+        steps.extend(admins.endorse_by_majority(&format!("the acceptance of {provider}")));
+    }
+    steps.push(root(plan, &admins));
+    steps.extend(admins.endorse_by_majority("the root"));
+    steps.extend([keyring(name, &admins), holder_keys(), holders(&admins)]);
+    steps.extend(admins.endorse_by_majority("the recovery holders"));
+    steps.push(rules_for_machines(&admins));
+    steps.extend(admins.endorse("the launcher, the evidence and the policy"));
+    steps.extend([ticket(&admins), machine(), backup(name, &admins)]);
     steps
 }
 
@@ -80,67 +112,7 @@ fn found(mesh: &str, founders: &Group) -> Step {
         "keymesh mesh found --name {mesh}{flags} --endorsements {approvals} --as {first}.key --out mesh.genesis"
     );
     let purpose = "Founds the mesh. Replace each `who_…` by the id of that person, here and below.";
-    step(first, purpose, vec![found])
-}
-
-/// Returns the commands for a node's machine.
-fn start(plan: &Plan, node: &PlannedNode) -> Step {
-    let PlannedNode { name, zone, .. } = node;
-    let host = format!("{name}.{}", plan.answers.domain);
-    let init = format!(
-        "keymesh node init --dir {DIR} --genesis mesh.genesis --name {name} --zone {zone} --mesh-listen \"[::]:7400\" \
-         --door-listen \"[::]:7401\" --mesh-advertise {host}:7400 --door-advertise {host}:7401"
-    );
-    let (before, protection, after) = match plan.answers.hardware {
-        Hardware::None => (Vec::new(), String::new(), Vec::new()),
-        Hardware::Tpm => (
-            vec![
-                format!("umask 077; head -c 32 /dev/urandom | base64 > /run/{name}.unlock"),
-                format!(
-                    "systemd-creds encrypt --with-key=tpm2 --tpm2-pcrs=7 --name={name}.unlock /run/{name}.unlock \
-                     /etc/keymesh-{name}.cred"
-                ),
-            ],
-            format!(" --protect-with credential --credential {name}.unlock --passphrase-fd 0 < /run/{name}.unlock"),
-            vec![
-                "mkdir -p /etc/systemd/system/keymesh.service.d".to_owned(),
-                format!(
-                    "printf '[Service]\\nLoadCredentialEncrypted={name}.unlock:/etc/keymesh-{name}.cred\\n' > \
-                     /etc/systemd/system/keymesh.service.d/unlock.conf"
-                ),
-                "systemctl daemon-reload".to_owned(),
-            ],
-        ),
-        Hardware::Hsm => (
-            Vec::new(),
-            format!(
-                " --protect-with pkcs11 --module /usr/lib/softhsm/libsofthsm2.so --token hsm --pin-file \
-                 /run/secrets/{name}.pin"
-            ),
-            Vec::new(),
-        ),
-    };
-    let hint = match plan.answers.hardware {
-        Hardware::None => String::new(),
-        Hardware::Tpm => format!(" Then move /run/{name}.unlock to a safe place outside of this machine."),
-        Hardware::Hsm => " Insert the module, the token and the PIN file of your HSM.".to_owned(),
-    };
-    let commands = [before, vec![init + &protection], after, vec!["systemctl start keymesh".to_owned()]].concat();
-    let purpose = format!(
-        "Install the package, copy mesh.genesis, and let {host} resolve to this machine. Run the commands as root, and send \
-         {DIR}/invite.json to the person who admits the nodes.{hint}"
-    );
-    Step { node_toml: Some(node_toml(node, &host)), ..step(name, purpose, commands) }
-}
-
-/// Returns the configuration that `keymesh node init` writes, without the id of the mesh and the comments.
-fn node_toml(node: &PlannedNode, host: &str) -> String {
-    format!(
-        "version = 1\ndata_dir = \"data\"\nname = \"{}\"\nzone = \"{}\"\nnew_tenants = \"operators\"\n\n\
-         [listen]\nmesh = \"[::]:7400\"\ndoor = \"[::]:7401\"\n\n\
-         [advertise]\nmesh = \"{host}:7400\"\ndoor = \"{host}:7401\"\n",
-        node.name, node.zone
-    )
+    step(first, purpose, vec![found, format!("keymesh context set --key {first}.key")])
 }
 
 fn admit(plan: &Plan, founders: &Group) -> Step {
@@ -148,11 +120,13 @@ fn admit(plan: &Plan, founders: &Group) -> Step {
     let name = &plan.answers.name;
     let commands = vec![
         format!("keymesh node admit{invites} --as {}.key", founders.first()),
-        "keymesh status".to_owned(),
         format!("keymesh context invite --out {name}.json"),
     ];
-    let purpose = format!("Admits the nodes, once all of them run.{}", founders.consent());
-    step(founders.first(), purpose, commands)
+    step(
+        founders.first(),
+        "Admits the nodes, once all of them run, and writes an invitation for other people.",
+        commands,
+    )
 }
 
 /// Returns the commands with which the others get to know the mesh.
@@ -165,10 +139,7 @@ fn invite(mesh: &str, founders: &Group, admins: &Group) -> Step {
         }
     }
     let set = |name: &String| format!("keymesh context set --invitation {mesh}.json --key {name}.key");
-    let purpose = format!(
-        "Everyone else gets {mesh}.json from {known}, and runs one of these lines. Afterwards, `keymesh pending` shows what \
-         waits for agreement."
-    );
+    let purpose = format!("Everyone else gets {mesh}.json from {known}, and runs one of these lines.");
     step("everyone else", purpose, others.into_iter().map(set).collect())
 }
 
@@ -182,10 +153,7 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
         format!("keymesh tenant create {name}{people} --endorsements {approvals} --nodes{nodes}{own} --as {signer}.key")
     };
     let Some(operators) = operators else {
-        let commands = vec![
-            create(&admins.flags("--admin"), admins.first()),
-            format!("keymesh context set --default-tenant {name}"),
-        ];
+        let commands = vec![create(&admins.flags("--admin"), admins.first()), "keymesh status".to_owned()];
         return step(admins.first(), "Creates the tenant on all nodes.", commands);
     };
     let operator = operators.first();
@@ -194,9 +162,13 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
         create(&format!(" --admin {operator}={operator}.key{customers}"), operator),
         format!("keymesh admin remove {operator} --tenant {name} --as {operator}.key"),
     ];
-    let purpose = "Creates the tenant for its admins, and leaves it. More than half of the admins have to agree to that; the \
-                   output names the command for them.";
-    step(operator, purpose, commands)
+    step(operator, "Creates the tenant for its admins, and proposes to leave it.", commands)
+}
+
+fn accept(tenant: &str, provider: &str, admins: &Group) -> Step {
+    let purpose = format!("Accepts that one provider has all nodes. {}", provider_power(provider));
+    let accept = format!("keymesh root accept-provider {provider} --tenant {tenant} --as {}.key", admins.first());
+    step(admins.first(), purpose, vec![accept])
 }
 
 fn root(plan: &Plan, admins: &Group) -> Step {
@@ -211,32 +183,82 @@ fn root(plan: &Plan, admins: &Group) -> Step {
         format!(" --committee \"{prefix}{committee}\"")
     };
     let (committees, tenant) = (plan.committees.iter().map(committee).collect::<String>(), &plan.answers.name);
+    let create = format!("keymesh root create{committees} --tenant {tenant} --as {}.key", admins.first());
+    step(admins.first(), "Lets the custodians create the root key together.", vec![create])
+}
+
+fn keyring(tenant: &str, admins: &Group) -> Step {
     let commands = vec![
-        format!("keymesh root create{committees} --tenant {tenant} --as {}.key", admins.first()),
-        format!("keymesh root status --tenant {tenant} --wait=5m"),
+        format!("keymesh context set --default-tenant {tenant}"),
+        "keymesh root status --wait=5m".to_owned(),
         format!("keymesh tenant trust-report {tenant}"),
+        "keymesh namespace create machines".to_owned(),
+        "keymesh keyring create machines/volumes --class quorum".to_owned(),
     ];
-    let purpose = match admins.names.len() {
-        1 => "Lets the custodians create the root key together.",
-        _ => {
-            "Lets the custodians create the root key together. More than half of the admins have to agree; the output names \
-              the command for the others."
-        }
-    };
+    let purpose = "Checks the root, and creates a keyring whose keys no node can read. With `--class leased`, the nearest node \
+                   releases them alone and faster, but can read them. The class is permanent.";
     step(admins.first(), purpose, commands)
 }
 
-fn keyring(admins: &Group, is_hosted: bool) -> Step {
-    let (class, purpose) = match is_hosted {
-        true => {
-            ("quorum", "Creates a keyring whose keys no node can read, so that the service provider cannot either.")
-        }
-        false => ("leased --lease 60s", "Creates a keyring whose keys the nearest node releases alone for a minute."),
-    };
-    let commands = vec![
-        "keymesh namespace create machines".to_owned(),
-        format!("keymesh keyring create machines/volumes --class {class}"),
+fn holder_keys() -> Step {
+    let new = |number| format!("keymesh holder new holder-{number} --out holder-{number}.holder-key");
+    let purpose = "Three people each run one of these lines on a machine that is offline, keep the key there, and give the \
+                   card, such as holder-1.holder, to the admins.";
+    step("recovery holders", purpose, (1..=3).map(new).collect())
+}
+
+fn holders(admins: &Group) -> Step {
+    let name = "keymesh root holders holder-1.holder holder-2.holder holder-3.holder --threshold 2".to_owned();
+    let purpose = "Lets any two of the holders recover the root key if its custodians are lost. Together, they can open \
+                   everything under it.";
+    step(admins.first(), purpose, vec![name])
+}
+
+fn rules_for_machines(admins: &Group) -> Step {
+    let commands = [
+        "keymesh person new deploy --out deploy.key",
+        "keymesh launcher add deploy=deploy.key",
+        "keymesh evidence trust --join-tokens",
+        r#"echo 'permit (principal, action == Action::"release", resource) when { context.launched_by == "deploy" };' > machines.cedar"#,
+        "keymesh policy set machines --file machines.cedar",
     ];
+    let purpose = "Permits the keys to machines that have a ticket of the launcher `deploy`. To let clouds confirm who a \
+                   machine is, too, see the manual's page about evidence.";
+    step(admins.first(), purpose, commands.map(str::to_owned).into())
+}
+
+fn ticket(admins: &Group) -> Step {
+    let commands = [
+        "keymesh key create machines/volumes/first",
+        "keymesh ticket issue --instance join:first --as deploy.key --out launch.ticket",
+        "keymesh agent config --out agent.toml --key machines/volumes/first",
+    ];
+    step(
+        admins.first(),
+        "Creates a key, a ticket and a configuration for the first machine.",
+        commands.map(str::to_owned).into(),
+    )
+}
+
+fn machine() -> Step {
+    let commands = [
+        "keymesh-agent identity new",
+        "keymesh-agent enrol --join first --ticket launch.ticket",
+        "keymesh-agent volume format --file data.img --size 32M --key machines/volumes/first",
+    ];
+    let purpose = "Install the package keymesh-agent, and copy launch.ticket here and agent.toml to /etc/keymesh. Run the \
+                   commands as root. They create an encrypted volume in a file; `--file` also takes an empty disk.";
+    step("the first machine", purpose, commands.map(str::to_owned).into())
+}
+
+fn backup(mesh: &str, admins: &Group) -> Step {
+    let commands = vec![
+        "keymesh holder new safe --out safe.holder-key".to_owned(),
+        format!("keymesh backup create {mesh}.backup --to safe.holder"),
+        format!("keymesh backup verify {mesh}.backup --holder safe.holder-key"),
+    ];
+    let purpose = "Creates and checks the first backup. Keep it and its key away from the nodes. The manual's page about \
+                   disaster recovery has a timer for every night.";
     step(admins.first(), purpose, commands)
 }
 
@@ -245,7 +267,7 @@ mod tests {
     use std::path::Path;
 
     use clap::Parser as _;
-    use keymesh_advisor::planner::Answers;
+    use keymesh_advisor::planner::{Answers, Hardware};
     use keymesh_server::config::Config;
     use keymesh_wire::ids::MeshId;
 
@@ -265,7 +287,8 @@ mod tests {
         };
         let service_provider = zones(&["hoster/a", "hoster/b", "hoster/c"]);
         let hosted = Answers { service_provider, hardware: Hardware::Hsm, dishonest_nodes: 0, ..halls.clone() };
-        [clouds, halls, hosted].iter().map(|answers| Plan::of(answers).expect("possible")).collect()
+        let one_cloud = Answers { clouds: zones(&["aws/a", "aws/b", "aws/c"]), ..Answers::default() };
+        [clouds, one_cloud, halls, hosted].iter().map(|answers| Plan::of(answers).expect("possible")).collect()
     }
 
     #[test]
@@ -302,8 +325,30 @@ mod tests {
     }
 
     #[test]
+    fn enough_people_endorse_each_proposal() {
+        let clouds = vec!["aws/a".to_owned()];
+        let answers = Answers { clouds, admins: 5, approvals: 2, ..Answers::default() }.adapted(&[]);
+        let steps = steps(&Plan::of(&answers).expect("possible"));
+        let endorsers = |command: &str| {
+            let proposes = steps.iter().position(|step| step.commands.iter().any(|line| line.contains(command)));
+            let later = &steps[proposes.expect(command)..];
+            later
+                .iter()
+                .take(3)
+                .find(|step| step.commands.iter().any(|line| line.contains("endorse stm")))
+                .map(|step| &*step.place)
+        };
+        for command in ["node admit", "policy set"] {
+            assert_eq!(endorsers(command), Some("admin-2"), "{command}");
+        }
+        for command in ["root accept-provider aws", "root create", "root holders"] {
+            assert_eq!(endorsers(command), Some("admin-2 and admin-3"), "{command}");
+        }
+    }
+
+    #[test]
     fn a_service_provider_leaves_the_tenant_to_its_customer() {
-        let hosted = plans().pop().expect("three plans");
+        let hosted = plans().pop().expect("plans");
         let commands: Vec<String> = steps(&hosted).into_iter().flat_map(|step| step.commands).collect();
         let create = commands.iter().find(|command| command.starts_with("keymesh tenant create")).expect("one");
         assert!(create.contains("--admin operator-1=operator-1.key --admin admin-1=who_…"), "{create}");

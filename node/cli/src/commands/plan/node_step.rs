@@ -1,0 +1,68 @@
+//! The commands that start a planned node on its machine.
+
+use keymesh_advisor::planner::{Hardware, Plan, PlannedNode};
+
+use crate::report::plan::Step;
+
+/// The directory in which the package's service expects the node.
+const DIR: &str = "/var/lib/keymesh/node";
+
+/// Returns the commands for a node's machine.
+pub fn start(plan: &Plan, node: &PlannedNode) -> Step {
+    let PlannedNode { name, zone, .. } = node;
+    let host = format!("{name}.{}", plan.answers.domain);
+    let init = format!(
+        "keymesh node init --dir {DIR} --genesis mesh.genesis --name {name} --zone {zone} --mesh-listen \"[::]:7400\" \
+         --door-listen \"[::]:7401\" --mesh-advertise {host}:7400 --door-advertise {host}:7401"
+    );
+    let (before, protection, after) = match plan.answers.hardware {
+        Hardware::None => (Vec::new(), String::new(), Vec::new()),
+        Hardware::Tpm => (
+            vec![
+                format!("umask 077; head -c 32 /dev/urandom | base64 > /run/{name}.unlock"),
+                format!(
+                    "systemd-creds encrypt --with-key=tpm2 --tpm2-pcrs=7 --name={name}.unlock /run/{name}.unlock \
+                     /etc/keymesh-{name}.cred"
+                ),
+            ],
+            format!(" --protect-with credential --credential {name}.unlock --passphrase-fd 0 < /run/{name}.unlock"),
+            vec![
+                "mkdir -p /etc/systemd/system/keymesh.service.d".to_owned(),
+                format!(
+                    "printf '[Service]\\nLoadCredentialEncrypted={name}.unlock:/etc/keymesh-{name}.cred\\n' > \
+                     /etc/systemd/system/keymesh.service.d/unlock.conf"
+                ),
+                "systemctl daemon-reload".to_owned(),
+            ],
+        ),
+        Hardware::Hsm => (
+            Vec::new(),
+            format!(
+                " --protect-with pkcs11 --module /usr/lib/softhsm/libsofthsm2.so --token hsm --pin-file \
+                 /run/secrets/{name}.pin"
+            ),
+            Vec::new(),
+        ),
+    };
+    let hint = match plan.answers.hardware {
+        Hardware::None => String::new(),
+        Hardware::Tpm => format!(" Then move /run/{name}.unlock to a safe place outside of this machine."),
+        Hardware::Hsm => " Insert the module, the token and the PIN file of your HSM.".to_owned(),
+    };
+    let commands = [before, vec![init + &protection], after, vec!["systemctl start keymesh".to_owned()]].concat();
+    let purpose = format!(
+        "Install the package, copy mesh.genesis, open ports 7400 and 7401, and let {host} resolve to this machine. Run the \
+         commands as root, and send {DIR}/invite.json to the person who admits the nodes.{hint}"
+    );
+    Step { place: name.clone(), purpose, commands, node_toml: Some(node_toml(node, &host)) }
+}
+
+/// Returns the configuration that `keymesh node init` writes, without the id of the mesh and the comments.
+fn node_toml(node: &PlannedNode, host: &str) -> String {
+    format!(
+        "version = 1\ndata_dir = \"data\"\nname = \"{}\"\nzone = \"{}\"\nnew_tenants = \"operators\"\n\n\
+         [listen]\nmesh = \"[::]:7400\"\ndoor = \"[::]:7401\"\n\n\
+         [advertise]\nmesh = \"{host}:7400\"\ndoor = \"{host}:7401\"\n",
+        node.name, node.zone
+    )
+}
