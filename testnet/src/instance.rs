@@ -47,6 +47,41 @@ pub struct Launch<'a> {
     pub nodes: &'a [usize],
 }
 
+/// A machine at AWS that the launcher `deploy` starts.
+#[derive(Debug, Clone, Copy)]
+pub struct AwsMachine {
+    pub name: &'static str,
+    pub id: &'static str,
+    pub zone: &'static str,
+}
+
+impl AwsMachine {
+    /// Returns the parameters of its launch in the tenant with this id.
+    pub fn launch<'a>(self, tenant: &'a str, nodes: &'a [usize]) -> Launch<'a> {
+        Launch { name: self.name, id: self.id, zone: self.zone, launcher: "deploy", tenant, nodes }
+    }
+
+    /// The configuration of its agent.
+    pub fn config(self, net: &Testnet) -> PathBuf {
+        net.dir.join("instances").join(self.name).join("agent.toml")
+    }
+
+    /// Starts its metadata service after an earlier run has ended, and gives the agent the new address.
+    pub fn resume(self, net: &Testnet) -> Result<Process, TestnetError> {
+        let mut machine =
+            Machine { cloud: None, name: self.name, id: self.id, zone: self.zone, listen: None, starts: 0 };
+        let (process, url) = machine.serve_metadata(net, wall_now())?;
+        let config = self.config(net);
+        let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
+        let line = |line: &str| match line.starts_with("metadata =") {
+            true => format!("metadata = \"{url}\"\n"),
+            false => format!("{line}\n"),
+        };
+        fs::write(&config, text.lines().map(line).collect::<String>()).map_err(TestnetError::io("write", &config))?;
+        Ok(process)
+    }
+}
+
 /// A running instance, from the mesh's point of view.
 #[derive(Debug)]
 pub struct Instance {
@@ -274,6 +309,8 @@ impl Machine {
             again => format!("metadata-{}-{again}", self.name),
         };
         let log = net.dir.join("logs").join(format!("{name}.log"));
+        // Its first line has the address.
+        fs::write(&log, "").map_err(TestnetError::io("write", &log))?;
         let mut process = Process::spawn(&name, command, &log)?;
         let until = Instant::now() + TIMEOUT;
         loop {

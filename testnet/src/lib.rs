@@ -9,6 +9,7 @@ pub mod clients;
 pub mod demo;
 pub mod epochs;
 pub mod error;
+pub mod evaluation;
 pub mod gateways;
 pub mod guest;
 pub mod instance;

@@ -9,10 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
+use keymesh_advisor::planner::Plan;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::clients::{self, ClientSite};
 use keymesh_testnet::demo::{AGREE, DemoState, FULL_DEMO, SHORT_DEMO, Sabotage, UNDISTURBED_STEPS};
 use keymesh_testnet::error::TestnetError;
+use keymesh_testnet::evaluation::Evaluation;
 use keymesh_testnet::node_killer::NodeKiller;
 use keymesh_testnet::outputs;
 use keymesh_testnet::packages;
@@ -55,7 +57,9 @@ struct Cli {
 enum Command {
     /// Show the main features: a mesh releases keys, is partitioned, revokes, crashes, and is audited
     Demo(Demo),
-    /// Start an evaluation mesh with a tenant, keys and an enrolled instance, and print commands to try
+    /// Start an evaluation mesh with keys, machines and a web console, and print commands to try
+    ///
+    /// Its files remain after ctrl-c. With the same --dir, it continues where it ended.
     Up(Up),
     /// Start an evaluation mesh with two gateways, to try clients of Kubernetes KMS, KMIP, Vault, Tang and AWS XKS
     ///
@@ -153,7 +157,7 @@ struct Demo {
 /// Directories.
 #[derive(Debug, Default, Args)]
 struct Place {
-    /// Store all files in this directory, new or empty [default: a temporary one, removed after success]
+    /// Store all files in this directory: new, empty, or of an earlier `up` [default: a temporary one, removed after success]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Use the programs in this directory, and compile nothing [default: build them in a checkout; otherwise use those next to this program]
@@ -171,10 +175,7 @@ fn main() -> ExitCode {
     }
     let done = match cli.command {
         Command::Demo(demo) => run_demo(&demo),
-        Command::Up(wanted) => match &wanted.plan {
-            Some(plan) => up_planned(plan, &wanted),
-            None => up(&wanted.place),
-        },
+        Command::Up(wanted) => up(&wanted),
         Command::Clients { folder, place } => serve_clients(&folder, &place),
         Command::Run(run) => run_named(run),
         Command::Outputs(wanted) => record(&wanted),
@@ -353,27 +354,26 @@ fn run_while_killing(
     (step.run)(state, report)
 }
 
-fn up(place: &Place) -> Result<ExitCode, TestnetError> {
-    let mut prepared = ReadyMesh::start(binaries(place)?, place.dir.as_deref(), Duration::from_secs(60))?;
-    prepared.set_defaults()?;
-    prepared.net.keep_folder();
-    println!("{}\n\nThe nodes run until you press ctrl-c here.", prepared.commands_to_try());
-    wait_forever();
+fn up(wanted: &Up) -> Result<ExitCode, TestnetError> {
+    let binaries = binaries(&wanted.place)?;
+    let plan = wanted.plan.as_ref().map(|file| planned::read(&binaries, file)).transpose()?;
+    let dir = wanted.place.dir.as_deref();
+    match plan {
+        Some(plan) if wanted.test_failures => test_failures(binaries, plan, dir),
+        plan => {
+            println!("starting the mesh");
+            let mesh = Evaluation::start(binaries, plan.as_ref(), dir)?;
+            println!("\n{}", mesh.instructions());
+            wait_forever();
+        }
+    }
 }
 
-/// Starts a planned mesh. Causes the failures that the plan names, if that is wanted.
-fn up_planned(plan: &Path, wanted: &Up) -> Result<ExitCode, TestnetError> {
-    let binaries = binaries(&wanted.place)?;
-    let plan = planned::read(&binaries, plan)?;
-    let lease = if wanted.test_failures { planned::SHORT_LEASE } else { Duration::from_secs(60) };
+/// Starts a planned mesh, and causes the failures that the plan names.
+fn test_failures(binaries: Binaries, plan: Plan, dir: Option<&Path>) -> Result<ExitCode, TestnetError> {
     println!("starting {} nodes as planned", plan.nodes.len());
-    let mut planned = PlannedMesh::start(binaries, plan, wanted.place.dir.as_deref(), lease)?;
+    let mut planned = PlannedMesh::start(binaries, plan, dir, planned::SHORT_LEASE)?;
     planned.mesh.set_defaults()?;
-    if !wanted.test_failures {
-        planned.mesh.net.keep_folder();
-        println!("{}\n\nThe nodes run until you press ctrl-c here.", planned.mesh.commands_to_try());
-        wait_forever();
-    }
     let steps = [&planned::SURVIVED, &planned::ONE_MORE];
     let started = Instant::now();
     let result = Runner::new(None).run(&mut planned, &steps);

@@ -74,10 +74,9 @@ pub fn read(binaries: &Binaries, path: &Path) -> Result<Plan, TestnetError> {
     Plan::of(&answers).map_err(|error| wrong(format!("{}: {error}", path.display())))
 }
 
-/// Returns the places of the planned nodes. Their names stay in memory until the program ends.
-fn places(plan: &Plan) -> Vec<Place> {
-    let keep = |text: &String| -> &'static str { text.clone().leak() };
-    plan.nodes.iter().map(|node| Place { name: keep(&node.name), zone: keep(&node.zone) }).collect()
+/// Returns the places of the planned nodes.
+pub fn places(plan: &Plan) -> Vec<Place> {
+    plan.nodes.iter().map(|node| Place::named(&node.name, &node.zone)).collect()
 }
 
 impl PlannedMesh {

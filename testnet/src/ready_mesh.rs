@@ -8,11 +8,14 @@ use keymesh_wire::ids::KeyId;
 
 use crate::binaries::Binaries;
 use crate::error::TestnetError;
-use crate::instance::{Instance, Launch};
+use crate::instance::{AwsMachine, Instance};
 use crate::scenario::scenario_mesh::root_line;
 use crate::setup::Tenant;
 use crate::testnet::{TIMEOUT, Testnet, parsed};
 use crate::topology::{THREE_CLOUDS, THREE_NODES, THREE_NODES_AND_ONE};
+
+/// The machine that is enrolled.
+pub const WEB: AwsMachine = AwsMachine { name: "web", id: "i-0aaaaaaaaaaaaaaa1", zone: "eu-west-1a" };
 
 /// A running mesh with one tenant, one key in a leased and one in a quorum keyring, and one enrolled agent that may get
 /// both keys.
@@ -38,20 +41,26 @@ impl ReadyMesh {
 
     /// Like [`ReadyMesh::start`], for a mesh on [`THREE_CLOUDS`] whose nodes are not started yet.
     pub fn set_up(net: Testnet, lease: Duration) -> Result<Self, TestnetError> {
-        Self::start_on(net, &["3 of aws-1 aws-2 gcp-1 gcp-2 azure-1"], &[], lease)
+        Self::start_on(net, &["3 of aws-1 aws-2 gcp-1 gcp-2 azure-1"], &[], None, lease)
     }
 
     /// Like [`ReadyMesh::start`], on the quickstart's three nodes, with a threshold of 2 of 3 and a lease time of one
     /// minute.
     pub fn small(binaries: Binaries) -> Result<Self, TestnetError> {
-        Self::start_on(Testnet::new(binaries, &THREE_NODES, None)?, &["2 of n1 n2 n3"], &[], Duration::from_secs(60))
+        Self::start_on(
+            Testnet::new(binaries, &THREE_NODES, None)?,
+            &["2 of n1 n2 n3"],
+            &[],
+            None,
+            Duration::from_secs(60),
+        )
     }
 
     /// Like [`ReadyMesh::small`], with a fourth node that has the tenant but no share of its root, and with a root that
     /// needs the votes of all custodians, as small roots of 0.1.0 do.
     pub fn small_with_spare(binaries: Binaries) -> Result<Self, TestnetError> {
         let net = Testnet::new(binaries, &THREE_NODES_AND_ONE, None)?;
-        Self::start_on(net, &["2 of n1 n2 n3, faults 1"], &[], Duration::from_secs(60))
+        Self::start_on(net, &["2 of n1 n2 n3, faults 1"], &[], None, Duration::from_secs(60))
     }
 
     /// Like [`ReadyMesh::start`], for the nodes and committees of a plan. `net` has these nodes, which are not started yet.
@@ -59,15 +68,25 @@ impl ReadyMesh {
         let committees: Vec<String> = plan.committees.iter().map(ToString::to_string).collect();
         let committees: Vec<&str> = committees.iter().map(String::as_str).collect();
         let own: Vec<&str> = plan.nodes.iter().filter(|node| node.own).map(|node| node.name.as_str()).collect();
-        Self::start_on(net, &committees, &own, lease)
+        Self::start_on(net, &committees, &own, plan.accepted_provider.as_deref(), lease)
     }
 
-    /// Starts the nodes of `net`. The nodes `own` are on the tenant's own hardware.
-    fn start_on(mut net: Testnet, committees: &[&str], own: &[&str], lease: Duration) -> Result<Self, TestnetError> {
+    /// Starts the nodes of `net`. The nodes `own` are on the tenant's own hardware, and its admin accepts the provider
+    /// `accepted`.
+    fn start_on(
+        mut net: Testnet,
+        committees: &[&str],
+        own: &[&str],
+        accepted: Option<&str>,
+        lease: Duration,
+    ) -> Result<Self, TestnetError> {
         net.begin(&["founder"])?;
         let mut zones: Vec<&str> = net.nodes.iter().map(|node| node.place.zone).collect();
         zones.dedup();
         let tenant = net.create_tenant_with_own("acme", &["admin"], &zones, own)?;
+        if let Some(provider) = accepted {
+            net.run_as_admin(&tenant, &["root", "accept-provider", provider])?;
+        }
         let proposed = net.run_as_admin(&tenant, &root_line(committees))?;
         net.agree_on_root(&tenant, &proposed)?;
         net.set_up_releases(&tenant)?;
@@ -78,15 +97,7 @@ impl ReadyMesh {
         let quorum = net.run_as_admin(&tenant, &["key", "create", "payments/vault/web"])?;
         let (leased, quorum) = (parsed(&leased.text("/key")?)?, parsed(&quorum.text("/key")?)?);
         let all = net.all();
-        let launch = Launch {
-            name: "web",
-            id: "i-0aaaaaaaaaaaaaaa1",
-            zone: "eu-west-1a",
-            launcher: "deploy",
-            tenant: &tenant.id,
-            nodes: &all,
-        };
-        let instance = Instance::launch(&net, launch)?;
+        let instance = Instance::launch(&net, WEB.launch(&tenant.id, &all))?;
         instance.enrol()?;
         net.wait_equal(&all, TIMEOUT)?;
         Ok(Self { instance, tenant, leased, quorum, net })
@@ -97,31 +108,5 @@ impl ReadyMesh {
         let key = self.net.key_of(self.tenant.admins[0]);
         let line = ["context", "set", "--key", &key.to_string_lossy(), "--default-tenant", self.tenant.name];
         self.net.cli().json(line).map(drop)
-    }
-
-    /// Explains how to use the mesh from another terminal, after [`ReadyMesh::set_defaults`].
-    pub fn commands_to_try(&self) -> String {
-        let dir = self.net.dir.display();
-        let programs = self.net.binaries.keymesh.parent().unwrap_or(&self.net.dir).display();
-        let (agent, subject) = (self.instance.config.display(), &self.instance.subject);
-        format!(
-            "A mesh of {} nodes is running, with the tenant acme, two keys and one enrolled instance. \
-             To use it, enter in another terminal:\n\n  \
-             export PATH=\"{programs}:$PATH\" KEYMESH_CONTEXT={dir}/context.toml\n  \
-             keymesh status\n  \
-             keymesh key list\n  \
-             keymesh tenant trust-report acme\n\n\
-             To create and open an encrypted volume whose key is in the mesh, as the instance:\n\n  \
-             cd {dir}\n  \
-             keymesh-agent --config {agent} volume format --file data.img --size 32M --key {}\n  \
-             keymesh-agent --config {agent} volume unlock --file data.img --test\n\n\
-             To see which keys the instance got, and to revoke it:\n\n  \
-             keymesh audit --instance {subject}\n  \
-             keymesh instance revoke {subject} --reason \"end of the evaluation\"\n\n\
-             All files are in {dir}: users' keys in people/, the nodes' logs in logs/, \
-             all commands so far in commands.log.",
-            self.net.nodes.len(),
-            self.leased
-        )
     }
 }

@@ -49,6 +49,8 @@ pub struct Node {
     pub program: Option<PathBuf>,
     /// Further options of the command that sets it up.
     pub options: Vec<String>,
+    /// Further sections of its `node.toml`.
+    pub sections: String,
     process: Slot,
 }
 
@@ -123,27 +125,14 @@ impl Testnet {
             fs::create_dir(&path).map_err(TestnetError::io("make", path))?;
         }
         let nodes = places.iter().zip(topology::addresses(places.len())?);
-        let nodes = nodes.map(|(place, addresses)| Node {
-            place: *place,
-            addresses,
-            dir: dir.join(place.name),
-            id: None,
-            namespace: None,
-            program: None,
-            options: Vec::new(),
-            process: Slot::default(),
-        });
+        let nodes = nodes.map(|(place, addresses)| Node::new(*place, addresses, &dir)).collect();
+        Ok(Self { temporary, ..Self::of(binaries, dir, nodes) })
+    }
+
+    /// Returns the mesh of these nodes, whose files are in `dir`. It starts nothing, and never removes the directory.
+    pub fn of(binaries: Binaries, dir: PathBuf, nodes: Vec<Node>) -> Self {
         let (words, cli) = command_line(&binaries, &dir);
-        Ok(Self {
-            extent: CaseSelection::Whole,
-            nodes: nodes.collect(),
-            mesh: None,
-            cli,
-            words,
-            temporary,
-            dir,
-            binaries,
-        })
+        Self { extent: CaseSelection::Whole, nodes, mesh: None, cli, words, temporary: None, dir, binaries }
     }
 
     /// Uses other programs for the next commands and starts. Running nodes are not restarted.
@@ -281,17 +270,7 @@ impl Testnet {
     fn add(&mut self, place: Place) -> Result<usize, TestnetError> {
         let index = self.nodes.len();
         let addresses = topology::addresses(index + 1)?[index];
-        let dir = self.dir.join(place.name);
-        self.nodes.push(Node {
-            place,
-            addresses,
-            dir,
-            id: None,
-            namespace: None,
-            program: None,
-            options: Vec::new(),
-            process: Slot::default(),
-        });
+        self.nodes.push(Node::new(place, addresses, &self.dir));
         Ok(index)
     }
 
@@ -544,6 +523,21 @@ impl Testnet {
 }
 
 impl Node {
+    /// Returns a node of the mesh in `mesh_dir` that does not run.
+    pub fn new(place: Place, addresses: Addresses, mesh_dir: &Path) -> Self {
+        Self {
+            place,
+            addresses,
+            dir: mesh_dir.join(place.name),
+            id: None,
+            namespace: None,
+            program: None,
+            options: Vec::new(),
+            sections: String::new(),
+            process: Slot::default(),
+        }
+    }
+
     /// Returns the arguments with which commands set up its directory.
     fn flags(&self) -> Vec<String> {
         let Self { place, addresses, dir, options, .. } = self;
@@ -564,8 +558,8 @@ impl Node {
         let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
         // The admins of the test tenants are not operators of the mesh.
         let allowed =
-            text.replace("allow_faults = false", "allow_faults = true").replace("\"operators\"", "\"anyone\"");
-        fs::write(&config, allowed).map_err(TestnetError::io("write", &config))
+            text.replace("allow_faults = false", "allow_faults = true").replace("= \"operators\"", "= \"anyone\"");
+        fs::write(&config, allowed + &self.sections).map_err(TestnetError::io("write", &config))
     }
 
     /// Connects to its HTTPS API and requires the node's key.

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
+use serde::{Deserialize, Serialize};
+
 use crate::error::TestnetError;
 
 /// The name and location of a node.
@@ -59,7 +61,7 @@ pub const PROVIDER_AND_CUSTOMER: [Place; 8] = [
     Place { name: "c3", zone: "customer/hall-3" },
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
     /// For other nodes.
     pub mesh: SocketAddr,
@@ -68,6 +70,11 @@ pub struct Addresses {
 }
 
 impl Place {
+    /// Returns a place whose names stay in memory until the program ends.
+    pub fn named(name: &str, zone: &str) -> Self {
+        Self { name: name.to_owned().leak(), zone: zone.to_owned().leak() }
+    }
+
     /// Returns the owner of the hardware there.
     pub fn provider(&self) -> &'static str {
         self.zone.split('/').next().unwrap_or(self.zone)
