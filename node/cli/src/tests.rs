@@ -323,7 +323,6 @@ fn an_invalid_command_line_has_exit_status_2() {
         "status --node localhost",
         "status --timeout soon",
         "key create a/b/c --bytes 33",
-        "root create --threshold 2",
         "root create --custodians n1 n2 n3",
         "root create --threshold 2",
         "root create --custodians n1 n2 n3 --threshold 2 --hardware bank.pem",
