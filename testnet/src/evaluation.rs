@@ -130,7 +130,7 @@ impl Evaluation {
         let (dir, programs) = (word(&net.dir), word(net.binaries.keymesh.parent().unwrap_or(&net.dir)));
         let state = match self.is_continued {
             true => "continues where it ended",
-            false => "runs the tenant acme. Of its three machines, one was refused a key, and one waits for you",
+            false => "runs the tenant acme. One of its three machines was refused a key, and one waits for you",
         };
         let last = &net.nodes[net.nodes.len() - 1];
         let (nodes, node, pid) = (net.nodes.len(), last.place.name, last.pid().unwrap_or_default());
@@ -140,35 +140,33 @@ impl Evaluation {
             Err(error) => error.to_string(),
         };
         format!(
-            "A mesh of {nodes} nodes {state}. In another terminal:
+            "A mesh of {nodes} nodes {state}.
+In another terminal:
 
   export PATH={programs}:\"$PATH\" KEYMESH_CONTEXT={dir}/context.toml; cd {dir}
   keymesh status
 
 Decide what waits, and see why a machine got no key:
-  keymesh approval approve {db}
-  keymesh pending
-  keymesh policy explain {batch}
+  keymesh inbox
+  keymesh approve {db}
+  keymesh why {batch}
 
-Encrypt a volume, as the machine web:
+Create a key; encrypt a volume, as the machine web:
+  keymesh key create payments/vault/reports
   keymesh-agent --config instances/web/agent.toml volume format --file web.img --size 32M --key {DISK_KEY}
 
-Create a key, and give it to a new machine:
-  keymesh key create payments/vault/mail
-  keymesh ticket issue --instance join:mail --as people/deploy.key --out mail.ticket
-  keymesh agent config --out mail.toml --key payments/vault/mail
-  keymesh-agent --config mail.toml identity new
-  keymesh-agent --config mail.toml enrol --join mail --ticket mail.ticket
-  keymesh-agent --config mail.toml volume format --file mail.img --size 32M --key payments/vault/mail
+Add a machine with a key of its own, and encrypt its disk:
+  keymesh machine add mail
+  keymesh-agent --config mail.toml join mail.join --disk mail.img
 
 Stop the node {node}, see that the volume still opens, and start the node again until ctrl-c:
   kill {pid}
   keymesh-agent --config instances/web/agent.toml volume unlock --file web.img --test
   keymesh run --config {node}/node.toml
 
-See which keys a machine got, and revoke it:
-  keymesh audit --instance {web}
-  keymesh instance revoke {web} --reason \"end of the evaluation\"
+See who got which key, and revoke the machine web:
+  keymesh who
+  keymesh revoke {web} --reason \"end of the evaluation\"
 
 The web console; `keymesh console login` prints another link:
 {console}
@@ -221,12 +219,13 @@ fn build(binaries: Binaries, plan: Option<&Plan>, dir: Option<&Path>) -> Result<
     Ok(net.dir.clone())
 }
 
-/// Adds a key that needs the admin's approval, and trusts machines without a cloud.
+/// Adds a key that needs the admin's approval, and what new machines without a cloud need.
 fn add_rules(ReadyMesh { net, tenant, .. }: &ReadyMesh) -> Result<(), TestnetError> {
     let file = net.dir.join("ledger.cedar");
     fs::write(&file, GUARDED_POLICY).map_err(TestnetError::io("write", &file))?;
     let approver = format!("admin={}", net.key_of("admin").display());
-    let lines: [&[&str]; 6] = [
+    let lines: [&[&str]; 7] = [
+        &["keyring", "create", "keys"],
         &["namespace", "create", "ledger"],
         &["keyring", "create", "ledger/archive"],
         &["key", "create", GUARDED_KEY],

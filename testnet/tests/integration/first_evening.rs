@@ -35,7 +35,7 @@ fn the_evaluation_mesh_works_as_printed_and_continues_the_next_day() {
     // The node would run until ctrl-c, and the last indented line is the console's fingerprint.
     let commands = commands.filter(|line| line.contains(' ') && !line.starts_with("keymesh run"));
     // Its status says that the machine is refused.
-    let explained = |line: &str| if line.contains("policy explain") { format!("! {line}") } else { line.to_owned() };
+    let explained = |line: &str| if line.starts_with("keymesh why") { format!("! {line}") } else { line.to_owned() };
     let commands: Vec<String> = commands.map(explained).collect();
     let script = format!("set -ex\nkeymesh() {{ command keymesh --timeout=30s \"$@\"; }}\n{}", commands.join("\n"));
     let output = Command::new("bash").args(["-c", &script]).output().expect("bash runs");

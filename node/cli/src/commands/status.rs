@@ -94,7 +94,7 @@ pub fn run(env: &Env, show: &Show) -> Result<Output, CliError> {
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok(waiting.added_to(Output::of(&report, Detail::all_if(show.all))))
+    Ok(waiting.added_to(Output::summary_unless(&report, show.all)))
 }
 
 /// Returns the names of the nodes in the mesh and in the user's context.

@@ -219,7 +219,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
             let read = connect::tenant_document(env, name.as_deref(), NodeSelection::All)?;
             let (document, tenant) = (&read.held.document, read.held.tenant());
             let report = TrustReport::of(document, tenant, &principal_names(env, tenant), env.now());
-            Ok(Output::of(&report, Detail::all_if(all)))
+            Ok(Output::summary_unless(&report, all))
         }
         Command::Check { name } => {
             let read = connect::tenant_document(env, name.as_deref(), NodeSelection::All)?;

@@ -120,8 +120,16 @@ pub fn node<'a>(mesh: &'a MeshState, text: &str) -> Result<&'a NodeCard, CliErro
     let known = || Names::of_mesh(mesh).sorted(mesh.nodes.keys()).join(", ");
     match ids.as_slice() {
         [one] => Ok(one),
-        [] => Err(CliError::not_found("node", text, format!("mesh {}", mesh.name))
-            .hint(format!("admitted nodes: {}", if mesh.nodes.is_empty() { "none yet".to_owned() } else { known() }))),
+        [] => {
+            let missing = CliError::not_found("node", text, format!("mesh {}", mesh.name)).hint(format!(
+                "admitted nodes: {}",
+                if mesh.nodes.is_empty() { "none yet".to_owned() } else { known() }
+            ));
+            Err(match mesh.pending.iter().any(|pending| pending.kind == "admit-node") {
+                true => missing.hint("admissions wait until other operators endorse them: see `keymesh pending`"),
+                false => missing,
+            })
+        }
         several => Err(ambiguous("node", text, several.iter().map(|card| card.node.to_string()))),
     }
 }

@@ -32,6 +32,16 @@ impl Output {
         Self::new(report.text(&View::of_stdout(detail)), to_json(report)).bad_if(report.is_bad())
     }
 
+    /// Renders a report whose long form the flag `--all` selects. A pipe always gets this form, so a person who reads it
+    /// there is told why.
+    pub fn summary_unless(report: &impl Render, all: bool) -> Self {
+        let mut output = Self::of(report, Detail::all_if(all));
+        if !all && !io::stdout().is_terminal() && io::stderr().is_terminal() {
+            output.text.push_str("\n\nFiles and pipes get this long form, as with --all. A terminal gets a summary.");
+        }
+        output
+    }
+
     /// Returns the result of a command that has already printed it.
     pub fn printed() -> Self {
         Self::new("", Value::Null)

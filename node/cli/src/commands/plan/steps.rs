@@ -55,7 +55,7 @@ impl Group {
 fn endorsement(people: &[String], what: &str) -> Option<Step> {
     let purpose = format!(
         "Agrees to {what}; the next step fails without that. Read what the first command shows, and replace `stm_…` by the \
-         ids of all its proposals."
+         ids of all its proposals. Or run `keymesh approve`, which asks about each."
     );
     let commands = vec!["keymesh pending".to_owned(), "keymesh endorse stm_…".to_owned()];
     (!people.is_empty()).then(|| step(list_words(people), purpose, commands))
@@ -88,9 +88,9 @@ pub fn steps(plan: &Plan) -> Vec<Step> {
     steps.extend(admins.endorse_by_majority("the root"));
     steps.extend([keyring(name, &admins), holder_keys(), holders(&admins)]);
     steps.extend(admins.endorse_by_majority("the recovery holders"));
-    steps.push(rules_for_machines(&admins));
-    steps.extend(admins.endorse("the launcher, the evidence and the policy"));
-    steps.extend([ticket(&admins), machine(), backup(name, &admins)]);
+    steps.push(add_machine(&admins));
+    steps.extend(admins.endorse("the changes for the first machine"));
+    steps.extend([join_machine(), backup(&admins)]);
     steps
 }
 
@@ -214,52 +214,21 @@ fn holders(admins: &Group) -> Step {
     step(admins.first(), purpose, vec![name])
 }
 
-fn rules_for_machines(admins: &Group) -> Step {
-    let commands = [
-        "keymesh person new deploy --out deploy.key",
-        "keymesh launcher add deploy=deploy.key",
-        "keymesh evidence trust --join-tokens",
-        r#"echo 'permit (principal, action == Action::"release", resource) when { context.launched_by == "deploy" };' > machines.cedar"#,
-        "keymesh policy set machines --file machines.cedar",
-    ];
-    let purpose = "Permits the keys to machines that have a ticket of the launcher `deploy`. To let clouds confirm who a \
-                   machine is, too, see the manual's page about evidence.";
-    step(admins.first(), purpose, commands.map(str::to_owned).into())
+fn add_machine(admins: &Group) -> Step {
+    let purpose = "Creates a key, permits it to the first machine, and writes the secret file first.join, which works for an hour.";
+    step(admins.first(), purpose, vec!["keymesh machine add first --key machines/volumes/first".to_owned()])
 }
 
-fn ticket(admins: &Group) -> Step {
-    let commands = [
-        "keymesh key create machines/volumes/first",
-        "keymesh ticket issue --instance join:first --as deploy.key --out launch.ticket",
-        "keymesh agent config --out agent.toml --key machines/volumes/first",
-    ];
-    step(
-        admins.first(),
-        "Creates a key, a ticket and a configuration for the first machine.",
-        commands.map(str::to_owned).into(),
-    )
+fn join_machine() -> Step {
+    let purpose = "Install the package keymesh-agent, copy first.join here, and run the command as root. It creates an encrypted \
+                   volume in a new file; `--disk` also takes an empty disk.";
+    step("the first machine", purpose, vec!["keymesh-agent join first.join --disk data.img".to_owned()])
 }
 
-fn machine() -> Step {
-    let commands = [
-        "keymesh-agent identity new",
-        "keymesh-agent enrol --join first --ticket launch.ticket",
-        "keymesh-agent volume format --file data.img --size 32M --key machines/volumes/first",
-    ];
-    let purpose = "Install the package keymesh-agent, and copy launch.ticket here and agent.toml to /etc/keymesh. Run the \
-                   commands as root. They create an encrypted volume in a file; `--file` also takes an empty disk.";
-    step("the first machine", purpose, commands.map(str::to_owned).into())
-}
-
-fn backup(mesh: &str, admins: &Group) -> Step {
-    let commands = vec![
-        "keymesh holder new safe --out safe.holder-key".to_owned(),
-        format!("keymesh backup create {mesh}.backup --to safe.holder"),
-        format!("keymesh backup verify {mesh}.backup --holder safe.holder-key"),
-    ];
-    let purpose = "Creates and checks the first backup. Keep it and its key away from the nodes. The manual's page about \
-                   disaster recovery has a timer for every night.";
-    step(admins.first(), purpose, commands)
+fn backup(admins: &Group) -> Step {
+    let purpose = "Creates and checks the first backup, and a key that opens it. Keep both away from the nodes. The manual's page \
+                   about disaster recovery has a timer for every night.";
+    step(admins.first(), purpose, vec!["keymesh backup".to_owned()])
 }
 
 #[cfg(test)]
@@ -338,7 +307,7 @@ mod tests {
                 .find(|step| step.commands.iter().any(|line| line.contains("endorse stm")))
                 .map(|step| &*step.place)
         };
-        for command in ["node admit", "policy set"] {
+        for command in ["node admit", "machine add"] {
             assert_eq!(endorsers(command), Some("admin-2"), "{command}");
         }
         for command in ["root accept-provider aws", "root create", "root holders"] {
