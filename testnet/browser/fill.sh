@@ -1,14 +1,11 @@
 #!/usr/bin/env bash
 # Fills the mesh of `keymesh-testnet up` with a tenant that has keys, machines in three clouds, their requests, and
-# decisions that people have to make. Opens the web console on the node aws-1.
+# decisions that people have to make. The node aws-1 serves the web console.
 #
-#   testnet/browser/fill.sh MESH-DIRECTORY PID     # of keymesh-testnet
-#
-# The id of the restarted node's process is then in MESH-DIRECTORY/aws-1.pid.
+#   testnet/browser/fill.sh MESH-DIRECTORY
 set -euo pipefail
 
-cd "${1:?usage: fill.sh MESH-DIRECTORY PID}"
-testnet=${2:?}
+cd "${1:?usage: fill.sh MESH-DIRECTORY}"
 export KEYMESH_CONTEXT=$PWD/context.toml
 aws_1=i-0c1f2a9be47d30615 aws_2=i-04b8d6e2f1a7c5930 gcp=5520817363410278194 azure=3f1b0c52-7a94-4d1e-8c66-92d0e5b7a418
 old=i-09e5a3c7b1d8f6042
@@ -81,18 +78,6 @@ keymesh backup verify backup --holder safe-east.key
 keymesh instance revoke "$old" --reason "the disk was sold"
 keymesh admin add bob=people/bob.key
 keymesh admin add cleo=people/cleo.key    # waits for Bob
-
-# The console needs a restart.
-node=$(pgrep -P "$testnet" -f aws-1/node.toml)
-kill "$node"
-while pgrep -P "$testnet" -f aws-1/node.toml > /dev/null; do sleep 0.1; done
-printf '\n[console]\nlisten = "127.0.0.11:7402"\n' >> aws-1/node.toml
-keymesh run --config "$PWD/aws-1/node.toml" 2> logs/aws-1.console.log &
-echo $! > aws-1.pid
-for _ in {1..100}; do
-    keymesh console login > /dev/null 2>&1 && break
-    sleep 0.2
-done
 
 for key in postgres-1 postgres-2 gateway queue; do
     request aws-1 "$aws_1" "payments/volumes/$key"

@@ -25,8 +25,7 @@ keymesh-testnet up --dir "$mesh" --binaries "$programs" > "$mesh.log" &
 testnet=$!
 end() {
     set +e
-    # fill.sh started the second one.
-    kill $testnet $(cat "$mesh/aws-1.pid" 2> /dev/null)
+    kill $testnet
     while pgrep -f "$mesh" > /dev/null; do sleep 0.1; done
     rm -r "$mesh" "$mesh.log"
 }
@@ -35,7 +34,7 @@ until grep -qs ctrl-c "$mesh.log"; do
     kill -0 $testnet
     sleep 0.2
 done
-"$here/fill.sh" "$mesh" $testnet >> "$mesh.log" 2>&1 || { tail -n 20 "$mesh.log"; exit 1; }
+"$here/fill.sh" "$mesh" >> "$mesh.log" 2>&1 || { tail -n 20 "$mesh.log"; exit 1; }
 
 mkdir -p "$pictures"
 KEYMESH_CONTEXT=$mesh/context.toml node "$here/console.js" "$chromium" "$pictures" $testnet
