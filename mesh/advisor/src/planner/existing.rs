@@ -9,10 +9,15 @@ use super::layout::{self, Power, Zone};
 
 /// What may fail while keys are released, and how many custodians may be dishonest, the best first. Changes survive the loss
 /// of any one node.
-const WISHES: [(FailureDomain, u8); 4] =
-    [(FailureDomain::Zone, 1), (FailureDomain::Zone, 0), (FailureDomain::Node, 1), (FailureDomain::Node, 0)];
+const WISHES: [(FailureDomain, u8); 5] = [
+    (FailureDomain::Provider, 1),
+    (FailureDomain::Zone, 1),
+    (FailureDomain::Zone, 0),
+    (FailureDomain::Node, 1),
+    (FailureDomain::Node, 0),
+];
 
-/// Returns the smallest committee among these nodes that comes closest to the planner's suggested wishes, or `None` if none
+/// Returns the smallest committee among these nodes that fulfils the first possible of the wishes, or `None` if none
 /// survives the loss of a node.
 ///
 /// An `accepted` provider gets enough shares to open the root only if there is no other way. In each zone, earlier nodes are
@@ -75,6 +80,7 @@ mod tests {
     fn usual_nodes_get_the_usual_committees() {
         assert_eq!(chosen("a/1 b/1 c/1", &[]), Some((2, 0, vec![0, 1, 2])));
         assert_eq!(chosen("a/1 a/1 b/1 b/1 c/1", &[]), Some((3, 1, vec![0, 1, 2, 3, 4])));
+        assert_eq!(chosen("a/1 a/2 b/1 b/2 c/1", &[]), Some((3, 1, vec![0, 1, 2, 3, 4])), "any provider may fail");
         assert_eq!(chosen("a/1 a/1 b/1 b/1", &[]), Some((3, 1, vec![0, 1, 2, 3])));
         assert_eq!(chosen("a/1 a/1 b/1 c/1", &[]), Some((2, 0, vec![0, 2, 3])), "any zone may fail");
         assert_eq!(chosen("own/1 own/1 own/1", &[]), Some((2, 0, vec![0, 1, 2])));
