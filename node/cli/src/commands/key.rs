@@ -39,7 +39,7 @@ use crate::session::names::{self, principal_names};
 use crate::session::paging::PageArgs;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::sealing::{self, KeyBytes, Material};
-use crate::text::names::key_path;
+use crate::text::names::{key_path, keyring_path};
 use crate::text::natural_order::natural_key;
 use crate::text::output::Output;
 use crate::text::time::{moment, parse_age};
@@ -374,8 +374,8 @@ fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Resul
             return Ok(outcome.line(defaults::first_keyring_note(&ring)).output());
         }
     };
-    let (ring, path) = (ring.as_str(), &format!("{ring}/{name}"));
-    let keyring = names::keyring(changes.held.tenant(), ring)?;
+    let keyring = names::keyring(changes.held.tenant(), &ring)?;
+    let path = &format!("{}/{name}", keyring_path(changes.held.tenant(), &keyring));
     changes.held.load_named(keyring, &name)?;
     let same = |key: &Key| key.has_name(keyring, &name);
     if let Some((known, _)) = changes.held.tenant().keys.iter().find(|(_, key)| same(key)) {
@@ -383,7 +383,7 @@ fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Resul
             "key {path} exists already: {known}; `keymesh key rotate` adds a version"
         )));
     }
-    let (mut changes, Recipient { keyring, generation, .. }) = generation::ready(env, changes, ring, caution)?;
+    let (mut changes, Recipient { keyring, generation, .. }) = generation::ready(env, changes, &ring, caution)?;
     let new = add_new(env, &mut changes, (keyring, generation), name, material)?;
     let sent = changes.send(env, NodeSelection::First)?;
     let tenant = sent.held.tenant();

@@ -213,7 +213,7 @@ pub fn place(
     namespace: &str,
     root: Option<&str>,
 ) -> Result<(NamespaceId, RootId), CliError> {
-    with_root(env, part, root, |tenant| names::namespace(tenant, namespace))
+    with_root(env, part, root, |tenant| names::namespace_at(tenant, namespace))
 }
 
 /// Returns what `find` finds, and the root of a new keyring. Custodians that could open the root have to agree on both.

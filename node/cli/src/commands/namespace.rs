@@ -163,7 +163,7 @@ fn create(env: &Env, part: PartialTenant, path: &str) -> Result<Output, CliError
         None => (None, names::new_name(path)?),
     };
     let mut changes = ChangeSet::on_part(env, part)?;
-    let parent = parent.map(|parent| names::namespace(changes.held.tenant(), parent)).transpose()?;
+    let parent = parent.map(|parent| names::namespace_at(changes.held.tenant(), parent)).transpose()?;
     let spaces = changes.held.tenant().namespaces.iter();
     let twins = spaces.filter(|(_, space)| space.parent == parent && space.names.contains(&name));
     names::ensure_free("namespace", path, twins.map(|(id, _)| id))?;

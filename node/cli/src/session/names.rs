@@ -333,7 +333,11 @@ pub fn namespace_at(tenant: &TenantState, text: &str) -> Result<NamespaceId, Cli
 
 /// Finds a keyring by path (`payments/volumes`), name (`volumes`) or id.
 pub fn keyring(tenant: &TenantState, text: &str) -> Result<KeyringId, CliError> {
-    or_last_part("keyring", text, keyring_at(tenant, text), |name| keyrings_called(tenant, name))
+    // `payments/web-1` means the namespace `payments`, even if a team elsewhere gave a keyring this name.
+    or_last_part("keyring", text, keyring_at(tenant, text), |name| match tenant.find_namespace(name) {
+        Lookup::None => keyrings_called(tenant, name),
+        Lookup::One(_) | Lookup::Ambiguous(_) => Vec::new(),
+    })
 }
 
 fn keyring_at(tenant: &TenantState, text: &str) -> Result<KeyringId, CliError> {

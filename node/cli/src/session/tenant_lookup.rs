@@ -1,4 +1,4 @@
-//! Finds a tenant by name.
+//! Finds a tenant by name or short id.
 //!
 //! Tenant names are not unique: every node accepts new tenants, and two can have the same name. The nodes are therefore
 //! queried for a name even if the context contains an id for it. If this key may read several tenants with the name,
@@ -14,6 +14,7 @@ use keymesh_wire::spelling::nearest;
 
 use super::connect::{self, FetchedTenant, NodeSelection};
 use super::env::Env;
+use super::names;
 use crate::error::{CliError, ErrorKind};
 use crate::text::names::Names;
 use crate::text::output::{count, list_words};
@@ -24,6 +25,15 @@ use crate::text::time::moment;
 /// # Errors
 /// [`ErrorKind::Unset`], [`ErrorKind::NotFound`], and [`ErrorKind::Ambiguous`] for a name with several tenants.
 pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, CliError> {
+    if let Some(start) = named.or(env.tenant_flag()).filter(|text| is_short_id(text)) {
+        let (mesh, stored) = (env.mesh()?, documents(env)?);
+        let stored = stored.into_iter().filter(|held| held.document != mesh.into()).map(|held| held.document.into());
+        let known: BTreeSet<TenantId> =
+            stored.chain(env.context.tenants.values().copied()).chain(env.context.tenant).collect();
+        if let Some(id) = names::beginning("tenant", start, TenantId::PREFIX, known.into_iter())? {
+            return Ok(id);
+        }
+    }
     let Some(name) = named.or(env.tenant_flag()).filter(|text| !text.starts_with("ten_")) else {
         return env.tenant_offline(named)?.ok_or_else(CliError::no_tenant);
     };
@@ -53,6 +63,11 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, CliError> {
                 .hint(format!("select one by its id (--tenant ID):\n  {}", each.join("\n  "))))
         }
     }
+}
+
+/// Returns true for the start of a tenant's id, as tables print it.
+fn is_short_id(text: &str) -> bool {
+    names::id_prefix(text, TenantId::PREFIX).is_some() && text.parse::<TenantId>().is_err()
 }
 
 /// Returns the tenants with this name that the nodes store.

@@ -131,13 +131,20 @@ fn a_new_machine_weakens_no_rule_unasked(fixture: &Fixture) {
 fn short_names_have_to_be_unambiguous(fixture: &Fixture) {
     assert_eq!(fixture.admin(1, "key suspend web")["kind"], "ambiguous");
     assert_eq!(fixture.admin(0, "key show vault/web")["key"], fixture.0.quorum.to_string());
-    fixture.admin(0, "key create vault/payments");
+    assert_eq!(fixture.admin(0, "key create vault/payments")["path"], "payments/vault/payments");
     assert_eq!(
         fixture.admin(0, "policy show payments")["policies"].as_array().map(Vec::len),
         Some(1),
         "a whole path wins"
     );
-    fixture.admin(1, "namespace create vault/below");
+    fixture.admin(0, &format!("key list --tenant {}", &fixture.0.tenant.id[..12]));
+    fixture.admin(0, "namespace create payments/dev");
+    fixture.admin(0, "namespace quota dev 10");
+    fixture.admin(0, "keyring create payments/dev/payments --class quorum");
+    fixture.admin(2, "key create payments/misplaced");
+    for line in ["namespace create dev/below", "keyring create dev/below --class quorum"] {
+        assert_eq!(fixture.admin(1, line)["kind"], "not-found", "a new path begins at the top");
+    }
 
     let script = format!(
         "keymesh() {{ '{}' {RESPONSE_TIME} \"$@\"; }}; source <(keymesh completions bash)

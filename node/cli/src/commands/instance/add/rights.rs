@@ -185,9 +185,8 @@ impl Needs {
                 let scopes: Vec<String> = others.iter().map(|scope| scope_path(tenant, scope)).collect();
                 return Err(refused(&reason).hint(format!(
                     "change the policy of {}, sign with a launcher that it permits (--launcher-key), or make an exception \
-                     for this machine: repeat this with --key {} --permit",
-                    list_words(&scopes),
-                    key_path(tenant, &key)
+                     for this machine: pass --permit",
+                    list_words(&scopes)
                 )));
             }
             prospect => return Ok((None, prospect)),
