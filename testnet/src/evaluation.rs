@@ -53,7 +53,7 @@ pub struct Evaluation {
     _lock: File,
 }
 
-/// What a later run needs to know.
+/// The facts about a mesh that a later run needs.
 #[derive(Debug, Serialize, Deserialize)]
 struct Saved {
     mesh: MeshId,

@@ -119,7 +119,7 @@ Examples:
   keymesh tenant place c1 --own --as ann.key
 
 No provider may be able to open a root alone. Your own hardware does not count as a provider's: declare it with --own
-only if nobody else controls it.")]
+only if no one else controls it. For a single cloud, see `keymesh root accept-provider`.")]
     Place {
         /// Node, by name or id
         #[arg(value_name = "NODE")]

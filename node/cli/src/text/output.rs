@@ -32,8 +32,8 @@ impl Output {
         Self::new(report.text(&View::of_stdout(detail)), to_json(report)).bad_if(report.is_bad())
     }
 
-    /// Renders a report whose long form the flag `--all` selects. A pipe always gets this form, so a person who reads it
-    /// there is told why.
+    /// Renders a report whose long form the flag `--all` selects. A pipe always gets this form, and a last line
+    /// explains that if a person ran the command.
     pub fn summary_unless(report: &impl Render, all: bool) -> Self {
         let mut output = Self::of(report, Detail::all_if(all));
         if !all && !io::stdout().is_terminal() && io::stderr().is_terminal() {

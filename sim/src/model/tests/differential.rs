@@ -666,6 +666,11 @@ fn compared(seed: u64, mesh: bool, rules: Rules) -> (Vec<String>, Arc<Facts>) {
             writer.agree_on_block();
         }
     }
+    compare(&writer)
+}
+
+/// Returns the differences between the model and the core, and the facts that follow from all statements.
+fn compare(writer: &Writer) -> (Vec<String>, Arc<Facts>) {
     let mut model = Model::default();
     writer.statements.iter().for_each(|statement| model.stored(0, statement).expect("parents come first"));
     let all: BTreeSet<usize> = (0..writer.statements.len()).collect();
@@ -685,7 +690,7 @@ fn compared(seed: u64, mesh: bool, rules: Rules) -> (Vec<String>, Arc<Facts>) {
         if view.len() == all.len() {
             found.extend(field_differences(&facts, &fields_of(&document)));
         }
-        if rules != Rules::WithoutBlocks {
+        if writer.rules != Rules::WithoutBlocks {
             let mut other = Document::begin(writer.statements[0].clone()).expect("a genesis");
             for statement in known().skip(1) {
                 other.insert(statement.clone());
@@ -735,6 +740,24 @@ fn oracle_and_core_derive_the_same_state_from_random_documents_at_level_3() {
 #[test]
 fn oracle_and_core_derive_the_same_state_from_random_documents_at_level_4() {
     compare_with_blocks(3000..3040, Rules::Level4);
+}
+
+#[test]
+fn oracle_and_core_permit_a_root_only_at_the_accepted_provider() {
+    for (provider, roots) in [("aws", 1), ("gcp", 0)] {
+        let mut writer = Writer::new(0, false, Rules::Level4);
+        // Two of the three custodians are then at aws.
+        for body in [Body::PlaceNode(placement(NODES[1], "aws")), Body::AcceptProvider(provider.into()), root()] {
+            let proposal = writer.publish(0, &body);
+            for admin in [1, 2] {
+                writer.publish(admin, &Body::Endorse(proposal));
+            }
+            writer.agree_on_block();
+        }
+        let (found, facts) = compare(&writer);
+        assert_eq!(found, [] as [String; 0], "{provider}");
+        assert_eq!((facts.accepted_providers.len(), facts.roots.len()), (1, roots), "{provider}");
+    }
 }
 
 fn compare_with_blocks(seeds: Range<u64>, rules: Rules) {
