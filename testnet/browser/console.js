@@ -16,10 +16,10 @@ const PICTURES = [
   ["access", "/keys?key=payments/volumes/postgres-1", 1280, 820, "light"],
   ["narrow", "/", 360, 820, "dark"],
 ];
-/** The failures that follow, one after the other: picture, the nodes that stop, and the colour of the answer. */
+/** The failures that follow, one after the other: picture, the nodes that stop, and what the overview then says. */
 const FAILURES = [
-  ["zone-lost", ["gcp-1", "gcp-2"], "warn"],
-  ["no-releases", ["azure-1"], "bad"],
+  ["zone-lost", ["gcp-1", "gcp-2"], "Zone gcp/europe-west4-b is down."],
+  ["no-releases", ["azure-1"], "Machines get no keys."],
 ];
 /** Maximum size of a picture, in bytes. */
 const PICTURE_BYTES = 250_000;
@@ -162,13 +162,11 @@ async function main() {
     await page.close();
   };
   for (const picture of PICTURES) await take(...picture);
-  let stopped = 0;
-  for (const [name, nodes, colour] of FAILURES) {
+  await page.goto(origin);
+  for (const [name, nodes, answer] of FAILURES) {
     for (const node of nodes) process.kill(Number(execFileSync("pgrep", ["-P", testnet, "-f", `${node}/node.toml`])));
-    stopped += nodes.length;
-    // The page has to notice it without help.
-    if (stopped === nodes.length) await page.goto(origin);
-    await page.waitForSelector(`.verdict.${colour} ~ .board .node.down >> nth=${stopped - 1}`, { timeout: 90_000 });
+    // The page has to reload itself.
+    await page.locator(".verdict", { hasText: answer }).waitFor({ timeout: 120_000 });
     await take(name, "/", 1280, 900, "light");
   }
   await browser.close();

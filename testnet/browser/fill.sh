@@ -54,7 +54,7 @@ for name in payments ledger; do
     keymesh namespace create "$name"
     keymesh policy set "$name" --file "$name.cedar"
 done
-keymesh keyring create payments/volumes --class leased --lease 1h
+keymesh keyring create payments/volumes --class leased --lease 30s
 keymesh keyring create ledger/archive --class quorum
 names=()
 for key in payments/volumes/{gateway,postgres-1,postgres-2,queue} ledger/archive/{2025,2026}; do

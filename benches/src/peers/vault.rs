@@ -1,7 +1,7 @@
 //! Runs a Vault server with raft storage, the file audit log and one secret, which machines read after a login with
 //! AppRole.
 //!
-//! The secret is in version 1 of the key-value engine, which is the faster one. All other settings are Vault's defaults.
+//! The secret is in version 1 of the key-value engine, which is the faster one. Other settings are the defaults.
 
 use std::fs;
 use std::path::Path;

@@ -57,7 +57,7 @@ pub struct Console {
     certificate: ConsoleCertificate,
     links: Tickets,
     sessions: Tickets,
-    /// The last person whom each reader could not sign in, because it has no role. The configuration limits the readers.
+    /// The last refused sign-in of each reader without a role. The configuration limits the readers.
     turned_away: Mutex<BTreeMap<(TenantId, PrincipalId), (Visitor, WallTime)>>,
 }
 
@@ -73,7 +73,7 @@ impl Console {
         turned_away.insert((visitor.tenant, visitor.principal), (visitor, now));
     }
 
-    /// Returns the last person whom each reader of a tenant could not sign in, with the time.
+    /// Returns the last refused sign-in of each reader of a tenant, with its time.
     pub fn turned_away(&self, tenant: TenantId) -> Vec<(Visitor, WallTime)> {
         let turned_away = self.turned_away.lock().unwrap_or_else(PoisonError::into_inner);
         turned_away.values().filter(|(visitor, _)| visitor.tenant == tenant).cloned().collect()

@@ -49,7 +49,7 @@ pub(super) struct List<const N: usize> {
     pub(super) path: &'static str,
     /// The name of the filter's field, its label, and an example.
     pub(super) filter: [&'static str; 3],
-    /// What a row is, in the singular.
+    /// The noun for a row, in the singular.
     pub(super) noun: &'static str,
     pub(super) columns: [Column; N],
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use keymesh_advisor::words::short;
 use keymesh_client::system::random_bytes;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::error::{Code, WireError};
@@ -154,9 +155,12 @@ impl Node {
         if level >= Some(QUERIES_LEVEL) {
             let request = RequestId::from_bytes(random_bytes());
             let mut record = AuditRecord::new(AuditKind::ConsoleQuery, Outcome::Allowed, now.wall, self.me, request);
-            let account = account.as_ref().map(|account| format!(", account {account}")).unwrap_or_default();
+            let account = account.as_ref().map(|account| format!(", with the account {account}")).unwrap_or_default();
+            let node = self.view().members.get(&from).map(|card| card.name.clone()).unwrap_or_default();
             (record.tenant, record.asker) = (Some(*tenant), Some(*principal));
-            record.origin = Some(format!("console of {from}{account}"));
+            record.reason =
+                Some(format!("{} read at the console of {node} ({}){account}", short(principal), short(&from)));
+            record.origin = Some(from.to_string());
             self.audit.record(&record).await?;
         }
         tracing::info!(console = %from, %tenant, visitor = %principal, account, "a console reads requests for keys");

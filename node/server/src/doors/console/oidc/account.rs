@@ -11,7 +11,7 @@ use super::provider::{Metadata, Provider};
 use crate::config::HttpsUrl;
 use crate::node::console::MAX_ACCOUNT_CHARACTERS;
 
-/// A person whom the identity provider authenticated.
+/// An account that the identity provider authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     /// The name of the account, to show it.

@@ -163,7 +163,7 @@ impl SignIn {
                     account.name
                 ),
                 false => format!(
-                    "{} may see no tenant here; ask the operator of this node for an entry in `oidc.readers` that \
+                    "the account {} may see no tenant here; ask the operator of this node for an entry in `oidc.readers` that \
                      matches your `{claim}`",
                     account.name
                 ),
@@ -229,8 +229,8 @@ fn unreadable(error: AccountError) -> WireError {
             let remedy = "add `User.Read` to `oidc.scopes`, or let Entra ID send only the groups of this application";
             tracing::warn!(error, "refused a sign-in to the console: cannot follow the link to the groups; {remedy}");
             refused(&format!(
-                "you are in so many groups that the identity provider sent only a link to them, which did not work; ask \
-                 the operator of this node to {remedy}"
+                "the identity provider sent a link instead of your many groups, and the link did not work; ask the \
+                 operator of this node to {remedy}"
             ))
         }
         AccountError::Userinfo(error) => unavailable(error),

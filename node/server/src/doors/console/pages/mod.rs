@@ -35,7 +35,7 @@ use crate::node::console::queries::Silence;
 use crate::ops::Caller;
 use crate::ops::console::{Missing, VisibleTenant, caller_of};
 
-/// What a visitor gets.
+/// The answer to a visitor's request.
 pub(super) enum Reply {
     Page(Page),
     File(Csv),

@@ -28,7 +28,7 @@ pub(super) static NODES: List<7> = List {
         Column::text("Zone"),
         Column::text("Role in this tenant"),
         Column::value("Round trip"),
-        Column::value("Clock"),
+        Column::text("Clock"),
         Column::value("Differing documents"),
     ],
 };

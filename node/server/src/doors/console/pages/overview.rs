@@ -152,7 +152,7 @@ fn banner(Verdict { tone, headline, second, notes }: Verdict, is_paused: bool, n
                 }
             }
         }
-        @if !is_paused { p #stale .notice.bad { "This page has not been updated for a minute, so it may be wrong." } }
+        @if !is_paused { p #stale .notice.bad {} }
     };
     Banner { tone, title: headline, refresh: (!is_paused).then_some(REFRESH_SECONDS), content }
 }
@@ -174,7 +174,7 @@ fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]
                     @if let Some(since) = undecided.map(|entry| entry.since).min() {
                         (item(
                             html! {
-                                @if waiting.has_more { "At least " }
+                                @if waiting.has_more || !waiting.missing.is_empty() { "At least " }
                                 (counted(machines, "machine")) @if machines == 1 { " waits" } @else { " wait" }
                                 " for approval"
                             },
@@ -226,7 +226,10 @@ fn what_changed(overview: &Overview<'_>, changes: &[Change]) -> Markup {
             @if changes.is_empty() { p.empty { "No recent changes." } }
             ul.timeline {
                 @for change in changes {
-                    li { p { (sentence(&in_short(overview.state, &change.what))) } p.meta { (name(&change.by)) ", " (ago(change.time, overview.now)) } }
+                    li {
+                        p { (sentence(&in_short(overview.state, &change.what))) }
+                        p.meta { (name(&change.by)) ", " (ago(change.time, overview.now)) }
+                    }
                 }
             }
         }

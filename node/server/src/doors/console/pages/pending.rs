@@ -175,13 +175,22 @@ pub(super) fn row(state: &TenantState, entry: &AwaitedEntry) -> [String; 8] {
 pub(super) fn machines(tenant: &str, rows: &Rows<8>, none: &str, now: WallTime) -> Markup {
     let card = |[since, id, path, zone, launcher, approvals, unusual, key]: &[String; 8]| {
         let approve = ShellCommand::new("approval approve").option("tenant", tenant).option("key", key).argument(id);
+        let counts = approvals.split_once(" of ").map(|(have, needed)| (have.parse::<usize>(), needed.parse()));
+        let is_approved = matches!(counts, Some((Ok(have), Ok(needed))) if have >= needed);
+        let state = badge(&format!("{approvals} approvals"), if is_approved { Tone::Good } else { Tone::Warn });
         html! {
             li.card {
-                h3 { (machine(id)) " asks for " (name(path)) " " (badge(&format!("{approvals} approvals"), Tone::Warn)) }
-                p.meta { "In " (name(zone)) ", launched by " (name(launcher)) ". First asked " (time_in(since, now, ago)) "." }
-                @if !unusual.is_empty() { p.warn { "Unusual: " (unusual) "." } }
-                p.meta { "To approve, an approver runs:" }
-                (command(&approve))
+                h3 { (machine(id)) " asks for " (name(path)) " " (state) }
+                p.meta {
+                    "In " (name(zone)) ", launched by " (name(launcher)) ". First asked " (time_in(since, now, ago)) "."
+                }
+                @if is_approved {
+                    p { "It has enough approvals, and only has to ask again." }
+                } @else {
+                    @if !unusual.is_empty() { p.warn { "Unusual: " (unusual) "." } }
+                    p.meta { "To approve, an approver runs:" }
+                    (command(&approve))
+                }
             }
         }
     };

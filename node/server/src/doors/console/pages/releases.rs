@@ -206,7 +206,11 @@ fn form(fields: &Fields) -> Markup {
 fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str) -> String) -> Markup {
     let cells = |count: &ReleaseCount| -> [Markup; 3] {
         [
-            html! { a href=(filtered(&count.name)) title=(printable(&count.name)) { (short_name(instances::machine(&count.name))) } },
+            html! {
+                a href=(filtered(&count.name)) title=(printable(&count.name)) {
+                    (short_name(instances::machine(&count.name)))
+                }
+            },
             html! { (number(count.released)) },
             flagged(&number(count.refused), count.refused > 0),
         ]

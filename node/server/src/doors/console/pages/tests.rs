@@ -149,6 +149,9 @@ fn commands_to_approve_contain_the_machine_as_one_word() {
     let command = command.expect("a command");
     assert!(command.ends_with("&lt;/script&gt;'\\''; reboot \u{fffd}'"), "{command}");
     assert!(shown.contains(Anomaly::OnlyZone.describe()) && shown.contains("0 of 2"), "{shown}");
+    let approved = pending::row(&tenant(), &AwaitedEntry { approvals: 2, ..entry });
+    let shown = harmless(pending::machines("acme", &rows(&pending::WAITING, "", [approved]), "", NOW));
+    assert!(!shown.contains("approval approve"), "approvers would approve it again: {shown}");
 }
 
 #[test]

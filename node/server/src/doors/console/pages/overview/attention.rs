@@ -56,6 +56,8 @@ pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
         remedy: condition.remedy_for(&state.name),
     });
     let others: Vec<Item> = of_tenant.chain(others).chain(events).collect();
+    let worst = others.iter().filter(|item| item.is_detail).map(|item| item.severity).fold(Severity::Warning, Ord::min);
+    let silent = silent.map(|item| Item { severity: worst, ..item });
     let mut items: Vec<Item> = silent.into_iter().chain(sign_ins(overview)).chain(others).collect();
     // They are among the decisions.
     items.retain(|item| item.condition.is_none_or(|condition| condition.code != "proposals"));

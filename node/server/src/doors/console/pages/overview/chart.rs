@@ -37,9 +37,9 @@ pub(super) fn chart(day: &Day, missing: &[String], now: WallTime) -> Markup {
                 @for (place, (hour, [allowed, refused])) in hours.iter().enumerate() {
                     @let (x, lower, upper) = (place * 10 + 1, height(*allowed), height(*refused));
                     g {
-                        title { (format!("{hour:02}:00 UTC: {} allowed, {} refused", number(*allowed), number(*refused))) }
-                        rect.allowed x=(x) width="8" y=(format!("{:.1}", HEIGHT - lower)) height=(format!("{lower:.1}")) {}
-                        rect.refused x=(x) width="8" y=(format!("{:.1}", HEIGHT - lower - upper)) height=(format!("{upper:.1}")) {}
+                        title { (format!("{hour:02}:00 UTC: ")) (number(allowed)) " allowed, " (number(refused)) " refused" }
+                        (bar("allowed", x, HEIGHT - lower, lower))
+                        (bar("refused", x, HEIGHT - lower - upper, upper))
                     }
                 }
             }
@@ -49,6 +49,10 @@ pub(super) fn chart(day: &Day, missing: &[String], now: WallTime) -> Markup {
         }
         (gaps(&missing.iter().cloned().chain(partial).collect::<Vec<_>>()))
     }
+}
+
+fn bar(class: &str, x: usize, y: f64, height: f64) -> Markup {
+    html! { rect class=(class) x=(x) width="8" y=(format!("{y:.1}")) height=(format!("{height:.1}")) {} }
 }
 
 /// Returns a sentence if all requests of this hour and the previous one were refused, as after a wrong policy.

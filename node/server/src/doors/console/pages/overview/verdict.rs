@@ -20,7 +20,7 @@ pub(super) struct Reserve {
     pub(super) spare: Option<usize>,
     /// True if the root key opens, so that at least keys of quorum keyrings are released.
     pub(super) opens: bool,
-    /// What waits until more nodes answer.
+    /// The kinds of changes that wait until more nodes answer.
     pub(super) waiting: Option<&'static str>,
 }
 
@@ -88,7 +88,7 @@ impl Verdict {
         } else if !reserve.opens {
             let CommitteeHealth { able, custodians, threshold, .. } = reserve.weakest;
             let cause = match reserve.weakest.spare() {
-                None => format!("Too few nodes are up: {able} of {custodians}, and it takes {threshold}."),
+                None => format!("Too few nodes are up: {able} of {custodians}, and {threshold} are needed."),
                 Some(_) => "No node with the hardware security module answers.".to_owned(),
             };
             return Self::without_root(overview, cause, down);
