@@ -12,10 +12,15 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use keymesh_wire::ids::{BlobHash, DocumentId, StatementId};
 
+/// The size up to which a ciphertext is small. Nodes remember only the sizes of the others.
+pub const SMALL_CIPHERTEXT: usize = 512;
+
 /// Read access to what earlier steps wrote, once it is durable.
 pub trait ColdStore: Debug + Send + Sync {
     /// Returns the hashes of all ciphertexts, by document. Called when a replica is restored.
     fn ciphertexts(&self) -> BTreeMap<DocumentId, Vec<BlobHash>>;
+    /// Returns the sizes of a document's ciphertexts that are not small. Called once for each document.
+    fn large_ciphertexts(&self, document: &DocumentId) -> Vec<(BlobHash, usize)>;
     /// Returns a ciphertext, or None if it is missing or unreadable. An unreadable one is also reported to the core
     /// with [`Input::CiphertextLost`](crate::replica::Input::CiphertextLost).
     fn ciphertext(&self, document: &DocumentId, hash: &BlobHash) -> Option<Arc<[u8]>>;
@@ -28,13 +33,20 @@ pub trait ColdStore: Debug + Send + Sync {
 pub struct Ciphertexts {
     /// Bytes are kept here until they are on disk, or permanently if there is no cold store to read them from.
     here: OrdMap<BlobHash, Option<Arc<[u8]>>>,
+    /// The sizes of those that are not small.
+    large: OrdMap<BlobHash, usize>,
     cold_store: Option<(DocumentId, Arc<dyn ColdStore>)>,
 }
 
 impl Ciphertexts {
     /// Lists the ciphertexts of a document that a cold store has, by their hashes.
     pub fn on_disk(document: DocumentId, cold_store: Arc<dyn ColdStore>, hashes: Vec<BlobHash>) -> Self {
-        Self { here: hashes.into_iter().map(|hash| (hash, None)).collect(), cold_store: Some((document, cold_store)) }
+        let large = cold_store.large_ciphertexts(&document).into_iter().collect();
+        Self {
+            here: hashes.into_iter().map(|hash| (hash, None)).collect(),
+            large,
+            cold_store: Some((document, cold_store)),
+        }
     }
 
     /// Returns a ciphertext, read from disk if necessary.
@@ -51,6 +63,11 @@ impl Ciphertexts {
         self.here.contains_key(hash)
     }
 
+    /// Returns the size of a ciphertext that this node has, but at least [`SMALL_CIPHERTEXT`]. Reads nothing from disk.
+    pub fn size_of(&self, hash: &BlobHash) -> Option<usize> {
+        self.contains_key(hash).then(|| self.large.get(hash).copied().unwrap_or(SMALL_CIPHERTEXT))
+    }
+
     /// Returns the hashes of the ciphertexts after this one, in order. Reads nothing from disk.
     pub fn hashes_after(&self, after: Option<&BlobHash>) -> impl Iterator<Item = &BlobHash> {
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -59,6 +76,7 @@ impl Ciphertexts {
 
     /// Adds a ciphertext, whose bytes stay in memory until [`Ciphertexts::written`].
     pub fn insert(&mut self, hash: BlobHash, bytes: Arc<[u8]>) {
+        self.large.extend((bytes.len() > SMALL_CIPHERTEXT).then_some((hash, bytes.len())));
         self.here.insert(hash, Some(bytes));
     }
 
@@ -73,12 +91,15 @@ impl Ciphertexts {
 
     /// Removes a ciphertext. Returns true if it was present.
     pub fn remove(&mut self, hash: &BlobHash) -> bool {
+        self.large.remove(hash);
         self.here.remove(hash).is_some()
     }
 }
 
 impl FromIterator<(BlobHash, Arc<[u8]>)> for Ciphertexts {
     fn from_iter<I: IntoIterator<Item = (BlobHash, Arc<[u8]>)>>(all: I) -> Self {
-        Self { here: all.into_iter().map(|(hash, bytes)| (hash, Some(bytes))).collect(), cold_store: None }
+        let mut held = Self::default();
+        all.into_iter().for_each(|(hash, bytes)| held.insert(hash, bytes));
+        held
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keymesh_mesh::cold_store::ColdStore;
+use keymesh_mesh::cold_store::{ColdStore, SMALL_CIPHERTEXT};
 use keymesh_wire::ids::{BlobHash, DocumentId, StatementId};
 
 type Blobs = BTreeMap<(DocumentId, BlobHash), Arc<[u8]>>;
@@ -48,6 +48,12 @@ impl ColdStore for MemoryColdStore {
             all.entry(*document).or_default().push(*hash);
         }
         all
+    }
+
+    fn large_ciphertexts(&self, document: &DocumentId) -> Vec<(BlobHash, usize)> {
+        let all = self.lock();
+        let large = all.iter().filter(|((of, _), bytes)| of == document && bytes.len() > SMALL_CIPHERTEXT);
+        large.map(|((_, hash), bytes)| (*hash, bytes.len())).collect()
     }
 
     fn ciphertext(&self, document: &DocumentId, hash: &BlobHash) -> Option<Arc<[u8]>> {

@@ -13,6 +13,7 @@
 //! | [`Check::Mesh`] | the state of the mesh's document | each node, `keymesh status` |
 //! | [`Check::Tenant`] | the state of a tenant's document | each node with the tenant, the console, `keymesh status` |
 //! | [`Check::Keys`] | the same, for functions that read all keys | the same, but nodes call it less often |
+//! | [`Check::Limit`] | no function, but the limit of a tenant that is nearly used up | each node with the tenant |
 //! | [`Check::Survey`] | a comparison of all nodes' answers | `keymesh status` |
 //!
 //! If a function needs another fact, add a field to [`NodeFacts`], [`Surroundings`] or [`Survey`]. The compiler then
@@ -35,6 +36,7 @@ mod tenant;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_mesh::replica::{Limit, LimitStatus};
 use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::api::ConditionStatus;
 use keymesh_wire::ids::{NodeId, RootId, TenantId};
@@ -111,6 +113,7 @@ pub enum Check {
     Mesh(fn(&MeshState, &Surroundings) -> Option<String>),
     Tenant(fn(&TenantState, &Surroundings) -> Option<String>),
     Keys(fn(&TenantState, &Surroundings) -> Option<String>),
+    Limit(Limit),
     /// Each entry is a finding of its own.
     Survey(fn(&Survey) -> Vec<String>),
 }
@@ -270,6 +273,14 @@ pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
 pub fn of_keys(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
     let subject = Subject::Tenant(tenant.tenant);
     find(&subject, |check| if let Check::Keys(check) = check { check(tenant, around) } else { None })
+}
+
+/// Returns the conditions of tenants that have nearly used up a limit on a node.
+pub fn of_limits(status: &LimitStatus) -> Vec<Finding> {
+    let of_tenant = |(tenant, limit): &(TenantId, Limit)| {
+        find(&Subject::Tenant(*tenant), |check| matches!(check, Check::Limit(near) if near == limit).then(String::new))
+    };
+    status.tenants.iter().flat_map(of_tenant).collect()
 }
 
 /// Returns the conditions that only a comparison of all nodes shows.

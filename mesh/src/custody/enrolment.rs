@@ -100,6 +100,7 @@ pub fn vote_response(cast: &Result<Submitted, WireError>) -> Verdict {
         Ok(_) => Verdict::Voted,
         Err(error) if error.code == Code::AlreadyBound => refused(RefusalCode::AlreadyBound, Hint::OtherKey),
         Err(error) if error.code == Code::TicketInvalid => refused(RefusalCode::TicketInvalid, Hint::TicketUsed),
+        Err(error) if error.code == Code::NotAuthorised => refused(RefusalCode::Refused, Hint::TenantFull),
         Err(_) => Verdict::No(refusal(RefusalCode::NotReady, "")),
     }
 }

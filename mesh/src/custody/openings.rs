@@ -9,14 +9,16 @@
 //!   another's word.
 //! - A machine that repeats its request asks for the same opening, which keeps its number.
 //! - A custodian records a number before it answers. After a restart, it reads its audit log.
+//! - Of an approval that has ended, it remembers only a short hash and the count. If such an approval ever counts again, for
+//!   example because a later decision was voided, it is used up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::audit::{AuditKind, AuditRecord, CountedOpening, Outcome};
-use keymesh_wire::ids::{BlobHash, NodeId, StatementId};
+use keymesh_wire::ids::{BlobHash, NodeId, StatementId, TenantId};
 use keymesh_wire::limits::APPROVAL_USES;
 use keymesh_wire::receipt::VerifiedReceipt;
-use keymesh_wire::time::Now;
+use keymesh_wire::time::{Millis, Now, WallTime};
 
 use super::memory::CustodianMemory;
 use super::message::{CountRequest, CountedNumbers, Refusal, RefusalCode, WantedNumber};
@@ -25,6 +27,16 @@ use crate::release::opening_id;
 use crate::state::tenant::{ApprovalDecision, TenantState};
 use crate::view::View;
 
+/// Time after the last use of an approval from which on a block shows that the node knows the approval.
+const KNOWN_AFTER: Millis = Millis::seconds(3600);
+
+/// The first bytes of an approval's id.
+type ShortId = [u8; 8];
+
+fn short_id(approval: &StatementId) -> ShortId {
+    std::array::from_fn(|place| approval.as_bytes()[place])
+}
+
 /// The openings that a node counted for each approval.
 #[derive(Debug, Default)]
 pub struct OpeningCounts {
@@ -32,6 +44,10 @@ pub struct OpeningCounts {
     numbered: BTreeMap<StatementId, BTreeMap<u32, Numbered>>,
     /// Those for which a key or a partial left the node.
     released: BTreeMap<StatementId, BTreeSet<BlobHash>>,
+    /// The time of the last record about each of these approvals, by tenant.
+    last_used: BTreeMap<TenantId, BTreeMap<StatementId, WallTime>>,
+    /// The counts of approvals that have ended.
+    ended: BTreeMap<ShortId, u16>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +61,9 @@ impl OpeningCounts {
     /// Reads a record of the node's audit log, at start and whenever it has written one.
     pub fn record(&mut self, record: &AuditRecord) {
         let Some(approvals) = record.approvals.as_ref().filter(|_| record.outcome == Outcome::Allowed) else { return };
+        if let Some(tenant) = record.tenant.filter(|_| !approvals.is_empty()) {
+            self.last_used.entry(tenant).or_default().extend(approvals.iter().map(|approval| (*approval, record.time)));
+        }
         let Some(CountedOpening { id, numbers }) = &record.opening else {
             return approvals.iter().for_each(|approval| self.record_earlier(approval, record));
         };
@@ -74,8 +93,31 @@ impl OpeningCounts {
         }
     }
 
+    /// Forgets the openings of approvals that have ended.
+    pub fn forget_ended(&mut self, view: &View) {
+        let mut last_used = std::mem::take(&mut self.last_used);
+        for (tenant, approvals) in &mut last_used {
+            let Some(state) = view.tenant(tenant).map(|held| held.tenant()) else { continue };
+            let decisions = state.approvals.values().flat_map(|decisions| decisions.values());
+            let lasting: BTreeSet<StatementId> = decisions.map(|decision| decision.statement).collect();
+            let has_ended = |approval: &StatementId, used: &mut WallTime| {
+                used.plus(KNOWN_AFTER) < state.last_block && !lasting.contains(approval)
+            };
+            for (approval, _) in approvals.extract_if(.., has_ended) {
+                self.ended.insert(short_id(&approval), u16::try_from(self.count(&approval)).unwrap_or(u16::MAX));
+                self.numbered.remove(&approval);
+                self.released.remove(&approval);
+            }
+        }
+        last_used.retain(|_, approvals| !approvals.is_empty());
+        self.last_used = last_used;
+    }
+
     /// Returns the number of openings that an approval was used for.
     pub fn count(&self, approval: &StatementId) -> u32 {
+        if let Some(count) = self.ended.get(&short_id(approval)) {
+            return u32::from(*count);
+        }
         let numbered = self.numbered.get(approval).into_iter().flat_map(BTreeMap::values).map(|one| one.opening);
         let released = self.released.get(approval).into_iter().flatten().copied();
         u32::try_from(numbered.chain(released).collect::<BTreeSet<BlobHash>>().len()).unwrap_or(u32::MAX)
@@ -88,11 +130,16 @@ impl OpeningCounts {
 
     /// Returns true if an approval has openings left, or permits any number.
     pub fn is_available(&self, decision: &ApprovalDecision) -> bool {
-        decision.max_openings().is_none_or(|most| self.count(&decision.statement) < most)
+        decision
+            .max_openings()
+            .is_none_or(|most| !self.has_ended(&decision.statement) && self.count(&decision.statement) < most)
     }
 
     /// Gives an opening the wanted number if it is free and below `most`. Returns all numbers of the approval.
     pub(in crate::custody) fn give(&mut self, wanted: &WantedNumber, opening: BlobHash, most: u32) -> CountedNumbers {
+        if self.has_ended(&wanted.approval) {
+            return CountedNumbers { own: Vec::new(), others: (0..most).collect() };
+        }
         let numbers = self.numbered.entry(wanted.approval).or_default();
         if let Some(number) = wanted.number.filter(|number| *number < most) {
             numbers.entry(number).or_insert(Numbered { opening, is_recorded: false });
@@ -100,6 +147,10 @@ impl OpeningCounts {
         let (own, others) = numbers.iter().partition::<Vec<_>, _>(|(_, numbered)| numbered.opening == opening);
         let numbers = |of: Vec<(&u32, &Numbered)>| of.into_iter().map(|(number, _)| *number).collect();
         CountedNumbers { own: numbers(own), others: numbers(others) }
+    }
+
+    fn has_ended(&self, approval: &StatementId) -> bool {
+        self.ended.contains_key(&short_id(approval))
     }
 
     fn is_recorded(&self, approval: &StatementId, number: u32) -> bool {
@@ -184,7 +235,6 @@ fn is_counter(state: &TenantState, view: &View, request: &CountRequest) -> bool 
 mod tests {
     use keymesh_wire::body::{Approval, Body, Role, Scope, Verdict as Opinion};
     use keymesh_wire::ids::RequestId;
-    use keymesh_wire::time::{Millis, WallTime};
 
     use super::*;
     use crate::custody::answering::{self, Next};
@@ -272,6 +322,27 @@ mod tests {
         restarted.load_record(&record, WallTime(0));
         assert!(scene.count(&restarted, 2, Some(0)).0.is_empty());
         assert_eq!(scene.count(&restarted, 1, None).0, [0]);
+    }
+
+    #[test]
+    fn an_approval_is_forgotten_after_its_end_and_never_permits_an_opening_again() {
+        let (scene, memory) = (Scene::new(2), memory());
+        let approval = scene.request.approvals[0].approval;
+        scene.count(&memory, 1, Some(0));
+        let mut later = Scene::new(2);
+        let remembered = |scene: &Scene| {
+            let openings = &mut memory.lock().agents.openings;
+            openings.forget_ended(scene.fixture.node("n3").view());
+            (openings.numbered.len() + openings.last_used.len(), openings.count(&approval))
+        };
+        later.fixture.agree_on_block(1);
+        assert_eq!(remembered(&later), (2, 1), "it has not ended");
+        later.fixture.tenant.wait(Millis(2 * KNOWN_AFTER.0));
+        later.fixture.agree_on_block(2);
+        assert_eq!(remembered(&later), (0, 1));
+        for number in [0, 1] {
+            assert!(scene.count(&memory, 2, Some(number)).0.is_empty(), "in a state in which it counts");
+        }
     }
 
     #[test]

@@ -11,7 +11,13 @@
 //! - A block of honest voters can contain more of an author than this node has room for. So the limits are wider while a
 //!   vote waits for statements that are missing here.
 //!
-//! Documents below level 3 have no accounts, because nodes of earlier versions store everything.
+//! Documents below level 3 have no such accounts, because nodes of earlier versions store everything.
+//!
+//! What stays after a block has [`limits`], too, in tenants of every level.
+
+mod admission;
+mod limits;
+mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,11 +31,16 @@ use keymesh_wire::time::{BootTime, Millis, WallTime};
 use super::LocalNode;
 use super::fence::name_of;
 use super::ingest::is_copied;
+use crate::cold_store::Ciphertexts;
 use crate::gossip::NeededBy;
 use crate::state::authority::Rule;
 use crate::state::graph::Index;
 use crate::state::{Document, DocumentState};
 use crate::step::{Context, Effect};
+use limits::Users;
+use totals::{Day, Totals, day_of};
+
+pub use limits::{Limit, LimitStatus, TenantLimits};
 
 /// The limit for an author's statements in no block.
 const AUTHOR: Usage = Usage { statements: 65_536, bytes: 64 << 20 };
@@ -81,7 +92,20 @@ impl Usage {
 
     /// Returns true if this is more than `times / part` of the limit.
     fn exceeds(self, limit: Self, times: usize, part: usize) -> bool {
-        self.statements * part > limit.statements * times || self.bytes * part > limit.bytes * times
+        let (own, limit) = (self.scaled(part, 1), limit.scaled(times, 1));
+        own.statements > limit.statements || own.bytes > limit.bytes
+    }
+
+    /// Returns `times / part` of this.
+    fn scaled(self, times: usize, part: usize) -> Self {
+        Self {
+            statements: self.statements.saturating_mul(times) / part,
+            bytes: self.bytes.saturating_mul(times) / part,
+        }
+    }
+
+    fn at_least(self, least: Self) -> Self {
+        Self { statements: self.statements.max(least.statements), bytes: self.bytes.max(least.bytes) }
     }
 }
 
@@ -273,17 +297,25 @@ struct RefusedCount {
     warned: Option<BootTime>,
 }
 
-/// The accounts of all documents at level 3.
+/// The accounts of all documents.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
+    /// The accounts of documents at level 3, for statements in no block.
     ledgers: BTreeMap<DocumentId, Ledger>,
+    totals: BTreeMap<DocumentId, Totals>,
+    limits: TenantLimits,
+    /// The day by this node's clock, at the last tick or submission.
+    today: Day,
     refused: BTreeMap<(DocumentId, PrincipalId), RefusedCount>,
 }
 
 impl Accounts {
-    /// Updates the accounts of a document that was evaluated.
-    pub(super) fn update(&mut self, document: &Document) {
+    /// Updates the accounts of a document that was evaluated. `held` are its ciphertexts on this node.
+    pub(super) fn update(&mut self, document: &Document, held: Option<&Ciphertexts>) {
         let id = document.id();
+        if document.tenant().is_some() {
+            self.totals.entry(id).or_default().update(document, held, self.today);
+        }
         if !document.blocks().has(Rule::IDLE_STATEMENTS_ARE_SET_ASIDE) {
             self.ledgers.remove(&id);
         } else if let Some(ledger) = self.ledgers.get_mut(&id) {
@@ -298,6 +330,9 @@ impl Accounts {
         if let Some(ledger) = self.ledgers.get_mut(&document.id()) {
             ledger.add(document, index);
         }
+        if let Some(totals) = self.totals.get_mut(&document.id()) {
+            totals.add(document, &document.graph().entries()[index].statement, self.today);
+        }
     }
 
     /// Adds a ciphertext of a document.
@@ -305,12 +340,21 @@ impl Accounts {
         if let Some(ledger) = self.ledgers.get_mut(&document.id()) {
             ledger.add_ciphertext(document, hash, bytes);
         }
+        if let Some(totals) = self.totals.get_mut(&document.id()) {
+            totals.add_ciphertext(hash, bytes);
+        }
     }
 
     /// Returns true if this node stores another statement of an author.
     pub(super) fn has_room(&self, document: &DocumentId, author: &PrincipalId, bytes: usize, by: NeededBy) -> bool {
-        let more = Usage { statements: 1, bytes };
-        self.ledgers.get(document).is_none_or(|ledger| ledger.refusal(author, more, by, 1).is_none())
+        let Some(ledger) = self.ledgers.get(document) else { return true };
+        let is_within_limits = |totals: &Totals| {
+            let users = if ledger.nodes.contains(author) { Users::Node } else { Users::Person };
+            let used = totals.on(self.today, totals.of_author(author));
+            self.limits.accepts_from_peer(users, used, bytes)
+        };
+        ledger.refusal(author, Usage { statements: 1, bytes }, by, 1).is_none()
+            && (by != NeededBy::Nothing || self.totals.get(document).is_none_or(is_within_limits))
     }
 
     /// Returns true if an author has a right in a document now.
@@ -373,6 +417,7 @@ impl LocalNode {
 
     /// Warns operators of authors whose statements this node refuses, at most once an hour for each.
     pub(crate) fn warn_of_floods(&mut self, cx: &mut Context<'_>) {
+        self.document_store.accounts.today = day_of(cx.now.wall);
         for ((id, author), count) in self.gossip.take_refusals() {
             let Some((account, count)) = self.document_store.accounts.count_refused(id, &author, count, cx.now.boot)
             else {
@@ -385,8 +430,8 @@ impl LocalNode {
             } else {
                 let who = name(document, &account);
                 format!(
-                    "refused {count} statements of {who} for {place}, because too many of them have no effect or are in no \
-                     block yet; if {who} did not sign them, the key was stolen, so revoke its roles"
+                    "refused {count} statements of {who} for {place}, because too many of them have no effect, are in no \
+                     block yet, or exceed a limit of the tenant; if {who} did not sign them, the key was stolen, so revoke its roles"
                 )
             };
             cx.step.effects.push(Effect::Warn(what.into()));
@@ -436,5 +481,7 @@ fn name(document: &Document, author: &PrincipalId) -> String {
     named.unwrap_or_else(|| author.to_string())
 }
 
+#[cfg(test)]
+mod flood_tests;
 #[cfg(test)]
 mod tests;

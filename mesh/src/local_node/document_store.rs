@@ -207,7 +207,7 @@ impl DocumentStore {
         document.set_fold(self.fold);
         document.trust_first_block(self.trust(self.pinned.get(&document.id()).copied()));
         self.changed.insert(document.id());
-        self.accounts.update(&document);
+        self.accounts.update(&document, self.blobs.get(&document.id()));
         self.blobs_mut(document.id());
         self.documents.insert(document.id(), document);
     }
@@ -271,7 +271,7 @@ impl DocumentStore {
         for id in &changed {
             if let Some(document) = self.documents.get_mut(id) {
                 document.refold();
-                self.accounts.update(document);
+                self.accounts.update(document, self.blobs.get(id));
                 self.note_lacking(*id);
             }
         }

@@ -45,6 +45,7 @@ impl LocalNode {
             let what = "custody of the tenant's root is moving to other custodians; try again in a moment";
             return Err(WireError::new(Code::QuorumUnavailable, what));
         }
+        self.count_vote(tenant, &vote, cx.now.wall)?;
         let id = self.author(tenant.into(), &Body::VoteEnrolment(vote), cx);
         self.refold_now();
         Ok(Submitted { statements: id.into_iter().collect() })

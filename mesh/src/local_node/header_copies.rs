@@ -45,6 +45,7 @@ impl LocalNode {
                 let what = format!("a machine may change {MAX_CHANGES} copies of headers in an hour; try again later");
                 return Err(WireError::new(Code::Throttled, what).after(WINDOW));
             }
+            self.count_header_change(tenant, &change, ciphertext.len(), cx.now.wall)?;
             let id = self.author(tenant.into(), &body, cx);
             statements.push(id.ok_or_else(|| WireError::new(Code::Internal, "the copy could not be published"))?);
             self.refold_now();

@@ -56,6 +56,8 @@ impl LocalNode {
         self.check_seals(&statements)?;
         self.check_quotas(&statements)?;
         self.check_assignments(&statements)?;
+        self.check_nesting(&statements)?;
+        let request = self.check_limits(&statements, &blobs, cx.now.wall)?;
         let statements = self.adopt_documents(statements, cx)?;
         let mut ids = Vec::with_capacity(statements.len());
         let mut passed_on = BTreeSet::new();
@@ -64,6 +66,7 @@ impl LocalNode {
             passed_on.extend(is_by_node(&statement).then(|| statement.id()));
             self.admit(statement, cx)?;
         }
+        self.use_reserve(request);
         self.refold_now();
         for (hash, bytes) in blobs {
             for document in self.document_store.documents() {

@@ -15,6 +15,7 @@ mod header_copies;
 mod incoming;
 mod ingest;
 mod key_changes;
+mod nesting;
 mod new_tenants;
 mod partial_uploads;
 mod views;
@@ -40,6 +41,7 @@ use fence::Fences;
 use partial_uploads::PartialUploads;
 use views::Views;
 
+pub use accounts::{Limit, LimitStatus, TenantLimits};
 pub(crate) use accuse::Culprit;
 pub use config::{ReplicaConfig, TenantCreators};
 pub use document_store::{DocumentStore, InsertOutcome};

@@ -24,7 +24,7 @@ use keymesh_wire::body::{EpochRef, Scope};
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, StatementId, TenantId};
 use keymesh_wire::membership::{ConfirmedOperators, ConfirmedRoster, MemberHistory};
-use keymesh_wire::time::{BootTime, Now};
+use keymesh_wire::time::{BootTime, Now, WallTime};
 use rand_core::CryptoRng;
 
 use crate::gossip::{self, Digests, Inventory, Message};
@@ -43,7 +43,9 @@ use blocks::Blocks;
 use erasure::Erasures;
 use witness::Witness;
 
-pub use crate::local_node::{DocumentStore, InsertOutcome, ReplicaConfig, TenantCreators};
+pub use crate::local_node::{
+    DocumentStore, InsertOutcome, Limit, LimitStatus, ReplicaConfig, TenantCreators, TenantLimits,
+};
 pub use crate::step::{Batch, Cause, Channel, Durable, Effect, Input, PendingEffects, ReplyTo, Step, Write};
 pub use restore::{RestoreError, Stored};
 
@@ -72,6 +74,16 @@ impl Replica {
     /// Sets how tenants' states are updated.
     pub fn set_fold(&mut self, fold: Fold) {
         self.node.document_store.set_fold(fold);
+    }
+
+    /// Sets other limits for what tenants contain than the default ones.
+    pub fn set_limits(&mut self, limits: TenantLimits) {
+        self.node.set_limits(limits);
+    }
+
+    /// Returns the limits of tenants that are nearly used up.
+    pub fn limit_status(&self, now: WallTime) -> LimitStatus {
+        self.node.limit_status(now)
     }
 
     /// Handles one input.

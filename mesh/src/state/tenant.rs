@@ -376,7 +376,8 @@ impl TenantState {
         let mut path = Vec::new();
         let mut next = Some(namespace);
         while let Some(id) = next {
-            if path.contains(&id) {
+            // Only the answer of a dishonest node can have a cycle.
+            if path.len() > self.namespaces.len() {
                 break;
             }
             path.push(id);

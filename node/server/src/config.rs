@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-pub use keymesh_mesh::replica::TenantCreators;
+pub use keymesh_mesh::replica::{TenantCreators, TenantLimits};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::limits::{BODY_BYTES, NAME_BYTES};
 use keymesh_wire::name::is_valid as is_name;
@@ -30,6 +30,7 @@ mod forward;
 mod hardware;
 mod https_url;
 mod reader;
+mod tenant_limits;
 
 pub use advertise::AdvertisedNames;
 use advertised_host::AdvertisedHost;
@@ -78,6 +79,8 @@ pub struct Config {
     pub final_after: FinalAfter,
     /// Maximum number of keys that one tenant may have on this node.
     pub tenant_keys: Option<u64>,
+    /// Limits for everything that tenants contain.
+    pub tenant_limits: TenantLimits,
     pub log: Log,
     /// Destinations for copies of audit records.
     pub forward: Forward,
@@ -365,6 +368,7 @@ impl Config {
             door: bound_address(&source, &file.listen.door)?,
         };
         let (advertise, advertised_names) = advertise::read(&source, &file.advertise, listen, host)?;
+        let tenant_limits = tenant_limits::read(&file.limits);
         let final_after = match file.custody.final_after_ms {
             None => FinalAfter::Unset,
             Some(Time(Millis(0))) => FinalAfter::Never,
@@ -388,6 +392,7 @@ impl Config {
             refresh_after: refresh_after(&source, file.custody.refresh_after_ms.as_ref())?,
             final_after,
             tenant_keys: file.limits.tenant_keys.map(|keys| keys.0).filter(|keys| *keys > 0),
+            tenant_limits,
             log: Log { level: file.log.level.unwrap_or_default(), format: file.log.format.unwrap_or_default() },
             forward: Forward::read(&source, file.forward)?,
             hardware: file.hardware.map(|section| HardwareKey::read(&source, section, folder)).transpose()?,
@@ -417,6 +422,7 @@ impl Config {
             refresh_after: Some(DEFAULT_REFRESH),
             final_after: FinalAfter::Unset,
             tenant_keys: None,
+            tenant_limits: TenantLimits::default(),
             log: Log::default(),
             forward: Forward::default(),
             hardware: None,
@@ -530,9 +536,10 @@ impl Config {
              peer, and the time for which a connection may be idle.",
             format!(
                 "[limits]\nconnections = {connections}\nbody_bytes = {body_bytes}\nrequest_queue = {request_queue}\n\
-                 peer_queue = {peer_queue}\nidle_ms = {idle}{}",
-                // Earlier releases, to which a node may be downgraded, do not know this line.
-                self.tenant_keys.map(|keys| format!("\ntenant_keys = {keys}")).unwrap_or_default()
+                 peer_queue = {peer_queue}\nidle_ms = {idle}{}{}",
+                // Earlier releases, to which a node may be downgraded, do not know these lines.
+                self.tenant_keys.map(|keys| format!("\ntenant_keys = {keys}")).unwrap_or_default(),
+                tenant_limits::lines(&self.tenant_limits)
             ),
         );
         field(

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use keymesh_mesh::relay::Relays;
-use keymesh_mesh::replica::{self, Input, ReplyTo};
+use keymesh_mesh::replica::{self, Input, LimitStatus, ReplyTo};
 use keymesh_mesh::state::DocumentState;
 use keymesh_mesh::state::document::awaiting_decision;
 use keymesh_mesh::view::View;
@@ -87,6 +87,8 @@ pub enum Command {
     Lag(Vec<NodeId>, oneshot::Sender<Vec<usize>>),
     /// Returns the number of documents for which one of these peers has more statements.
     Behind(Vec<NodeId>, oneshot::Sender<usize>),
+    /// Returns the limits of tenants that are nearly used up.
+    Limits(oneshot::Sender<LimitStatus>),
     /// Finishes the work in progress and ends the thread.
     Stop,
 }

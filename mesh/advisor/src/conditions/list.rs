@@ -1,5 +1,6 @@
 //! The list of conditions, the most urgent first. The parent module says how to add one.
 
+use keymesh_mesh::replica::Limit;
 use keymesh_wire::time::Millis;
 
 use super::Severity::{self, Critical, Info, Warning};
@@ -162,6 +163,26 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("little-disk-space", Warning, Check::Node(node::little_space))
         .says("less than 512 MiB of its disk are free, or less than 5 % of a small one")
         .remedy("free some space"),
+    Condition::new("filling-disk", Warning, Check::Node(node::filling_disk))
+        .says("its disk is full within 30 days if tenants add as much each day as today")
+        .remedy("enlarge the disk, or lower `limits.tenant_daily_mib` in its `node.toml`")
+        .without_limit(),
+    Condition::new("full-node", Warning, Check::Node(node::nearly_full))
+        .says("all its tenants together have used 80 % of a limit")
+        .remedy("place tenants on other nodes, or raise `limits.full_tenants` in its `node.toml`")
+        .without_limit(),
+    Condition::new("many-rights", Warning, Check::Limit(Limit::Rights))
+        .says("it or one of its authors has used 80 % of the limit for statements about rights, keyrings and policies")
+        .remedy("an operator raises `limits.tenant_rights` or `limits.tenant_rights_mib` on all its nodes"),
+    Condition::new("many-objects", Warning, Check::Limit(Limit::Objects))
+        .says("it or one of its authors has used 80 % of the limit for keys and machines")
+        .remedy(
+            "destroy keys and forget revoked machines, or an operator raises `limits.tenant_objects` or \
+             `limits.tenant_objects_mib` on all its nodes",
+        ),
+    Condition::new("many-changes", Warning, Check::Limit(Limit::Daily))
+        .says("it or one of its authors has used 80 % of the limit for changes in a day")
+        .remedy("if they are intended, an operator raises `limits.tenant_daily_mib` on all its nodes"),
     Condition::new("clocks-differ", Warning, Check::Node(node::clocks))
         .says("its clock and that of another node differ by more than a second")
         .remedy("check the time synchronisation of both nodes, because a large difference stops releases")
@@ -314,7 +335,7 @@ impl Condition {
     const fn new(code: &'static str, severity: Severity, check: Check) -> Self {
         let is_limit = matches!(severity, Critical) || matches!(check, Check::Node(_));
         let details_for = match check {
-            Check::Mesh(_) | Check::Tenant(_) | Check::Keys(_) => Audience::Readers,
+            Check::Mesh(_) | Check::Tenant(_) | Check::Keys(_) | Check::Limit(_) => Audience::Readers,
             // They name nodes, which `/healthz` has always done.
             Check::Node(_) | Check::Survey(_) => Audience::Everyone,
         };

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::record_copies::outbox::UncopiedRecords;
+use keymesh_mesh::replica::{Limit, LimitStatus};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
@@ -14,6 +15,10 @@ use super::node_custody::NodeCustody;
 
 /// Maximum number of missing peers that a message names. Further ones are counted.
 const MAX_NAMED_PEERS: usize = 3;
+/// The number of days for which the free space should last.
+const DISK_DAYS: u64 = 30;
+/// A statement takes about this many times its size on disk.
+const DISK_FACTOR: u64 = 3;
 
 /// What a node knows about itself.
 #[derive(Debug, Default)]
@@ -42,6 +47,7 @@ pub struct NodeFacts {
     /// The end of the web console's certificate, if it ends soon and an operator has to replace it.
     pub console_certificate_end: Option<WallTime>,
     pub disk: DiskFacts,
+    pub limits: LimitStatus,
 }
 
 /// What a node knows about its disk.
@@ -51,6 +57,8 @@ pub struct DiskFacts {
     pub dir: String,
     /// The free space in MiB, if little is left.
     pub short: Option<u64>,
+    /// The free space in bytes.
+    pub free: Option<u64>,
     /// The change that another program made to the store.
     pub lost_store: Option<String>,
     /// The number of shares whose files were deleted.
@@ -77,6 +85,24 @@ pub(super) fn lost_share_files(facts: &NodeFacts) -> Option<String> {
 pub(super) fn little_space(facts: &NodeFacts) -> Option<String> {
     let DiskFacts { dir, short, .. } = &facts.disk;
     short.map(|free| format!("has only {free} MiB left on the disk of {dir} and releases no keys when it is full"))
+}
+
+pub(super) fn filling_disk(facts: &NodeFacts) -> Option<String> {
+    let days = facts.disk.free?.checked_div(facts.limits.bytes_today.saturating_mul(DISK_FACTOR))?;
+    (days < DISK_DAYS && facts.disk.short.is_none()).then(|| {
+        let days = count(days as usize + 1, "day");
+        format!("has a full disk within {days} if tenants add as much each day as today")
+    })
+}
+
+pub(super) fn nearly_full(facts: &NodeFacts) -> Option<String> {
+    let name = |limit: &Limit| match limit {
+        Limit::Rights => "statements about rights".to_owned(),
+        Limit::Objects => "keys and machines".to_owned(),
+        Limit::Daily => "changes in a day".to_owned(),
+    };
+    let near: Vec<String> = facts.limits.all_tenants.iter().map(name).collect();
+    (!near.is_empty()).then(|| format!("holds 80 % or more of the {} that all its tenants may have", list_words(&near)))
 }
 
 pub(super) fn cut_off(facts: &NodeFacts) -> Option<String> {

@@ -103,6 +103,21 @@ fn a_provider_that_could_open_a_root_is_named() {
 }
 
 #[test]
+fn limits_and_the_disk_are_reported_before_they_are_used_up() {
+    let tenant = TenantId::from_bytes([1; 32]);
+    let tenants = vec![(tenant, Limit::Rights), (tenant, Limit::Objects), (tenant, Limit::Daily)];
+    let limits = LimitStatus { tenants, all_tenants: vec![Limit::Objects], bytes_today: 1 << 30 };
+    assert_eq!(codes(&of_limits(&limits)), ["many-rights", "many-objects", "many-changes"]);
+    let found = |gib: u64, limits: &LimitStatus| {
+        let disk = DiskFacts { free: Some(gib << 30), ..DiskFacts::default() };
+        codes(&of_node(&NodeFacts { members: 1, disk, limits: limits.clone(), ..NodeFacts::default() }))
+    };
+    assert_eq!(found(89, &limits), ["filling-disk", "full-node"]);
+    assert_eq!(found(90, &limits), ["full-node"]);
+    assert_eq!(found(1, &LimitStatus::default()), Vec::<&str>::new());
+}
+
+#[test]
 fn custodians_without_a_share_do_not_count() {
     let tenant = state(&TestTenant::new().tenant);
     let root = tenant.live_root().expect("a root").id;

@@ -112,6 +112,10 @@ hints! {
     NeedsNewTicket = "needs-new-ticket":
         "the instance's earlier key was revoked; to bind another one, issue a new ticket that names the instance with \
         `keymesh ticket issue --instance`",
+    /// The tenant or the launcher has reached a limit of the node.
+    TenantFull = "tenant-full":
+        "the tenant or this machine's launcher has reached a limit of the nodes; have an admin run `keymesh status`, which \
+        names the limit",
     /// The instance is bound to this key with other facts.
     FactsChanged = "facts-changed":
         "this machine has changed since it enrolled: the evidence shows other facts, such as another firmware, image or zone, \

@@ -31,7 +31,7 @@ impl Fixture {
         raise_level(&mut builder, 2);
         let document = deliver(builder.statements());
         let mut accounts = Accounts::default();
-        accounts.update(&document);
+        accounts.update(&document, None);
         Self { builder, document, accounts }
     }
 
@@ -46,7 +46,7 @@ impl Fixture {
     fn refold(&mut self) {
         self.insert();
         self.document.refold();
-        self.accounts.update(&self.document);
+        self.accounts.update(&self.document, None);
     }
 
     fn agree_on_block(&mut self, number: u32, parents: &[StatementId]) {
@@ -91,6 +91,17 @@ fn nodes_have_more_room_and_can_always_vote() {
     // All others together fill the document.
     fixture.use_up("ann", DOCUMENT.bytes);
     assert!(!fixture.has_room("bob", NeededBy::Nothing) && fixture.has_room("n2", NeededBy::Nothing));
+}
+
+#[test]
+fn what_a_node_signs_far_beyond_its_share_is_stored_only_if_others_build_on_it() {
+    let mut fixture = Fixture::new();
+    let totals = fixture.accounts.totals.get_mut(&fixture.document.id()).expect("a tenant");
+    totals.charge(who("n1"), Limit::Daily, Usage { statements: 1, bytes: (1 << 30) + 1 });
+    assert!(!fixture.has_room("n1", NeededBy::Nothing) && fixture.has_room("n2", NeededBy::Nothing));
+    assert!(fixture.has_room("n1", NeededBy::Child) && fixture.has_room("n1", NeededBy::Vote));
+    fixture.accounts.today += 1;
+    assert!(fixture.has_room("n1", NeededBy::Nothing));
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Authority<'_> {
 
     /// Returns true if `node` is placed, and is a member of a committee that was proposed for a root or a reshare.
     pub(super) fn is_custodian(&self, node: &NodeId, at: Viewpoint<'_>) -> bool {
-        let proposals = self.index.custodians.get(node).filter(|_| self.placement(node, at).is_some());
+        let proposals = self.index.custodians.get(node).filter(|_| self.is_placed(node, at));
         proposals.is_some_and(|proposals| self.in_effect(proposals, at).next().is_some())
     }
 

@@ -111,8 +111,7 @@ impl Authority<'_> {
         in_effect
     }
 
-    /// Returns for each of [`Authority::roles_given`] the person who answers for its holder: the first one in the chain of
-    /// delegations, whom the admins chose.
+    /// Returns for each of [`Authority::roles_given`] its sponsor: the first person in the chain of delegations.
     pub(in crate::state) fn sponsors(&self, in_effect: &[&RoleAssignment]) -> Vec<PrincipalId> {
         let mut earlier: BTreeMap<What, Vec<usize>> = BTreeMap::new();
         let mut sponsors: Vec<PrincipalId> = Vec::with_capacity(in_effect.len());
@@ -146,6 +145,14 @@ impl Authority<'_> {
         }
         sponsors.retain(|who, sponsor| who != sponsor);
         sponsors
+    }
+
+    /// Returns the names that launchers have or had, each with the first principal that had it.
+    pub fn first_launchers(&self) -> impl Iterator<Item = (&str, PrincipalId)> {
+        self.index.launchers.keys().filter_map(|name| {
+            let given = self.index.launchers_named(name).filter(|given| self.is_effective(given.index));
+            Some((name.as_str(), given.min_by_key(|given| self.order(given))?.who))
+        })
     }
 
     /// Returns true if a delegator granted the role, and not an admin.

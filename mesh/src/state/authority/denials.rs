@@ -94,7 +94,7 @@ impl Authority<'_> {
 
     /// Returns true if `who` is an admin who is not suspended, a node, or the holder of a role.
     pub(super) fn has_any_right(&self, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
-        self.is_admin(who, at) || self.placement(who, at).is_some() || self.has_one_of(self.index.roles_of(*who), at)
+        self.is_admin(who, at) || self.is_placed(who, at) || self.has_one_of(self.index.roles_of(*who), at)
     }
 
     pub(super) fn is_void(&self, index: Index) -> bool {

@@ -19,9 +19,10 @@ use crate::state::graph::{Graph, Index};
 pub(super) struct Kinds {
     /// The pivotal statements.
     pub(super) by_column: Vec<Index>,
-    /// Those that were valid in some pass.
+    /// The pivotal statements that were valid in some pass.
     pub(super) once_valid: Series,
-    /// Those that may be in effect: they needed only their authors in some pass, others support them, or a block says so.
+    /// The statements that may be in effect: they needed only their authors in some pass, have other supporters, or took
+    /// effect in a block.
     pub(super) backed: Series,
     /// Blocks, each with the number of words that contain its pivotal statements and earlier ones, if that number grew.
     final_words: Vec<(u32, usize)>,
@@ -33,6 +34,8 @@ pub(super) struct Kinds {
     pub(super) possible_admins: BTreeSet<PrincipalId>,
     /// Suspensions of admins take, and their lifts give.
     pub(super) suspensions: BTreeMap<PrincipalId, History>,
+    /// Suspensions, by the suspended admin and then by author.
+    pub(super) suspended_by: BTreeMap<PrincipalId, BTreeMap<PrincipalId, Series>>,
     pub(super) placements: BTreeMap<NodeId, History>,
     /// All assignments of roles, in the order of the graph.
     pub(super) roles: Vec<RoleAssignment>,
@@ -41,7 +44,7 @@ pub(super) struct Kinds {
     /// Assignments of roles, by author.
     pub(super) assigned_by: BTreeMap<PrincipalId, Series>,
     /// The places in `roles` of launchers, by name.
-    launchers: BTreeMap<String, Vec<usize>>,
+    pub(super) launchers: BTreeMap<String, Vec<usize>>,
     /// All statements about roots.
     pub(super) about_roots: Vec<Index>,
     /// Proposals of roots and reshares, by the custodians that they name.
@@ -91,7 +94,10 @@ impl Kinds {
         match statement.body() {
             Some(Body::AddAdmin(person)) => self.admins.entry(person.principal).or_default().given.insert(column),
             Some(Body::RemoveAdmin(who)) => self.admins.entry(*who).or_default().taken.insert(column),
-            Some(Body::SuspendAdmin(who)) => self.suspensions.entry(*who).or_default().taken.insert(column),
+            Some(Body::SuspendAdmin(who)) => {
+                self.suspensions.entry(*who).or_default().taken.insert(column);
+                self.suspended_by.entry(*who).or_default().entry(statement.author()).or_default().insert(column);
+            }
             Some(Body::LiftSuspension(who)) => self.suspensions.entry(*who).or_default().given.insert(column),
             Some(Body::PlaceNode(new)) => self.placements.entry(new.node).or_default().given.insert(column),
             Some(Body::DisplaceNode(node)) => self.placements.entry(*node).or_default().taken.insert(column),
@@ -161,18 +167,22 @@ impl Kinds {
         self.roles.push(given);
     }
 
-    /// Records that a statement is valid in a pass, in which it needs this number of admins.
-    pub(super) fn note_valid(&mut self, graph: &Graph, index: Index, required: usize) {
+    /// Records that a statement is valid in a pass, in which it needs this number of admins. `waits` selects the proposals
+    /// that only a block lets take effect.
+    pub(super) fn note_valid(&mut self, graph: &Graph, index: Index, required: usize, waits: impl Fn(&Body) -> bool) {
         let Some(column) = graph.pivotal_column(index) else { return };
         self.once_valid.insert(column);
-        if required <= 1 {
-            self.back(graph, index);
-        }
         let statement = |index: Index| &graph.entries()[index].statement;
         let proposal = match statement(index).body() {
             Some(Body::Endorse(target)) => graph.index(target).unwrap_or(index),
             _ => index,
         };
+        if statement(proposal).body().is_some_and(waits) {
+            return;
+        }
+        if required <= 1 {
+            self.back(graph, index);
+        }
         let group = self.equal.group_of(proposal);
         if let Some(group) = group.filter(|group| self.equal.authors(*group) > 1) {
             if self.backed_groups.insert(group) {

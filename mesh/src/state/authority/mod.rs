@@ -383,7 +383,10 @@ impl<'g> Authority<'g> {
             let (at, mut required) = (Viewpoint::Before(index), 1);
             if body.endorsement_rule() != EndorsementRule::Single {
                 if !self.is_up_to_its_author(index, body) && !self.is_founders_choice(statement, body) {
-                    required = self.required_by(body, self.admins_before(index), at);
+                    // More admins matter only for a majority.
+                    let is_majority = body.endorsement_rule() == EndorsementRule::Majority;
+                    let enough = if is_majority { usize::MAX } else { self.endorsements_at(at).max(3) };
+                    required = self.required_by(body, self.admins(at).take(enough).count(), at);
                 }
                 self.required.insert(index, required);
             }
@@ -391,7 +394,8 @@ impl<'g> Authority<'g> {
             let is_late = !is_rightful && self.is_late_work(statement, body, at);
             self.valid[index] = is_rightful || is_late;
             if is_rightful || is_late {
-                self.index.note_valid(graph, index, required);
+                let waits = self.widening_waits();
+                self.index.note_valid(graph, index, required, |body| waits && body.waits_for_block());
             }
             if is_late {
                 self.late.insert(index);
@@ -474,12 +478,12 @@ impl<'g> Authority<'g> {
 
     /// Returns all admins, including suspended ones.
     pub fn all_admins(&self) -> BTreeSet<PrincipalId> {
-        self.admins(Viewpoint::End)
+        self.admins(Viewpoint::End).collect()
     }
 
     /// Returns the number of admins, including suspended ones, that the author of a statement had seen.
     pub(super) fn admins_before(&self, index: Index) -> usize {
-        self.index.possible_admins.iter().filter(|who| self.is_any_admin(who, Viewpoint::Before(index))).count()
+        self.admins(Viewpoint::Before(index)).count()
     }
 
     /// Returns the number of admins that changes with the rule [`EndorsementRule::Endorsed`] need.
@@ -495,6 +499,11 @@ impl<'g> Authority<'g> {
     /// Returns the statement that created a keyring, if it is valid.
     pub fn keyring(&self, id: &KeyringId) -> Option<Index> {
         self.keyring_at(id, Viewpoint::End).map(|(index, _)| index)
+    }
+
+    /// Returns the number of statements that create a keyring, valid or not.
+    pub fn creations_of(&self, id: &KeyringId) -> usize {
+        self.index.keyrings.get(id).map_or(0, Vec::len)
     }
 
     /// Returns the statements in effect that took the right to lease from a node: displacements, and placements without

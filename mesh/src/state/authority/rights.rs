@@ -1,6 +1,6 @@
 //! Who is an admin or a node, and who may sign which statement.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use keymesh_wire::body::{Body, EpochRef, Placement};
 use keymesh_wire::ids::{KeyringId, NamespaceId, NodeId, PrincipalId, StatementId};
@@ -12,8 +12,8 @@ use crate::mutant::{self, Mutant};
 use crate::state::graph::{Index, PivotalAncestors};
 
 impl Authority<'_> {
-    pub(super) fn admins(&self, at: Viewpoint<'_>) -> BTreeSet<PrincipalId> {
-        self.index.possible_admins.iter().copied().filter(|who| self.is_any_admin(who, at)).collect()
+    pub(super) fn admins<'a>(&'a self, at: Viewpoint<'a>) -> impl Iterator<Item = PrincipalId> {
+        self.index.possible_admins.iter().copied().filter(move |who| self.is_any_admin(who, at))
     }
 
     /// Returns true if a principal is an admin, even a suspended one.
@@ -45,8 +45,13 @@ impl Authority<'_> {
         let Some(history) = self.index.suspensions.get(who) else { return false };
         let active = self.active_denials.against(&(*who, Denial::Suspension)).filter(|_| at == Viewpoint::End);
         let since_lift = self.unseen_by(self.in_effect(&history.given, at).next());
-        let may_last = |place| since_lift(place) | active.map_or(0, |active| active.word(place));
-        self.valid_among(&history.taken, at, may_last).any(|suspension| !self.is_lifted(suspension, who, at))
+        self.index.suspended_by.get(who).into_iter().flatten().any(|(author, suspensions)| {
+            let removal = self.index.admins.get(author).and_then(|author| self.in_effect(&author.taken, at).next());
+            let since_removal = self.unseen_by(removal);
+            let may_last =
+                |place| (since_lift(place) & since_removal(place)) | active.map_or(0, |active| active.word(place));
+            self.valid_among(suspensions, at, may_last).any(|suspension| !self.is_lifted(suspension, who, at))
+        })
     }
 
     pub(super) fn is_lifted(&self, suspension: Index, who: &PrincipalId, at: Viewpoint<'_>) -> bool {
@@ -65,6 +70,12 @@ impl Authority<'_> {
         nodes.filter_map(|node| Some((*node, self.placement(node, at)?.clone()))).collect()
     }
 
+    /// Returns true if a node has a placement, without comparing concurrent ones.
+    pub(super) fn is_placed(&self, node: &NodeId, at: Viewpoint<'_>) -> bool {
+        let history = self.index.placements.get(node).filter(|_| !self.blocks.restores().left_behind().contains(node));
+        history.is_some_and(|history| self.undenied(history, at).next().is_some()) || self.placement(node, at).is_some()
+    }
+
     /// Returns the placement of a node that is in effect.
     pub(super) fn placement(&self, node: &NodeId, at: Viewpoint<'_>) -> Option<&Placement> {
         if self.blocks.restores().left_behind().contains(node) {
@@ -72,10 +83,11 @@ impl Authority<'_> {
         }
         let first = || self.placed.iter().rfind(|placement| placement.node == *node);
         let Some(history) = self.index.placements.get(node) else { return first() };
-        let latest = self.newest_in_effect(&history.given, at);
-        if latest.is_empty() {
+        if self.in_effect(&history.given, at).next().is_none() {
             return first().filter(|_| !self.denied(None, &history.taken, at));
         }
+        self.undenied(history, at).next()?;
+        let latest = self.newest_in_effect(&history.given, at);
         let standing = latest.into_iter().filter(|index| !self.denied(Some(*index), &history.taken, at));
         // Of concurrent placements, the one with the highest statement id counts, so that all nodes agree.
         self.placement_in(standing.max_by_key(|index| self.graph.entries()[*index].statement.id())?)
@@ -131,14 +143,14 @@ impl Authority<'_> {
             Signer::Approver(keyring) => self.may_approve_in(who, &keyring, at),
             Signer::Endorser(proposal) => index.is_some_and(|index| self.may_endorse(who, &proposal, index)),
             Signer::Withdrawer(signature) => index.is_some_and(|index| self.may_withdraw(who, &signature, index)),
-            Signer::Node => self.placement(who, at).is_some(),
+            Signer::Node => self.is_placed(who, at),
             Signer::Lessee => self.placement(who, at).is_some_and(|placement| placement.lessee),
             Signer::Enroller if self.has(Rule::ENROLLERS_VOTE) => {
-                self.blocks.enrollers().contains(who) && self.placement(who, at).is_some()
+                self.blocks.enrollers().contains(who) && self.is_placed(who, at)
             }
             Signer::Enroller | Signer::Custodian => self.is_custodian(who, at),
             Signer::Voter if self.is_voter(who) => true,
-            Signer::Voter if self.is_tenant() => self.placement(who, at).is_some(),
+            Signer::Voter if self.is_tenant() => self.is_placed(who, at),
             Signer::Voter => self.is_member(who, at),
             Signer::ShareHolder(of) => has_share(of),
             Signer::ShareHolderOrAdmin(of) => has_share(of) || self.is_admin(who, at),

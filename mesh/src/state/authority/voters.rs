@@ -147,7 +147,7 @@ impl Authority<'_> {
     /// Returns true if more than half of the operators removed a node, together or in several statements.
     pub(super) fn is_removed_by_majority(&self, node: &NodeId) -> bool {
         let persons = self.removers_of(node);
-        let is_majority = 2 * persons.len() > self.admins(Viewpoint::End).len();
+        let is_majority = 2 * persons.len() > self.admins(Viewpoint::End).count();
         is_majority || (mutant::is(Mutant::SeatLostByFew) && !persons.is_empty())
     }
 

@@ -11,10 +11,6 @@ use super::{Graph, Index, PivotalAncestors};
 pub(crate) struct PivotalSet(Vec<(usize, u64)>);
 
 impl PivotalSet {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     fn contains(&self, column: usize) -> bool {
         let found = self.0.binary_search_by_key(&(column / 64), |(place, _)| *place);
         found.is_ok_and(|found| self.0[found].1 & (1 << (column % 64)) != 0)
@@ -135,7 +131,6 @@ mod tests {
                 let newest: Vec<Index> = some.iter().copied().filter(is_newest).collect();
                 assert_eq!(graph.newest(some.clone(), |index| *index), newest, "seed {seed}, among {some:?}");
                 let set = graph.pivotal_set(some.iter().copied());
-                assert_eq!(set.is_empty(), some.is_empty());
                 for later in 0..graph.len() {
                     let mut seen = some.iter().map(|earlier| graph.precedes(*earlier, later));
                     assert_eq!(graph.builds_on_any(later, &set), seen.clone().any(|seen| seen), "seed {seed}, {later}");

@@ -129,8 +129,12 @@ impl TenantState {
         &'s self,
         keyring: &'s Keyring,
     ) -> impl Iterator<Item = (&'s GenerationState, BTreeSet<NodeId>)> {
-        keyring.generations.iter().filter(|copy| copy.is_copy).filter_map(move |copy| {
-            self.originals_of(keyring, copy).next()?;
+        let copies = || keyring.generations.iter().filter(|copy| copy.is_copy);
+        let sealed = copies().next().map(|_| self.sealed_generations(keyring)).into_iter().flatten();
+        let leased = sealed.map(|original| (original.id, self.to_lease(&original.id)));
+        let in_use: BTreeSet<GenerationRef> =
+            leased.filter(|(original, copy)| original != copy).map(|(_, copy)| copy).collect();
+        copies().filter(move |copy| in_use.contains(&copy.id)).filter_map(move |copy| {
             let has_opened = |node: &NodeId| copy.creator == *node || copy.lessees.contains(node);
             let may_lease = |node: &NodeId| {
                 self.nodes.get(node).is_some_and(|placement| placement.lessee) && !self.cloned.contains(node)
@@ -167,9 +171,17 @@ impl TenantState {
     /// Returns the copies with which versions of live keys can be opened.
     pub(super) fn needed_copies(&self) -> impl Iterator<Item = GenerationRef> {
         self.keyrings.values().flat_map(move |keyring| {
-            let copies = keyring.generations.iter().filter(move |copy| self.is_needed_copy(keyring, copy));
+            let needed: BTreeSet<[u8; 32]> =
+                self.sealed_generations(keyring).map(|sealed| sealed.generation.public).collect();
+            let copies =
+                keyring.generations.iter().filter(move |copy| copy.is_copy && needed.contains(&copy.generation.public));
             copies.map(|copy| copy.id)
         })
+    }
+
+    /// Returns the generations of a keyring that versions of live keys are sealed to.
+    fn sealed_generations<'s>(&'s self, keyring: &'s Keyring) -> impl Iterator<Item = &'s GenerationState> {
+        keyring.generations.iter().filter(|generation| self.indexes.is_sealed_to(&generation.id))
     }
 
     /// Returns true if a generation belongs to a retired root that nothing can open any more.

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use keymesh_wire::body::*;
-use keymesh_wire::ids::{NamespaceId, PrincipalId, StatementId};
+use keymesh_wire::ids::{NamespaceId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::Millis;
@@ -12,6 +12,7 @@ use super::approvals::raise_level_to;
 use super::blocks::{settle_after, with_first_block};
 use super::document_builder::*;
 use super::generations::{leased, make_key};
+use crate::state::assembly::assemble_by;
 use crate::state::{Document, TenantState};
 
 thread_local! {
@@ -38,6 +39,8 @@ struct Flood {
     /// The statement on which the next ones build.
     last: StatementId,
     blocks: u32,
+    /// The nodes whose word on the first block counts. Without any, all statements are also evaluated as if there were none.
+    trusted: Vec<NodeId>,
     count: usize,
     shape: Shape,
 }
@@ -52,7 +55,7 @@ impl Flood {
         }
         raise_level_to(&mut builder, 2, Level(4));
         let last = builder.heads()[0];
-        Self { builder, namespace, first, last, blocks: 2, count, shape }
+        Self { builder, namespace, first, last, blocks: 2, trusted: Vec::new(), count, shape }
     }
 
     fn sign(&mut self, author: &str, body: &Body) -> StatementId {
@@ -90,7 +93,7 @@ impl Flood {
     /// Folds the statements. Also returns the work, with the number of entries in the lists of earlier generations.
     fn fold(&self) -> (Document, usize) {
         STEPS.set(0);
-        let document = deliver(self.builder.statements());
+        let document = assemble_by(self.trusted.clone(), self.builder.statements().to_vec()).expect("whole").document;
         assert_eq!(document.blocks().number(), self.blocks);
         let generations = &state(&document).keyrings[&self.first.keyring].generations;
         let work = STEPS.get() + generations.iter().map(|generation| generation.after.len()).sum::<usize>();
@@ -116,7 +119,7 @@ fn unassign(principal: PrincipalId, role: Role) -> Body {
 }
 
 /// Checks in both shapes that three times as many statements need less than four times the work. `check` gets the result.
-/// `KEYMESH_FLOOD=N` sets the larger number.
+/// `KEYMESH_FLOOD=N` sets the larger number. The times are only printed.
 #[allow(clippy::disallowed_methods)]
 fn assert_linear(write: impl Fn(&mut Flood), check: impl Fn(&Flood, &Document)) {
     let count = std::env::var("KEYMESH_FLOOD").ok().and_then(|count| count.parse().ok()).unwrap_or(300);
@@ -225,6 +228,22 @@ fn proposals_that_no_other_admin_supports_in_time() {
 }
 
 #[test]
+fn new_admins_that_wait_for_a_block() {
+    assert_linear(
+        |flood| {
+            flood.trusted = vec![who("n1")];
+            flood.repeat(|flood, number| {
+                let new =
+                    flood.sign("ann", &Body::AddAdmin(Person { principal: principal(number), name: "eve".into() }));
+                flood.sign("bob", &Body::Endorse(new));
+            });
+            flood.agree_on_block();
+        },
+        |flood, document| assert_eq!(state(document).admins.len(), flood.count + 3),
+    );
+}
+
+#[test]
 fn roles_with_as_many_revocations() {
     let holders: [fn(usize) -> PrincipalId; 2] = [principal, |_| who("eve")];
     for (author, holder) in ["ann", "dan"].into_iter().flat_map(|author| holders.map(|holder| (author, holder))) {
@@ -286,6 +305,19 @@ fn suspensions_of_one_admin_and_its_statements() {
             flood.repeat(|flood, number| _ = flood.sign("cem", &revoke(&number.to_string())));
             flood.repeat(|flood, _| _ = flood.sign("ann", &Body::SuspendAdmin(who("cem"))));
             flood.repeat(|flood, _| _ = flood.sign("cem", &revoke("void")));
+        },
+        |flood, document| assert_eq!(state(document).denials.len(), flood.count),
+    );
+}
+
+#[test]
+fn suspensions_by_an_admin_who_was_removed_for_them() {
+    assert_linear(
+        |flood| {
+            flood.repeat(|flood, _| _ = flood.sign("cem", &Body::SuspendAdmin(who("ann"))));
+            flood.last = flood.builder.together_after(&["ann", "bob"], &[flood.last], &Body::RemoveAdmin(who("cem"))).1;
+            flood.agree_on_block();
+            flood.repeat(|flood, number| _ = flood.sign("ann", &revoke(&number.to_string())));
         },
         |flood, document| assert_eq!(state(document).denials.len(), flood.count),
     );

@@ -46,10 +46,10 @@ pub fn readiness(keyring: &Keyring, members: &Members) -> Option<Readiness> {
 }
 
 /// Returns the state of a generation in a word or two, also for JSON.
-pub fn state_of(keyring: &Keyring, generation: &GenerationState, members: &Members) -> &'static str {
-    match readiness(keyring, members) {
-        Some(Readiness::Current(id)) if id == generation.id => "current",
-        Some(Readiness::Awaited(id)) if id == generation.id => "waits for a lessee",
+pub fn state_of(readiness: Option<&Readiness>, generation: &GenerationState, members: &Members) -> &'static str {
+    match readiness {
+        Some(Readiness::Current(id)) if *id == generation.id => "current",
+        Some(Readiness::Awaited(id)) if *id == generation.id => "waits for a lessee",
         _ if generation.is_copy => "copy",
         _ if generation.root.is_some() => "of a replaced root",
         _ if !generation.lost(|node| members.has(node)).is_empty() => "tainted",

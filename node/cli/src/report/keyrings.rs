@@ -10,7 +10,7 @@ use keymesh_wire::ids::{KeyringId, NamespaceId, RootId, StatementId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::generations::{Members, state_of};
+use super::generations::{Members, readiness, state_of};
 use crate::text::Render;
 use crate::text::names::{Names, joined, keyring_path, namespace_path};
 use crate::text::output::{count, list_words};
@@ -99,10 +99,11 @@ impl KeyCounts {
 impl KeyringReport {
     pub fn of(tenant: &TenantState, (id, keyring): (&KeyringId, &Keyring), counts: &KeyCounts, names: &Names) -> Self {
         let members = &counts.members;
+        let readiness = readiness(keyring, members);
         let generation = |generation: &GenerationState| GenerationReport {
             generation: generation.id.number,
             opened: generation.id.opened,
-            state: state_of(keyring, generation, members),
+            state: state_of(readiness.as_ref(), generation, members),
             attested: generation.is_attested(),
             creator: names.name(&generation.creator),
             readers: names.sorted(&generation.lessees),

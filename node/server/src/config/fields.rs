@@ -92,6 +92,12 @@ sections! {
         peer_queue: Option<Number<16, 100_000>> = "a whole number",
         idle_ms: Option<Time<500, 3_600_000>> = "milliseconds from 500 to 3600000, or a text such as \"75s\"",
         tenant_keys: Option<Number<0, 1_000_000_000>> = "a whole number",
+        tenant_rights: Option<Number<100, 1_000_000_000>> = "a whole number",
+        tenant_rights_mib: Option<Number<1, 100_000_000>> = "a whole number",
+        tenant_objects: Option<Number<10, 1_000_000_000>> = "a whole number",
+        tenant_objects_mib: Option<Number<1, 100_000_000>> = "a whole number",
+        tenant_daily_mib: Option<Number<1, 100_000_000>> = "a whole number",
+        full_tenants: Option<Number<1, 1_000_000>> = "a whole number",
     }
     #[derive(Default)]
     "clock" ClockSection {

@@ -77,6 +77,8 @@ fn a_written_file_reads_back_and_is_never_overwritten() {
     config.limits.idle = Millis(1500);
     (config.refresh_after, config.final_after) = (None, FinalAfter::Never);
     config.tenant_keys = Some(1_000_000);
+    config.tenant_limits =
+        TenantLimits { rights: 101, rights_mib: 2, objects: 33, objects_mib: 4, daily_mib: 5, full_tenants: 6 };
     config.new_tenants = Some(TenantCreators::Anyone);
     config.forward = Forward {
         syslog: Some(Syslog::Tcp("siem.example:601".to_owned())),

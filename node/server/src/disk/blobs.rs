@@ -133,6 +133,13 @@ impl Blobs {
         if folder.is_dir() { names(&folder, ".blob") } else { Ok(Vec::new()) }
     }
 
+    /// Returns the sizes of a document's ciphertexts, without those that were erased meanwhile.
+    pub fn sizes(&self, document: DocumentId) -> Result<Vec<(BlobHash, usize)>, DiskError> {
+        let size =
+            |hash| Some((hash, usize::try_from(fs::metadata(file(&self.folder(document), hash)).ok()?.len()).ok()?));
+        Ok(self.hashes(document)?.into_iter().filter_map(size).collect())
+    }
+
     /// Ignores a poisoned lock, because the lock guards no data.
     fn lock(&self) -> MutexGuard<'_, ()> {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use keymesh_mesh::cold_store::SMALL_CIPHERTEXT;
 use keymesh_wire::ids::{BlobHash, DocumentId};
 
 use super::blobs::Blobs;
@@ -108,6 +109,12 @@ impl Ciphertexts {
         Ok(all)
     }
 
+    /// Returns the sizes of a document's ciphertexts that are too large for cells.
+    pub fn large(&self, document: DocumentId) -> Result<Vec<(BlobHash, usize)>, DiskError> {
+        const { assert!(cells::LARGEST <= SMALL_CIPHERTEXT) };
+        Ok(self.files.sizes(document)?.into_iter().filter(|(_, bytes)| *bytes > SMALL_CIPHERTEXT).collect())
+    }
+
     /// Turns every cell into a file, as versions without cells need them, and returns their number. If interrupted, it
     /// can be run again: cells are destroyed once all of a document's cells are files.
     pub fn unpack(&self) -> Result<usize, DiskError> {
@@ -161,6 +168,7 @@ mod tests {
         assert_eq!(all[&DOC].len(), 3);
         assert_eq!(ciphertexts.unpack().unwrap(), 2);
         assert_eq!(files.hashes(DOC).unwrap(), all[&DOC]);
+        assert_eq!(ciphertexts.large(DOC).unwrap(), [(BlobHash::of(&large), 513)]);
         assert_eq!(fs::read_dir(dir.path().join("cells")).unwrap().count(), 0);
         let ciphertexts = open(dir.path());
         assert_eq!(ciphertexts.hashes().unwrap(), all);

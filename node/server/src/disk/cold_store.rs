@@ -24,6 +24,13 @@ impl ColdStore for DiskColdStore {
         })
     }
 
+    fn large_ciphertexts(&self, document: &DocumentId) -> Vec<(BlobHash, usize)> {
+        self.ciphertexts.large(*document).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the sizes of ciphertexts; they count as small for the limits of tenants");
+            Vec::new()
+        })
+    }
+
     fn ciphertext(&self, document: &DocumentId, hash: &BlobHash) -> Option<Arc<[u8]>> {
         self.ciphertexts.get(*document, *hash).map(Arc::from)
     }

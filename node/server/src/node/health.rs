@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use keymesh_advisor::conditions::{Finding, PublicCondition};
+use keymesh_mesh::replica::LimitStatus;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::DocumentStatus;
@@ -48,6 +49,8 @@ pub struct Health {
     pub(crate) conditions: ArcSwap<Vec<PublicCondition>>,
     /// The conditions of keys, which are checked less often.
     pub(crate) of_keys: ArcSwap<Vec<Finding>>,
+    /// The limits of tenants that are nearly used up.
+    pub(crate) limits: ArcSwap<LimitStatus>,
     /// Tenants for which a release got no lease in time, with the latest such time.
     missed: Mutex<BTreeMap<TenantId, BootTime>>,
     has_missed: AtomicBool,
@@ -89,6 +92,7 @@ impl Health {
             behind: AtomicUsize::new(0),
             conditions: ArcSwap::default(),
             of_keys: ArcSwap::default(),
+            limits: ArcSwap::default(),
             missed: Mutex::default(),
             has_missed: AtomicBool::new(false),
             free: AtomicU64::new(0),

@@ -232,6 +232,7 @@ impl Core {
             }
             Command::Lag(peers, to) => drop(to.send(peers.iter().map(|peer| self.replica.lag(peer)).collect())),
             Command::Behind(peers, to) => drop(to.send(self.replica.behind(&peers))),
+            Command::Limits(to) => drop(to.send(self.replica.limit_status(clock::wall()))),
             Command::Input(_) | Command::Stop => {}
         }
     }

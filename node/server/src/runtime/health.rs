@@ -25,6 +25,7 @@ use keymesh_advisor::conditions::{
     self, Condition, DiskFacts, Finding, NodeCustody, NodeFacts, PublicCondition, Severity, Subject, Surroundings,
     missing_shares,
 };
+use keymesh_mesh::replica::LimitStatus;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::View;
 use keymesh_wire::ids::NodeId;
@@ -49,7 +50,8 @@ const CLOCK_WARNING_MS: u64 = 1000;
 /// Time before the end of the web console's certificate at which it is reported.
 const CONSOLE_CERTIFICATE_WARNING: Millis = Millis::seconds(14 * 24 * 3600);
 
-/// Regularly queries the core for documents in which its peers are ahead. The reply shows that the core is working.
+/// Regularly queries the core for documents in which its peers are ahead, and for limits. The reply shows that
+/// the core is working.
 pub async fn watch_core(node: Arc<Node>) {
     loop {
         let (to, answer) = oneshot::channel();
@@ -59,6 +61,12 @@ pub async fn watch_core(node: Arc<Node>) {
         if let Ok(documents) = answer.await {
             node.health.behind.store(documents, Ordering::Relaxed);
             node.health.record_core_alive();
+        }
+        let (to, answer) = oneshot::channel();
+        if node.commands.send(Command::Limits(to)).await.is_ok()
+            && let Ok(limits) = answer.await
+        {
+            node.health.limits.store(Arc::new(limits));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -83,6 +91,7 @@ pub async fn watch(node: Arc<Node>, files: Files) {
         }
         was_admitted = admission.is_none();
 
+        node.custodian.memory.lock().agents.openings.forget_ended(&view);
         node.audit.check().await;
         if let Some(what) = node.audit.blocking_reason().filter(|_| node.audit.changed().is_some() && !was_changed) {
             tracing::error!("{what}");
@@ -148,6 +157,7 @@ fn find(node: &Node, view: &View, files: &Files) -> Vec<Finding> {
         let readable = view.tenants.values().filter(|held| held.above.is_none());
         let served = readable.map(|held| held.tenant()).filter(|tenant| view.counts(tenant, &view.me));
         found.extend(served.flat_map(|tenant| conditions::of_tenant(tenant, &around)));
+        found.extend(conditions::of_limits(&node.health.limits.load()));
         found.extend(node.health.of_keys.load().iter().cloned());
     }
     let now = around.now;
@@ -175,6 +185,7 @@ fn facts(node: &Node, view: &View, around: &Surroundings, files: &Files, on_disk
     let disk = DiskFacts {
         dir: files.dir.display().to_string(),
         short: on_disk.space.filter(|space| space.is_short()).map(|space| space.free >> 20),
+        free: on_disk.space.map(|space| space.free),
         lost_store: on_disk.store,
         lost_shares: on_disk.shares,
     };
@@ -205,6 +216,7 @@ fn facts(node: &Node, view: &View, around: &Surroundings, files: &Files, on_disk
             .and_then(Console::certificate_end)
             .filter(|end| *end < around.now.plus(CONSOLE_CERTIFICATE_WARNING)),
         disk,
+        limits: LimitStatus::clone(&node.health.limits.load()),
     }
 }
 

@@ -230,8 +230,9 @@ impl Running {
         };
         log_addresses(&config);
         let cold_store = disk.cold_store();
-        let (replica, first) =
+        let (mut replica, first) =
             Replica::restore_from(replica_config, stored, cold_store, clock::now(), &mut randomness())?;
+        replica.set_limits(config.tenant_limits);
         let descriptors = Descriptors::of_this_process();
         limit_connections(&mut config, &descriptors);
         // Bind all ports before anything runs, so that a failure leaves nothing behind.

@@ -146,9 +146,14 @@ impl Authority<'_> {
                 Viewpoint::Before(_) | Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => true,
             });
         }
-        let waits = self.blocks.widening_needs_block()
-            && self.graph.entries()[index].statement.body().is_some_and(Body::waits_for_block);
-        (waits && !mutant::is(Mutant::GrantActsPending)).then_some(false)
+        let waits =
+            self.widening_waits() && self.graph.entries()[index].statement.body().is_some_and(Body::waits_for_block);
+        waits.then_some(false)
+    }
+
+    /// Returns true if proposals that widen rights have no effect before their block.
+    pub(in crate::state::authority) fn widening_waits(&self) -> bool {
+        self.blocks.widening_needs_block() && !mutant::is(Mutant::GrantActsPending)
     }
 
     /// Returns the support for a proposal among the admins after the last block. Returns `None` if the admins at the time of

@@ -246,9 +246,9 @@ pub fn releases(
     places.tenants.iter().map(of_tenant).collect()
 }
 
-/// Returns true if nodes can differ in a condition that stops releases. All others follow from the documents.
+/// Returns true if nodes can differ in a condition. All others follow from the documents.
 fn depends_on_node(condition: &Condition) -> bool {
-    condition.stops == Some(Stops::AfterLeases) || matches!(condition.check, Check::Node(_))
+    condition.stops == Some(Stops::AfterLeases) || matches!(condition.check, Check::Node(_) | Check::Limit(_))
 }
 
 /// Returns whether machines get the keys of a tenant from this node. If the user has read the tenant, a node of an earlier
