@@ -96,6 +96,10 @@ fuzz CASES="100000":
     PROPTEST_CASES={{CASES}} cargo test --release -p keymesh-custody --lib malformed
     PROPTEST_CASES={{CASES}} cargo test --release -p keymesh-wire --test formats random
 
+# Measure the memory of a node over ten simulated years
+decade *ARGS:
+    cargo run --release -p keymesh-sim -- decade {{ARGS}}
+
 # Measure how the cost of a simulated mesh grows with its size; writes docs/simulation
 scale *ARGS:
     cargo run --release -p keymesh-sim -- scale {{ARGS}}

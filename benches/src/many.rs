@@ -1,8 +1,8 @@
 //! Measures the start of a node with very many keys, its memory, and one more key.
 //!
 //! The node's directory is written here, as a node in a mesh of five would have it after admins created that many keys.
-//! The statements are signed, and the ciphertexts are random bytes of the right length. A single node then runs on this
-//! directory, and more keys are submitted one by one.
+//! The statements are signed, and the ciphertexts are random bytes of the right length. A single node then starts on this
+//! directory twice, because the first start computes the archive. Then more keys are submitted one by one.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,13 +12,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh::config::{Addresses, Config, TenantCreators};
+use keymesh::disk::cold_store::put_link;
 use keymesh::disk::{Batch, DataDir, OpenedCiphertexts, Store};
 use keymesh::keyfile::{self, KeyKind};
 use keymesh_agent::client::{Client, Trust};
 use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_mesh::state::authority::{ChainLink, EVERY_DOCUMENT};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::metadata::make_signer;
-use keymesh_wire::body::{Body, GenerationRef, NewKey, NodeCard, WrappedVersion};
+use keymesh_wire::body::{BlockMessage, BlockStatement, Body, GenerationRef, NewKey, NodeCard, WrappedVersion};
 use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId, Nonce, VersionId};
 use keymesh_wire::sign::Identity;
 use rand_core::Rng as _;
@@ -38,8 +40,8 @@ use crate::start::resident;
 const SEALED: usize = 80;
 /// Number of single keys that are created once the node serves.
 const SINGLE: usize = 25;
-/// Number of keys written in one commit.
-const BATCH_SIZE: usize = 10_000;
+/// Number of keys in one block and commit.
+const BATCH_SIZE: usize = 2_000;
 const TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -50,6 +52,8 @@ pub struct ManyFigures {
     pub keys: usize,
     /// Time from the start of the process until its HTTPS door responds, in seconds.
     pub start_s: f64,
+    /// The same for a node without an archive, as after an upgrade.
+    pub first_start_s: f64,
     /// Resident memory for each key in bytes, without that of a node without keys.
     pub bytes_per_key: u64,
     /// Peak resident memory for each key, in bytes.
@@ -67,36 +71,28 @@ pub fn measure(programs: Option<&Path>, keys: usize) -> Result<ManyFigures, Benc
     let (empty, ..) = start(&binaries, 0)?;
     let (resident, peak, took, one_more) = start(&binaries, keys)?;
     let each = |bytes: u64| bytes.saturating_sub(empty) / keys.max(1) as u64;
-    let start_s = (took.as_secs_f64() * 100.0).round() / 100.0;
+    let [first_start_s, start_s] = took.map(|took| (took.as_secs_f64() * 100.0).round() / 100.0);
     Ok(ManyFigures {
         keys,
         start_s,
+        first_start_s,
         bytes_per_key: each(resident),
         peak_per_key: each(peak),
         one_more_ms: one_more.millis(50),
     })
 }
 
-/// Returns resident memory, its peak, the time until the door responds, and the times that single keys take afterwards.
-fn start(binaries: &Binaries, keys: usize) -> Result<(u64, u64, Duration, Samples), BenchError> {
+/// Returns resident memory, its peak, the times of two starts, and the times that single keys take afterwards.
+fn start(binaries: &Binaries, keys: usize) -> Result<(u64, u64, [Duration; 2], Samples), BenchError> {
     let folder = tempfile::tempdir().map_err(BenchError::io("create a directory in", std::env::temp_dir()))?;
     let Written { node, people, tenant, keys } = write_folder(folder.path(), keys)?;
-    let config = Config::load(&folder.path().join("node.toml"))?;
-    let started = Instant::now();
-    let mut process = Command::new(&binaries.keymesh);
-    process.args(["run", "--config"]).arg(folder.path().join("node.toml")).stdin(Stdio::null());
-    process.stderr(fs::File::create(folder.path().join("log")).map_err(BenchError::io("make", folder.path()))?);
-    let mut process = Stopped(process.spawn().map_err(BenchError::io("start", &binaries.keymesh))?);
-    let trust = Trust::Pinned(node);
+    let (config, trust) = (Config::load(&folder.path().join("node.toml"))?, Trust::Pinned(node));
     let answers = || Client::connect(config.listen.door, &trust, Duration::from_secs(10)).is_ok();
-    while !answers() {
-        if started.elapsed() > TIMEOUT || !matches!(process.0.try_wait(), Ok(None)) {
-            eprintln!("{}", fs::read_to_string(folder.path().join("log")).unwrap_or_default());
-            return Err(BenchError::Waited { what: "an open door".to_owned(), seconds: started.elapsed().as_secs() });
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
-    let took = started.elapsed();
+    let (first_run, first) = run(binaries, folder.path(), answers)?;
+    // It archives the rest in its next step.
+    thread::sleep(Duration::from_secs(3));
+    drop(first_run);
+    let (process, took) = run(binaries, folder.path(), answers)?;
     // Wait until the memory that only the start needed is released.
     thread::sleep(Duration::from_secs(5));
     let pid = process.0.id();
@@ -109,7 +105,24 @@ fn start(binaries: &Binaries, keys: usize) -> Result<(u64, u64, Duration, Sample
         submit(&mut client, &one)?;
         one_more.add(started.elapsed());
     }
-    Ok((now, peak, took, one_more))
+    Ok((now, peak, [first, took], one_more))
+}
+
+/// Starts the node in a directory, and returns it with the time until it `answers`.
+fn run(binaries: &Binaries, folder: &Path, answers: impl Fn() -> bool) -> Result<(Stopped, Duration), BenchError> {
+    let started = Instant::now();
+    let mut process = Command::new(&binaries.keymesh);
+    process.args(["run", "--config"]).arg(folder.join("node.toml")).stdin(Stdio::null());
+    process.stderr(fs::File::create(folder.join("log")).map_err(BenchError::io("make", folder))?);
+    let mut process = Stopped(process.spawn().map_err(BenchError::io("start", &binaries.keymesh))?);
+    while !answers() {
+        if started.elapsed() > TIMEOUT || !matches!(process.0.try_wait(), Ok(None)) {
+            eprintln!("{}", fs::read_to_string(folder.join("log")).unwrap_or_default());
+            return Err(BenchError::Waited { what: "an open door".to_owned(), seconds: started.elapsed().as_secs() });
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok((process, started.elapsed()))
 }
 
 /// The identities and keys with which a directory was written.
@@ -176,6 +189,21 @@ fn write_folder(folder: &Path, many: usize) -> Result<Written, BenchError> {
         let first = GenerationRef { keyring, number: 1, opened: None };
         tenant.draft.sign(&Body::AttestGeneration(first), &nodes[0], wall()).map(drop)
     })?;
+    // The node follows the blocks that it remembers without counting their votes again, so they need none.
+    let (mut blocks, mut last) = (0, None);
+    let mut add_block = |draft: &mut DocumentDraft| -> Result<(), BenchError> {
+        blocks += 1;
+        let act = match last {
+            None => BlockMessage::Raise { ballot: 0, level: EVERY_DOCUMENT },
+            Some(_) => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
+        };
+        let next = draft.sign(&Body::Block(BlockStatement { number: blocks, act }), &nodes[0], wall())?;
+        let mut batch = Batch::new();
+        put_link(&mut batch, draft.id(), &ChainLink { after: last.replace(next), next });
+        store.commit(&batch)?;
+        keep(draft)
+    };
+    add_block(&mut tenant.draft)?;
     for number in 0..many {
         let mut sealed = vec![0; SEALED];
         randomness().fill_bytes(&mut sealed);
@@ -186,10 +214,10 @@ fn write_folder(folder: &Path, many: usize) -> Result<Written, BenchError> {
         let nonce = Nonce::from_bytes(random_bytes());
         people.sign(&mut tenant, &Body::CreateKey(NewKey { nonce, keyring: keys.leased_ring, name, version }))?;
         if number % BATCH_SIZE == BATCH_SIZE - 1 {
-            keep(&mut tenant.draft)?;
+            add_block(&mut tenant.draft)?;
         }
     }
-    keep(&mut tenant.draft)?;
+    add_block(&mut tenant.draft)?;
     Ok(Written { node: nodes[0].principal(), people, tenant, keys })
 }
 
@@ -217,6 +245,7 @@ impl Figures for ManyFigures {
         vec![
             Row::new("keys", self.keys.to_string(), ""),
             Row::new("node start until it responds", format!("{} s", self.start_s), "< 10 s with 1,000,000"),
+            Row::new("the same without an archive", format!("{} s", self.first_start_s), ""),
             Row::new("memory for each key", format!("{} B", self.bytes_per_key), "< 1000 B"),
             Row::new("one more key, acknowledged", format!("{} ms", self.one_more_ms), ""),
             Row::new("peak memory for each key during the start", format!("{} B", self.peak_per_key), ""),

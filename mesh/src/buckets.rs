@@ -37,7 +37,7 @@ pub fn bounds(bucket: usize, buckets: usize) -> (StatementId, StatementId) {
 }
 
 /// Returns the hash of a bucket with these ids, which must be sorted.
-pub fn hash<'i>(ids: impl Iterator<Item = &'i StatementId>) -> BucketHash {
+pub fn hash(ids: impl Iterator<Item = StatementId>) -> BucketHash {
     let mut ids = ids.peekable();
     let mut hash = BucketHash::default();
     if ids.peek().is_some() {
@@ -54,17 +54,6 @@ pub fn root(hashes: impl Iterator<Item = BucketHash>) -> [u8; 32] {
     hasher.update(b"keymesh buckets v1");
     hashes.for_each(|hash| hasher.update(hash));
     hasher.finalize().into()
-}
-
-/// Returns the digest over all buckets of these ids, which must be sorted.
-pub fn root_of(ids: &[StatementId]) -> [u8; 32] {
-    let buckets = bucket_count(ids.len());
-    let hash_of = |bucket: usize| {
-        let (first, last) = bounds(bucket, buckets);
-        let (from, to) = (ids.partition_point(|id| *id < first), ids.partition_point(|id| *id <= last));
-        hash(ids[from..to].iter())
-    };
-    root((0..buckets).map(hash_of))
 }
 
 #[cfg(test)]

@@ -26,6 +26,12 @@ pub trait ColdStore: Debug + Send + Sync {
     fn ciphertext(&self, document: &DocumentId, hash: &BlobHash) -> Option<Arc<[u8]>>;
     /// Returns the envelope of a statement, or None if it cannot be read.
     fn statement(&self, document: &DocumentId, id: &StatementId) -> Option<Vec<u8>>;
+    /// Returns the documents that have statements.
+    fn documents(&self) -> Vec<DocumentId>;
+    /// Returns up to `limit` ids of a document's statements that are higher than `after`, in order.
+    fn ids(&self, document: &DocumentId, after: Option<&StatementId>, limit: usize) -> Vec<StatementId>;
+    /// Returns the block or restore that a document followed after this one, or first.
+    fn link(&self, document: &DocumentId, after: Option<&StatementId>) -> Option<StatementId>;
 }
 
 /// The ciphertexts of one document on this node. Clones share all unchanged entries.

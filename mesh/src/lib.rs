@@ -17,6 +17,7 @@
 
 pub mod accusation;
 pub mod agreement;
+pub mod archive;
 pub mod buckets;
 pub mod cold_store;
 pub mod custody;

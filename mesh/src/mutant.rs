@@ -58,10 +58,12 @@ pub enum Mutant {
     SeatLostByFew,
     /// I2: nodes use an approval for a limited number of openings without a count by the custodians.
     OpeningsNotCounted,
+    /// I3: a node does not find the tickets, revocations and keys that it has moved to its archive.
+    RetiredObjectForgotten,
 }
 
 impl Mutant {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::PlacementNotAsked,
         Self::RemovedAdminStays,
         Self::ReconciliationEndsEarly,
@@ -82,6 +84,7 @@ impl Mutant {
         Self::HaltIgnored,
         Self::SeatLostByFew,
         Self::OpeningsNotCounted,
+        Self::RetiredObjectForgotten,
     ];
 
     /// Mutants whose situation random scenarios hardly ever contain. Tests with `detected` in their names cover them.
@@ -110,6 +113,7 @@ impl Mutant {
             Self::HaltIgnored => "halt-ignored",
             Self::SeatLostByFew => "seat-lost-by-few",
             Self::OpeningsNotCounted => "openings-not-counted",
+            Self::RetiredObjectForgotten => "retired-object-forgotten",
         }
     }
 }

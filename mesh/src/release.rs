@@ -463,7 +463,8 @@ fn evaluate_request<'v>(
 ) -> Result<Permitted<'v>, Refusal> {
     let state = tenant.tenant();
     let bound = tenant.agents.get(&request.agent).ok_or(RefusalReason::NotBound)?;
-    let root = state.keys.get(&request.key).and_then(|key| state.keyrings.get(&key.keyring)).map(|ring| ring.root);
+    let known = state.key(&request.key);
+    let root = known.as_ref().and_then(|key| state.keyrings.get(&key.keyring)).map(|ring| ring.root);
     let here = root.and_then(|root| bound.get(&root));
     // If the agent is not bound for this key, or if the key does not exist, evaluate another binding of the agent, so
     // that both take as long as a refusal by policy.
@@ -481,7 +482,7 @@ fn evaluate_request<'v>(
     let shown = approvals_and_receipt(state, request, &facts.launched_by, assumed, record);
     let verdict = target.map(|target| evaluate_policies(tenant, request, agent, &target, shown, record.time));
 
-    let key: &Key = state.keys.get(&request.key).ok_or(RefusalReason::NoKey)?;
+    let key: &Key = known.as_deref().ok_or(RefusalReason::NoKey)?;
     let keyring = state.keyrings.get(&key.keyring).ok_or(RefusalReason::NoKeyring)?;
     record.keyring = Some(key.keyring);
     record.class = Some(class_name(&keyring.class).to_owned());
@@ -490,6 +491,8 @@ fn evaluate_request<'v>(
     if let Some(because) = refusal_besides_policy(state, request, facts, key, other_root, assumed, record.time) {
         return Err(Refusal { because, demand });
     }
+    // A key that may be released is in memory.
+    let key = state.keys.get(&request.key).ok_or(RefusalReason::NoKey)?;
     let version = match request.version {
         None => key.newest(),
         Some(id) => key.versions.iter().find(|version| version.wrapped.version == id),
@@ -540,8 +543,9 @@ fn evaluate_policies(
 ) -> policy::Verdict {
     let heads = tenant.heads_for(target);
     let instance = &agent.claim.facts;
-    let gateway = request.client.as_ref().map(|client| agent.subject.as_gateway_of(client, &instance.instance));
-    let mut subject = Cow::Borrowed(gateway.as_ref().unwrap_or(&agent.subject));
+    let machine = tenant.subject(agent);
+    let gateway = request.client.as_ref().map(|client| machine.as_gateway_of(client, &instance.instance));
+    let mut subject = Cow::Borrowed(gateway.as_ref().unwrap_or(&*machine));
     // The prepared subject is that of a request without approvals, receipt and age.
     if approvals > 0 || heads.iter().flat_map(|scope| scope.heads).any(|(_, policy)| policy.reads_age_or_receipt) {
         let age = facts::age(instance, now);

@@ -5,11 +5,12 @@
 //! only when its document changes, and then only where it changed.
 
 mod agents;
+mod prepared;
 mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 use keymesh_custody::{KeyShare, Ristretto, RootPublic};
@@ -21,11 +22,12 @@ use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
 use crate::cold_store::Ciphertexts;
 use crate::evidence::EvidenceRoots;
-use crate::policy::{Policy, ScopeHeads};
+use crate::policy::{Policy, ScopeHeads, Subject};
 use crate::state::halts::Halt;
-use crate::state::tenant::{RootCommittee, TenantState};
+use crate::state::tenant::{Claim, RootCommittee, TenantState};
 
 pub use agents::{Agents, BoundAgent};
+use prepared::Prepared;
 use targets::Targets;
 pub use targets::{KeyTarget, class_name, with_request};
 
@@ -120,8 +122,8 @@ pub struct View {
 #[derive(Debug)]
 pub struct TenantView {
     pub state: Arc<crate::state::DocumentState>,
-    /// The digest of the state's denials.
-    pub denials: [u8; 32],
+    /// See [`TenantView::denials`].
+    denials: OnceLock<[u8; 32]>,
     /// The required level, if the document needs a newer version than this one. Such a document is not served.
     pub above: Option<Level>,
     pub blobs: Ciphertexts,
@@ -129,8 +131,10 @@ pub struct TenantView {
     pub roots: BTreeMap<RootId, Vec<RootPublic<Ristretto>>>,
     /// For each committee of the roots in use, the sharings whose shares may still be in use. The current one is last.
     pub sharings: BTreeMap<RootId, Vec<Vec<Sharing>>>,
-    /// The instances that each agent's key is bound to, by root, prepared for policy evaluation.
+    /// The instances that each agent's key is bound to, by root.
     pub agents: Agents,
+    /// Machines that sent requests; see [`TenantView::subject`].
+    subjects: Arc<Prepared<Claim, Subject>>,
     /// Requested keys, prepared for policy evaluation; see [`TenantView::target`].
     targets: Arc<Targets>,
     /// The parsed policies.
@@ -173,6 +177,7 @@ impl TenantView {
             roots: sharings.iter().map(|(root, sharings)| (*root, current(sharings))).collect(),
             sharings,
             agents: agents::renewed(state, before.map(|before| (before.tenant(), &before.agents))),
+            subjects: before.map_or_else(Arc::default, |before| before.subjects.clone()),
             policies: parsed_policies(state, cache),
             targets: targets::renewed(state, before.map(|before| (before.tenant(), &before.targets))),
             evidence: before
@@ -180,7 +185,7 @@ impl TenantView {
                 .map_or_else(|| state.evidence_roots.values().cloned().collect(), |before| before.evidence.clone()),
             denials: before
                 .filter(|before| before.tenant().refuses_as(state))
-                .map_or_else(|| state.denial_digest(), |before| before.denials),
+                .map_or_else(OnceLock::new, |before| before.denials.clone()),
             state: document.clone(),
             above,
             blobs,
@@ -203,7 +208,17 @@ impl TenantView {
 
     /// Returns a key, prepared for policy evaluation.
     pub fn target(&self, key: &KeyId) -> Option<Arc<KeyTarget>> {
-        self.targets.get(self.tenant(), key)
+        targets::get(&self.targets, self.tenant(), key)
+    }
+
+    /// Returns the machine of an agent, prepared for policy evaluation.
+    pub fn subject(&self, agent: &BoundAgent) -> Arc<Subject> {
+        self.subjects.get(agent.claim.agent.as_bytes(), &agent.claim, || Subject::new(&agent.claim.facts))
+    }
+
+    /// Returns the digest of the state's denials. The first call reads all of them, also from the archive.
+    pub fn denials(&self) -> [u8; 32] {
+        *self.denials.get_or_init(|| self.tenant().denial_digest())
     }
 
     /// Returns the policy heads that apply to a key.

@@ -29,6 +29,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use keymesh_mesh::archive::Archive;
 use keymesh_mesh::cold_store::ColdStore;
 use keymesh_mesh::custody::slot::Slot;
 use keymesh_mesh::release::Recorded;
@@ -94,8 +95,6 @@ pub struct Disk {
     audit: Vec<AuditRecord>,
     /// The first block of the mesh, if an operator authenticated it.
     first_block: Option<StatementId>,
-    /// The blocks and restores that documents followed, by the one before.
-    chain: BTreeMap<(DocumentId, Option<StatementId>), StatementId>,
     torn: bool,
     rot: Damage,
     full: bool,
@@ -129,7 +128,6 @@ impl Default for Disk {
             shares: BTreeMap::new(),
             audit: Vec::new(),
             first_block: None,
-            chain: BTreeMap::new(),
             torn: false,
             rot: Damage::default(),
             full: false,
@@ -188,13 +186,13 @@ impl Disk {
                 }
                 Write::Statement { document, id, bytes } => {
                     if matches!(reach, Reach::Committed | Reach::Everything) {
-                        self.blobs.statements().insert(id, bytes.clone());
+                        self.blobs.statements().insert((document, id), bytes.clone());
                         self.statements.insert(id, (document, bytes));
                     }
                 }
-                Write::EraseStatement { id, .. } => {
+                Write::EraseStatement { document, id } => {
                     if matches!(reach, Reach::Committed | Reach::Everything) {
-                        self.blobs.statements().remove(&id);
+                        self.blobs.statements().remove(&(document, id));
                         self.statements.remove(&id);
                     }
                 }
@@ -215,7 +213,7 @@ impl Disk {
                 }
                 Write::ChainLink { document, link } => {
                     if matches!(reach, Reach::Committed | Reach::Everything) {
-                        self.chain.insert((document, link.after), link.next);
+                        self.blobs.links().insert((document, link.after), link.next);
                     }
                 }
             }
@@ -290,11 +288,22 @@ impl Disk {
         }
     }
 
-    /// Returns the data that a running core reads on demand.
-    pub fn archive(&self) -> Arc<dyn ColdStore> {
+    /// Returns the data that a running core uses itself. It archives as soon as `batch_size` statements are final.
+    pub fn cold_store(&self, batch_size: usize) -> (Arc<dyn ColdStore>, Arc<dyn Archive>) {
         // Damage to statements is detected at the next start.
-        *self.blobs.statements() = self.statements.iter().map(|(id, (_, bytes))| (*id, bytes.clone())).collect();
-        self.blobs.archive()
+        let statements = self.statements.iter().map(|(id, (document, bytes))| ((*document, *id), bytes.clone()));
+        *self.blobs.statements() = statements.collect();
+        self.blobs.for_core(batch_size)
+    }
+
+    /// Returns true if the archive has rows of a document.
+    pub fn has_archive_of(&self, document: &DocumentId) -> bool {
+        self.blobs.rows().contains_key(document)
+    }
+
+    /// Deletes the archive, as a node does with a damaged one.
+    pub fn delete_archive(&mut self) {
+        self.blobs.rows().clear();
     }
 
     /// Returns everything that is undamaged.
@@ -315,7 +324,8 @@ impl Disk {
                 .collect(),
             first_block: self.first_block,
             chain: self
-                .chain
+                .blobs
+                .links()
                 .iter()
                 .map(|((document, after), next)| (*document, ChainLink { after: *after, next: *next }))
                 .collect(),
@@ -388,7 +398,7 @@ impl Disk {
             }
         }
         self.statements.retain(|_, (document, _)| *document == mesh);
-        self.chain.clear();
+        self.blobs.links().clear();
     }
 
     /// Removes everything that belongs to a single node: shares, ciphertexts, and the audit log.
@@ -456,7 +466,8 @@ impl Disk {
     /// Returns true if these bytes are anywhere on the disk outside of share slots.
     pub fn contains(&self, needle: &[u8]) -> bool {
         let found = |hay: &[u8]| hay.windows(needle.len()).any(|window| window == needle);
-        self.statements().any(found) || self.blobs.lock().values().any(|bytes| found(bytes))
+        let is_archived = self.blobs.rows().values().flat_map(BTreeMap::values).any(|row| found(row));
+        is_archived || self.statements().any(found) || self.blobs.lock().values().any(|bytes| found(bytes))
     }
 }
 

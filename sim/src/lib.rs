@@ -26,6 +26,7 @@ pub mod cold_store;
 pub mod collect;
 pub mod coverage;
 mod custodian;
+pub mod decade;
 pub mod disk;
 pub mod draw;
 pub mod explain;

@@ -13,11 +13,12 @@ use clap::{Parser, Subcommand};
 use cli::CliError;
 use cli::failures::{self, Source};
 use keymesh_mesh::mutant::Mutant;
+use keymesh_mesh::replica::Replica;
 use keymesh_sim::record::{Entry, EntryKind};
 use keymesh_sim::run::Recorded;
-use keymesh_sim::scale;
 use keymesh_sim::scenario::{Pins, Scenario};
 use keymesh_sim::sweep::{Summary, sweep};
+use keymesh_sim::{decade, scale};
 
 /// Simulate many keymesh cores under one seed, with their clocks, network, disks, users and agents.
 #[derive(Debug, Parser)]
@@ -112,6 +113,8 @@ enum Command {
     },
     /// Measure how the cost of the mesh grows with its size.
     Scale(scale::Arguments),
+    /// Measure the memory of a node over ten years of a company's life.
+    Decade(decade::Arguments),
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
@@ -136,6 +139,7 @@ fn main() -> ExitCode {
 fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
     match command {
         Command::Scale(arguments) => Ok(scale::run(&arguments, out)?),
+        Command::Decade(arguments) => Ok(decade::run(&arguments, weigh, out)?),
         Command::Run { seed, quiet, trace, mutant, pins } => {
             let subject = failures::subject(Scenario::draw(seed, &pins), mutant)?;
             writeln!(out, "{}", subject.scenario)?;
@@ -171,6 +175,11 @@ fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
             Ok(conclude(&summary, pinned, out)?)
         }
     }
+}
+
+/// Drops a core, and returns the number of bytes that this frees.
+fn weigh(replica: Replica) -> usize {
+    usize::try_from(-allocation_counter::measure(|| drop(replica)).bytes_current).unwrap_or(0)
 }
 
 /// Returns a function that tells whether the time is up. Sweeps may use the real clock between runs; the runs

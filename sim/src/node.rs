@@ -15,6 +15,7 @@ use keymesh_wire::sign::Identity;
 use keymesh_wire::time::{BootTime, Now, WallTime};
 use rand_chacha::ChaCha20Rng;
 
+use crate::checks::restarts::Memory;
 use crate::clock::Clocks;
 use crate::collect::Collection;
 use crate::custodian::Retry;
@@ -71,6 +72,8 @@ pub struct Node {
     pub warnings: Vec<String>,
     /// The state in memory while the node runs.
     pub running: Option<Running>,
+    /// What its core had in memory when it last stopped.
+    pub(crate) last_run: Option<Memory>,
     /// Events that wait for a paused machine; `None` while it runs.
     pub(crate) held: Option<VecDeque<Event>>,
 }
@@ -136,6 +139,7 @@ impl Node {
             erased: BTreeSet::new(),
             warnings: Vec::new(),
             running: None,
+            last_run: None,
             held: None,
         }
     }
@@ -158,6 +162,7 @@ impl Node {
             erased: BTreeSet::new(),
             warnings: Vec::new(),
             running: None,
+            last_run: None,
             held: None,
         }
     }

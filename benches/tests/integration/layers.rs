@@ -245,6 +245,7 @@ const CORE: &[&[&str]] = &[
         "record_copies",
         "warning",
     ],
+    &["archive"],
     &["gossip", "policy", "state"],
     &["view"],
     &["release"],

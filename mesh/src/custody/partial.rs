@@ -67,7 +67,7 @@ impl Lessee {
         if let Some((block, pending)) = known.filter(|(_, pending)| pending.len() <= Prerequisites::MAX_PENDING) {
             return Ok(Some(Prerequisites { block, pending }));
         }
-        if tenant.denials != self.denials && !mutant::is(Mutant::DenialsNotCompared) {
+        if tenant.denials() != self.denials && !mutant::is(Mutant::DenialsNotCompared) {
             return Err(refusal(RefusalCode::DenialsDiffer, "the node knows other denials than this custodian"));
         }
         Ok(None)

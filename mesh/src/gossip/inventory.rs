@@ -58,6 +58,10 @@ pub trait Inventory {
     fn contains(&self, document: &DocumentId, id: &StatementId) -> bool;
     /// Returns the envelope of a held statement.
     fn bytes(&self, document: &DocumentId, id: &StatementId) -> Option<Cow<'_, [u8]>>;
+    /// Returns the statement at a position in the order in which this node got them, if it keeps that order.
+    fn id_at(&self, _document: &DocumentId, _position: u64) -> Option<StatementId> {
+        None
+    }
     /// Returns the parents of a held statement.
     fn parents(&self, document: &DocumentId, id: &StatementId) -> Option<&[StatementId]>;
     /// Returns the place of a held statement among those that are sent together, as far as their parents allow.
@@ -74,7 +78,7 @@ pub trait Inventory {
     /// 0.
     fn bucket_hashes(&self, document: &DocumentId, buckets: usize) -> Vec<BucketHash> {
         let buckets = if buckets == 0 { buckets::bucket_count(self.ids(document).len()) } else { buckets };
-        (0..buckets).map(|bucket| buckets::hash(self.ids_in(document, bucket, buckets).iter())).collect()
+        (0..buckets).map(|bucket| buckets::hash(self.ids_in(document, bucket, buckets).into_iter())).collect()
     }
     /// Returns the ids in one of `buckets` buckets, sorted.
     fn ids_in(&self, document: &DocumentId, bucket: usize, buckets: usize) -> Vec<StatementId> {

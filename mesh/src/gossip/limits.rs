@@ -31,6 +31,8 @@ pub struct GossipLimits {
     pub wants_per_peer: usize,
     /// The maximum number of reconciliations at a time, over all peers and documents.
     pub sessions: usize,
+    /// The number of statements from which on a peer that is behind first gets the tail of a document.
+    pub large_document: u64,
     /// The maximum number of round trips in one reconciliation.
     pub rounds: u32,
     /// Time for which a reconciliation or transfer waits for the peer.
@@ -72,6 +74,7 @@ impl Default for GossipLimits {
             waiting_bytes: 4 << 20,
             wants_per_peer: 4096,
             sessions: 16,
+            large_document: 50_000,
             rounds: 64,
             session_timeout: Millis::seconds(5),
             reconcile_bytes: 64 << 10,

@@ -40,6 +40,7 @@ mod salted;
 mod session;
 mod step;
 mod sync_schedule;
+mod tail;
 
 #[cfg(test)]
 mod tests;
@@ -280,6 +281,11 @@ impl Gossip {
     pub fn offered(&self, peers: &[NodeId]) -> BTreeSet<DocumentId> {
         let offered = peers.iter().filter_map(|peer| self.peers.get(peer)).flat_map(|peer| peer.offered.keys());
         offered.copied().collect()
+    }
+
+    /// Returns the peers that hold a document and expect this node to hold it, although it does not.
+    pub fn offering(&self, document: &DocumentId) -> Vec<NodeId> {
+        self.peers.iter().filter(|(_, peer)| peer.offered.contains_key(document)).map(|(id, _)| *id).collect()
     }
 
     /// Handles a ciphertext that the replica has stored. It is pushed if it was submitted here after the statement that

@@ -7,6 +7,7 @@ use keymesh_wire::time::{BootTime, Millis};
 
 use super::message::Summary;
 use super::meter::Meter;
+use super::tail::SentTail;
 
 /// Minimum time between two reconciliations of a document by the same nodes.
 pub(super) const QUIET: Millis = Millis(1000);
@@ -46,11 +47,13 @@ pub(super) struct Lag {
     /// a row it held no more afterwards.
     pub(super) given: Option<u64>,
     pub(super) unchanged: u32,
+    /// The last tail that the peer was sent.
+    pub(super) tail: Option<SentTail>,
 }
 
 impl Lag {
     pub(super) fn new(summary: Summary, digests: Digests, now: BootTime) -> Self {
-        Self { summary, digests, at: now, reported: None, quiet_until: now, given: None, unchanged: 0 }
+        Self { summary, digests, at: now, reported: None, quiet_until: now, given: None, unchanged: 0, tail: None }
     }
 }
 

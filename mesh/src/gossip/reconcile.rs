@@ -29,7 +29,7 @@ use super::inventory::Inventory;
 use super::message::{DocumentSummary, LACKING, LIST, Message, SaltedId, Summary};
 use super::peer::{Digests, Lag, Peer, QUIET};
 use super::salted::{SaltHalf, Salted, Sides};
-use super::session::{Credit, Flow, Session, Stream};
+use super::session::{Credit, Flow, Rest, Session, Stream};
 use super::step::Step;
 use crate::mutant::{self, Mutant};
 
@@ -177,7 +177,7 @@ impl Gossip {
             } else if shares {
                 if quiet_until > step.now {
                     self.checks.insert(key, quiet_until);
-                } else {
+                } else if !self.send_tail(from, *document, step) {
                     self.open(from, *document, step);
                 }
             }
@@ -508,23 +508,39 @@ impl Gossip {
         ids: BTreeSet<StatementId>,
         step: &mut Step<'_, impl Inventory, impl CryptoRng>,
     ) {
-        let rest = causal_order(ids, &document, step.inventory).into_iter().peekable();
+        let rest = Rest::Listed(causal_order(ids, &document, step.inventory).into_iter().peekable());
         self.streams.insert((peer, document), Stream { session, rest, state: Flow::Ready(step.now) });
         self.send_chunk(peer, document, step);
     }
 
     /// Sends the next chunk of a stream, or a summary after the last one.
-    fn send_chunk(&mut self, peer: NodeId, document: DocumentId, step: &mut Step<'_, impl Inventory, impl CryptoRng>) {
+    pub(super) fn send_chunk(
+        &mut self,
+        peer: NodeId,
+        document: DocumentId,
+        step: &mut Step<'_, impl Inventory, impl CryptoRng>,
+    ) {
         let Some(mut stream) = self.streams.remove(&(peer, document)) else { return };
         if !step.inventory.holds(&document) || !step.inventory.shares(&document, &peer) {
             return;
         }
-        if stream.rest.peek().is_none() {
+        if stream.rest.is_empty(step.inventory.count(&document)) {
             self.send_summaries(peer, &[document], step);
             return;
         }
         if self.may_serve(&peer, self.limits.chunk_bytes, step.now) {
-            let statements = self.pack(&mut stream.rest, &document, step.inventory);
+            let statements = match &mut stream.rest {
+                Rest::Listed(ids) => self.pack(ids, &document, step.inventory),
+                Rest::Tail { next, .. } => {
+                    let mut read = *next;
+                    let ids = (*next..).map_while(|position| step.inventory.id_at(&document, position));
+                    let mut ids = ids.inspect(|_| read += 1).peekable();
+                    let statements = self.pack(&mut ids, &document, step.inventory);
+                    let unsent = u64::from(ids.peek().is_some());
+                    *next = read - unsent;
+                    statements
+                }
+            };
             step.send(peer, &Message::Chunk { document, session: stream.session, statements });
             stream.state = Flow::Sent(step.now.plus(self.limits.session_timeout));
         } else {
@@ -585,7 +601,7 @@ impl Gossip {
         if stream.session != session || !matches!(stream.state, Flow::Sent(_)) {
             return;
         }
-        if fresh == 0 && stream.rest.peek().is_some() {
+        if fresh == 0 && !stream.rest.is_empty(step.inventory.count(&document)) && !stream.rest.overlaps() {
             self.streams.remove(&key);
             self.checks.insert(key, step.now.plus(QUIET));
         } else {

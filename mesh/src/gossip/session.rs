@@ -43,8 +43,32 @@ impl Session {
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) session: u64,
-    pub(super) rest: std::iter::Peekable<std::vec::IntoIter<StatementId>>,
+    pub(super) rest: Rest,
     pub(super) state: Flow,
+}
+
+/// The statements of a stream that are not sent yet.
+#[derive(Debug)]
+pub(super) enum Rest {
+    /// Those that a reconciliation found.
+    Listed(std::iter::Peekable<std::vec::IntoIter<StatementId>>),
+    /// All from this position on; see [`super::tail`]. The peer may have those before `overlap_ends`.
+    Tail { next: u64, overlap_ends: u64 },
+}
+
+impl Rest {
+    /// Returns true if nothing is left of a document with this number of statements.
+    pub(super) fn is_empty(&self, count: u64) -> bool {
+        match self {
+            Self::Listed(ids) => ids.len() == 0,
+            Self::Tail { next, .. } => *next >= count,
+        }
+    }
+
+    /// Returns true if the peer may have had all statements of the last chunk from the start.
+    pub(super) fn overlaps(&self) -> bool {
+        matches!(self, Self::Tail { next, overlap_ends } if next <= overlap_ends)
+    }
 }
 
 /// Credit that this node will grant a peer.

@@ -26,7 +26,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::TenantState;
 use crate::state::tenant::GenerationState;
 use crate::step::{Channel, Context, Effect, Write};
-use crate::view::{Lease, LeaseTarget};
+use crate::view::{Lease, LeaseTarget, TenantView};
 
 pub(crate) use attestation::Attestations;
 pub(crate) use generation_copies::GenerationCopies;
@@ -152,7 +152,9 @@ impl Leases {
             if let Some(attempt) = self.attempts.get_mut(&(tenant, generation)) {
                 attempt.ask_at = cx.now.boot.plus(LEASE_RETRY_DELAY);
             }
-            let Some(denials) = node.views.tenants.get(&tenant).map(|view| view.denials) else { continue };
+            let Some(denials) = node.views.tenants.get(&tenant).map(|view| denials_for(view, &generation)) else {
+                continue;
+            };
             let Some(request) =
                 PendingLeaseRequest::start(&node.views.published, tenant, generation, cx.now, &mut cx.rng)
             else {
@@ -351,6 +353,14 @@ fn lease_span(tenant: &TenantState, keyring: &KeyringId) -> Option<Millis> {
         CustodyClass::Leased { lease, .. } => Some(*lease),
         CustodyClass::Quorum => None,
     }
+}
+
+/// Returns the digest of denials for a request for a lease. Custodians compare it only if they cannot name their
+/// restrictions. Otherwise, it is not worth reading the whole archive after each revocation.
+fn denials_for(tenant: &TenantView, generation: &GenerationRef) -> [u8; 32] {
+    let restrictions = tenant.tenant().restrictions_of(&generation.keyring);
+    let can_be_named = restrictions.is_some_and(|(_, pending)| pending.len() <= Prerequisites::MAX_PENDING);
+    if can_be_named && tenant.tenant().has_retired_objects() { [0; 32] } else { tenant.denials() }
 }
 
 #[cfg(test)]

@@ -10,14 +10,15 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::BootTime;
 
 use super::accounts::Accounts;
-use super::incoming::Incoming;
+use super::incoming::{Incoming, is_proven};
+use crate::archive::{Archive, DocumentArchive};
 use crate::buckets::{self, BucketHash};
 use crate::cold_store::{Ciphertexts, ColdStore};
 use crate::gossip::{Inventory, NeededBy, Summary};
 use crate::mutant::{self, Mutant};
 use crate::state::Fold;
 use crate::state::authority::{ChainLink, FirstBlockTrust, Rule};
-use crate::state::graph::{Entry, Graph};
+use crate::state::graph::Graph;
 use crate::state::{Document, DocumentState, MeshState};
 
 /// The documents and ciphertexts of a node.
@@ -32,6 +33,11 @@ pub struct DocumentStore {
     /// Missing ciphertexts of live keys, with the state that they were derived from.
     lacking: BTreeMap<DocumentId, (Arc<DocumentState>, BTreeSet<BlobHash>)>,
     cold_store: Option<Arc<dyn ColdStore>>,
+    archive: Option<Arc<dyn Archive>>,
+    /// Documents that were folded since their statements were last considered for the archive.
+    folded: BTreeSet<DocumentId>,
+    /// Documents that were adopted before they placed this node.
+    joining: BTreeSet<DocumentId>,
     /// First blocks that an operator authenticated.
     pinned: BTreeMap<DocumentId, StatementId>,
     /// Ciphertexts added in the last step.
@@ -70,6 +76,9 @@ impl DocumentStore {
             blobs,
             lacking,
             cold_store: None,
+            archive: None,
+            folded: BTreeSet::new(),
+            joining: BTreeSet::new(),
             pinned: BTreeMap::new(),
             unwritten: Vec::new(),
             unwritten_statements: Vec::new(),
@@ -79,13 +88,18 @@ impl DocumentStore {
         }
     }
 
-    /// Reads ciphertexts from a cold store instead of keeping them in memory.
-    pub fn read_from(&mut self, cold_store: Arc<dyn ColdStore>) {
+    /// Reads ciphertexts and old statements from disk instead of keeping them in memory.
+    pub fn read_from(&mut self, cold_store: Arc<dyn ColdStore>, archive: Arc<dyn Archive>) {
         for (document, hashes) in cold_store.ciphertexts() {
             self.blobs.insert(document, Ciphertexts::on_disk(document, cold_store.clone(), hashes));
             self.changed.insert(document);
         }
-        self.cold_store = Some(cold_store);
+        (self.cold_store, self.archive) = (Some(cold_store), Some(archive));
+    }
+
+    /// Returns the archive of a document, if this node has one.
+    pub fn archive_of(&self, document: DocumentId) -> Option<DocumentArchive> {
+        Some(DocumentArchive::new(document, self.archive.clone()?, self.cold_store.clone()?))
     }
 
     /// Frees the memory of what earlier steps added, because it is on disk now.
@@ -101,19 +115,24 @@ impl DocumentStore {
                 document.forget_envelope(&id);
             }
         }
-    }
-
-    /// Returns true if envelopes can be read from disk.
-    pub fn has_cold_store(&self) -> bool {
-        self.cold_store.is_some()
+        self.documents.values_mut().for_each(Document::forget_read);
+        for id in std::mem::take(&mut self.folded) {
+            if let Some((archive, document)) = self.archive_of(id).zip(self.documents.get_mut(&id))
+                && document.is_worth_archiving(archive.rows().batch_size())
+                && archive.rows().has_space()
+            {
+                document.archive(&archive, &self.me);
+                // The published view still has the objects that were retired.
+                self.changed.insert(id);
+            }
+        }
     }
 
     /// Returns the envelopes of a document's statements from index `from` on, parents before children. An envelope that
     /// cannot be read is None.
     pub fn envelopes(&self, document: &DocumentId, from: usize) -> Option<impl Iterator<Item = Option<Vec<u8>>>> {
         let entries = self.documents.get(document)?.graph().entries();
-        let envelope = |entry: &Entry| self.bytes(document, &entry.statement.id()).map(Cow::into_owned);
-        Some(entries[from.min(entries.len())..].iter().map(envelope))
+        Some((from..entries.len()).map(|index| self.bytes(document, &entries.id(index)).map(Cow::into_owned)))
     }
 
     fn blobs_mut(&mut self, document: DocumentId) -> &mut Ciphertexts {
@@ -181,13 +200,26 @@ impl DocumentStore {
         }
     }
 
-    /// Removes and returns the incoming documents that now place this node. Pass them to [`DocumentStore::adopt_new`].
-    pub(super) fn take_placed(&mut self, now: BootTime) -> Vec<Document> {
+    /// Removes and returns the incoming documents that now place this node, and large ones that are proven to belong
+    /// here. `offering` returns the peers that expect this node to hold a document. Pass the documents to
+    /// [`DocumentStore::adopt_new`].
+    pub(super) fn take_placed(
+        &mut self,
+        offering: impl Fn(&DocumentId) -> Vec<NodeId>,
+        now: BootTime,
+    ) -> Vec<Document> {
         if self.incoming.has_new() {
             let trust = self.trust(None);
             self.incoming.trust(&trust);
         }
-        self.incoming.take_placed(self.me, self.fold, now)
+        let mesh = self.documents.get(&self.mesh.into()).and_then(Document::mesh);
+        let is_proven =
+            |document: &Document| mesh.is_some_and(|mesh| is_proven(document, &offering(&document.id()), mesh));
+        self.incoming.take_placed(self.me, self.fold, is_proven, now)
+    }
+
+    fn is_placed_by(&self, document: &Document) -> bool {
+        document.tenant().is_some_and(|tenant| tenant.nodes.contains_key(&self.me))
     }
 
     /// Does the same as [`DocumentStore::adopt`], for a document that is written to disk in this step.
@@ -197,7 +229,10 @@ impl DocumentStore {
         if document.has_restores() {
             document.choose_chain_again(&[]);
         }
-        self.unwritten_statements.extend(document.graph().ids().map(|statement| (id, *statement)));
+        self.unwritten_statements.extend(document.graph().ids().map(|statement| (id, statement)));
+        if !self.is_placed_by(&document) {
+            self.joining.insert(id);
+        }
         self.adopt(document);
     }
 
@@ -271,6 +306,15 @@ impl DocumentStore {
         for id in &changed {
             if let Some(document) = self.documents.get_mut(id) {
                 document.refold();
+                if document.tenant().is_some_and(|tenant| tenant.nodes.contains_key(&self.me))
+                    && self.joining.remove(id)
+                    && document.follows_other_restores()
+                {
+                    // A peer chose the order of the statements, as in `adopt_new`.
+                    document.choose_chain_again(&[]);
+                    document.refold();
+                }
+                self.folded.insert(*id);
                 self.accounts.update(document, self.blobs.get(id));
                 self.note_lacking(*id);
             }
@@ -430,10 +474,16 @@ impl Inventory for DocumentStore {
     }
 
     fn bytes(&self, document: &DocumentId, id: &StatementId) -> Option<Cow<'_, [u8]>> {
-        match self.documents.get(document)?.graph().get(id).map(CheckedStatement::bytes)? {
-            [] => self.cold_store.as_ref()?.statement(document, id).map(Cow::Owned),
-            held => Some(Cow::Borrowed(held)),
+        let graph = self.documents.get(document)?.graph();
+        match graph.resident(id).map(|entry| entry.statement.bytes()) {
+            Some(held @ [_, ..]) => Some(Cow::Borrowed(held)),
+            _ => self.cold_store.as_ref().filter(|_| graph.contains(id))?.statement(document, id).map(Cow::Owned),
         }
+    }
+
+    fn id_at(&self, document: &DocumentId, position: u64) -> Option<StatementId> {
+        let entries = self.documents.get(document)?.graph().entries();
+        usize::try_from(position).ok().filter(|index| *index < entries.len()).map(|index| entries.id(index))
     }
 
     fn parents(&self, document: &DocumentId, id: &StatementId) -> Option<&[StatementId]> {
@@ -441,7 +491,7 @@ impl Inventory for DocumentStore {
     }
 
     fn ids(&self, document: &DocumentId) -> Vec<StatementId> {
-        self.graph(document).map(|graph| graph.ids().copied().collect()).unwrap_or_default()
+        self.graph(document).map(|graph| graph.ids().collect()).unwrap_or_default()
     }
 
     fn count(&self, document: &DocumentId) -> u64 {
@@ -457,7 +507,7 @@ impl Inventory for DocumentStore {
 
     fn ids_in(&self, document: &DocumentId, bucket: usize, buckets: usize) -> Vec<StatementId> {
         let graph = self.graph(document).into_iter();
-        graph.flat_map(|graph| graph.ids_in(bucket, buckets)).copied().collect()
+        graph.flat_map(|graph| graph.ids_in(bucket, buckets)).collect()
     }
 
     fn summary(&self, document: &DocumentId) -> Summary {

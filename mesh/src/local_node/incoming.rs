@@ -5,7 +5,10 @@
 //! memory and folds them. As soon as the folded state places this node, it holds the document.
 //!
 //! Until then the node stores, forwards and serves nothing of the document. A dishonest member can only use up its own
-//! quota here. It could store as much with statements in a document that both nodes hold.
+//! small quota here.
+//!
+//! A large document does not fit into that quota. The node holds it before the placement has arrived if there is a proof
+//! that it belongs here ([`is_proven`]). The rest then goes to disk part by part, within the limits of every tenant.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +19,15 @@ use keymesh_wire::time::{BootTime, Millis};
 
 use crate::state::authority::FirstBlockTrust;
 use crate::state::graph::{Graph, Insertion};
-use crate::state::{Document, Fold};
+use crate::state::{Document, Fold, MeshState};
 
 /// The maximum memory for the documents of one peer, as estimated by [`cost`].
-const BYTES: usize = 1 << 30;
+const BYTES: usize = 64 << 20;
+/// The memory of a document from which on a proof is enough to hold it.
+const LARGE: usize = 8 << 20;
 /// Memory per statement in addition to its envelope. [`PER_DOCUMENT`] is that per document in addition to its
 /// statements.
-const PER_STATEMENT: usize = 512;
+const PER_STATEMENT: usize = 1024;
 /// See [`PER_STATEMENT`].
 const PER_DOCUMENT: usize = 64 << 10;
 /// Time without new statements after which a document is dropped. Peers that place this node send it again.
@@ -107,21 +112,35 @@ impl Incoming {
         new.for_each(|part| part.document.trust_first_block(trust.clone()));
     }
 
-    /// Folds new statements, and removes and returns the documents that place this node.
-    pub(super) fn take_placed(&mut self, me: NodeId, fold: Fold, now: BootTime) -> Vec<Document> {
+    /// Folds new statements, and removes and returns the documents that place this node, and large ones with a proof.
+    pub(super) fn take_placed(
+        &mut self,
+        me: NodeId,
+        fold: Fold,
+        is_proven: impl Fn(&Document) -> bool,
+        now: BootTime,
+    ) -> Vec<Document> {
         let mut placed = Vec::new();
         for (id, part) in &mut self.0 {
             if std::mem::take(&mut part.is_new) {
                 part.document.set_fold(fold);
                 part.document.refold();
-                if part.document.tenant().is_some_and(|tenant| tenant.nodes.contains_key(&me)) {
-                    placed.push(*id);
-                }
+            }
+            let is_placed = part.document.tenant().is_some_and(|tenant| tenant.nodes.contains_key(&me));
+            if is_placed || (part.sent.values().sum::<usize>() >= LARGE && is_proven(&part.document)) {
+                placed.push(*id);
             }
         }
         self.0.retain(|id, part| placed.contains(id) || now.since(part.last) < IDLE);
         placed.iter().filter_map(|id| self.0.remove(id)).map(|part| part.document).collect()
     }
+}
+
+/// Returns true if one dishonest member cannot have invented a document: two members offer it, or an operator created it.
+pub(super) fn is_proven(document: &Document, offering: &[NodeId], mesh: &MeshState) -> bool {
+    let members = offering.iter().filter(|peer| mesh.nodes.contains_key(peer)).count();
+    let creator = document.graph().entries()[0].statement.author();
+    members >= 2 || (members == 1 && mesh.admins.get(&creator).is_some_and(|admin| !admin.suspended))
 }
 
 /// Estimates the memory that a statement uses.
@@ -132,7 +151,7 @@ fn cost(statement: &CheckedStatement) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::{Person, Placement, TenantGenesis};
+    use keymesh_wire::body::{NodeCard, Person, Placement, TenantGenesis};
     use keymesh_wire::ids::Nonce;
     use keymesh_wire::secret::Secret32;
     use keymesh_wire::sign::Identity;
@@ -141,6 +160,7 @@ mod tests {
     use super::*;
     use crate::gossip::Inventory;
     use crate::local_node::{DocumentStore, InsertOutcome};
+    use crate::state::tests::document_builder::{DocumentBuilder, Folded, who};
 
     const MESH: MeshId = MeshId::from_bytes([7; 32]);
     const ME: NodeId = NodeId::from_bytes([1; 32]);
@@ -184,14 +204,14 @@ mod tests {
         let document = genesis.document();
         for statement in [&genesis, &proposal] {
             assert_eq!(store.insert_from(PEER, statement.clone(), BootTime(0)), InsertOutcome::Incoming);
-            assert!(store.take_placed(BootTime(0)).is_empty(), "one admin of two");
+            assert!(store.take_placed(|_| Vec::new(), BootTime(0)).is_empty(), "one admin of two");
         }
         assert!(!store.holds(&document) && store.documents().is_empty() && store.missing_blobs(&document).is_empty());
         assert!(store.contains(&document, &proposal.id()), "a peer need not send it again");
         assert_eq!(store.insert(genesis), InsertOutcome::NotHosted, "a client cannot store it either");
 
         assert_eq!(store.insert_from(PEER, endorsement, BootTime(0)), InsertOutcome::Incoming);
-        let placed = store.take_placed(BootTime(0)).pop().expect("it places this node");
+        let placed = store.take_placed(|_| Vec::new(), BootTime(0)).pop().expect("it places this node");
         assert_eq!(placed.graph().len(), 3);
         store.adopt_new(placed);
         assert!(store.holds(&document) && !store.is_incoming(&document));
@@ -213,10 +233,40 @@ mod tests {
         let document = genesis.document();
         assert!(incoming.insert(PEER, genesis, MESH, ME, BootTime(0)));
         assert!(incoming.insert(PEER, proposal, MESH, ME, BootTime(IDLE.0 - 1)));
-        assert!(incoming.take_placed(ME, Fold::Incremental, BootTime(IDLE.0)).is_empty() && incoming.has(&document));
         assert!(
-            incoming.take_placed(ME, Fold::Incremental, BootTime(2 * IDLE.0)).is_empty() && !incoming.has(&document)
+            incoming.take_placed(ME, Fold::Incremental, |_| true, BootTime(IDLE.0)).is_empty()
+                && incoming.has(&document)
         );
+        assert!(
+            incoming.take_placed(ME, Fold::Incremental, |_| true, BootTime(2 * IDLE.0)).is_empty()
+                && !incoming.has(&document)
+        );
+    }
+
+    #[test]
+    fn a_large_document_is_held_before_it_places_this_node_only_with_a_proof() {
+        let mut incoming = Incoming::default();
+        let [genesis, ..] = placed_later(MESH);
+        let (id, creator) = (genesis.document(), genesis.author());
+        assert!(incoming.insert(PEER, genesis, MESH, ME, BootTime(0)));
+        incoming.0.get_mut(&id).expect("kept").sent.insert(PEER, LARGE);
+        assert!(incoming.take_placed(ME, Fold::Incremental, |_| false, BootTime(0)).is_empty());
+        let document = incoming.take_placed(ME, Fold::Incremental, |_| true, BootTime(0)).pop().expect("proven");
+
+        let mut builder = DocumentBuilder::mesh(&["fay"], 1);
+        let [one, other, stranger] = ["n1", "n2", "eve"].map(who);
+        for (node, name) in [(one, "n1"), (other, "n2")] {
+            let (zone, provider, address) = ("aws/a".to_owned(), "aws".to_owned(), vec!["10.0.0.1:7400".to_owned()]);
+            let (name, mesh, door) = (name.to_owned(), address.clone(), address);
+            builder
+                .sign("fay", &Body::AdmitNode(NodeCard { node, sealing: [1; 32], name, zone, provider, mesh, door }));
+        }
+        let mut mesh = builder.mesh_now();
+        assert!(is_proven(&document, &[one, other], &mesh));
+        assert!(!is_proven(&document, &[one], &mesh) && !is_proven(&document, &[one, stranger], &mesh));
+        let operator = mesh.admins[&who("fay")].clone();
+        mesh.admins.insert(creator, operator);
+        assert!(is_proven(&document, &[one], &mesh) && !is_proven(&document, &[stranger], &mesh));
     }
 
     #[test]
@@ -232,6 +282,6 @@ mod tests {
             incoming.insert(other, proposal, MESH, ME, BootTime(0))
                 && incoming.insert(other, endorsement, MESH, ME, BootTime(0))
         );
-        assert_eq!(incoming.take_placed(ME, Fold::Incremental, BootTime(0)).len(), 1);
+        assert_eq!(incoming.take_placed(ME, Fold::Incremental, |_| false, BootTime(0)).len(), 1);
     }
 }

@@ -237,9 +237,9 @@ impl LocalNode {
         self.document_store.adopt_new(document);
     }
 
-    /// Adopts documents from peers that have been found to place this node.
+    /// Adopts documents from peers that place this node, or that are proven to do so when they are complete.
     pub(crate) fn adopt_placed(&mut self, cx: &mut Context<'_>) {
-        for document in self.document_store.take_placed(cx.now.boot) {
+        for document in self.document_store.take_placed(|id| self.gossip.offering(id), cx.now.boot) {
             let id = document.id();
             self.adopt(document, cx);
             self.gossip.adopted(id, cx.now.boot);

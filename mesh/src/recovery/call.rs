@@ -72,7 +72,7 @@ impl RecoveryCall {
 
     /// Collects the statements of a call from a document. Returns `None` if one of them is missing.
     pub fn collect(document: &Document, call: &StatementId) -> Option<Self> {
-        let envelope = |id: &StatementId| document.graph().get(id).map(|statement| statement.bytes().to_vec());
+        let envelope = |id: &StatementId| document.graph().envelope(id);
         let Some(Body::Sharing(EpochStatement { act: EpochMessage::CallDeals { change, offers }, .. })) =
             document.graph().get(call)?.body()
         else {

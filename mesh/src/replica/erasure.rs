@@ -53,6 +53,9 @@ impl Erasures {
         if !known.is_some_and(|known| known.erases_as(tenant)) {
             self.erase(node, document, tenant, cx);
         }
+        if known.is_none() && !tenant.retired_keys().is_empty() {
+            Self::erase_retired(node, document, tenant, cx);
+        }
         let is_closed = |root: &Root| root.retired && !root.live;
         let was_closed = |root: &Root| known.and_then(|known| known.roots.get(&root.id)).is_some_and(is_closed);
         let closed = tenant.roots.values().filter(|root| is_closed(root) && !was_closed(root));
@@ -130,6 +133,17 @@ impl Erasures {
             None => self.due.remove(&document),
         };
         Self::erase_ciphertexts(node, document, &gone, cx);
+    }
+
+    /// Erases what is left of the keys that this node erased earlier, because its ciphertexts may be from an older copy.
+    fn erase_retired(node: &mut LocalNode, document: DocumentId, tenant: &TenantState, cx: &mut Context<'_>) {
+        let held = node.document_store.blobs_of(&document);
+        let gone = held.hashes_after(None).filter(|hash| !tenant.wants_blob(hash) && tenant.is_of_retired_key(hash));
+        Self::erase_ciphertexts(node, document, &gone.copied().collect(), cx);
+        let copies = tenant.header_copies.values().map(|stored| &stored.change);
+        let copies = copies.filter(|copy| !tenant.keys.contains_key(&copy.key) && tenant.key(&copy.key).is_some());
+        let copies = copies.filter_map(|copy| Some((copy.ciphertext?, copy.volume)));
+        Self::erase_header_copies(node, document, tenant, copies.collect(), cx);
     }
 
     /// Erases ciphertexts that nothing needs any more.

@@ -177,6 +177,7 @@ impl Replica {
             self.attestations.next_wake(),
             self.generation_copies.next_wake(),
             self.blocks.next_wake(),
+            self.witness.next_wake(&self.node),
             self.node.fences.next_wake(),
             self.node.gossip.next_wake(),
         ];
@@ -207,6 +208,11 @@ impl Replica {
     /// Returns a document that this node holds.
     pub fn document(&self, document: &DocumentId) -> Option<&Document> {
         self.node.document_store.document(document)
+    }
+
+    /// Returns all documents that this node holds.
+    pub fn held(&self) -> impl Iterator<Item = &Document> {
+        self.node.document_store.all()
     }
 
     /// Returns how the members of the mesh changed. `required` are the statements from which clients verify the founders'

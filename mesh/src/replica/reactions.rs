@@ -159,6 +159,7 @@ impl Replica {
         self.resharing.refresh_old(node, cx);
         self.repairs.tick(node, cx);
         self.erasures.tick(node, cx);
+        self.witness.tick(node, cx.now.boot);
         self.leases.end(node, cx.now);
         self.leases.renew(node, cx.now);
         self.generation_copies.make(&mut self.leases, node, cx);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use keymesh_custody::epochs::EpochSecret;
 use keymesh_custody::{DecodeError, KeyShare};
-use keymesh_wire::body::Body;
 use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::kinds::Object;
 use keymesh_wire::secret::SecretBytes;
@@ -20,6 +19,7 @@ use super::Replica;
 use super::blocks::Blocks;
 use super::erasure::Erasures;
 use super::witness::Witness;
+use crate::archive::{Archive, DocumentArchive};
 use crate::cold_store::ColdStore;
 use crate::custody::slot::Slot;
 use crate::gossip::Inventory;
@@ -38,6 +38,8 @@ use crate::view::HeldShare;
 
 /// Age from which on a start forgets statements without effect.
 const FORGOTTEN: Millis = Millis::seconds(24 * 3600);
+/// Forgetting needs a replay of the whole document, so it waits until it frees one statement in this many.
+const FORGOTTEN_PART: usize = 4096;
 
 /// Forgotten statements, with their authors.
 type Outdated = BTreeMap<StatementId, PrincipalId>;
@@ -45,7 +47,7 @@ type Outdated = BTreeMap<StatementId, PrincipalId>;
 /// The data on a node's disk.
 #[derive(Debug, Default)]
 pub struct Stored {
-    /// Envelopes of statements, in any order.
+    /// Envelopes of statements, in any order. [`Replica::restore_from`] reads them and the chain from its store instead.
     pub statements: Vec<Vec<u8>>,
     /// Ciphertexts by document.
     pub blobs: Vec<(DocumentId, BlobHash, Vec<u8>)>,
@@ -92,38 +94,40 @@ impl Replica {
         Self::restore_with(config, stored, None, now, rng)
     }
 
-    /// Does the same as [`Replica::restore`], but reads ciphertexts from `cold_store` on demand. It must contain what
-    /// earlier steps wrote as soon as their batch is durable.
+    /// Does the same as [`Replica::restore`], but reads statements, links and ciphertexts from `cold_store` instead of
+    /// `stored`, and keeps few of them in memory. It must contain what earlier steps wrote as soon as their batch is
+    /// durable.
     pub fn restore_from(
         config: ReplicaConfig,
         stored: Stored,
-        cold_store: Arc<dyn ColdStore>,
+        (cold_store, archive): (Arc<dyn ColdStore>, Arc<dyn Archive>),
         now: Now,
         rng: &mut impl CryptoRng,
     ) -> Result<(Self, Step), RestoreError> {
-        Self::restore_with(config, stored, Some(cold_store), now, rng)
+        Self::restore_with(config, stored, Some((cold_store, archive)), now, rng)
     }
 
     fn restore_with(
         config: ReplicaConfig,
         stored: Stored,
-        cold_store: Option<Arc<dyn ColdStore>>,
+        disk: Option<(Arc<dyn ColdStore>, Arc<dyn Archive>)>,
         now: Now,
         rng: &mut impl CryptoRng,
     ) -> Result<(Self, Step), RestoreError> {
         let mut node = LocalNode::new(config, now);
-        if let Some(cold_store) = cold_store {
-            node.document_store.read_from(cold_store);
-        }
+        let documents = match disk {
+            Some((cold_store, archive)) => {
+                let ids = cold_store.documents();
+                node.document_store.read_from(cold_store, archive);
+                ids.iter().filter_map(|id| node.document_store.archive_of(*id)).map(Source::Disk).collect()
+            }
+            None => in_memory(stored.statements, stored.chain)?,
+        };
         if let Some(block) = stored.first_block {
             node.document_store.pin_first_block(node.config.mesh.into(), block);
         }
-        let mut chains: BTreeMap<DocumentId, Vec<ChainLink>> = BTreeMap::new();
-        for (document, link) in stored.chain {
-            chains.entry(document).or_default().push(link);
-        }
         let mut step = Step::default();
-        for (document, outdated) in load_statements(&mut node, stored.statements, &chains, stored.first_block)? {
+        for (document, outdated) in load_documents(&mut node, documents, stored.first_block)? {
             for (id, author) in outdated {
                 node.gossip.deleted(document, id, author, now.boot);
                 step.batch.writes.push(Write::EraseStatement { document, id });
@@ -166,49 +170,73 @@ impl Replica {
     }
 }
 
-/// Adds the stored documents to the node, and returns the statements that it does not need any more. `chains` are the blocks
-/// and restores that it remembers, and `first_block` is the mesh's first block, if an operator authenticated it.
-fn load_statements(
+/// The place from which one document is restored.
+enum Source {
+    /// Its statements, and the blocks and restores that the node remembers.
+    Memory(Vec<CheckedStatement>, Vec<ChainLink>),
+    Disk(DocumentArchive),
+}
+
+impl Source {
+    /// Assembles the document without these statements. Returns `None` if its first statement is missing.
+    fn assemble(&self, me: NodeId, left_out: &Outdated) -> Result<Option<Assembled>, StatementError> {
+        match self {
+            Self::Memory(statements, chain) => {
+                let kept = statements.iter().filter(|statement| !left_out.contains_key(&statement.id()));
+                Ok(assemble_on(chain, vec![me], kept.cloned().collect()))
+            }
+            Self::Disk(archive) if left_out.is_empty() => Document::load(archive, me),
+            Self::Disk(archive) => Document::replay(archive, me, &left_out.keys().copied().collect()),
+        }
+    }
+
+    /// Returns the number of the document's statements.
+    fn count(&self) -> usize {
+        match self {
+            Self::Memory(statements, _) => statements.len(),
+            Self::Disk(archive) => archive.store().ids(&archive.document(), None, usize::MAX).len(),
+        }
+    }
+}
+
+/// Groups statements and links by document.
+fn in_memory(envelopes: Vec<Vec<u8>>, links: Vec<(DocumentId, ChainLink)>) -> Result<Vec<Source>, StatementError> {
+    let mut documents: BTreeMap<DocumentId, (Vec<CheckedStatement>, Vec<ChainLink>)> = BTreeMap::new();
+    for bytes in envelopes {
+        let statement = CheckedStatement::from_own_store(&bytes)?;
+        documents.entry(statement.document()).or_default().0.push(statement);
+    }
+    for (document, link) in links {
+        documents.entry(document).or_default().1.push(link);
+    }
+    Ok(documents.into_values().map(|(statements, chain)| Source::Memory(statements, chain)).collect())
+}
+
+/// Adds the stored documents to the node, and returns the statements that it does not need any more. `first_block` is the
+/// mesh's first block, if an operator authenticated it.
+fn load_documents(
     node: &mut LocalNode,
-    envelopes: Vec<Vec<u8>>,
-    chains: &BTreeMap<DocumentId, Vec<ChainLink>>,
+    sources: Vec<Source>,
     first_block: Option<StatementId>,
 ) -> Result<BTreeMap<DocumentId, Outdated>, RestoreError> {
-    // Assemble whole documents first, because a tenant may have placed this node after its genesis.
-    let mut documents: BTreeMap<DocumentId, Vec<CheckedStatement>> = BTreeMap::new();
-    let keeps_few = node.document_store.has_cold_store();
-    for bytes in envelopes {
-        let mut statement = CheckedStatement::from_own_store(&bytes)?;
-        if keeps_few && statement.body().is_some_and(Body::is_about_one_object) {
-            statement.forget_envelope();
-        }
-        documents.entry(statement.document()).or_default().push(statement);
-    }
     let (mut orphans, mut all_outdated) = (0, BTreeMap::new());
-    for (id, statements) in documents {
-        let count = statements.len();
-        let assemble = |statements| {
-            let chain = chains.get(&id).map(Vec::as_slice).unwrap_or_default();
-            assemble_on(chain, vec![node.me], statements)
+    // Assemble whole documents first, because a tenant may have placed this node after its genesis.
+    for source in sources {
+        let Some(Assembled { mut document, orphans: left, .. }) = source.assemble(node.me, &Outdated::new())? else {
+            orphans += source.count();
+            continue;
         };
-        match assemble(statements) {
-            Some(Assembled { mut document, orphans: left, .. }) => {
-                orphans += left.len();
-                let first = document.blocks().first().map(|first| first.proposal);
-                let is_misled =
-                    id == DocumentId::from(node.config.mesh) && first_block.is_some() && first != first_block;
-                let outdated = if is_misled { Outdated::new() } else { outdated(&document, &node.me) };
-                if !outdated.is_empty() {
-                    let kept = document.into_statements().filter(|statement| !outdated.contains_key(&statement.id()));
-                    let kept = assemble(kept.collect());
-                    let Some(kept) = kept else { return Err(RestoreError::Orphans(count)) };
-                    document = kept.document;
-                    all_outdated.insert(id, outdated);
-                }
-                node.document_store.adopt(document);
-            }
-            None => orphans += count,
+        orphans += left.len();
+        let (id, first) = (document.id(), document.blocks().first().map(|first| first.proposal));
+        let is_misled = id == DocumentId::from(node.config.mesh) && first_block.is_some() && first != first_block;
+        let outdated = if is_misled { Outdated::new() } else { outdated(&document, &node.me) };
+        if outdated.len() * FORGOTTEN_PART >= document.graph().len() {
+            drop(document);
+            let kept = source.assemble(node.me, &outdated)?;
+            document = kept.ok_or_else(|| RestoreError::Orphans(source.count()))?.document;
+            all_outdated.insert(id, outdated);
         }
+        node.document_store.adopt(document);
     }
     if orphans > 0 {
         return Err(RestoreError::Orphans(orphans));

@@ -45,6 +45,11 @@ pub fn assemble_on(
     let mut document = Document::begin(statements.swap_remove(genesis))?;
     document.trust_first_block_of(trusted_nodes);
     document.remember(chain);
+    Some(assemble_after(document, statements))
+}
+
+/// Adds statements in any order to a document, and folds it.
+pub(super) fn assemble_after(mut document: Document, statements: Vec<CheckedStatement>) -> Assembled {
     document.reserve(statements.len());
     let mut waiting: BTreeMap<StatementId, Vec<CheckedStatement>> = BTreeMap::new();
     let mut looks = 0;
@@ -64,7 +69,7 @@ pub fn assemble_on(
         }
     }
     document.refold();
-    Some(Assembled { document, orphans: waiting.into_values().flatten().collect(), looks })
+    Assembled { document, orphans: waiting.into_values().flatten().collect(), looks }
 }
 
 #[cfg(test)]

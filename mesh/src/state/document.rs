@@ -1,5 +1,8 @@
 //! One replicated document: its statements, their fold, and the digest by which two nodes compare.
 
+mod archiving;
+mod loading;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
@@ -19,12 +22,13 @@ use super::graph::{Graph, Index, Insertion};
 use super::mesh::MeshState;
 use super::tenant::{FoldCache, TenantState};
 use crate::accusation::AccusationRejected;
-use crate::buckets;
 
 pub use super::proposals::{LostRight, Pending, Quarantined, awaiting_decision};
 
 /// Up to this number of statements, users see the digest over the whole document.
 const SHOWN_WHOLE: usize = 4096;
+/// Up to this number of statements, nodes also compare that digest for a document of level 3.
+const COMPARED_WHOLE: usize = 1 << 16;
 
 /// How a tenant's state is updated. Both ways give the same state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -56,6 +60,8 @@ pub struct Document {
     idle: BTreeSet<Index>,
     /// The number of the last block when `idle` was updated.
     idle_after: u32,
+    /// The number of final statements at the last archiving.
+    final_when_archived: usize,
 }
 
 impl Document {
@@ -81,7 +87,11 @@ impl Document {
             _ => return None,
         };
         let judgement = authority.into_judgement();
-        Some(Self {
+        Some(Self::of(graph, state, judgement, fold_cache))
+    }
+
+    fn of(graph: Graph, state: DocumentState, judgement: AuthorityState, fold_cache: FoldCache) -> Self {
+        Self {
             graph,
             state: Arc::new(state),
             digest: OnceLock::new(),
@@ -95,7 +105,8 @@ impl Document {
             is_misled: false,
             idle: BTreeSet::new(),
             idle_after: 0,
-        })
+            final_when_archived: 0,
+        }
     }
 
     /// Sets how the state is updated.
@@ -139,6 +150,11 @@ impl Document {
         self.judgement.has_restores()
     }
 
+    /// Returns true if the document follows other restores than most of the nodes that this one trusts.
+    pub fn follows_other_restores(&self) -> bool {
+        self.authority().follows_other_restores()
+    }
+
     /// Returns true if the last of these restores is the last one that the document followed.
     pub fn follows(&self, restores: &[StatementId]) -> bool {
         let followed = self.blocks().restores().last();
@@ -152,6 +168,7 @@ impl Document {
     /// Lets the document leave the chain that it followed, and choose among all blocks and restores again. Of the restores, it
     /// prefers these. This takes effect at the next [`Document::refold`].
     pub fn choose_chain_again(&mut self, restores: &[StatementId]) {
+        self.recall_all();
         self.judgement.forget_chain(restores.iter().copied().collect());
         (self.stale, self.is_misled) = (true, true);
     }
@@ -181,9 +198,8 @@ impl Document {
     pub fn leaves_out(&self, proposal: &StatementId, until: WallTime) -> bool {
         let Some(proposal) = self.graph.index(proposal) else { return true };
         let past = self.graph.ancestors(proposal);
-        let entries = self.graph.entries().iter().enumerate();
-        let others = entries.filter(|(index, _)| *index != proposal && !past.contains(index));
-        let mut others = others.map(|(_, entry)| &entry.statement);
+        let others = past.missing(self.graph.len()).into_iter().filter(|index| *index != proposal);
+        let mut others = others.map(|index| &self.graph.entries()[index].statement);
         others.any(|other| other.time() <= until && !matches!(other.body(), Some(Body::Block(_))))
     }
 
@@ -294,11 +310,14 @@ impl Document {
         }
         let mut is_anew = std::mem::take(&mut self.is_misled) || self.fold == Fold::Full;
         if is_anew {
+            self.recall_all();
             (self.judgement, self.fold_cache) = (self.judgement.begin_again(), FoldCache::default());
         }
         let (mut authority, mut changed) = Authority::extend(&self.graph, std::mem::take(&mut self.judgement));
         while let Some(restore) = authority.overdue_restore() {
-            let mut anew = authority.begin_again();
+            self.judgement = authority.into_judgement();
+            self.recall_all();
+            let mut anew = self.judgement.begin_again();
             anew.prefer(restore);
             (authority, changed) = Authority::extend(&self.graph, anew);
             (is_anew, self.fold_cache) = (true, FoldCache::default());
@@ -416,10 +435,15 @@ impl Document {
     }
 
     /// Returns the SHA-256 of all ids and the folded state, which must be up to date. Nodes of the first release
-    /// compare it. The cost grows with the document.
+    /// compare it. The cost grows with the document, so a large one that they cannot serve has a cheaper digest.
     pub fn digest(&self) -> [u8; 32] {
         debug_assert!(!self.stale, "the digest of statements with the state of fewer");
-        *self.digest.get_or_init(|| digest(self.graph.ids(), &self.state))
+        *self.digest.get_or_init(|| match self.tenant() {
+            Some(tenant) if tenant.is_at_level_3() && self.graph.len() > COMPARED_WHOLE => {
+                self.digest_by_bucket(&BTreeSet::new())
+            }
+            _ => digest(self.graph.ids(), &self.whole_state()),
+        })
     }
 
     /// Returns the digest by which users see whether nodes agree. For small documents it covers everything, as in the
@@ -430,19 +454,17 @@ impl Document {
             return self.digest();
         }
         *self.shown_digest.get_or_init(|| {
-            let is_idle = |id: &StatementId| self.graph.index(id).is_some_and(|index| self.idle.contains(&index));
-            if is_whole {
-                return digest(self.graph.ids().filter(|id| !is_idle(id)), &self.state);
+            let idle: BTreeSet<StatementId> = self.idle.iter().map(|index| self.graph.entries().id(*index)).collect();
+            match is_whole {
+                true => digest(self.graph.ids().filter(|id| !idle.contains(id)), &self.whole_state()),
+                false => self.digest_by_bucket(&idle),
             }
-            let root = match self.idle.is_empty() {
-                true => self.graph.bucket_root(),
-                false => {
-                    let ids: Vec<StatementId> = self.graph.ids().filter(|id| !is_idle(id)).copied().collect();
-                    buckets::root_of(&ids)
-                }
-            };
-            Sha256::new().chain_update(root).chain_update(self.fingerprint()).finalize().into()
         })
+    }
+
+    fn digest_by_bucket(&self, left_out: &BTreeSet<StatementId>) -> [u8; 32] {
+        let root = self.graph.bucket_root_without(left_out);
+        Sha256::new().chain_update(root).chain_update(self.fingerprint()).finalize().into()
     }
 
     /// Returns the number of statements, except [`Document::idle`].
@@ -475,6 +497,14 @@ impl Document {
         index.is_some_and(|index| self.authority().is_effective(index))
     }
 
+    /// Returns the custodians that stated that they store a revocation, with the times of their first statements.
+    pub fn witnessed_at(&self, revocation: &StatementId) -> BTreeMap<NodeId, WallTime> {
+        let witnesses = self.fold_cache.witnesses_of(revocation).filter(|index| self.judgement.is_valid(*index));
+        let said =
+            |index| self.graph.entries().visit(index, |entry| (entry.statement.author(), entry.statement.time()));
+        witnesses.rev().map(said).collect()
+    }
+
     /// Returns the reason why a stored accusation does not count.
     pub fn doubt(&self, id: &StatementId) -> Option<&AccusationRejected> {
         self.fold_cache.doubt(id)
@@ -488,11 +518,6 @@ impl Document {
             .filter_map(|index| self.graph.entries()[*index].statement.body())
             .flat_map(|body| body.references().empowers)
             .collect()
-    }
-
-    /// Returns the statements alone, parents before children.
-    pub fn into_statements(self) -> impl Iterator<Item = CheckedStatement> {
-        self.graph.into_statements()
     }
 
     /// Returns the results of evaluating the statements' authority.
@@ -532,7 +557,7 @@ fn above(graph: &Graph, authority: &Authority<'_>, state: &DocumentState) -> Opt
     (is_asked_by(&admins) || is_asked_by(&nodes)).then(|| levels.into_values().max()).flatten()
 }
 
-fn digest<'i>(ids: impl Iterator<Item = &'i StatementId>, state: &DocumentState) -> [u8; 32] {
+fn digest(ids: impl Iterator<Item = StatementId>, state: &DocumentState) -> [u8; 32] {
     let mut hash = Sha256::new();
     hash.update(b"keymesh document digest v1");
     for id in ids {

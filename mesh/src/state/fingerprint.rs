@@ -14,9 +14,50 @@ use sha2::{Digest, Sha256};
 
 use super::document_state::DocumentState;
 use super::tenant::TenantState;
+use crate::archive::record;
 
-/// A sum of hashes.
-type Sum = [u64; 4];
+/// A sum of the hashes of objects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Sum {
+    words: [u64; 4],
+}
+
+record!(Sum { words });
+
+/// The kinds of objects that are hashed one by one.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Summand {
+    Key,
+    Instance,
+    Ticket,
+    Denial,
+    Expiry,
+    Erasure,
+}
+
+impl Sum {
+    /// Returns the hash of one object.
+    pub(super) fn of(kind: Summand, id: &impl Serialize, object: &impl Serialize) -> Self {
+        let kind: &[u8] = match kind {
+            Summand::Key => b"key",
+            Summand::Instance => b"instance",
+            Summand::Ticket => b"ticket",
+            Summand::Denial => b"denial",
+            Summand::Expiry => b"expiry",
+            Summand::Erasure => b"erasure",
+        };
+        let hash = hash(kind, &(id, object));
+        Self { words: std::array::from_fn(|place| u64::from_be_bytes(hash.as_chunks().0[place])) }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.words.iter_mut().zip(other.words).for_each(|(word, other)| *word = word.wrapping_add(other));
+    }
+
+    pub(super) fn subtract(&mut self, other: Self) {
+        self.add(Self { words: other.words.map(u64::wrapping_neg) });
+    }
+}
 
 /// The last digest.
 #[derive(Debug, Default)]
@@ -26,6 +67,7 @@ pub(super) struct Fingerprint(Mutex<Option<Last>>);
 struct Last {
     digest: [u8; 32],
     state: Arc<DocumentState>,
+    /// The sum of the objects in memory.
     sum: Sum,
 }
 
@@ -56,35 +98,30 @@ impl Fingerprint {
             Some((DocumentState::Tenant(before), sum)) => (before, sum),
             _ => (&nothing, Sum::default()),
         };
-        add_differences(&mut sum, b"key", &before.keys, &tenant.keys);
-        add_differences(&mut sum, b"instance", &before.enrolments, &tenant.enrolments);
-        add_differences(&mut sum, b"ticket", &before.tickets, &tenant.tickets);
-        add_differences(&mut sum, b"denial", &before.denials, &tenant.denials);
-        add_differences(&mut sum, b"expiry", &before.expiries, &tenant.expiries);
-        add_differences(&mut sum, b"erasure", &before.erasures, &tenant.erasures);
-        (sum, hash(b"tenant", &(sum, &tenant.without_objects())))
+        add_differences(&mut sum, Summand::Key, &before.keys, &tenant.keys);
+        add_differences(&mut sum, Summand::Instance, &before.enrolments, &tenant.enrolments);
+        add_differences(&mut sum, Summand::Ticket, &before.tickets, &tenant.tickets);
+        add_differences(&mut sum, Summand::Denial, &before.denials, &tenant.denials);
+        add_differences(&mut sum, Summand::Expiry, &before.expiries, &tenant.expiries);
+        add_differences(&mut sum, Summand::Erasure, &before.erasures, &tenant.erasures);
+        let mut all = sum;
+        all.add(tenant.archived_sum());
+        (sum, hash(b"tenant", &(all.words, &tenant.without_objects())))
     }
 }
 
-fn add_differences<K, V>(sum: &mut Sum, kind: &[u8], before: &OrdMap<K, V>, after: &OrdMap<K, V>)
+fn add_differences<K, V>(sum: &mut Sum, kind: Summand, before: &OrdMap<K, V>, after: &OrdMap<K, V>)
 where
     K: Ord + Clone + Serialize,
     V: Clone + PartialEq + Serialize,
 {
-    let words = |key: &K, value: &V| {
-        let hash = hash(kind, &(key, value));
-        let mut words = hash.as_chunks::<8>().0.iter().map(|word| u64::from_be_bytes(*word));
-        Sum::from(std::array::from_fn(|_| words.next().unwrap_or_default()))
-    };
-    let mut add = |words: Sum| sum.iter_mut().zip(words).for_each(|(sum, word)| *sum = sum.wrapping_add(word));
-    let negative = |words: Sum| words.map(u64::wrapping_neg);
     for difference in before.diff(after) {
         match difference {
-            DiffItem::Add(key, value) => add(words(key, value)),
-            DiffItem::Remove(key, value) => add(negative(words(key, value))),
+            DiffItem::Add(key, value) => sum.add(Sum::of(kind, key, value)),
+            DiffItem::Remove(key, value) => sum.subtract(Sum::of(kind, key, value)),
             DiffItem::Update { old, new } => {
-                add(negative(words(old.0, old.1)));
-                add(words(new.0, new.1));
+                sum.subtract(Sum::of(kind, old.0, old.1));
+                sum.add(Sum::of(kind, new.0, new.1));
             }
         }
     }

@@ -5,7 +5,11 @@
 //! which the authority or precedence of others can depend. The many small statements (votes, witnesses, keys) are not
 //! pivotal, so the sets stay small.
 
+mod ancestor_set;
+mod archiving;
 mod aside;
+mod entries;
+mod ids;
 mod machines;
 mod newest;
 mod parents;
@@ -21,105 +25,14 @@ use keymesh_wire::statement::CheckedStatement;
 use smallvec::SmallVec;
 
 use crate::buckets::{self, BucketHash};
+pub use ancestor_set::AncestorSet;
+pub(in crate::state) use archiving::GraphCheckpoint;
 use aside::Aside;
+pub use entries::{Entries, Entry};
 pub use pivotal_ancestors::PivotalAncestors;
 
 /// A statement's position in the order of insertion.
 pub type Index = usize;
-
-/// A set of statements, by index; usually all ancestors of one or more statements.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct AncestorSet(Vec<u64>);
-
-impl AncestorSet {
-    /// Returns true if the set contains the statement at this index.
-    pub fn contains(&self, index: &Index) -> bool {
-        self.0.get(index / 64).is_some_and(|word| word & (1 << (index % 64)) != 0)
-    }
-
-    /// Adds all statements of another set.
-    pub(super) fn add(&mut self, other: &Self) {
-        if self.0.len() < other.0.len() {
-            self.0.resize(other.0.len(), 0);
-        }
-        self.0.iter_mut().zip(&other.0).for_each(|(word, more)| *word |= more);
-    }
-
-    /// Returns the indexes in this set that are not in `other`, in order.
-    pub(super) fn beyond(&self, other: &Self) -> Vec<Index> {
-        let others = other.0.iter().copied().chain(std::iter::repeat(0));
-        let words = self.0.iter().zip(others).map(|(word, other)| word & !other);
-        places(words)
-    }
-
-    /// Returns the indexes below `end` that are not in this set, in order.
-    pub(super) fn missing(&self, end: Index) -> Vec<Index> {
-        let mut all = Self::default();
-        all.fill(end);
-        all.beyond(self)
-    }
-
-    /// Adds an index. Returns true if it was new.
-    pub(super) fn insert(&mut self, index: Index) -> bool {
-        if self.0.len() <= index / 64 {
-            self.0.resize(index / 64 + 1, 0);
-        }
-        let (word, bit) = (&mut self.0[index / 64], 1 << (index % 64));
-        let is_new = *word & bit == 0;
-        *word |= bit;
-        is_new
-    }
-
-    fn remove(&mut self, index: Index) {
-        if let Some(word) = self.0.get_mut(index / 64) {
-            *word &= !(1 << (index % 64));
-        }
-    }
-
-    /// Adds every index below `end`.
-    fn fill(&mut self, end: Index) {
-        if self.0.len() < end.div_ceil(64) {
-            self.0.resize(end.div_ceil(64), 0);
-        }
-        self.0[..end / 64].fill(u64::MAX);
-        if !end.is_multiple_of(64) {
-            self.0[end / 64] |= (1 << (end % 64)) - 1;
-        }
-    }
-}
-
-/// Returns the positions of all bits that are set in `words`, in order.
-fn places(words: impl Iterator<Item = u64>) -> Vec<Index> {
-    let mut places = Vec::new();
-    for (place, mut word) in words.enumerate() {
-        while word != 0 {
-            places.push(place * 64 + word.trailing_zeros() as usize);
-            word &= word - 1;
-        }
-    }
-    places
-}
-
-/// One statement in the graph.
-#[derive(Debug, Clone)]
-pub struct Entry {
-    pub statement: CheckedStatement,
-    /// The indexes of its parents.
-    pub parents: SmallVec<[Index; 2]>,
-    height: u64,
-    past: PivotalAncestors,
-    column: Option<usize>,
-    /// True if all earlier statements are ancestors of this one, except those that were set aside. Searches for
-    /// ancestors end here.
-    covers: bool,
-}
-
-impl Entry {
-    /// Returns the number of statements on the longest way from this one back to the document's beginning.
-    pub fn height(&self) -> u64 {
-        self.height
-    }
-}
 
 /// The result of inserting a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,7 +55,8 @@ const TIPS: usize = 256;
 #[derive(Debug, Clone)]
 pub struct Graph {
     document: DocumentId,
-    entries: Vec<Entry>,
+    entries: Entries,
+    /// The indexes of the statements that are not archived.
     by_id: BTreeMap<StatementId, Index>,
     /// The newest statements, except those that were set aside.
     heads: BTreeSet<StatementId>,
@@ -156,11 +70,14 @@ pub struct Graph {
     forked: BTreeSet<PrincipalId>,
     /// See [`Graph::cloned`].
     cloned: BTreeSet<PrincipalId>,
-    /// For each pivotal statement, the last set of ancestors in which it is the latest. New statements with an equal set
+    /// The number of pivotal statements.
+    columns: u32,
+    /// For pivotal statements, the last set of ancestors in which each is the latest. New statements with an equal set
     /// share it.
-    pasts: Vec<Option<PivotalAncestors>>,
+    pasts: BTreeMap<usize, PivotalAncestors>,
     /// See [`Graph::frame`].
     frame: Vec<Index>,
+    archived_frame: Vec<Index>,
     /// Hashes of the ids by bucket, computed on demand.
     buckets: Vec<OnceLock<BucketHash>>,
 }
@@ -170,7 +87,7 @@ impl Graph {
     pub fn begin(genesis: CheckedStatement) -> Self {
         let mut graph = Self {
             document: genesis.document(),
-            entries: Vec::new(),
+            entries: Entries::default(),
             by_id: BTreeMap::new(),
             heads: BTreeSet::new(),
             aside: Aside::default(),
@@ -178,8 +95,10 @@ impl Graph {
             custodian_tips: BTreeMap::new(),
             forked: BTreeSet::new(),
             cloned: BTreeSet::new(),
-            pasts: Vec::new(),
+            columns: 0,
+            pasts: BTreeMap::new(),
             frame: Vec::new(),
+            archived_frame: Vec::new(),
             buckets: Vec::new(),
         };
         graph.insert(genesis);
@@ -188,7 +107,7 @@ impl Graph {
 
     /// Reserves memory for this number of further statements.
     pub fn reserve(&mut self, statements: usize) {
-        self.entries.reserve_exact(statements);
+        self.entries.reserve(statements);
     }
 
     pub fn document(&self) -> DocumentId {
@@ -201,14 +120,14 @@ impl Graph {
             return Insertion::Foreign;
         }
         let id = statement.id();
-        if self.by_id.contains_key(&id) {
+        if self.contains(&id) {
             return Insertion::Known;
         }
         let mut parents: SmallVec<[Index; 2]> = SmallVec::with_capacity(statement.parents().len());
         let mut missing = Vec::new();
         for parent in statement.parents() {
-            match self.by_id.get(parent) {
-                Some(index) => parents.push(*index),
+            match self.index(parent) {
+                Some(index) => parents.push(index),
                 None => missing.push(*parent),
             }
         }
@@ -222,14 +141,12 @@ impl Graph {
             height = height.max(parent.height + 1);
             past.unite(&parent.past);
             if let Some(column) = parent.column {
-                past.insert(column);
+                past.insert(column as usize);
             }
         }
         self.share(&mut past);
-        let column = statement.body().is_some_and(pivotal).then(|| {
-            self.pasts.push(None);
-            self.pasts.len() - 1
-        });
+        let column = statement.body().is_some_and(pivotal).then_some(self.columns);
+        self.columns += u32::from(column.is_some());
         for parent in statement.parents() {
             self.heads.remove(parent);
         }
@@ -238,13 +155,13 @@ impl Graph {
         let index = self.entries.len();
         self.aside.take_back(&parents, index, &self.entries);
         self.by_id.insert(id, index);
-        let buckets = buckets::bucket_count(self.by_id.len());
+        let buckets = buckets::bucket_count(index + 1);
         if self.buckets.len() == buckets {
             self.buckets[buckets::bucket(&id, buckets)] = OnceLock::new();
         } else {
             self.buckets = vec![OnceLock::new(); buckets];
         }
-        if !statement.body().is_some_and(Body::is_about_one_object) {
+        if is_in_frame(&statement) {
             self.frame.push(index);
         }
         let author = statement.author();
@@ -256,9 +173,9 @@ impl Graph {
     /// Replaces a new statement's ancestors by an equal set that is in memory already.
     fn share(&mut self, past: &mut PivotalAncestors) {
         let Some(latest) = past.latest() else { return };
-        match &mut self.pasts[latest] {
+        match self.pasts.get(&latest) {
             Some(known) if known == past => past.clone_from(known),
-            known => *known = Some(past.clone()),
+            _ => drop(self.pasts.insert(latest, past.clone())),
         }
     }
 
@@ -281,14 +198,14 @@ impl Graph {
         if self.entries[later].covers {
             return earlier < later && !self.aside.is_left_out(earlier, later);
         }
-        let floor = self.entries[earlier].height;
+        let floor = self.entries.links(earlier).height;
         let mut seen = BTreeSet::new();
         let mut open = self.entries[later].parents.clone();
         while let Some(next) = open.pop() {
             if next == earlier {
                 return true;
             }
-            let entry = &self.entries[next];
+            let entry = self.entries.links(next);
             if entry.covers {
                 if earlier < next && !self.aside.is_left_out(earlier, next) {
                     return true;
@@ -316,7 +233,7 @@ impl Graph {
         let mut visited: BTreeSet<Index> = BTreeSet::new();
         let mut open: Vec<Index> = candidates.iter().copied().collect();
         while let Some(next) = open.pop() {
-            let entry = &self.entries[next];
+            let entry = self.entries.links(next);
             if entry.height > floor && visited.insert(next) && !entry.covers {
                 open.extend_from_slice(&entry.parents);
             }
@@ -324,7 +241,7 @@ impl Graph {
         let mut descendants: BTreeSet<Index> = BTreeSet::new();
         // In this order, parents come before their children.
         for index in visited {
-            let entry = &self.entries[index];
+            let entry = self.entries.links(index);
             let is_descendant = if entry.covers {
                 earlier.range(..index).any(|earlier| !self.aside.is_left_out(*earlier, index))
             } else {
@@ -338,13 +255,9 @@ impl Graph {
         descendants
     }
 
-    pub fn contains(&self, id: &StatementId) -> bool {
-        self.by_id.contains_key(id)
-    }
-
     /// Frees the envelope of a statement that is on disk, if it is of a kind of which there can be millions.
     pub fn forget_envelope(&mut self, id: &StatementId) {
-        if let Some(entry) = self.by_id.get(id).map(|index| &mut self.entries[*index])
+        if let Some(entry) = self.by_id.get(id).and_then(|index| self.entries.resident_mut(*index))
             && entry.statement.body().is_some_and(Body::is_about_one_object)
         {
             entry.statement.forget_envelope();
@@ -352,55 +265,21 @@ impl Graph {
     }
 
     pub fn get(&self, id: &StatementId) -> Option<&CheckedStatement> {
-        self.by_id.get(id).map(|index| &self.entries[*index].statement)
+        self.index(id).map(|index| &self.entries[index].statement)
     }
 
-    /// Returns the number of statements on the longest way from a statement back to the document's beginning.
-    pub fn height(&self, id: &StatementId) -> Option<u64> {
-        self.by_id.get(id).map(|index| self.entries[*index].height)
-    }
-
-    pub fn index(&self, id: &StatementId) -> Option<Index> {
-        self.by_id.get(id).copied()
+    /// Returns the envelope of a statement. Reads it from the store if the graph has an archive.
+    pub fn envelope(&self, id: &StatementId) -> Option<Vec<u8>> {
+        match (self.resident(id).map(|entry| entry.statement.bytes()), self.archive()) {
+            (Some(bytes @ [_, ..]), _) => Some(bytes.to_vec()),
+            (_, Some(archive)) if self.contains(id) => Some(archive.statement(id).bytes().to_vec()),
+            _ => None,
+        }
     }
 
     /// Returns all statements, parents before children.
-    pub fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &Entries {
         &self.entries
-    }
-
-    /// Returns the statements alone, parents before children.
-    pub fn into_statements(self) -> impl Iterator<Item = CheckedStatement> {
-        self.entries.into_iter().map(|entry| entry.statement)
-    }
-
-    /// Returns all ids in ascending order.
-    pub fn ids(&self) -> impl Iterator<Item = &StatementId> {
-        self.by_id.keys()
-    }
-
-    /// Returns a hash over the ids in each of `buckets` buckets.
-    pub fn bucket_hashes(&self, buckets: usize) -> Vec<BucketHash> {
-        let hash = |bucket: usize| {
-            let (first, last) = buckets::bounds(bucket, buckets);
-            buckets::hash(self.by_id.range(first..=last).map(|(id, _)| id))
-        };
-        if buckets != self.buckets.len() {
-            return (0..buckets).map(hash).collect();
-        }
-        let known = self.buckets.iter().enumerate();
-        known.map(|(bucket, known)| *known.get_or_init(|| hash(bucket))).collect()
-    }
-
-    /// Returns a digest over all ids. Only buckets that have changed are hashed again.
-    pub fn bucket_root(&self) -> [u8; 32] {
-        buckets::root(self.bucket_hashes(self.buckets.len()).into_iter())
-    }
-
-    /// Returns the ids in one of `buckets` buckets, in ascending order.
-    pub fn ids_in(&self, bucket: usize, buckets: usize) -> impl Iterator<Item = &StatementId> {
-        let (first, last) = buckets::bounds(bucket, buckets);
-        self.by_id.range(first..=last).map(|(id, _)| id)
     }
 
     pub fn len(&self) -> usize {
@@ -427,12 +306,12 @@ impl Graph {
         let Some(column) = self.entries[index].column else {
             unreachable!("precedence is only asked of pivotal kinds")
         };
-        column
+        column as usize
     }
 
     /// Like [`Graph::column`], for a statement that need not be pivotal.
     pub(super) fn pivotal_column(&self, index: Index) -> Option<usize> {
-        self.entries[index].column
+        self.entries[index].column.map(|column| column as usize)
     }
 
     /// Returns the pivotal ancestors of a statement.
@@ -442,7 +321,7 @@ impl Graph {
 
     /// Returns true if a statement is pivotal and in this set.
     pub(super) fn is_in(&self, index: Index, past: &PivotalAncestors) -> bool {
-        self.entries[index].column.is_some_and(|column| past.contains(column))
+        self.entries[index].column.is_some_and(|column| past.contains(column as usize))
     }
 
     /// Returns the pivotal ancestors of a new statement with these parents. If a parent is not in the graph either, it
@@ -454,8 +333,8 @@ impl Graph {
     ) -> Option<PivotalAncestors> {
         let mut past = PivotalAncestors::default();
         for parent in parents {
-            match self.by_id.get(parent) {
-                Some(index) => past.unite(&self.pivotal_up_to(*index)),
+            match self.index(parent) {
+                Some(index) => past.unite(&self.pivotal_up_to(index)),
                 None => past.unite(coming.get(parent)?),
             }
         }
@@ -467,7 +346,7 @@ impl Graph {
         let entry = &self.entries[index];
         let mut past = entry.past.clone();
         if let Some(column) = entry.column {
-            past.insert(column);
+            past.insert(column as usize);
         }
         past
     }
@@ -479,31 +358,32 @@ impl Graph {
         seen
     }
 
-    /// Does the same, where `known` contains the statement `last` and all of its ancestors. The search ends there.
-    pub(super) fn ancestors_beyond(&self, index: Index, last: Option<Index>, known: &AncestorSet) -> AncestorSet {
-        let mut seen = AncestorSet::default();
-        let mut open = self.entries[index].parents.to_vec();
+    /// Adds a statement and its ancestors to `known`, which contains the ancestors of all its statements. Returns those
+    /// that were new, in order.
+    pub(super) fn add_with_ancestors(&self, index: Index, known: &mut AncestorSet) -> Vec<Index> {
+        let (mut new, mut open) = (Vec::new(), vec![index]);
         while let Some(next) = open.pop() {
-            if Some(next) == last {
-                seen.add(known);
-            } else if seen.insert(next) {
+            if known.insert(next) {
+                new.push(next);
                 open.extend_from_slice(&self.entries[next].parents);
             }
         }
-        seen
+        new.sort_unstable();
+        new
     }
 
     /// Adds all ancestors of a statement to `seen`.
     pub fn add_past(&self, index: Index, seen: &mut AncestorSet) {
-        if self.entries[index].covers {
+        let entry = self.entries.links(index);
+        if entry.covers {
             return self.aside.fill(index, seen);
         }
-        let mut open = self.entries[index].parents.clone();
+        let mut open = entry.parents;
         while let Some(next) = open.pop() {
             if !seen.insert(next) {
                 continue;
             }
-            let entry = &self.entries[next];
+            let entry = self.entries.links(next);
             if entry.covers {
                 self.aside.fill(next, seen);
             } else {
@@ -514,15 +394,19 @@ impl Graph {
 
     /// Returns the memory for the pivotal ancestors of a new statement, in bytes, if its author chooses parents to waste it.
     pub fn ancestry_bytes(&self) -> usize {
-        self.pasts.len() / 8
+        self.columns as usize / 8
     }
 
     /// Returns the indexes of the statements about the tenant as a whole: admins, nodes, roots, namespaces, keyrings,
     /// policies and proposals. Leaves out those about single keys, instances and revocations, of which there can be
-    /// millions.
+    /// millions. A node also leaves out archived endorsements and destructions, which have taken effect.
     pub fn frame(&self) -> &[Index] {
         &self.frame
     }
+}
+
+fn is_in_frame(statement: &CheckedStatement) -> bool {
+    !statement.body().is_some_and(Body::is_about_one_object)
 }
 
 /// Returns true for kinds that only custodians sign, and that their nodes sign automatically.

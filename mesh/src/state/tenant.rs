@@ -14,7 +14,9 @@
 mod accusations;
 mod ages;
 mod approvals;
+mod archiving;
 mod attributes;
+mod by_root;
 mod changes;
 mod clients;
 mod decisions;
@@ -35,6 +37,7 @@ mod quotas;
 mod recovery_sets;
 mod replaced_roots;
 mod restrictions;
+mod retired;
 mod roots;
 mod serialise;
 mod statement_index;
@@ -42,10 +45,12 @@ mod update;
 mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use keymesh_wire::body::{CustodyClass, EvidenceKind, Placement, Role, Scope, Subject, VerifiedBackup};
+use itertools::Itertools;
+use keymesh_wire::body::{CustodyClass, EvidenceKind, KeyState, Placement, Role, Scope, Subject, VerifiedBackup};
 use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, Nonce, PrincipalId, RootId, StatementId, TenantId,
 };
@@ -60,6 +65,8 @@ use super::proposals::{Pending, Quarantined};
 use super::restored::Restored;
 use indexes::Indexes;
 use restrictions::Restrictions;
+pub(crate) use retired::AllDenialHolders;
+pub(in crate::state) use retired::Retired;
 use serialise::as_pairs;
 pub(super) use serialise::is_default;
 
@@ -67,6 +74,7 @@ pub use super::admins::Admin;
 pub use ages::WARNING_PERIOD;
 pub use approvals::{ApprovalDecision, Approvals, Opening};
 pub use attributes::EarlierAttributes;
+pub use by_root::ByRoot;
 pub use clients::{Client, Clients};
 pub use denials::Denial;
 pub use enrolments::{BindingStatus, Claim, Enrolment, is_same_instance};
@@ -145,6 +153,9 @@ pub struct PolicyHead {
     pub waits: bool,
 }
 
+/// The instances that used a launch ticket, with the custodians who voted for them.
+pub type TicketUsers = BTreeMap<String, BTreeSet<NodeId>>;
+
 /// The result of looking up a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lookup<T> {
@@ -158,6 +169,9 @@ pub enum Lookup<T> {
 
 /// The state of a tenant. Copies are cheap for any number of keys and instances, because they share all unchanged
 /// parts.
+///
+/// On a node, `keys`, `erasures`, `tickets` and `denials` lack the objects that are only in its archive. Functions such as
+/// [`TenantState::key`] and [`TenantState::denial`] find those, too.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct TenantState {
     pub tenant: TenantId,
@@ -206,7 +220,7 @@ pub struct TenantState {
     /// The custodians' votes on instances.
     pub enrolments: OrdMap<String, Arc<Enrolment>>,
     /// Launch tickets that custodians voted on, with the instances and the voters.
-    pub tickets: OrdMap<Nonce, Arc<BTreeMap<String, BTreeSet<NodeId>>>>,
+    pub tickets: OrdMap<Nonce, Arc<TicketUsers>>,
     pub denials: OrdMap<StatementId, Arc<Denial>>,
     /// Nodes that made a statement as a custodian that does not build on their previous one, for any reason. Releases
     /// up to commit cbd1a4e fence them. The field stays because nodes compare it; decisions use `cloned`.
@@ -260,6 +274,8 @@ pub struct TenantState {
     /// What a lessee must know before it uses a lease from this node.
     #[serde(skip)]
     restrictions: Option<Restrictions>,
+    #[serde(skip)]
+    retired: Retired,
 }
 
 impl TenantState {
@@ -306,24 +322,23 @@ impl TenantState {
     pub fn ticket_used_by_another(&self, ticket: &Nonce, instance: &str, custodian: &NodeId) -> bool {
         let faults = |root: &Root| root.committees.iter().map(|committee| usize::from(committee.spec.faults)).sum();
         let liars: usize = self.live_roots().map(faults).max().unwrap_or(0);
-        self.tickets
-            .get(ticket)
-            .into_iter()
+        self.ticket(ticket)
+            .iter()
             .flat_map(|users| users.iter())
             .any(|(user, voters)| user != instance && (voters.contains(custodian) || voters.len() > liars))
     }
 
     /// Returns a denial of an agent or its instance, whether effective or not. A node refuses requests as soon as it
     /// knows a denial.
-    pub fn denial_of(&self, agent: &PrincipalId, instance: &str) -> Option<&Denial> {
+    pub fn denial_of(&self, agent: &PrincipalId, instance: &str) -> Option<Arc<Denial>> {
         let subjects = [Subject::Instance(instance.to_owned()), Subject::Agent(*agent)];
-        let first = subjects.iter().filter_map(|subject| self.indexes.denials_of(subject).next()).min()?;
-        self.denials.get(first).map(|denial| &**denial)
+        subjects.iter().flat_map(|subject| self.denials_of(subject)).sorted().find_map(|id| self.denial(&id))
     }
 
     /// Returns true if [`TenantState::denial_digest`] is certainly the same.
     pub fn refuses_as(&self, other: &Self) -> bool {
         self.denials.ptr_eq(&other.denials)
+            && self.archived_sum() == other.archived_sum()
             && self.histories.ptr_eq(&other.histories)
             && self.indexes.withholds_as(&other.indexes)
             && self.halts.values().map(|halt| halt.statement).eq(other.halts.values().map(|halt| halt.statement))
@@ -339,12 +354,13 @@ impl TenantState {
         // Version 0.1.0 compares only revocations, but it serves no tenant with blocks.
         let has_blocks = self.block > 0;
         hash.update(if has_blocks { b"keymesh denials v2" } else { b"keymesh denials v1" });
-        for id in self.denials.keys() {
-            hash.update(id.as_bytes());
+        for denial in self.denials_from(Bound::Unbounded) {
+            hash.update(denial.statement.as_bytes());
         }
         if has_blocks {
-            for (id, state) in self.indexes.withheld() {
-                hash.update([*state as u8]);
+            let erased = self.retired_key_ids().map(|id| (id, KeyState::Destroyed));
+            for (id, state) in self.indexes.withheld().copied().merge(erased).dedup() {
+                hash.update([state as u8]);
                 hash.update(id.as_bytes());
             }
             for ((keyring, key), until) in &self.expiries {
@@ -409,8 +425,8 @@ impl TenantState {
 
     /// Finds a key by its keyring and name.
     pub fn find_key(&self, keyring: KeyringId, name: &str) -> Lookup<KeyId> {
-        let candidates = self.indexes.keys_named(keyring, name);
-        let is_named = |id: &KeyId| self.keys.get(id).is_some_and(|key| key.has_name(keyring, name));
+        let candidates = self.indexes.keys_named(keyring, name).merge(self.retired_keys_named(keyring, name)).dedup();
+        let is_named = |id: &KeyId| self.key(id).is_some_and(|key| key.has_name(keyring, name));
         lookup(candidates.filter(is_named))
     }
 
@@ -437,7 +453,7 @@ impl TenantState {
         generations.map(|generation| generation.generation.capsule)
     }
 
-    /// Returns the destroyed keys, ordered by the time when their ciphertexts are to be erased.
+    /// Returns the destroyed keys in memory, ordered by the time when their ciphertexts are to be erased.
     pub fn destroyed(&self) -> impl Iterator<Item = (&KeyId, &Arc<Key>)> {
         self.indexes.erasures().filter_map(|(_, id)| Some((id, self.keys.get(id)?)))
     }

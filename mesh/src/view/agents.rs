@@ -1,4 +1,4 @@
-//! The bindings between agents' keys and instances, prepared for decisions.
+//! The bindings between agents' keys and instances, for decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,20 +7,17 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use keymesh_wire::ids::{PrincipalId, RootId};
 
-use crate::policy::Subject;
 use crate::state::TenantState;
-use crate::state::tenant::{Claim, Enrolment};
+use crate::state::tenant::{ByRoot, Claim, Enrolment};
 
 /// The instances that each agent's key is bound to, by root.
-pub type Agents = OrdMap<PrincipalId, Arc<BTreeMap<RootId, Arc<BoundAgent>>>>;
+pub type Agents = OrdMap<PrincipalId, ByRoot<BoundAgent>>;
 
 /// An agent's key that is bound to an instance.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BoundAgent {
     /// The binding that custodians fixed.
-    pub claim: Claim,
-    /// The instance, prepared for policy evaluation.
-    pub subject: Subject,
+    pub claim: Arc<Claim>,
 }
 
 /// Returns the agents of a state. Reuses those of the previous view, except for instances that changed. `before` is the
@@ -42,38 +39,28 @@ pub(super) fn renewed(state: &TenantState, before: Option<(&TenantState, &Agents
         }
     }
     for agent in changed {
-        let bound = bound(state, &agent, agents.get(&agent).map(|known| &**known));
+        let bound = bound(state, &agent);
         if bound.is_empty() {
             agents.remove(&agent);
         } else {
-            agents.insert(agent, Arc::new(bound));
+            agents.insert(agent, bound);
         }
     }
     agents
 }
 
-/// Returns the instance that an agent's key is bound to, by root. Reuses unchanged entries of `known`.
-fn bound(
-    state: &TenantState,
-    agent: &PrincipalId,
-    known: Option<&BTreeMap<RootId, Arc<BoundAgent>>>,
-) -> BTreeMap<RootId, Arc<BoundAgent>> {
-    let mut claims: BTreeMap<RootId, Vec<&Claim>> = BTreeMap::new();
-    for (root, claim) in state.enrolments_of(agent).flat_map(|(_, enrolment)| &enrolment.holders) {
+/// Returns the instance that an agent's key is bound to, by root.
+fn bound(state: &TenantState, agent: &PrincipalId) -> ByRoot<BoundAgent> {
+    let mut claims: BTreeMap<RootId, Vec<&Arc<Claim>>> = BTreeMap::new();
+    for (root, claim) in state.enrolments_of(agent).flat_map(|(_, enrolment)| enrolment.holders.iter()) {
         if claim.agent == *agent {
             claims.entry(*root).or_default().push(claim);
         }
     }
-    let mut bound: BTreeMap<RootId, Arc<BoundAgent>> = BTreeMap::new();
-    for (root, claims) in claims {
-        // An admin must decide about a key on two machines (I9). Revoking one machine must not give the key to the
-        // other.
-        let [claim] = claims.as_slice() else { continue };
-        let same = known.into_iter().flat_map(BTreeMap::values).chain(bound.values());
-        let same = same.into_iter().find(|bound| bound.claim == **claim).cloned();
-        let prepared = same
-            .unwrap_or_else(|| Arc::new(BoundAgent { claim: (*claim).clone(), subject: Subject::new(&claim.facts) }));
-        bound.insert(root, prepared);
-    }
-    bound
+    // An admin must decide about a key on two machines (I9). Revoking one machine must not give the key to the other.
+    let single = claims.into_iter().filter_map(|(root, claims)| match claims.as_slice() {
+        [claim] => Some((root, BoundAgent { claim: Arc::clone(claim) })),
+        _ => None,
+    });
+    single.collect()
 }

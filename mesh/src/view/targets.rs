@@ -1,23 +1,15 @@
-//! A cache of keys that are prepared for policy evaluation when they are requested.
-//!
-//! A prepared key takes several kilobytes and some microseconds. A tenant can have a million keys, but only a few are
-//! requested at a time, so only those are cached.
+//! Keys, prepared for policy evaluation.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use keymesh_wire::body::{CustodyClass, InstanceFacts, Scope};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
 
+use super::prepared::Prepared;
 use crate::policy::{Action, PolicyRequest, Target};
 use crate::state::TenantState;
 use crate::state::tenant::{Key, Keyring};
-
-/// Number of cache partitions, each with its own lock.
-const PARTS: usize = 16;
-/// Maximum number of keys in a partition. A full one is cleared.
-const MAX_KEYS: usize = 512;
 
 /// A key, prepared for policy evaluation.
 #[derive(Debug)]
@@ -27,12 +19,8 @@ pub struct KeyTarget {
     pub scopes: Vec<Scope>,
 }
 
-/// A prepared key, and the state that it was prepared from.
-type Prepared = (Arc<Key>, Arc<KeyTarget>);
-
-/// The cache of prepared keys.
-#[derive(Debug, Default)]
-pub(super) struct Targets([Mutex<BTreeMap<KeyId, Prepared>>; PARTS]);
+/// The cache of prepared keys. The value is `None` for a key without a keyring.
+pub(super) type Targets = Prepared<Key, Option<Arc<KeyTarget>>>;
 
 /// Returns the cache of the previous view, or an empty one if a namespace or keyring changed since. `before` is the
 /// state of that view and its cache.
@@ -44,32 +32,15 @@ pub(super) fn renewed(state: &TenantState, before: Option<(&TenantState, &Arc<Ta
     before.filter(is_same).map_or_else(Arc::default, |(_, targets)| targets.clone())
 }
 
-impl Targets {
-    /// Returns a key of `state`, prepared for policy evaluation.
-    pub(super) fn get(&self, state: &TenantState, id: &KeyId) -> Option<Arc<KeyTarget>> {
-        let key = state.keys.get(id)?;
-        let part = &self.0[usize::from(id.as_bytes()[0]) % PARTS];
-        let known = || part.lock().unwrap_or_else(PoisonError::into_inner);
-        // The key may have been renamed since it was cached.
-        if let Some((of, target)) = known().get(id)
-            && Arc::ptr_eq(of, key)
-        {
-            return Some(target.clone());
-        }
-        let target = Arc::new(prepare(state, *id)?);
-        let mut known = known();
-        if known.len() >= MAX_KEYS {
-            known.clear();
-        }
-        known.insert(*id, (key.clone(), target.clone()));
-        Some(target)
-    }
+/// Returns a key of `state`, prepared for policy evaluation.
+pub(super) fn get(targets: &Targets, state: &TenantState, id: &KeyId) -> Option<Arc<KeyTarget>> {
+    (*targets.get(id.as_bytes(), &state.key(id)?, || prepare(state, *id).map(Arc::new))).clone()
 }
 
 fn prepare(state: &TenantState, id: KeyId) -> Option<KeyTarget> {
     // The instance's facts do not matter here, because the subject is prepared separately.
     let target = with_request(state, &id, &nobody(), WallTime(0), Target::new)?;
-    let keyring = state.keys.get(&id)?.keyring;
+    let keyring = state.key(&id)?.keyring;
     let enclosing = state.enclosing(state.keyrings.get(&keyring)?.namespace);
     let scopes = [Scope::Keyring(keyring)]
         .into_iter()
@@ -88,7 +59,7 @@ pub fn with_request<T>(
     now: WallTime,
     ask: impl FnOnce(&PolicyRequest<'_>) -> T,
 ) -> Option<T> {
-    let key = state.keys.get(id)?;
+    let key = state.key(id)?;
     let keyring: &Keyring = state.keyrings.get(&key.keyring)?;
     let names: Vec<(_, String)> = state
         .enclosing(keyring.namespace)

@@ -1,7 +1,7 @@
 //! Kills a writer with SIGKILL 300 times at random moments (I7, I8). Afterwards, the store and the audit log have every
-//! record that it acknowledged, and nothing else.
+//! record that it acknowledged, and nothing else. The archive has each of its writes completely or not at all.
 //!
-//! The victim is this test binary, started again. It writes to the store and to the audit log of one data directory
+//! The victim is this test binary, started again. It writes to the store, the archive and the audit log of one data directory
 //! from several threads, and reports each write on a pipe. The parent reads the pipe, kills the victim, and opens the
 //! data that is left.
 
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use keymesh::disk::audit_log::Options;
 use keymesh::disk::store::{Batch, Family, Store};
 use keymesh::disk::{AuditLog, DataDir, RedbStore};
+use keymesh_mesh::archive::{Archive, Changes};
 use keymesh_wire::ids::{DocumentId, MeshId, StatementId};
 use rand_chacha::ChaCha20Rng;
 use rand_core::{Rng, SeedableRng};
@@ -27,6 +28,9 @@ const PER_DIR: u32 = 60;
 
 /// Number of the victim's first line that is certainly about a write. The test harness writes to the same pipe before.
 const FIRST_WRITE: u32 = 5;
+
+/// Number of rows that each write of the archive changes.
+const ROWS: u8 = 20;
 
 const DOC: DocumentId = DocumentId::from_bytes([5; 32]);
 
@@ -56,6 +60,15 @@ fn value(n: u64) -> Vec<u8> {
     (0..40 + n % 500).map(|i| (n * 31 + i) as u8).collect()
 }
 
+/// Returns the number of the archive's last write, which all of its rows must have.
+fn archived(archive: &impl Archive) -> u64 {
+    let rows = archive.list(&DOC, &[], &[], usize::MAX);
+    let numbers: Vec<u64> = rows.iter().map(|(_, row)| u64::from_be_bytes(*row.first_chunk().unwrap())).collect();
+    let last = numbers.first().copied().unwrap_or(0);
+    assert!(numbers.is_empty() || numbers == [last; ROWS as usize], "a write is there in part: {numbers:?}");
+    last
+}
+
 /// Writes `rounds` times. Calls `say` with one line for every acknowledged batch or record.
 fn write(dir: &Path, rounds: u64, say: impl Fn(String) + Sync) {
     let dir = take(dir);
@@ -72,6 +85,13 @@ fn write(dir: &Path, rounds: u64, say: impl Fn(String) + Sync) {
                 }
                 store.commit(batch.put_meta("next", n.to_be_bytes())).unwrap();
                 say(format!("store {n}\n"));
+            }
+        });
+        scope.spawn(|| {
+            let archive = dir.archive().unwrap();
+            for n in (archived(&archive) + 1..).take(rounds as usize) {
+                let rows = (0..ROWS).map(|row| (vec![row], Some([&n.to_be_bytes()[..], &value(n)].concat()))).collect();
+                archive.write(&DOC, Changes { replaces_all: n % 7 == 0, rows });
             }
         });
         for _ in 0..2 {
@@ -132,6 +152,7 @@ fn check(dir: &Path, (stored, audited): (u64, u64)) -> (u64, u64) {
     for n in 0..next {
         assert_eq!(store.statement(DOC, id(n)).unwrap(), Some(value(n)), "statement {n}");
     }
+    archived(&dir.archive().unwrap());
     let head = log(&dir).head().seq;
     assert!(head >= audited, "{audited} audit records were acknowledged, the log has {head}");
     (next, head)

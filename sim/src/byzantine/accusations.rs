@@ -58,7 +58,7 @@ impl ByzantineNode {
             keyring: *id,
             generation: known.id.number,
             recipient: *secret.public().as_bytes(),
-            denials: held.denials,
+            denials: held.denials(),
             opened: known.id.opened,
         };
         let solicited = Solicited {

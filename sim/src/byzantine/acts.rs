@@ -50,7 +50,7 @@ impl ByzantineNode {
                 let body = match draw::between(&mut self.rng, 0, 2) {
                     0 => self.unauthorised(around, Some(tenant), held),
                     1 => Some(self.forged_vote(tenant)),
-                    _ => Some(Body::Witness(held.graph().ids().take(8).copied().collect())),
+                    _ => Some(Body::Witness(held.graph().ids().take(8).collect())),
                 };
                 (body, Dated::AfterGenesis)
             }
@@ -172,7 +172,7 @@ impl ByzantineNode {
     }
 
     fn false_confirmation(&mut self, held: &Document) -> Option<Body> {
-        let ids: Vec<StatementId> = held.graph().ids().copied().collect();
+        let ids: Vec<StatementId> = held.graph().ids().collect();
         let mut said: Vec<StatementId> = (0..3).map(|_| StatementId::from_bytes(self.random_id())).collect();
         // Also confirms revocations by people who have lost the right to them.
         let revocations = held.graph().entries().iter().map(|entry| &entry.statement);

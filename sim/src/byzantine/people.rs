@@ -170,7 +170,8 @@ pub fn undoes_revocations(
     seen: &[StatementId],
 ) -> Vec<CheckedStatement> {
     let state = world.tenant(node, tenant).expect("a running node with the tenant");
-    let mut authors: Vec<PrincipalId> = state.denials.values().map(|denial| denial.author).collect();
+    let mut authors: Vec<PrincipalId> =
+        state.denials_from(std::ops::Bound::Unbounded).map(|denial| denial.author).collect();
     authors.sort_unstable();
     authors.dedup();
     authors.retain(|author| *author != bribed.identity.principal());

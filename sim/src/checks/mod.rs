@@ -22,6 +22,7 @@ mod fences;
 mod identity;
 mod placement;
 mod releases;
+pub mod restarts;
 mod revocations;
 mod tally;
 

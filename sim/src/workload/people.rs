@@ -1,6 +1,7 @@
 //! What users do: they read a node's replica, sign statements, alone or together, and submit them to one node.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
@@ -433,13 +434,12 @@ impl Run {
     /// custodians are not declared lost, because one that continues to run could keep a share.
     fn lift_or_limit(&mut self, tenant: usize, node: usize) {
         let Some(state) = self.state(node, tenant) else { return };
-        let denials: Vec<StatementId> = state.denials.keys().copied().collect();
+        let denials: Vec<StatementId> = state.denials_from(Bound::Unbounded).map(|denial| denial.statement).collect();
         let document = self.tenants[tenant].document();
         let held = self.world.node(node).replica().and_then(|replica| replica.document(&document));
-        let entries = held.map(|document| document.graph().entries()).unwrap_or_default();
-        let changes = entries
-            .iter()
-            .filter(|entry| matches!(entry.statement.body(), Some(Body::SetKeyState(_) | Body::SetExpiry(_))));
+        let entries = held.into_iter().flat_map(|document| document.graph().entries());
+        let changes =
+            entries.filter(|entry| matches!(entry.statement.body(), Some(Body::SetKeyState(_) | Body::SetExpiry(_))));
         let said: Vec<StatementId> = changes.map(|entry| entry.statement.id()).chain(denials).collect();
         let body = match self.place(6) {
             // Quotas are never reached here; tests of the replica cover refusals.
@@ -484,7 +484,7 @@ impl Run {
         let pending: BTreeSet<StatementId> = state.pending.iter().map(|pending| pending.statement).collect();
         let tenancy = &self.tenants[tenant];
         let held = self.world.node(node).replica().and_then(|replica| replica.document(&tenancy.document()));
-        let entries = held.map(|document| document.graph().entries()).unwrap_or_default();
+        let entries = held.into_iter().flat_map(|document| document.graph().entries());
         let waits = |statement: &&CheckedStatement| match statement.body() {
             Some(Body::Endorse(target)) => pending.contains(target),
             _ => pending.contains(&statement.id()),
@@ -494,7 +494,7 @@ impl Run {
             Some((admins.position(|admin| admin.identity.principal() == statement.author())?, statement.id()))
         };
         let own: Vec<(usize, StatementId)> =
-            entries.iter().map(|entry| &entry.statement).filter(waits).filter_map(by_admin).collect();
+            entries.map(|entry| &entry.statement).filter(waits).filter_map(by_admin).collect();
         if own.is_empty() {
             return;
         }
@@ -505,7 +505,7 @@ impl Run {
     /// Lets the admins remove revoked instances from the state, at once or after a day.
     fn forget(&mut self, tenant: usize, node: usize) {
         let Some(state) = self.state(node, tenant).filter(|state| state.is_at_level_3()) else { return };
-        let revoked: BTreeSet<String> = (state.denials.values())
+        let revoked: BTreeSet<String> = (state.denials_from(Bound::Unbounded))
             .filter_map(|denial| match &denial.subject {
                 Subject::Instance(instance) => Some(instance.clone()),
                 Subject::Agent(_) => None,

@@ -541,7 +541,7 @@ impl Run {
             let pending: Option<StatementId> = holders
                 .iter()
                 .filter_map(|node| self.state(*node, tenant))
-                .find_map(|state| state.denials.values().find(|denial| !denial.effective))
+                .find_map(|state| state.denials_from(std::ops::Bound::Unbounded).find(|denial| !denial.effective))
                 .map(|denial| denial.statement);
             let Some(pending) = pending else { return };
             if self.world.at() >= end {

@@ -56,13 +56,13 @@ impl World {
         for status in running.replica.documents() {
             let Some(document) = running.replica.document(&status.document) else { continue };
             let id = document.id();
-            let set = self.monitor.model.set(&id, document.graph().ids());
+            let set = self.monitor.model.set(&id, &document.graph().ids().collect::<Vec<_>>());
             let facts = set.as_ref().and_then(|set| self.monitor.model.meaning_to(Some(node), &id, set));
             let (Some(set), Some(facts)) = (set, facts) else {
                 wrong.push(format!("I8: n{} uses statements of {id} that are on no disk", node + 1));
                 continue;
             };
-            let mut found = agree::differences(&facts, document.state());
+            let mut found = agree::differences(&facts, &document.whole_state());
             if fields {
                 found.extend(agree::field_differences(&facts, &fields_of(document)));
             }

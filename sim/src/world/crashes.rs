@@ -6,6 +6,7 @@ use keymesh_mesh::replica::TenantCreators;
 use keymesh_mesh::state::Fold;
 
 use super::*;
+use crate::checks::restarts::Memory;
 
 impl World {
     /// Writes the mesh's genesis to every disk and starts all nodes.
@@ -26,6 +27,8 @@ impl World {
     pub(super) fn crash_at(&mut self, node: usize, boundary: Boundary) {
         let Some(gone) = self.nodes[node].running.take() else { return };
         self.nodes[node].held = None;
+        // A batch that is being written may be lost.
+        self.nodes[node].last_run = gone.writing.is_none().then(|| Memory::of(&gone.replica));
         self.trace.note(self.at, format!("n{} crashed", node + 1));
         self.observe(Observation::Crashed { node, boundary });
         let id = self.nodes[node].id();
@@ -92,14 +95,23 @@ impl World {
         let found: BTreeSet<StatementId> = self.nodes[node].disk.ids().collect();
         self.monitor.model.first_block(node, self.nodes[node].disk.first_block());
         self.observe(Observation::Started { node, statements: &found });
-        // The core reads ciphertexts on demand.
-        let (archive, stored) = (self.nodes[node].disk.archive(), Stored { blobs: Vec::new(), ..stored });
-        match Replica::restore_from(config, stored, archive, now, &mut self.nodes[node].rng) {
+        // Full folds, and incremental ones with an archive, must agree. Each node changes between them after every
+        // second start, so that it continues from checkpoints, too. Sometimes it has lost its archive.
+        let turn = u32::from(self.nodes[node].id().as_bytes()[0]) + self.nodes[node].life;
+        if turn.is_multiple_of(5) {
+            self.nodes[node].disk.delete_archive();
+        }
+        let disk = self.nodes[node].disk.cold_store(1);
+        match Replica::restore_from(
+            config,
+            Stored { blobs: Vec::new(), ..stored },
+            disk,
+            now,
+            &mut self.nodes[node].rng,
+        ) {
             Ok((mut replica, step)) => {
-                // Incremental and full folds must agree. Half of the nodes use each, and every node alternates between
-                // its runs.
-                let id = self.nodes[node].id();
-                let anew = (u32::from(id.as_bytes()[0]) + self.nodes[node].life).is_multiple_of(2);
+                self.check_restart(node, &replica);
+                let anew = turn % 4 < 2;
                 replica.set_fold(if anew { Fold::Full } else { Fold::Incremental });
                 self.trace.event(at, "start", node, &[]);
                 let memory = CustodianMemory::new(CLOCK_TOLERANCE);
@@ -126,6 +138,20 @@ impl World {
                 self.check_shares();
             }
             Err(error) => self.violation(format!("n{} does not start from its disk: {error}", node + 1)),
+        }
+    }
+
+    /// Checks that a node has loaded what it had in memory before it stopped.
+    fn check_restart(&mut self, node: usize, replica: &Replica) {
+        let Some(before) = self.nodes[node].last_run.take().filter(|_| self.monitor.checks.trusts(node)) else {
+            return;
+        };
+        for (document, differences) in before.compare_with(replica) {
+            let from = if self.nodes[node].disk.has_archive_of(&document) { "with" } else { "without" };
+            self.monitor.coverage.count(format!("documents compared after a start {from} an archive"));
+            for field in differences {
+                self.violation(format!("I8: after its start, n{} has other {field} of {document}", node + 1));
+            }
         }
     }
 

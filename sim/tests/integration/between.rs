@@ -72,7 +72,7 @@ fn a_custodian_refuses_decided_contributions_after_a_new_denial() {
         keyring: setup.volumes,
         generation: 1,
         recipient: *SealingSecret::random(&mut setup.fixture.world.rng).public().as_bytes(),
-        denials: setup.view().tenant(&tenant).expect("held").denials,
+        denials: setup.view().tenant(&tenant).expect("held").denials(),
         opened: None,
     };
     let asked = Verified::sign(asked, &lessee);

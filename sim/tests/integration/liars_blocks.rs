@@ -149,7 +149,7 @@ fn no_leader_can_leave_out_a_revocation_that_waited_during_a_partition() {
         setup.fixture.world.run(15_000);
         setup.check_blocks();
     }
-    assert_eq!(setup.fixture.state(2).denials.len(), 5);
+    assert_eq!(setup.fixture.state(2).whole().denials.len(), 5);
     assert!(setup.fixture.converge());
     setup.assert_sound();
 }
@@ -252,7 +252,7 @@ fn a_removed_admin_and_a_dishonest_custodian_revoke_no_machine() {
     let _ = setup.fixture.world.submit_now(1, &statements, Vec::new());
     setup.fixture.world.run(30_000);
     assert!(setup.fixture.converge());
-    assert!(setup.fixture.state(0).denials.is_empty());
+    assert!(setup.fixture.state(0).whole().denials.is_empty());
     setup.serves_all();
     setup.assert_sound();
 }

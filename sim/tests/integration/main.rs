@@ -1,5 +1,6 @@
 //! Whole meshes under one seed: invariants, faults, Byzantine nodes, and failures that were found once.
 
+mod archive;
 mod between;
 mod canaries;
 mod cli;

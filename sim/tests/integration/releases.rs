@@ -177,7 +177,7 @@ fn a_lessee_that_misses_denials_gets_no_partial() {
     let ask = |mesh: &ReadyMesh| {
         let lessee = mesh.fixture.world.node(4);
         let now = lessee.now(mesh.fixture.world.at());
-        let denials = lessee.view().and_then(|view| view.tenant(&mesh.fixture.tenant)).expect("held").denials;
+        let denials = lessee.view().and_then(|view| view.tenant(&mesh.fixture.tenant)).expect("held").denials();
         let request = LeaseRequest {
             suite: Suite::V1,
             tenant: mesh.fixture.tenant,

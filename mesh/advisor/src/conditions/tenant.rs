@@ -76,7 +76,10 @@ pub(super) fn pending_revocations(tenant: &TenantState, around: &Surroundings) -
         };
         format!("{subject}, not stored yet by {}", around.name_all(&denial.missing))
     });
-    some_of(pending.collect())
+    let (count, missing) = tenant.pending_retired_denials();
+    let retired = (count > 0)
+        .then(|| format!("{count} of machines that are not enrolled, not stored yet by {}", around.name_all(&missing)));
+    some_of(retired.into_iter().chain(pending).collect())
 }
 
 /// Custodians whose identity two machines used, or that provably sent false data.

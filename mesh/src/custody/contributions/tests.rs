@@ -47,7 +47,7 @@ impl Scene {
             keyring: self.fixture.keyring,
             generation: 1,
             recipient: *SealingSecret::random(&mut ChaCha20Rng::seed_from_u64(number)).public().as_bytes(),
-            denials: view.tenant(&self.fixture.tenant_id()).expect("held").denials,
+            denials: view.tenant(&self.fixture.tenant_id()).expect("held").denials(),
             opened: None,
         };
         Verified::sign(request, &identity("n2"))

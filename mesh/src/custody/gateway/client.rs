@@ -77,10 +77,10 @@ impl ClientUse {
 
     /// Returns the client if it is registered for this use.
     pub(super) fn client<'s>(&self, state: &'s TenantState, now: WallTime) -> Result<&'s Client, ClientRefusal> {
-        let key = state.keys.get(&self.key).ok_or(ClientRefusal::NoKey)?;
+        let key = state.key(&self.key).ok_or(ClientRefusal::NoKey)?;
         let client = state.client(&key.keyring, &self.client).ok_or(ClientRefusal::NoClient)?;
         let NewClient { credentials, gateways, keys, operations, until, .. } = &client.new;
-        let is_index = self.opens_index(key);
+        let is_index = self.opens_index(&key);
         if until.is_some_and(|until| until <= now) {
             return Err(ClientRefusal::RegistrationEnded);
         }
@@ -111,7 +111,7 @@ impl ClientUse {
         now: WallTime,
     ) -> Result<&'s Client, ClientRefusal> {
         let client = self.client(state, now)?;
-        let opens_index = state.keys.get(&self.key).is_some_and(|key| self.opens_index(key));
+        let opens_index = state.key(&self.key).is_some_and(|key| self.opens_index(&key));
         if let Some(machine) = tang_machine(&request.task) {
             let token = token_of(&client.new, &machine.token).ok_or(ClientRefusal::WrongToken)?;
             self.credential = Some(token);

@@ -43,7 +43,7 @@ fn lease_request(fixture: &TestMesh, view: &View) -> LeaseRequest {
         keyring: fixture.keyring,
         generation: 1,
         recipient: recipient(),
-        denials: view.tenant(&fixture.tenant_id()).expect("held").denials,
+        denials: view.tenant(&fixture.tenant_id()).expect("held").denials(),
         opened: None,
     }
 }
@@ -102,7 +102,7 @@ fn a_requests_time_may_differ_by_the_clock_tolerance_and_no_more() {
 #[test]
 fn only_nodes_that_may_lease_and_know_the_same_denials_get_a_lease() {
     let mut fixture = TestMesh::new();
-    let older_denials = fixture.node("n3").view().tenant(&fixture.tenant_id()).expect("held").denials;
+    let older_denials = fixture.node("n3").view().tenant(&fixture.tenant_id()).expect("held").denials();
     fixture.tenant.sign("ann", &Body::PlaceNode(Placement { lessee: false, ..placement("n1") }));
     fixture.tenant.sign("ann", &Body::DisplaceNode(who("n4")));
     fixture.tenant.sign("ann", &revoke("i-9"));

@@ -1,7 +1,7 @@
 //! Honest nodes converge, whatever the network does.
 
 use super::net::{FAIR, Net, Weather};
-use crate::gossip::{GossipLimits, Inventory, Message, Misbehaviour};
+use crate::gossip::{Comparison, GossipLimits, Inventory, Message, Misbehaviour};
 use keymesh_wire::limits;
 use rand_core::Rng;
 use sha2::Digest;
@@ -84,6 +84,40 @@ fn a_healed_partition_costs_bytes_in_proportion_to_the_difference() {
     assert!(net.bytes < bound as u64, "{} bytes for {difference} of {all} bytes, bound {bound}", net.bytes);
     assert!(net.bytes < all as u64, "less than the document once, let alone six times");
     assert_eq!(net.misbehaved, []);
+}
+
+/// Returns the number of sessions that nodes opened.
+fn sessions(net: &Net) -> usize {
+    let opens = |frame: &&Vec<u8>| matches!(Comparison::from_frame(frame), Ok(Comparison::Open { .. }));
+    net.frames.iter().filter(opens).count()
+}
+
+#[test]
+fn a_node_that_is_far_behind_gets_the_tail_of_a_large_document_without_a_session() {
+    for held in [0, 1, 900] {
+        let mut net = Net::new(3, 9, &GossipLimits { large_document: 1000, ..GossipLimits::default() });
+        let document = net.history(&[0, 1], 1500);
+        let known = &net.nodes[0].replica.docs[&document];
+        let known: Vec<_> = known.order[..held].iter().map(|id| known.statements[id].clone()).collect();
+        known.iter().for_each(|statement| net.seed([2], statement));
+        net.connect();
+        assert!(net.run_until_equal(document, 20_000).is_some(), "with {held}");
+        assert_eq!((sessions(&net), &net.misbehaved), (0, &Vec::new()), "with {held}");
+    }
+}
+
+#[test]
+fn nodes_reconcile_a_large_document_if_its_tail_does_not_help() {
+    let mut net = Net::new(2, 10, &GossipLimits { large_document: 10, ..GossipLimits::default() });
+    let document = net.history(&[0], 100);
+    let genesis = net.nodes[0].replica.docs[&document].statements[&document.into()].clone();
+    net.seed([1], &genesis);
+    net.nodes[1].refuses = true;
+    net.connect();
+    net.run(90_000);
+    assert!(sessions(&net) > 0);
+    net.nodes[1].refuses = false;
+    assert!(net.run_until_equal(document, 120_000).is_some());
 }
 
 #[test]

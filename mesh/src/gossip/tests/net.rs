@@ -21,6 +21,8 @@ use crate::gossip::{Action, Gossip, GossipLimits, Inventory, Misbehaviour, Neede
 pub struct Doc {
     pub statements: BTreeMap<StatementId, CheckedStatement>,
     pub blobs: BTreeMap<BlobHash, Vec<u8>>,
+    /// The ids in the order of insertion.
+    pub order: Vec<StatementId>,
     pub heights: BTreeMap<StatementId, u64>,
     pub digest: [u8; 32],
 }
@@ -48,6 +50,7 @@ impl Replica {
         }
         let height = statement.parents().iter().map(|parent| doc.heights[parent] + 1).max().unwrap_or_default();
         doc.heights.insert(statement.id(), height);
+        doc.order.push(statement.id());
         let before = doc.statements.insert(statement.id(), statement.clone());
         assert!(before.is_none(), "a statement is taken once");
         // This replaces the fold. It depends only on the set of statements.
@@ -88,6 +91,9 @@ impl Inventory for Replica {
     }
     fn bytes(&self, document: &DocumentId, id: &StatementId) -> Option<Cow<'_, [u8]>> {
         Some(Cow::Borrowed(self.docs.get(document)?.statements.get(id)?.bytes()))
+    }
+    fn id_at(&self, document: &DocumentId, position: u64) -> Option<StatementId> {
+        self.docs.get(document)?.order.get(position as usize).copied()
     }
     fn parents(&self, document: &DocumentId, id: &StatementId) -> Option<&[StatementId]> {
         Some(self.docs.get(document)?.statements.get(id)?.parents())

@@ -27,7 +27,7 @@ fn start(fixture: &TestMesh, node: &str, wanted: GenerationRef) -> Option<Pendin
 /// Returns a request of `n2`, which has no share, before and after signing.
 fn ask(fixture: &TestMesh) -> (PendingLeaseRequest, Verified<LeaseRequest>) {
     let asking = start(fixture, "n2", fixture.generation()).expect("it may");
-    let denials = fixture.node("n2").view().tenant(&fixture.tenant_id()).expect("held").denials;
+    let denials = fixture.node("n2").view().tenant(&fixture.tenant_id()).expect("held").denials();
     let request = asking.sign(denials, &identity("n2"));
     (asking, request)
 }

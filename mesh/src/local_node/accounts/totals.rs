@@ -35,6 +35,9 @@ pub(super) fn size_of_right(statement: &CheckedStatement) -> Usage {
     OBJECT.at_least(Usage { statements: 1, bytes: ENVELOPE_BYTES + body })
 }
 
+/// This many archived endorsements and destructions leave as much in memory as one statement.
+const ARCHIVED_PER_STATEMENT: usize = 8;
+
 /// A number of days since 1970, in UTC.
 pub(super) type Day = u64;
 
@@ -161,10 +164,12 @@ impl Totals {
     fn count_rights(&mut self, graph: &Graph, size_of: impl Fn(&BlobHash) -> Option<usize>) {
         let (known, mut counted) = std::mem::replace(&mut self.counted, (graph.len(), graph.frame().len()));
         // Statements that have left memory make room.
-        if graph.frame().partition_point(|index| *index < known) != counted {
+        if graph.frame().partition_point(|index| *index < known) != counted || known == 0 {
             self.large.retain(|_, ((_, limit), _)| *limit != Limit::Rights);
             self.clear(Limit::Rights);
             counted = 0;
+            let archived = graph.archived_frame().len() / ARCHIVED_PER_STATEMENT;
+            self.charge(STRANGERS, Limit::Rights, Usage { statements: archived, bytes: archived * TYPICAL });
         }
         for index in &graph.frame()[counted..] {
             let statement = &graph.entries()[*index].statement;

@@ -16,6 +16,7 @@
 //! When proposals take effect is in [`effect`], and what the admins can decide without voters that are lost is in
 //! [`lost`].
 
+mod chain;
 mod effect;
 mod lost;
 mod votes;
@@ -36,10 +37,12 @@ use super::remembered_chain::RememberedChain;
 use super::restores::Restores;
 use super::rosters::Rosters;
 use super::{Authority, Viewpoint};
+use crate::archive::{Changes, DocumentArchive, record};
 use crate::state::TenantState;
 use crate::state::epochs::EpochLog;
-use crate::state::graph::{AncestorSet, Graph, Index};
+use crate::state::graph::{Graph, Index};
 use crate::state::tenant::Root;
+use chain::Chain;
 use votes::Votes;
 
 /// The block number of statements that are in no block.
@@ -53,6 +56,8 @@ pub struct Block {
     /// The time in the proposal.
     pub time: WallTime,
 }
+
+record!(Block { proposal, time });
 
 /// The parties that decide for this replica which block of a document is the first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,11 +76,7 @@ pub struct Blocks {
     trust: FirstBlockTrust,
     /// The level whose rules apply, once a block has raised it.
     level: Option<Level>,
-    chain: Vec<Block>,
-    /// All final statements.
-    finals: AncestorSet,
-    /// For each statement, the number of the block that made it final. Empty without blocks.
-    since: Vec<u32>,
+    chain: Chain,
     /// The number of the block that is being settled.
     settling: Option<u32>,
     /// Proposals, with the number of the block in which they took effect.
@@ -111,10 +112,16 @@ pub struct Blocks {
     pub(super) remembered: RememberedChain,
 }
 
+// Only tenants have checkpoints, and they have no rosters.
+record!(Blocks {
+    level, chain, settling, effect, waiting, voters, substitutes, enrollers, joins, joined_level, urgent, admins, votes, open,
+    ends, is_awaited, lost, restores, remembered,
+} without { trust, rosters });
+
 impl Blocks {
     /// Returns the number of the last block, or 0 if there is none.
     pub fn number(&self) -> u32 {
-        u32::try_from(self.chain.len()).unwrap_or(OPEN)
+        self.chain.number()
     }
 
     /// Returns the first block.
@@ -128,8 +135,14 @@ impl Blocks {
     }
 
     /// Returns true if this statement proposed a block of the document.
-    pub(super) fn has_block(&self, proposal: &StatementId) -> bool {
-        self.chain.iter().any(|block| block.proposal == *proposal)
+    pub(super) fn has_block(&self, proposal: &CheckedStatement) -> bool {
+        let Some(Body::Block(BlockStatement { number, .. })) = proposal.body() else { return false };
+        self.chain.block(*number).is_some_and(|block| block.proposal == proposal.id())
+    }
+
+    /// Returns the time of the last block before the one with this number, or zero if there is none.
+    pub(super) fn time_before(&self, number: u32) -> WallTime {
+        self.chain.block(number.saturating_sub(1).min(self.number())).map_or(WallTime(0), |block| block.time)
     }
 
     /// Returns the restores that the document followed.
@@ -236,17 +249,21 @@ impl Blocks {
 
     /// Returns true if the statement is final.
     pub fn is_final(&self, index: Index) -> bool {
-        self.since(index) != OPEN
+        self.chain.finals().contains(&index)
+    }
+
+    /// Returns the number of final statements.
+    pub(in crate::state) fn final_statements(&self) -> usize {
+        self.chain.finals().count()
     }
 
     /// Returns the time of the block that made a statement final.
     pub fn time_of(&self, index: Index) -> Option<WallTime> {
-        let number = usize::try_from(self.since(index)).ok()?;
-        self.chain.get(number.checked_sub(1)?).map(|block| block.time)
+        self.chain.block(self.since(index)).map(|block| block.time)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.chain.is_empty()
+        self.number() == 0
     }
 
     /// Sets who decides which block is the first.
@@ -261,12 +278,13 @@ impl Blocks {
     /// Returns the number of the block that made a statement final. For a statement in no block, it is higher than all
     /// others.
     pub(in crate::state) fn since(&self, index: Index) -> u32 {
-        self.since.get(index).copied().unwrap_or(OPEN)
+        self.chain.since(index)
     }
 
     /// Returns true if a statement counts now. While a block is settled, only statements in it or in earlier blocks do.
     pub(super) fn is_considered(&self, index: Index) -> bool {
-        self.settling.is_none_or(|block| self.since(index) <= block)
+        // The block that is being settled is the last one.
+        self.settling.is_none() || self.is_final(index)
     }
 
     /// Returns true if statements that widen rights wait for a block, which they do after the first one.
@@ -333,6 +351,18 @@ impl Blocks {
         (!is_left).then_some(next)
     }
 
+    /// Moves old blocks to the archive, with what is known about the `moved` statements. The document has `len` statements.
+    pub(super) fn move_to(&mut self, len: usize, moved: &BTreeSet<Index>, changes: &mut Changes) {
+        self.chain.move_to(len, moved, changes);
+        self.remembered.forget_followed();
+        self.ends = self.ends.split_off(&self.time_before(OPEN));
+    }
+
+    /// Reads archived blocks from here.
+    pub(super) fn read_from(&mut self, archive: &DocumentArchive) {
+        self.chain.read_from(archive);
+    }
+
     /// Returns true if the first block was decided earlier or by the trusted nodes, and it is here, but not settled yet.
     pub(super) fn is_first_known(&self, graph: &Graph) -> bool {
         let first = || self.remembered_next().or_else(|| self.trusted_first());
@@ -343,13 +373,13 @@ impl Blocks {
 impl Authority<'_> {
     /// Returns the statements that are in no block.
     pub(in crate::state) fn open(&self) -> Vec<Index> {
-        self.blocks.finals.missing(self.graph.len())
+        self.blocks.chain.finals().missing(self.graph.len())
     }
 
     /// Returns those of the first `until` statements whose results can still change: statements in no block, and
     /// pending proposals.
     pub(super) fn unsettled(&self, until: Index) -> Vec<Index> {
-        let open = self.blocks.finals.missing(until);
+        let open = self.blocks.chain.finals().missing(until);
         open.into_iter().chain(self.blocks.waiting.iter().copied()).collect()
     }
 
@@ -385,7 +415,7 @@ impl Authority<'_> {
             self.update_voters();
         }
         let blocks = &mut self.held.to_mut().blocks;
-        blocks.urgent.retain(|index| !blocks.finals.contains(index));
+        blocks.urgent.retain(|index| !blocks.chain.finals().contains(index));
         blocks.settling = None;
         blocks.votes.retain(|of, _| *of > number || *of == 1);
         self.update_lost();
@@ -393,28 +423,19 @@ impl Authority<'_> {
 
     /// Adds a block, and makes its statements final. Returns those that were not final before.
     fn make_final(&mut self, proposal: Index) -> Vec<Index> {
-        let last = self.blocks.last().and_then(|last| self.graph.index(&last.proposal));
-        let mut cut = self.graph.ancestors_beyond(proposal, last, &self.blocks.finals);
-        cut.insert(proposal);
-        let new = cut.beyond(&self.blocks.finals);
-        let entries = self.graph.entries();
-        let is_about_blocks = |index: &Index| matches!(entries[*index].statement.body(), Some(Body::Block(_)));
-        let others = new.iter().filter(|index| !is_about_blocks(index)).count();
-        let (length, statement) = (self.graph.len(), &entries[proposal].statement);
-        let blocks = &mut self.held.to_mut().blocks;
+        let (graph, blocks) = (self.graph, &mut self.held.to_mut().blocks);
+        let id = graph.entries()[proposal].statement.id();
         if let Some(substitutes) = blocks.substitutes.take()
-            && !blocks.certified(&blocks.voters).contains(&statement.id())
+            && !blocks.certified(&blocks.voters).contains(&id)
         {
             blocks.voters = substitutes;
         }
-        let number = blocks.number() + 1;
-        blocks.since.resize(length, OPEN);
-        new.iter().for_each(|index| blocks.since[*index] = number);
-        blocks.finals.add(&cut);
+        let new = blocks.chain.push(graph, proposal);
+        let is_about_blocks = |index: &Index| matches!(graph.entries()[*index].statement.body(), Some(Body::Block(_)));
+        let others = new.iter().filter(|index| !is_about_blocks(index)).count();
         blocks.open = blocks.open.saturating_sub(others);
-        blocks.settling = Some(number);
-        blocks.remembered.follow(statement.id());
-        blocks.chain.push(Block { proposal: statement.id(), time: statement.time() });
+        blocks.settling = Some(blocks.number());
+        blocks.remembered.follow(id);
         new
     }
 
@@ -443,16 +464,12 @@ impl Authority<'_> {
     /// Returns the time that decides at `at` whether a right has ended: that of the last block before it, or the time
     /// that the statement claims.
     pub(super) fn time_at(&self, at: Viewpoint<'_>) -> WallTime {
-        let chain = &self.blocks.chain;
-        let blocks = match at {
-            Viewpoint::Before(later) if self.as_claimed => return self.graph.entries()[later].statement.time(),
-            Viewpoint::Before(later) => {
-                usize::try_from(self.blocks.since(later)).unwrap_or(usize::MAX).saturating_sub(1).min(chain.len())
-            }
-            Viewpoint::New(_, claimed) if self.as_claimed => return claimed,
-            Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => chain.len(),
-        };
-        chain[..blocks].last().map_or(WallTime(0), |block| block.time)
+        match at {
+            Viewpoint::Before(later) if self.as_claimed => self.graph.entries()[later].statement.time(),
+            Viewpoint::Before(later) => self.blocks.time_before(self.blocks.since(later)),
+            Viewpoint::New(_, claimed) if self.as_claimed => claimed,
+            Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => self.blocks.time_before(OPEN),
+        }
     }
 
     /// Returns true if a statement is kept although its author has lost the right to it: it creates or revokes

@@ -13,6 +13,7 @@ use keymesh_wire::ids::PrincipalId;
 
 use super::kinds::content_hash;
 use super::{Authority, AuthorityState, Rule, Viewpoint};
+use crate::archive::record;
 use crate::state::graph::{Graph, Index, PivotalAncestors};
 
 /// The groups of equal proposals. The first proposal of a group identifies it.
@@ -31,6 +32,9 @@ struct Signature {
     statement: Index,
     proposal: Index,
 }
+
+record!(EqualProposals { by_content, group_of, signatures });
+record!(Signature { statement, proposal });
 
 impl EqualProposals {
     /// Adds a proposal. `endorsements` are those of the earlier ones. Proposals about roots do not add up, because each of
@@ -62,6 +66,11 @@ impl EqualProposals {
                 .or_default()
                 .push(Signature { statement, proposal });
         }
+    }
+
+    /// Forgets the proposals without an equal one that are in effect, because their signatures count for no other.
+    pub(super) fn forget_single(&mut self, is_in_effect: impl Fn(Index) -> bool) {
+        self.by_content.retain(|_, first| self.group_of.contains_key(first) || !is_in_effect(*first));
     }
 
     pub(super) fn group_of(&self, proposal: Index) -> Option<Index> {

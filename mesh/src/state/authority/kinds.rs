@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 use super::equal_proposals::EqualProposals;
 use super::role_assignment::{RoleAssignment, What};
 use super::series::{History, Series};
+use crate::archive::record;
 use crate::state::graph::{Graph, Index};
 
 /// The positions in the graph of all statements that affect rights, by kind and with the data that is needed.
@@ -77,6 +78,44 @@ pub(super) struct Kinds {
     pub(super) adopt_level: Vec<(Index, Level)>,
     pub(super) equal: EqualProposals,
 }
+
+record!(Kinds {
+    by_column,
+    once_valid,
+    backed,
+    final_words,
+    backed_groups,
+    admins,
+    possible_admins,
+    suspensions,
+    suspended_by,
+    placements,
+    roles,
+    role_histories,
+    assigned_by,
+    launchers,
+    about_roots,
+    custodians,
+    reshares,
+    replacements,
+    succession,
+    namespaces,
+    keyrings,
+    endorse,
+    lost,
+    endorsements,
+    admit,
+    remove_node,
+    memberships,
+    trust,
+    distrust,
+    name_voters,
+    restore,
+    withdraw,
+    adopt_level,
+    accept_provider,
+    equal,
+});
 
 impl Kinds {
     /// Adds the statement at `index`, unless its kind does not affect rights.
@@ -193,6 +232,14 @@ impl Kinds {
         } else if statement(proposal).author() != statement(index).author() {
             self.back(graph, proposal);
         }
+    }
+
+    /// Frees spare capacity, and what only pending proposals need.
+    pub(super) fn compact(&mut self, is_in_effect: impl Fn(Index) -> bool) {
+        self.equal.forget_single(is_in_effect);
+        self.by_column.shrink_to_fit();
+        self.roles.shrink_to_fit();
+        self.endorse.values_mut().for_each(Vec::shrink_to_fit);
     }
 
     /// Records that a pivotal statement may be in effect.

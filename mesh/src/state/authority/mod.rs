@@ -43,11 +43,13 @@
 //! Which of two conflicting statements wins still depends on what their authors had seen.
 
 mod active_denial;
+mod archiving;
 mod blocks;
 mod conditions;
 mod delegations;
 mod denials;
 mod equal_proposals;
+mod flags;
 mod kinds;
 mod levels;
 mod remembered_chain;
@@ -75,6 +77,7 @@ use super::graph::{Graph, Index};
 use crate::mutant::{self, Mutant};
 use active_denial::InForce;
 use equal_proposals::Held;
+use flags::Flags;
 use kinds::{Kinds, decides_over_others};
 use remembered_chain::ChainStep;
 use role_assignment::What;
@@ -108,7 +111,7 @@ impl EndorsementStatus {
 /// later statement is never an ancestor of an earlier one.
 #[derive(Debug, Clone, Default)]
 struct FirstPass {
-    valid: Vec<bool>,
+    valid: Flags,
     required: BTreeMap<Index, usize>,
 }
 
@@ -121,9 +124,9 @@ pub struct AuthorityState {
     endorsements: usize,
     index: Kinds,
     first: FirstPass,
-    valid: Vec<bool>,
-    settled: Vec<bool>,
-    void: Vec<bool>,
+    valid: Flags,
+    settled: Flags,
+    void: Flags,
     quarantined: BTreeSet<Index>,
     active_denials: InForce<(PrincipalId, Denial)>,
     revoked: InForce<What>,
@@ -136,7 +139,7 @@ pub struct AuthorityState {
 impl AuthorityState {
     /// Returns true if the statement counts: its author had the right to it, and no denial voids it.
     pub fn is_valid(&self, index: Index) -> bool {
-        self.valid.get(index).copied().unwrap_or(false)
+        index < self.valid.len() && self.valid[index]
     }
 
     /// Returns the blocks, which determine the final statements and who agrees on the next ones.
@@ -432,7 +435,7 @@ impl<'g> Authority<'g> {
     }
 
     /// Returns the valid endorsements of a proposal.
-    pub(super) fn endorsements_of(&self, proposal: Index) -> impl Iterator<Item = Index> {
+    pub fn endorsements_of(&self, proposal: Index) -> impl Iterator<Item = Index> {
         let all = self.index.endorse.get(&proposal).into_iter().flatten().copied();
         all.filter(|endorsement| self.valid[*endorsement])
     }
@@ -600,7 +603,7 @@ impl<'g> Authority<'g> {
 impl AuthorityState {
     fn make_room(&mut self, statements: usize) {
         for column in [&mut self.valid, &mut self.settled, &mut self.void, &mut self.first.valid] {
-            column.resize(statements, false);
+            column.grow(statements);
         }
     }
 

@@ -10,6 +10,7 @@ use keymesh_wire::body::Body;
 use keymesh_wire::ids::StatementId;
 
 use super::{Authority, AuthorityState};
+use crate::archive::record;
 use crate::state::graph::Index;
 
 /// A block or restore that a node followed, and the one before it.
@@ -29,7 +30,12 @@ pub(super) struct RememberedChain {
     last: Option<StatementId>,
     /// Links that are not on disk yet.
     unwritten: Vec<ChainLink>,
+    /// True while a start adds the statements in parts. Only remembered links count then.
+    pub(super) is_replaying: bool,
 }
+
+// The store has the links.
+record!(RememberedChain { last } without { links, unwritten, is_replaying });
 
 impl RememberedChain {
     /// Returns the chain for an evaluation that starts again from the first block.
@@ -40,6 +46,14 @@ impl RememberedChain {
     /// Returns the block or restore that this node followed next.
     pub(super) fn following(&self) -> Option<StatementId> {
         self.links.get(&self.last).copied()
+    }
+
+    /// Frees the links up to the last one that the document followed. They must be in the store.
+    pub(super) fn forget_followed(&mut self) {
+        let (mut all, mut after) = (std::mem::take(&mut self.links), self.last);
+        while let Some(next) = all.remove(&after) {
+            self.links.insert(after.replace(next), next);
+        }
     }
 
     /// Records that the document follows this block or restore now.
@@ -65,6 +79,28 @@ impl AuthorityState {
         self.blocks.remembered.links.extend(chain.iter().map(|link| (link.after, link.next)));
     }
 
+    /// Adds stored links, except where the document has followed others since.
+    pub(in crate::state) fn remember_earlier(&mut self, chain: impl Iterator<Item = ChainLink>) {
+        for link in chain {
+            self.blocks.remembered.links.entry(link.after).or_insert(link.next);
+        }
+    }
+
+    /// Lets evaluations follow only remembered links, or others again.
+    pub(in crate::state) fn set_replaying(&mut self, is_replaying: bool) {
+        self.blocks.remembered.is_replaying = is_replaying;
+    }
+
+    /// Returns the block or restore that the document followed last.
+    pub(in crate::state) fn last_followed(&self) -> Option<StatementId> {
+        self.blocks.remembered.last
+    }
+
+    /// Returns true if the document followed links that are not on disk yet.
+    pub(in crate::state) fn has_new_links(&self) -> bool {
+        !self.blocks.remembered.unwritten.is_empty()
+    }
+
     /// Returns the links that were added since the last call.
     pub(in crate::state) fn take_new_links(&mut self) -> Vec<ChainLink> {
         std::mem::take(&mut self.blocks.remembered.unwritten)
@@ -81,6 +117,9 @@ impl Authority<'_> {
     /// Returns the next block or restore to follow, if there is one: what this node followed before, or what the statements
     /// show.
     pub(super) fn next_step(&self) -> Option<ChainStep> {
+        if self.blocks.remembered.is_replaying {
+            return self.remembered_step();
+        }
         let restore = self.next_restore();
         let trusted = |is_trusted: fn(&Self, Index) -> bool| restore.filter(|restore| is_trusted(self, *restore));
         let preferred = trusted(Self::is_preferred).map(ChainStep::Restore);

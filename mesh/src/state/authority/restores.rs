@@ -20,6 +20,7 @@ use keymesh_wire::time::WallTime;
 
 use super::voters::without_root;
 use super::{Authority, AuthorityState, Rule, Viewpoint};
+use crate::archive::record;
 use crate::state::graph::Index;
 use crate::state::tenant::Root;
 
@@ -40,6 +41,8 @@ pub struct Restores {
     /// True if [`Rule::RESTORES_MAY_LACK_DENIALS`] applied to the last restore. A later level changes nothing about it.
     may_lack_denials: bool,
 }
+
+record!(Restores { followed, last, preferred, confirmed, left_behind, admins, may_lack_denials });
 
 impl Restores {
     /// Returns the restore that the document followed last.
@@ -131,11 +134,12 @@ impl Authority<'_> {
     /// Returns a restore that the document did not follow, because it had later blocks, but that enough admins after the last
     /// of them support.
     pub(in crate::state) fn overdue_restore(&self) -> Option<StatementId> {
-        let (last, restores) = (self.blocks.last()?.proposal, &self.blocks.restores);
+        let last = self.blocks.last().filter(|_| !self.blocks.remembered.is_replaying)?.proposal;
+        let restores = &self.blocks.restores;
         let is_done = |index: &Index| restores.followed.contains(index) || self.is_preferred(*index);
         let is_overdue = |index: &Index| {
-            let restore = self.restore(*index);
-            restore.is_some_and(|restore| restore.block != last && self.blocks.has_block(&restore.block))
+            let from = self.restore(*index).map(|restore| restore.block).filter(|block| *block != last);
+            from.and_then(|block| self.graph.get(&block)).is_some_and(|block| self.blocks.has_block(block))
         };
         let new = self.index.restore.values().filter(|equal| !equal.iter().any(is_done));
         let supported = new.filter(|equal| self.have_majority(equal.iter().copied()));
@@ -156,6 +160,15 @@ impl Authority<'_> {
         let follows = |node: &&NodeId| restores.confirmed.get(*node).is_some_and(|all| all.iter().any(is_equal));
         let trusted: Vec<&NodeId> = self.blocks.trusted_holders().collect();
         2 * trusted.iter().copied().filter(follows).count() > trusted.len()
+    }
+
+    /// Returns true if the document follows other restores than most of the nodes that this one trusts.
+    pub(in crate::state) fn follows_other_restores(&self) -> bool {
+        let followed = self.blocks.restores.followed();
+        let is_missed = |equal: &Vec<Index>| {
+            !equal.iter().any(|restore| followed.contains(restore)) && equal.iter().any(|one| self.is_confirmed(*one))
+        };
+        followed.last().is_some_and(|last| !self.is_confirmed(*last)) || self.index.restore.values().any(is_missed)
     }
 
     /// Returns true if a trusted restore continues from this block or a later one.

@@ -4,6 +4,7 @@ use keymesh_wire::body::{Body, Role, Scope};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::time::WallTime;
 
+use crate::archive::record;
 use crate::state::graph::{Graph, Index};
 
 /// The holder, role and scope, by which a revocation names a role.
@@ -21,6 +22,8 @@ pub struct RoleAssignment {
     /// The time at which it ends.
     pub until: Option<WallTime>,
 }
+
+record!(RoleAssignment { index, who, role, scope, until });
 
 impl RoleAssignment {
     /// Returns the roles that a statement grants.

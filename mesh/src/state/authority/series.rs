@@ -6,9 +6,11 @@
 
 use keymesh_wire::body::Body;
 use keymesh_wire::kinds::EndorsementRule;
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use smallvec::SmallVec;
 
 use super::{Authority, Viewpoint};
+use crate::archive::record;
 use crate::state::graph::{Index, PivotalAncestors};
 
 /// A set of pivotal statements, by their columns. Contains the words of 64 bits that are not zero, ordered by place.
@@ -20,6 +22,20 @@ pub(super) struct Series(SmallVec<[(usize, u64); 1]>);
 pub(super) struct History {
     pub(super) given: Series,
     pub(super) taken: Series,
+}
+
+record!(History { given, taken });
+
+impl<C> Encode<C> for Series {
+    fn encode<W: encode::Write>(&self, to: &mut Encoder<W>, context: &mut C) -> Result<(), encode::Error<W::Error>> {
+        self.0[..].encode(to, context)
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Series {
+    fn decode(from: &mut Decoder<'b>, context: &mut C) -> Result<Self, decode::Error> {
+        Ok(Self(SmallVec::from_slice(&Vec::decode(from, context)?)))
+    }
 }
 
 impl Series {

@@ -9,29 +9,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AncestorSet, Entry, Graph, Index};
+use super::{AncestorSet, Entries, Graph, Index};
+use crate::archive::record;
 
 /// The index from which on nothing builds on a statement.
 const NEVER: Index = Index::MAX;
 
 /// The statements that are or were set aside. The value is the index of the first statement that can build on it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Aside(BTreeMap<Index, Index>);
+pub(super) struct Aside {
+    since: BTreeMap<Index, Index>,
+}
+
+record!(Aside { since });
 
 impl Aside {
     /// Returns true if a statement is set aside now.
     pub(super) fn contains(&self, index: Index) -> bool {
-        self.0.get(&index) == Some(&NEVER)
+        self.since.get(&index) == Some(&NEVER)
     }
 
     /// Records that the new statement `by` builds on `parents`.
-    pub(super) fn take_back(&mut self, parents: &[Index], by: Index, entries: &[Entry]) {
-        if self.0.is_empty() {
+    pub(super) fn take_back(&mut self, parents: &[Index], by: Index, entries: &Entries) {
+        if self.since.is_empty() {
             return;
         }
         let mut open = parents.to_vec();
         while let Some(next) = open.pop() {
-            if let Some(since) = self.0.get_mut(&next).filter(|since| **since == NEVER) {
+            if let Some(since) = self.since.get_mut(&next).filter(|since| **since == NEVER) {
                 *since = by;
                 open.extend_from_slice(&entries[next].parents);
             }
@@ -40,12 +45,12 @@ impl Aside {
 
     /// Returns true if `later`, which covers all earlier statements, does not build on `earlier`.
     pub(super) fn is_left_out(&self, earlier: Index, later: Index) -> bool {
-        self.0.get(&earlier).is_some_and(|since| *since > later)
+        self.since.get(&earlier).is_some_and(|since| *since > later)
     }
 
     /// Adds all ancestors of a statement that covers all earlier ones.
     pub(super) fn fill(&self, index: Index, seen: &mut AncestorSet) {
-        let left_out = self.0.range(..index).filter(|(_, since)| **since > index).map(|(earlier, _)| *earlier);
+        let left_out = self.since.range(..index).filter(|(_, since)| **since > index).map(|(earlier, _)| *earlier);
         let left_out: Vec<Index> = left_out.filter(|earlier| !seen.contains(earlier)).collect();
         seen.fill(index);
         left_out.into_iter().for_each(|earlier| seen.remove(earlier));
@@ -75,15 +80,17 @@ impl Graph {
             named.extend(entry.parents.iter().copied());
         }
         let next = self.entries.len();
-        for (index, since) in &mut self.aside.0 {
+        for (index, since) in &mut self.aside.since {
             if *since == NEVER && !aside.contains(index) {
                 *since = next;
             }
         }
         for index in aside {
             // Statements on which it builds can be set aside, too, and it does not omit those.
-            self.entries[index].covers = false;
-            self.aside.0.insert(index, NEVER);
+            if let Some(entry) = self.entries.resident_mut(index) {
+                entry.covers = false;
+            }
+            self.aside.since.insert(index, NEVER);
         }
         self.heads = heads;
     }

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::limits;
 
-use super::{Graph, Index, is_custodian_statement};
+use super::{Entry, Graph, Index, is_custodian_statement};
 
 impl Graph {
     /// Returns the custodians with two statements of which neither builds on the other, for any reason. No decision
@@ -61,18 +61,15 @@ impl Graph {
     fn is_by_another_machine(&self, author: PrincipalId, newest: Index) -> bool {
         let past = self.ancestors(newest);
         let parents: BTreeSet<Index> = self.entries[newest].parents.iter().copied().collect();
-        // True for each parent of the newest statement and everything that builds on one.
-        let mut above = vec![false; newest];
-        for index in 0..newest {
-            above[index] = parents.contains(&index) || self.entries[index].parents.iter().any(|parent| above[*parent]);
-        }
         let is_full = |index: Index| self.entries[index].statement.parents().len() == limits::PARENTS;
-        let is_by_author = |index: &Index| {
-            let statement = &self.entries[*index].statement;
-            statement.author() == author && statement.body().is_some_and(is_custodian_statement)
+        let is_by_author = |entry: &Entry| {
+            entry.statement.author() == author && entry.statement.body().is_some_and(is_custodian_statement)
         };
-        (0..newest).filter(|index| !past.contains(index)).filter(is_by_author).any(|other| {
-            let newest_omits = is_full(newest) && !above[other];
+        let unseen = past.missing(newest).into_iter().filter(|index| self.entries.visit(*index, is_by_author));
+        let unseen: BTreeSet<Index> = unseen.collect();
+        let above = if is_full(newest) { self.descendants_of_any(&parents, &unseen) } else { BTreeSet::new() };
+        unseen.into_iter().any(|other| {
+            let newest_omits = is_full(newest) && !above.contains(&other);
             let other_omits = is_full(other) && !self.entries[other].parents.iter().any(|parent| past.contains(parent));
             !newest_omits && !other_omits
         })

@@ -19,7 +19,7 @@ use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::limits;
 
-use super::{Graph, Index, PivotalAncestors};
+use super::{AncestorSet, Graph, Index, PivotalAncestors};
 
 /// Maximum number of parents for the author's own statements and those that the new one depends on. The rest is for
 /// heads. Otherwise, their number would never decrease.
@@ -67,8 +67,12 @@ impl Graph {
             let apart = apart.into_iter().map(|index| self.entries[index].statement.id());
             return self.heads.iter().copied().chain(apart).collect();
         }
-        let mut choice =
-            Choice { graph: self, chosen: BTreeSet::new(), past: BTreeSet::new(), seen: PivotalAncestors::default() };
+        let mut choice = Choice {
+            graph: self,
+            chosen: BTreeSet::new(),
+            past: AncestorSet::default(),
+            seen: PivotalAncestors::default(),
+        };
         // If the author has no statement yet, name the document's first one instead; see `machines`.
         let own = if own.is_empty() { vec![0] } else { own };
         own.into_iter().take(limits::PARENTS - 1).for_each(|tip| choice.name(tip));
@@ -112,7 +116,7 @@ struct Choice<'g> {
     graph: &'g Graph,
     chosen: BTreeSet<Index>,
     /// The selected parents and all their ancestors.
-    past: BTreeSet<Index>,
+    past: AncestorSet,
     /// The pivotal statements among these.
     seen: PivotalAncestors,
 }
@@ -121,11 +125,8 @@ impl Choice<'_> {
     fn name(&mut self, index: Index) {
         self.chosen.insert(index);
         self.seen.unite(&self.graph.pivotal_up_to(index));
-        let mut open = vec![index];
-        while let Some(next) = open.pop() {
-            if self.past.insert(next) {
-                open.extend(&self.graph.entries[next].parents);
-            }
+        if self.past.insert(index) {
+            self.graph.add_past(index, &mut self.past);
         }
     }
 

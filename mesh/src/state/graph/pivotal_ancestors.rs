@@ -5,6 +5,10 @@
 
 use std::sync::Arc;
 
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+
+use crate::archive::record;
+
 /// A set of pivotal statements. Statements with the same pivotal ancestors share it, because a document has few pivotal
 /// statements and can have millions of others.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -17,6 +21,22 @@ struct Words {
     len: usize,
     /// The words before `len` that lack a column, ordered by place. All others are full.
     partial: Vec<(usize, u64)>,
+}
+
+record!(Words { len, partial });
+
+impl<C> Encode<C> for PivotalAncestors {
+    fn encode<W: encode::Write>(&self, to: &mut Encoder<W>, context: &mut C) -> Result<(), encode::Error<W::Error>> {
+        self.0.encode(to, context)
+    }
+}
+
+impl<'b, C> Decode<'b, C> for PivotalAncestors {
+    fn decode(from: &mut Decoder<'b>, context: &mut C) -> Result<Self, decode::Error> {
+        let mut words = Words::decode(from, context)?;
+        words.partial.shrink_to_fit();
+        Ok(Self(Arc::new(words)))
+    }
 }
 
 impl FromIterator<usize> for PivotalAncestors {

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use keymesh_wire::ids::BlobHash;
 
+use crate::archive::record;
 use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
 
@@ -24,6 +25,8 @@ pub struct EarlierAttributes {
     /// Those that nodes erase.
     pub(super) obsolete: Vec<BlobHash>,
 }
+
+record!(EarlierAttributes { kept, obsolete });
 
 /// Returns the attributes that count among those `set` by these statements, and the earlier ones if there are any.
 pub(super) fn fold_attributes(

@@ -9,7 +9,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, PrincipalId, StatementId};
 use super::TenantState;
 use super::denials::Denial;
 use super::enrolments::Enrolment;
-use super::indexes::{Indexes, put};
+use super::indexes::Indexes;
 use super::keys::Key;
 
 impl TenantState {
@@ -78,14 +78,14 @@ impl TenantState {
     }
 
     /// Replaces the votes on an instance, or removes them if `enrolment` is `None`.
-    pub(super) fn put_enrolment(&mut self, instance: &String, enrolment: Option<Enrolment>) {
+    pub(super) fn put_enrolment(&mut self, instance: &str, enrolment: Option<Enrolment>) {
         let before = match enrolment {
             Some(enrolment) => {
                 let enrolment = Arc::new(enrolment);
                 for claim in &enrolment.claims {
-                    put(&mut self.indexes.agents, &claim.agent, instance, true);
+                    self.indexes.agents.insert((claim.agent, instance.to_owned()));
                 }
-                self.enrolments.insert(instance.clone(), enrolment.clone()).map(|before| (before, Some(enrolment)))
+                self.enrolments.insert(instance.to_owned(), enrolment.clone()).map(|before| (before, Some(enrolment)))
             }
             None => self.enrolments.remove(instance).map(|before| (before, None)),
         };
@@ -94,7 +94,7 @@ impl TenantState {
             after.as_ref().is_some_and(|after| after.claims.iter().any(|claim| claim.agent == *agent))
         };
         for claim in before.claims.iter().filter(|claim| !claimed(&claim.agent)) {
-            put(&mut self.indexes.agents, &claim.agent, instance, false);
+            self.indexes.agents.remove(&(claim.agent, instance.to_owned()));
         }
     }
 
@@ -102,12 +102,12 @@ impl TenantState {
     pub(super) fn put_denial(&mut self, id: StatementId, denial: Option<Denial>) {
         match denial {
             Some(denial) => {
-                put(&mut self.indexes.denials, &denial.subject, &id, true);
+                self.indexes.denials.insert((denial.subject.clone(), id));
                 self.denials.insert(id, Arc::new(denial));
             }
             None => {
                 if let Some(before) = self.denials.remove(&id) {
-                    put(&mut self.indexes.denials, &before.subject, &id, false);
+                    self.indexes.denials.remove(&(before.subject.clone(), id));
                 }
             }
         }

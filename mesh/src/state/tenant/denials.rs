@@ -9,6 +9,7 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::roots::{Root, RootCommittee};
+use crate::archive::record;
 
 /// A denial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -28,9 +29,12 @@ pub struct Denial {
     pub missing: BTreeSet<NodeId>,
 }
 
+// The status depends on the present custodians, so it is computed when the row is read.
+record!(Denial { statement, subject, reason, author, time, witnesses } without { effective, missing });
+
 /// The custodians of one committee who should store a revocation.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct DenialHolders {
+pub(crate) struct DenialHolders {
     current: CommitteeSpec,
     sharings: Vec<CommitteeSpec>,
     /// Custodians whose shares are permanently lost, so that nothing can be opened with them.
@@ -58,21 +62,27 @@ impl Denial {
         roots: &[Vec<DenialHolders>],
     ) -> Option<Self> {
         let Some(Body::Revoke(revocation)) = statement.body() else { return None };
-        // Keys may be sealed to any live root, so the revocation must be effective for each of them. Without a live
-        // root nothing can be opened, so it is effective at once.
-        let needed: Vec<(usize, BTreeSet<NodeId>)> =
-            roots.iter().filter_map(|committees| nearest(committees, &witnesses)).collect();
-        Some(Self {
-            statement: statement.id(),
-            subject: revocation.subject.clone(),
-            reason: revocation.reason.clone(),
-            author: statement.author(),
-            time: statement.time(),
-            witnesses,
-            effective: needed.iter().all(|(needed, _)| *needed == 0),
-            missing: needed.into_iter().flat_map(|(_, missing)| missing).collect(),
-        })
+        let (subject, reason) = (revocation.subject.clone(), revocation.reason.clone());
+        let (author, time, missing) = (statement.author(), statement.time(), BTreeSet::new());
+        let denial =
+            Self { statement: statement.id(), subject, reason, author, time, witnesses, effective: false, missing };
+        Some(denial.held_by(roots))
     }
+
+    /// Returns the revocation with the status that follows from its witnesses and these committees.
+    pub(super) fn held_by(self, roots: &[Vec<DenialHolders>]) -> Self {
+        let (effective, missing) = status(roots, &self.witnesses);
+        Self { effective, missing, ..self }
+    }
+}
+
+/// Returns whether a revocation with these witnesses is effective, and the custodians that are missing.
+pub(super) fn status(roots: &[Vec<DenialHolders>], witnesses: &BTreeSet<NodeId>) -> (bool, BTreeSet<NodeId>) {
+    // Keys may be sealed to any live root, so the revocation must be effective for each of them. Without a live
+    // root nothing can be opened, so it is effective at once.
+    let needed: Vec<(usize, BTreeSet<NodeId>)> =
+        roots.iter().filter_map(|committees| nearest(committees, witnesses)).collect();
+    (needed.iter().all(|(needed, _)| *needed == 0), needed.into_iter().flat_map(|(_, missing)| missing).collect())
 }
 
 /// Returns true if so many custodians of every root hold a denial that every quorum contains an honest one of them.

@@ -25,25 +25,25 @@ use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::{RootCommittee, TenantState, remaining_electors};
+use super::{ByRoot, RootCommittee, TenantState, remaining_electors};
 use crate::state::authority::Authority;
 use crate::state::graph::{AncestorSet, Graph, Index};
 
-/// The votes on one instance.
+/// The votes on one instance. Its fields usually contain the same claim, which they share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Enrolment {
     /// The claims as the first release counted them, only for the state digest.
     #[serde(rename = "claims")]
-    pub(in crate::state) digest_claims: Vec<Claim>,
+    pub(in crate::state) digest_claims: Vec<Arc<Claim>>,
     /// The index of the claim that this count bound, only for the state digest.
     #[serde(rename = "bound")]
     pub(in crate::state) digest_bound: Option<usize>,
     /// Each claim with the custodians of any root who voted for it.
     #[serde(skip)]
-    pub claims: Vec<Claim>,
+    pub claims: Vec<Arc<Claim>>,
     /// For the keys of each live root, the claim that is bound.
     #[serde(skip)]
-    pub holders: BTreeMap<RootId, Claim>,
+    pub holders: ByRoot<Arc<Claim>>,
 }
 
 /// A claim that an agent's key belongs to an instance.
@@ -61,7 +61,7 @@ impl Enrolment {
     /// Returns the bound claim, unless custodians of different roots bound different keys.
     pub fn holder(&self) -> Option<&Claim> {
         let first = self.holders.values().next()?;
-        self.holders.values().all(|claim| claim.agent == first.agent).then_some(first)
+        self.holders.values().all(|claim| claim.agent == first.agent).then_some(&**first)
     }
 
     /// Returns true if the instance is bound to this agent's key for the keys of any root.
@@ -272,14 +272,21 @@ impl Enrolment {
             .enumerate()
             .filter(|(_, root)| root.is_live)
             .filter_map(|(place, root)| Some((root.root, root.holder(place, roots, &ballots, &status_of)?)));
-        let mut enrolment = Self { digest_claims, digest_bound, claims: Vec::new(), holders: holders.collect() };
-        let claims = ballots.into_iter().map(|ballot| {
+        let claims = ballots.iter().map(|ballot| {
             let pending = ballot.votes.values().max().copied().unwrap_or(ballot.facts.pending);
             let facts = InstanceFacts { pending, ..ballot.facts.clone() };
-            Claim { agent: ballot.agent, facts, votes: ballot.votes.into_keys().collect() }
+            Arc::new(Claim { agent: ballot.agent, facts, votes: ballot.votes.keys().copied().collect() })
         });
-        enrolment.claims = claims.collect();
-        Some(enrolment)
+        let claims: Vec<Arc<Claim>> = claims.collect();
+        // The claims are sorted by agent.
+        let shared = |claim: Claim| {
+            let first = claims.get(claims.partition_point(|known| known.agent < claim.agent));
+            first.filter(|known| ***known == claim).cloned().unwrap_or_else(|| Arc::new(claim))
+        };
+        let holders = holders.map(|(root, claim)| (root, shared(claim))).collect();
+        let mut digest_claims: Vec<Arc<Claim>> = digest_claims.into_iter().map(shared).collect();
+        digest_claims.shrink_to_fit();
+        Some(Self { digest_claims, digest_bound, claims, holders })
     }
 }
 
@@ -319,9 +326,9 @@ impl TenantState {
     /// first.
     pub fn binding_status(&self, agent: &PrincipalId, instance: &str, custodian: &NodeId) -> BindingStatus<'_> {
         let Some(enrolment) = self.enrolments.get(instance) else { return BindingStatus::Open { revoked: None } };
-        let mine = || enrolment.claims.iter().filter(|claim| claim.votes.contains(custodian));
+        let mine = || enrolment.claims.iter().map(Arc::as_ref).filter(|claim| claim.votes.contains(custodian));
         let mut revoked = None;
-        for other in enrolment.holders.values().chain(mine()).filter(|claim| claim.agent != *agent) {
+        for other in enrolment.holders.values().map(Arc::as_ref).chain(mine()).filter(|claim| claim.agent != *agent) {
             let Some(since) = self.agent_revoked_at(&other.agent) else { return BindingStatus::Taken(other.agent) };
             revoked = revoked.max(Some(since));
         }
@@ -339,8 +346,7 @@ impl TenantState {
     /// Returns the time of the first revocation of an agent's key, as its author stated it.
     fn agent_revoked_at(&self, agent: &PrincipalId) -> Option<WallTime> {
         let subject = Subject::Agent(*agent);
-        let denials = self.indexes.denials_of(&subject).filter_map(|id| self.denials.get(id));
-        denials.map(|denial| denial.time).min()
+        self.denials_of(&subject).filter_map(|id| self.denial(&id)).map(|denial| denial.time).min()
     }
 
     /// Returns another instance to which the agent's key is bound, or for which `custodian` voted while no key is bound
@@ -348,7 +354,7 @@ impl TenantState {
     pub fn other_instance_of(&self, agent: &PrincipalId, instance: &str, custodian: &NodeId) -> Option<&str> {
         let others = self.enrolments_of(agent).filter(|(name, _)| *name != instance);
         let mut held = others.filter(|(_, enrolment)| {
-            let mine = |claim: &Claim| claim.agent == *agent && claim.votes.contains(custodian);
+            let mine = |claim: &Arc<Claim>| claim.agent == *agent && claim.votes.contains(custodian);
             enrolment.is_held_by(agent) || enrolment.holders.is_empty() && enrolment.claims.iter().any(mine)
         });
         held.next().map(|(name, _)| name)
@@ -357,7 +363,7 @@ impl TenantState {
     /// Returns the claim that binds an agent's key to an instance.
     pub fn claim_of(&self, agent: &PrincipalId) -> Option<&Claim> {
         let mut holders = self.enrolments_of(agent).flat_map(|(_, enrolment)| enrolment.holders.values());
-        holders.find(|claim| claim.agent == *agent)
+        holders.find(|claim| claim.agent == *agent).map(Arc::as_ref)
     }
 
     /// Returns the instances for which an agent's key has votes, by name.

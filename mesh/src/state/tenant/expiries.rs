@@ -32,7 +32,7 @@ impl TenantState {
     ) {
         let counts =
             |index: &Index| authority.is_effective(*index) && !is_lifted(graph, authority, statement_index, *index);
-        let counting = statement_index.expiries_of(&of).iter().copied().filter(counts);
+        let counting = statement_index.expiries_of(&of).into_iter().filter(counts);
         let ends = counting.filter_map(|index| match graph.entries()[index].statement.body() {
             Some(Body::SetExpiry(expiry)) => Some(expiry.until),
             _ => None,

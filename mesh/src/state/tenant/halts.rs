@@ -33,8 +33,8 @@ impl TenantState {
     pub(super) fn fold_halts(&mut self, graph: &Graph, authority: &Authority<'_>, statement_index: &StatementIndex) {
         let mut halts = halts(graph, authority, |scope, place| self.covers(scope, place));
         for halt in halts.values_mut() {
-            let witnesses = statement_index.witnesses_of(&halt.statement).iter();
-            let witnesses = witnesses.filter(|index| authority.is_effective(**index));
+            let witnesses = statement_index.witnesses_of(&halt.statement);
+            let witnesses = witnesses.iter().filter(|index| authority.is_effective(**index));
             halt.witnesses = witnesses.map(|index| graph.entries()[*index].statement.author()).collect();
         }
         self.halts = halts;

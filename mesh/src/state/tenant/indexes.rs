@@ -3,8 +3,7 @@
 //! All indexes are derived from the maps of [`super::TenantState`]. Use the functions in [`super::changes`] to change an
 //! object in the state, because they also update the indexes.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 
 use imbl::{OrdMap, OrdSet};
 use keymesh_wire::body::{GenerationRef, KeyState, Subject};
@@ -39,11 +38,11 @@ pub(super) struct Indexes {
     pub(super) erasures: OrdSet<(WallTime, KeyId)>,
     /// Keys whose state forbids their release.
     withheld: OrdSet<(KeyId, KeyState)>,
-    /// Instances that custodians voted to bind to each agent's key.
-    pub(super) agents: OrdMap<PrincipalId, Arc<BTreeSet<String>>>,
-    pub(super) denials: OrdMap<Subject, Arc<BTreeSet<StatementId>>>,
+    /// Agents' keys, with the instances that custodians voted to bind to them.
+    pub(super) agents: OrdSet<(PrincipalId, String)>,
+    pub(super) denials: OrdSet<(Subject, StatementId)>,
     /// Revocations that were lifted.
-    lifted: OrdMap<Subject, Arc<BTreeSet<StatementId>>>,
+    pub(super) lifted: OrdMap<(Subject, StatementId), ()>,
 }
 
 impl Indexes {
@@ -98,24 +97,27 @@ impl Indexes {
 
     /// Returns the instances that custodians voted to bind to an agent's key.
     pub(super) fn instances_of(&self, agent: &PrincipalId) -> impl Iterator<Item = &String> {
-        self.agents.get(agent).into_iter().flat_map(|instances| instances.iter())
+        let agent = *agent;
+        let from_first = self.agents.range((agent, String::new())..);
+        from_first.take_while(move |(of, _)| *of == agent).map(|(_, instance)| instance)
     }
 
-    /// Returns the revocations of an agent's key or an instance.
+    /// Returns the revocations in memory of an agent's key or an instance.
     pub(super) fn denials_of(&self, subject: &Subject) -> impl Iterator<Item = &StatementId> {
-        self.denials.get(subject).into_iter().flat_map(|denials| denials.iter())
+        self.denials.range(all_of(subject)).map(|(_, id)| id)
     }
 
     /// Returns true if a revocation of an agent's key or an instance was lifted.
     pub(super) fn is_lifted(&self, subject: &Subject) -> bool {
-        self.lifted.contains_key(subject)
+        self.lifted.range(all_of(subject)).next().is_some()
     }
 
     /// Records whether a revocation was lifted.
     pub(super) fn set_lifted(&mut self, id: StatementId, subject: &Subject, is_lifted: bool) {
-        if is_lifted || self.lifted.contains_key(subject) {
-            put(&mut self.lifted, subject, &id, is_lifted);
-        }
+        match is_lifted {
+            true => self.lifted.insert((subject.clone(), id), ()),
+            false => self.lifted.remove(&(subject.clone(), id)),
+        };
     }
 
     pub(super) fn add_header_copy(&mut self, stored: &StoredHeader) {
@@ -203,26 +205,13 @@ fn take_one<K: Ord + Clone>(counts: &mut OrdMap<K, u32>, of: &K) {
     }
 }
 
-fn name_hash(keyring: KeyringId, name: &str) -> NameHash {
+pub(super) fn name_hash(keyring: KeyringId, name: &str) -> NameHash {
     let digest: [u8; 32] = Sha256::new().chain_update(keyring.as_bytes()).chain_update(name).finalize().into();
     let (hash, _) = digest.split_first_chunk().expect("a digest is longer than eight bytes");
     *hash
 }
 
-/// Adds `what` to the set of `key` if `is_there` is true, and otherwise removes it.
-pub(super) fn put<K: Ord + Clone, T: Ord + Clone>(
-    all: &mut OrdMap<K, Arc<BTreeSet<T>>>,
-    key: &K,
-    what: &T,
-    is_there: bool,
-) {
-    let known = Arc::make_mut(all.entry(key.clone()).or_default());
-    if is_there {
-        known.insert(what.clone());
-    } else {
-        known.remove(what);
-    }
-    if known.is_empty() {
-        all.remove(key);
-    }
+/// Returns the range of all revocations of a subject.
+fn all_of(subject: &Subject) -> RangeInclusive<(Subject, StatementId)> {
+    (subject.clone(), StatementId::from_bytes([0; 32]))..=(subject.clone(), StatementId::from_bytes([u8::MAX; 32]))
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::attributes::{EarlierAttributes, fold_attributes};
 use super::serialise::is_default;
+use crate::archive::record;
 use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
 
@@ -53,6 +54,36 @@ pub struct KeyVersion {
     /// newest.
     #[serde(skip_serializing_if = "is_default")]
     pub late: bool,
+}
+
+record!(KeyVersion { wrapped, time, height, author, late });
+
+/// A key as it is in the archive.
+pub(super) struct KeyRow {
+    keyring: KeyringId,
+    names: Vec<String>,
+    versions: Vec<KeyVersion>,
+    state: KeyState,
+    erase_after: Option<WallTime>,
+    attributes: Option<BlobHash>,
+    earlier_attributes: Option<Box<EarlierAttributes>>,
+}
+
+record!(KeyRow { keyring, names, versions, state, erase_after, attributes, earlier_attributes });
+
+impl From<&Key> for KeyRow {
+    fn from(key: &Key) -> Self {
+        let Key { keyring, names, versions, state, erase_after, attributes, earlier_attributes } = key.clone();
+        Self { keyring, names: names.into(), versions, state, erase_after, attributes, earlier_attributes }
+    }
+}
+
+impl From<KeyRow> for Key {
+    fn from(row: KeyRow) -> Self {
+        let KeyRow { keyring, names, mut versions, state, erase_after, attributes, earlier_attributes } = row;
+        versions.shrink_to_fit();
+        Self { keyring, names: names.into(), versions, state, erase_after, attributes, earlier_attributes }
+    }
 }
 
 impl Key {

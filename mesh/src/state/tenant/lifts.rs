@@ -19,15 +19,16 @@ pub(super) fn is_lifted(
     index: Index,
 ) -> bool {
     let statement = &graph.entries()[index].statement;
-    let mut lifts = statement_index.lifts_of(&statement.id()).iter().filter(|lift| authority.is_effective(**lift));
+    // Most statements cannot be lifted, so the index is read only for the others.
+    let lifts = || statement_index.lifts_of(&statement.id()).into_iter().filter(|lift| authority.is_effective(*lift));
     match statement.body() {
-        Some(Body::Revoke(_) | Body::SetExpiry(_)) => lifts.next().is_some(),
-        Some(Body::SetKeyState(change)) if change.state == KeyState::Suspended => lifts.next().is_some(),
+        Some(Body::Revoke(_) | Body::SetExpiry(_)) => lifts().next().is_some(),
+        Some(Body::SetKeyState(change)) if change.state == KeyState::Suspended => lifts().next().is_some(),
         // Nodes erase ciphertexts by their own clocks, but they agree on the time of a block.
         Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
             let erased = erased_after(graph, authority, index);
             let is_in_time = |lift| authority.took_effect(lift).is_some_and(|at| at.plus(CANCEL_BEFORE) <= erased);
-            lifts.any(|lift| is_in_time(*lift))
+            lifts().any(is_in_time)
         }
         _ => false,
     }

@@ -59,12 +59,10 @@ impl SlowRestrictions {
             is_pending(forks.filter_map(|fork| graph.index(&fork.statement)).collect(), 1)
         });
         self.late_denials.retain(|id| {
-            let is_late = graph.index(id).is_some_and(|index| authority.is_late(index));
+            let is_late = tenant.denials.contains_key(id) && graph.index(id).is_some_and(|at| authority.is_late(at));
             let witnesses =
-                statement_index.witnesses_of(id).iter().copied().filter(|index| authority.is_effective(*index));
-            is_late
-                && tenant.denials.contains_key(id)
-                && is_pending(witnesses.collect(), tenant.witnesses_of_late_denials())
+                || statement_index.witnesses_of(id).into_iter().filter(|index| authority.is_effective(*index));
+            is_late && is_pending(witnesses().collect(), tenant.witnesses_of_late_denials())
         });
         pending
     }
@@ -119,7 +117,7 @@ impl TenantState {
             Body::Halt(halt) => Some(halt.scope),
             Body::RevokeClient(gone) => Some(Scope::Keyring(gone.keyring)),
             Body::SetKeyState(change) if change.state != KeyState::Destroyed => {
-                self.keys.get(&change.key).map(|key| Scope::Keyring(key.keyring))
+                self.key(&change.key).map(|key| Scope::Keyring(key.keyring))
             }
             Body::SetExpiry(expiry) => Some(Scope::Keyring(expiry.keyring)),
             // A former admin can sign any number of revocations that do not count.

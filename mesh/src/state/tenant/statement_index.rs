@@ -9,33 +9,53 @@ use keymesh_wire::body::{Body, KeyState, key_id};
 use keymesh_wire::ids::{KeyId, KeyringId, Nonce, PrincipalId, StatementId};
 use keymesh_wire::kinds::Object;
 use keymesh_wire::statement::CheckedStatement;
-use smallvec::SmallVec;
+use minicbor::{Decode, Encode};
+use smallvec::{SmallVec, smallvec};
 
+use crate::archive::{Changes, DocumentArchive, Table};
 use crate::state::graph::{Graph, Index};
 
 /// The positions of statements in the graph.
-type Positions = SmallVec<[Index; 2]>;
+pub(super) type Positions = SmallVec<[Index; 2]>;
+
+/// An object that statements are about. A start folds objects in this order, because later ones depend on earlier ones.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(super) enum ObjectId {
+    #[n(0)]
+    Key(#[n(0)] KeyId),
+    /// A revocation or halt, with the custodians' confirmations that they stored it. They can arrive before it.
+    #[n(1)]
+    Denial(#[n(0)] StatementId),
+    /// The lifts of a statement.
+    #[n(2)]
+    Lifts(#[n(0)] StatementId),
+    #[n(3)]
+    Instance(#[n(0)] String),
+    #[n(4)]
+    Ticket(#[n(0)] Nonce),
+    /// The decisions of approvers about an agent and a key.
+    #[n(5)]
+    Approvals(#[n(0)] Box<(PrincipalId, KeyId)>),
+    /// The forks and resets of an agent's receipts.
+    #[n(6)]
+    History(#[n(0)] PrincipalId),
+    /// The copy of a header, by key and volume.
+    #[n(7)]
+    Header(#[n(0)] Box<(KeyId, PrincipalId)>),
+    /// The end of a keyring or of a single key.
+    #[n(8)]
+    Expiry(#[n(0)] Box<(KeyringId, Option<KeyId>)>),
+    /// Nodes' confirmations that they erased a key, if one of their ancestors destroys it.
+    #[n(9)]
+    Erasures(#[n(0)] KeyId),
+}
 
 /// The statements of a document, by the objects that they are about.
 #[derive(Debug, Clone, Default)]
 pub(super) struct StatementIndex {
-    keys: BTreeMap<KeyId, Positions>,
-    instances: BTreeMap<String, Positions>,
-    tickets: BTreeMap<Nonce, Positions>,
-    /// Custodians' confirmations that they stored a revocation. They can arrive before it.
-    witnesses: BTreeMap<StatementId, Positions>,
-    /// Lifts, by the statement that they undo.
-    lifts: BTreeMap<StatementId, Positions>,
-    /// Decisions of approvers, by agent and key.
-    approvals: BTreeMap<(PrincipalId, KeyId), Positions>,
-    /// Forks and resets of receipt histories, by agent.
-    histories: BTreeMap<PrincipalId, Positions>,
-    /// Changes of the copies of headers, by key and volume.
-    headers: BTreeMap<(KeyId, PrincipalId), Positions>,
-    /// The ends of keyrings and single keys.
-    expiries: BTreeMap<(KeyringId, Option<KeyId>), Positions>,
-    /// Nodes' confirmations that they erased a key, if one of their ancestors destroys it.
-    erasures: BTreeMap<KeyId, Positions>,
+    /// The statements that were added since the last archiving.
+    recent: BTreeMap<ObjectId, Positions>,
+    archive: Option<DocumentArchive>,
 }
 
 /// Objects that statements are about.
@@ -108,92 +128,108 @@ fn destroys(graph: &Graph, index: Index) -> bool {
 }
 
 impl StatementIndex {
+    /// Creates the index of a document whose statements so far are all listed in the archive.
+    pub(super) fn archived(archive: &DocumentArchive) -> Self {
+        Self { recent: BTreeMap::new(), archive: Some(archive.clone()) }
+    }
+
     /// Adds a new statement.
     pub(super) fn add(&mut self, graph: &Graph, index: Index) {
-        match object(&graph.entries()[index].statement) {
-            Some(IndexedObject::Key(key)) => self.keys.entry(key).or_default().push(index),
+        let objects: SmallVec<[ObjectId; 2]> = match object(&graph.entries()[index].statement) {
+            Some(IndexedObject::Key(key)) => smallvec![ObjectId::Key(key)],
             Some(IndexedObject::Vote(instance, ticket)) => {
-                self.instances.entry(instance.to_owned()).or_default().push(index);
-                self.tickets.entry(ticket).or_default().push(index);
+                smallvec![ObjectId::Instance(instance.to_owned()), ObjectId::Ticket(ticket)]
             }
-            Some(IndexedObject::Witnessed(targets)) => {
-                for target in targets {
-                    self.witnesses.entry(*target).or_default().push(index);
-                }
-            }
-            Some(IndexedObject::Lifted(targets)) => {
-                for target in targets {
-                    self.lifts.entry(*target).or_default().push(index);
-                }
-            }
-            Some(IndexedObject::Approved(agent, key)) => self.approvals.entry((agent, key)).or_default().push(index),
-            Some(IndexedObject::History(agent)) => self.histories.entry(agent).or_default().push(index),
-            Some(IndexedObject::Header(key, volume)) => self.headers.entry((key, volume)).or_default().push(index),
-            Some(IndexedObject::Expiry(keyring, key)) => {
-                self.expiries.entry((keyring, key)).or_default().push(index);
-            }
+            Some(IndexedObject::Witnessed(targets)) => targets.iter().copied().map(ObjectId::Denial).collect(),
+            Some(IndexedObject::Lifted(targets)) => targets.iter().copied().map(ObjectId::Lifts).collect(),
+            Some(IndexedObject::Approved(agent, key)) => smallvec![ObjectId::Approvals((agent, key).into())],
+            Some(IndexedObject::History(agent)) => smallvec![ObjectId::History(agent)],
+            Some(IndexedObject::Header(key, volume)) => smallvec![ObjectId::Header((key, volume).into())],
+            Some(IndexedObject::Expiry(keyring, key)) => smallvec![ObjectId::Expiry((keyring, key).into())],
             Some(IndexedObject::Erased(keys)) => {
                 // One statement can name a thousand keys that do not exist, so ignore keys that no ancestor destroys.
-                let known = &self.keys;
-                let is_destroyed = |key: &&KeyId| {
-                    let mut statements = known.get(*key).into_iter().flatten();
-                    statements.any(|earlier| destroys(graph, *earlier) && graph.precedes(*earlier, index))
+                let is_destroyed = |key: &KeyId| {
+                    let statements = self.of_key(key);
+                    statements.iter().any(|earlier| destroys(graph, *earlier) && graph.precedes(*earlier, index))
                 };
-                for key in keys.iter().filter(is_destroyed) {
-                    self.erasures.entry(*key).or_default().push(index);
-                }
+                keys.iter().copied().filter(is_destroyed).map(ObjectId::Erasures).collect()
             }
-            Some(IndexedObject::Revocation(_)) | None => {}
+            Some(IndexedObject::Revocation(_)) | None => SmallVec::new(),
+        };
+        objects.into_iter().for_each(|object| self.recent.entry(object).or_default().push(index));
+    }
+
+    /// Moves the whole index to the archive.
+    pub(super) fn move_to(&mut self, archive: &DocumentArchive, changes: &mut Changes) {
+        for (object, positions) in std::mem::replace(self, Self::archived(archive)).recent {
+            let prefix = Table::Statements.at(&object);
+            positions.iter().for_each(|index| changes.put(prefix.clone().and(index), &()));
         }
     }
 
-    pub(super) fn of_key(&self, key: &KeyId) -> &[Index] {
-        self.keys.get(key).map(|positions| &positions[..]).unwrap_or_default()
+    /// Returns the statements about an object, in order.
+    fn of(&self, object: &ObjectId) -> Positions {
+        let archived = self.archive.iter().flat_map(|archive| archive.keys(Table::Statements.at(object)));
+        archived.chain(self.recent.get(object).into_iter().flatten().copied()).collect()
     }
 
-    pub(super) fn of_instance(&self, instance: &str) -> &[Index] {
-        self.instances.get(instance).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn of_key(&self, key: &KeyId) -> Positions {
+        self.of(&ObjectId::Key(*key))
     }
 
-    pub(super) fn of_ticket(&self, ticket: &Nonce) -> &[Index] {
-        self.tickets.get(ticket).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn of_instance(&self, instance: &str) -> Positions {
+        self.of(&ObjectId::Instance(instance.to_owned()))
     }
 
-    pub(super) fn witnesses_of(&self, revocation: &StatementId) -> &[Index] {
-        self.witnesses.get(revocation).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn of_ticket(&self, ticket: &Nonce) -> Positions {
+        self.of(&ObjectId::Ticket(*ticket))
     }
 
-    pub(super) fn lifts_of(&self, statement: &StatementId) -> &[Index] {
-        self.lifts.get(statement).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn witnesses_of(&self, revocation: &StatementId) -> Positions {
+        self.of(&ObjectId::Denial(*revocation))
     }
 
-    pub(super) fn approvals_of(&self, of: &(PrincipalId, KeyId)) -> &[Index] {
-        self.approvals.get(of).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn lifts_of(&self, statement: &StatementId) -> Positions {
+        self.of(&ObjectId::Lifts(*statement))
     }
 
-    pub(super) fn history_of(&self, agent: &PrincipalId) -> &[Index] {
-        self.histories.get(agent).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn approvals_of(&self, of: &(PrincipalId, KeyId)) -> Positions {
+        self.of(&ObjectId::Approvals((*of).into()))
     }
 
-    pub(super) fn header_of(&self, of: &(KeyId, PrincipalId)) -> &[Index] {
-        self.headers.get(of).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn history_of(&self, agent: &PrincipalId) -> Positions {
+        self.of(&ObjectId::History(*agent))
     }
 
-    pub(super) fn expiries_of(&self, of: &(KeyringId, Option<KeyId>)) -> &[Index] {
-        self.expiries.get(of).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn header_of(&self, of: &(KeyId, PrincipalId)) -> Positions {
+        self.of(&ObjectId::Header((*of).into()))
     }
 
-    pub(super) fn erasures_of(&self, key: &KeyId) -> &[Index] {
-        self.erasures.get(key).map(|positions| &positions[..]).unwrap_or_default()
+    pub(super) fn expiries_of(&self, of: &(KeyringId, Option<KeyId>)) -> Positions {
+        self.of(&ObjectId::Expiry((*of).into()))
     }
 
-    /// Returns all instances with votes.
-    pub(super) fn instances(&self) -> impl Iterator<Item = &String> {
-        self.instances.keys()
+    pub(super) fn erasures_of(&self, key: &KeyId) -> Positions {
+        self.of(&ObjectId::Erasures(*key))
     }
 }
 
 impl AffectedObjects {
+    /// Adds an object.
+    pub(super) fn insert(&mut self, object: ObjectId) {
+        match object {
+            ObjectId::Key(key) => self.keys.insert(key),
+            ObjectId::Denial(id) | ObjectId::Lifts(id) => self.denials.insert(id),
+            ObjectId::Instance(instance) => self.instances.insert(instance),
+            ObjectId::Ticket(ticket) => self.tickets.insert(ticket),
+            ObjectId::Approvals(of) => self.approvals.insert(*of),
+            ObjectId::History(agent) => self.histories.insert(agent),
+            ObjectId::Header(of) => self.headers.insert(*of),
+            ObjectId::Expiry(of) => self.expiries.insert(*of),
+            ObjectId::Erasures(key) => self.erasures.insert(key),
+        };
+    }
+
     /// Adds what a statement is about.
     pub(super) fn add(&mut self, graph: &Graph, statement: &CheckedStatement) {
         match object(statement) {

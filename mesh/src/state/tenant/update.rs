@@ -10,25 +10,25 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use keymesh_wire::body::{Body, EpochRef, Subject, TenantGenesis};
 use keymesh_wire::ids::{MeshId, NodeId, Nonce, StatementId, TenantId};
-use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
 use super::accusations::{ValidAccusation, accusations};
 use super::denials::DenialHolders;
 use super::enrolments::{EnrolmentVoters, RevocationStatus};
-use super::forgotten::Named;
+use super::forgotten::Forgotten;
 use super::indexes::Indexes;
 use super::lifts::is_lifted;
 use super::restrictions::SlowRestrictions;
+use super::retired::Retired;
 use super::statement_index::{AffectedObjects, StatementIndex};
-use super::{Denial, Enrolment, Key, TenantState};
+use super::{Denial, Enrolment, Key, TenantState, TicketUsers};
 use crate::accusation::{AccusationRejected, VerdictCache};
 use crate::mutant::{self, Mutant};
 use crate::state::admins::admins;
 use crate::state::authority::{Authority, EVERY_DOCUMENT, Rule, Viewpoint};
 use crate::state::backups::last_verified;
 use crate::state::epochs::EpochLog;
-use crate::state::graph::{Graph, Index};
+use crate::state::graph::{Entry, Graph, Index};
 use crate::state::proposals::{pending, quarantined};
 use crate::state::restored::Restored;
 
@@ -37,17 +37,28 @@ use crate::state::restored::Restored;
 pub(in crate::state) struct FoldCache {
     /// The number of statements that the state covers.
     known: Index,
-    statement_index: StatementIndex,
+    pub(super) statement_index: StatementIndex,
     accusations: VerdictCache,
     /// Rejected accusations, with the reason.
     rejected_accusations: BTreeMap<StatementId, AccusationRejected>,
     custody: Custody,
     slow: SlowRestrictions,
-    /// Revoked instances that admins named to forget.
-    forgotten: Named,
+    forgotten: Forgotten,
+    /// The objects that the archive lists as live.
+    pub(super) listed: Option<Box<TenantState>>,
 }
 
 impl FoldCache {
+    /// Creates the results for a state that covers this number of statements, with their index.
+    pub(super) fn after(known: Index, statement_index: StatementIndex) -> Self {
+        Self { known, statement_index, ..Self::default() }
+    }
+
+    /// Returns the statements that confirm a revocation, in the order of their arrival.
+    pub(in crate::state) fn witnesses_of(&self, revocation: &StatementId) -> impl DoubleEndedIterator<Item = Index> {
+        self.statement_index.witnesses_of(revocation).into_iter()
+    }
+
     /// Returns the reason why an accusation was rejected.
     pub(in crate::state) fn doubt(&self, id: &StatementId) -> Option<&AccusationRejected> {
         self.rejected_accusations.get(id)
@@ -112,6 +123,7 @@ impl TenantState {
             restored: None,
             indexes: Indexes::default(),
             restrictions: None,
+            retired: Retired::default(),
         }
     }
 
@@ -121,7 +133,7 @@ impl TenantState {
         (rest.keys, rest.enrolments) = (OrdMap::new(), OrdMap::new());
         (rest.tickets, rest.denials, rest.approvals) = (OrdMap::new(), OrdMap::new(), OrdMap::new());
         (rest.histories, rest.expiries, rest.erasures) = (OrdMap::new(), OrdMap::new(), OrdMap::new());
-        rest.header_copies = OrdMap::new();
+        (rest.header_copies, rest.retired) = (OrdMap::new(), Retired::default());
         rest
     }
 
@@ -163,6 +175,18 @@ impl TenantState {
         if has_new_frame || self.halts.values().any(|halt| touched.denials.contains(&halt.statement)) {
             self.fold_halts(graph, authority, &fold_cache.statement_index);
         }
+        self.update_touched(graph, authority, fold_cache, touched, has_new_frame);
+    }
+
+    /// Folds these objects again, and then the restrictions that follow from them.
+    pub(super) fn update_touched(
+        &mut self,
+        graph: &Graph,
+        authority: &Authority<'_>,
+        fold_cache: &mut FoldCache,
+        touched: AffectedObjects,
+        has_new_frame: bool,
+    ) {
         fold_cache.slow.add(&touched);
         self.update_objects(graph, authority, fold_cache, touched, has_new_frame);
         self.fold_restrictions(graph, authority, &fold_cache.statement_index, &mut fold_cache.slow);
@@ -176,9 +200,7 @@ impl TenantState {
         let level = Some(authority.blocks().level()).filter(|level| *level >= EVERY_DOCUMENT);
         if std::mem::replace(&mut self.level, level) != level {
             // The rules of the new level also apply to revocations that did not count so far.
-            let revocations = graph.entries().iter().map(|entry| &entry.statement);
-            let revocations = revocations.filter(|statement| matches!(statement.body(), Some(Body::Revoke(_))));
-            touched.denials.extend(revocations.map(CheckedStatement::id));
+            touched.denials.extend(late_revocations(graph, authority));
         }
         if is_new {
             touched.approvals.extend(self.approvals.keys());
@@ -189,7 +211,7 @@ impl TenantState {
 
     /// Updates which custodians bind instances and store revocations. Adds objects that depend on them to `touched`.
     fn update_custody(
-        &self,
+        &mut self,
         graph: &Graph,
         authority: &Authority<'_>,
         fold_cache: &mut FoldCache,
@@ -200,10 +222,11 @@ impl TenantState {
             denial_holders: self.live_roots().map(|root| DenialHolders::of(root, &self.lost)).collect(),
         };
         if custody.denial_holders != fold_cache.custody.denial_holders {
-            touched.denials.extend(self.denials.keys());
+            touched.denials.extend(self.denials.keys().copied().chain(late_revocations(graph, authority)));
         }
+        self.retired.set_holders(&custody.denial_holders);
         if custody.voters != fold_cache.custody.voters {
-            touched.instances.extend(fold_cache.statement_index.instances().cloned());
+            touched.instances.extend(self.enrolments.keys().cloned());
         }
         fold_cache.custody = custody;
     }
@@ -219,7 +242,8 @@ impl TenantState {
     ) {
         let statement_index = &fold_cache.statement_index;
         for id in touched.keys {
-            let mut statements = in_effect(graph, authority, statement_index.of_key(&id));
+            self.recall_key(id);
+            let mut statements = in_effect(graph, authority, &statement_index.of_key(&id));
             statements.retain(|index| !is_lifted(graph, authority, statement_index, *index));
             let state_of = |tenant: &Self| tenant.keys.get(&id).map(|key| key.state);
             let before = state_of(self);
@@ -232,19 +256,20 @@ impl TenantState {
             }
         }
         for of in touched.approvals {
-            self.put_approvals(graph, authority, of, statement_index.approvals_of(&of));
+            self.put_approvals(graph, authority, of, &statement_index.approvals_of(&of));
         }
         for of in touched.expiries {
             self.put_expiry(graph, authority, statement_index, of);
         }
         for key in touched.erasures {
-            self.put_erasures(graph, authority, key, statement_index.erasures_of(&key));
+            self.recall_key(key);
+            self.put_erasures(graph, authority, key, &statement_index.erasures_of(&key));
         }
         for agent in touched.histories {
-            self.put_history(graph, authority, agent, statement_index.history_of(&agent));
+            self.put_history(graph, authority, agent, &statement_index.history_of(&agent));
         }
         for of in touched.headers {
-            self.put_header_copy(graph, of, &in_effect(graph, authority, statement_index.header_of(&of)));
+            self.put_header_copy(graph, of, &in_effect(graph, authority, &statement_index.header_of(&of)));
         }
         for id in touched.denials {
             self.update_denial(graph, authority, fold_cache, id, &mut touched.instances);
@@ -261,8 +286,9 @@ impl TenantState {
     }
 
     fn update_ticket(&mut self, graph: &Graph, authority: &Authority<'_>, fold_cache: &FoldCache, ticket: Nonce) {
-        let mut users: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
-        for index in in_effect(graph, authority, fold_cache.statement_index.of_ticket(&ticket)) {
+        self.recall_ticket(ticket);
+        let mut users = TicketUsers::new();
+        for index in in_effect(graph, authority, &fold_cache.statement_index.of_ticket(&ticket)) {
             let statement = &graph.entries()[index].statement;
             if let Some(Body::VoteEnrolment(vote)) = statement.body() {
                 users.entry(vote.facts.instance.clone()).or_default().insert(statement.author());
@@ -275,24 +301,25 @@ impl TenantState {
         }
     }
 
-    fn update_enrolment(
-        &mut self,
-        graph: &Graph,
-        authority: &Authority<'_>,
-        fold_cache: &FoldCache,
-        instance: &String,
-    ) {
-        let votes = in_effect(graph, authority, fold_cache.statement_index.of_instance(instance));
+    fn update_enrolment(&mut self, graph: &Graph, authority: &Authority<'_>, fold_cache: &FoldCache, instance: &str) {
+        if self.is_forgotten(graph, authority, &fold_cache.forgotten, instance) {
+            return self.put_enrolment(instance, None);
+        }
+        let votes = in_effect(graph, authority, &fold_cache.statement_index.of_instance(instance));
         let status_of = |agent| {
             let agent = Subject::Agent(agent);
-            match self.indexes.denials_of(&agent).next() {
+            match self.denials_of(&agent).next() {
                 Some(_) => RevocationStatus::Revoked,
                 None if self.indexes.is_lifted(&agent) => RevocationStatus::Lifted,
                 None => RevocationStatus::Good,
             }
         };
         let enrolment = Enrolment::fold(graph, &votes, &fold_cache.custody.voters, status_of);
-        let enrolment = enrolment.filter(|_| !self.is_forgotten(graph, authority, &fold_cache.forgotten, instance));
+        if let Some(enrolment) = &enrolment {
+            // The revocations of enrolled machines are in memory.
+            self.recall_denials_of(&Subject::Instance(instance.to_owned()));
+            enrolment.claims.iter().for_each(|claim| self.recall_denials_of(&Subject::Agent(claim.agent)));
+        }
         self.put_enrolment(instance, enrolment);
     }
 
@@ -306,8 +333,9 @@ impl TenantState {
         instances: &mut BTreeSet<String>,
     ) {
         let Some(index) = graph.index(&id) else { return };
+        self.recall_denial(id);
         let (statement, statement_index) = (&graph.entries()[index].statement, &fold_cache.statement_index);
-        let witnesses = in_effect(graph, authority, statement_index.witnesses_of(&id));
+        let witnesses = in_effect(graph, authority, &statement_index.witnesses_of(&id));
         let witnesses: BTreeSet<NodeId> =
             witnesses.iter().map(|index| graph.entries()[*index].statement.author()).collect();
         // A revocation whose author has lost the right to it counts only if custodians stored it in time.
@@ -367,6 +395,13 @@ impl TenantState {
         self.fold_clients(graph, &valid);
         self.fold_quotas(graph, authority);
     }
+}
+
+/// Returns the revocations whose authors have lost the right to them. Whether they count depends on the custodians and the
+/// level.
+fn late_revocations(graph: &Graph, authority: &Authority<'_>) -> Vec<StatementId> {
+    let id_of = |entry: &Entry| matches!(entry.statement.body(), Some(Body::Revoke(_))).then(|| entry.statement.id());
+    authority.all_late().filter_map(|index| graph.entries().visit(index, id_of)).collect()
 }
 
 /// Returns the statements that are in effect, ordered by id, so that the result depends only on their set (I3).

@@ -108,7 +108,7 @@ impl TenantState {
 
     /// Returns the keyring of a key, or the whole tenant if there is no such key.
     pub fn place_of_key(&self, key: &KeyId) -> Scope {
-        self.keys.get(key).map_or(Scope::Tenant, |key| Scope::Keyring(key.keyring))
+        self.key(key).map_or(Scope::Tenant, |key| Scope::Keyring(key.keyring))
     }
 
     /// Returns the part of the tenant that is visible to a principal with roles in some places but no permission to read
@@ -142,7 +142,7 @@ impl TenantState {
         let mut seen = self.without_objects();
         // There are too many keys to copy. Code that lists them leaves out those whose keyring is missing.
         seen.keys = self.keys.clone();
-        seen.indexes = self.indexes.clone();
+        (seen.indexes, seen.retired) = (self.indexes.clone(), self.retired.only_keys());
         (seen.expiries, seen.erasures) = (self.expiries.clone(), self.erasures.clone());
         seen.namespaces = namespaces.map(|(id, namespace)| (*id, namespace.clone())).collect();
         seen.keyrings = keyrings.map(|(id, keyring)| (*id, keyring.clone())).collect();
@@ -176,7 +176,7 @@ impl TenantState {
 
     /// Returns true if an agent's key, or a machine that it is bound to, was revoked.
     fn is_revoked(&self, agent: &PrincipalId) -> bool {
-        let is_denied = |subject: &Subject| self.indexes.denials_of(subject).next().is_some();
+        let is_denied = |subject: &Subject| self.denials_of(subject).next().is_some();
         let mut machines = self.enrolments_of(agent).filter(|(_, enrolment)| enrolment.is_held_by(agent));
         is_denied(&Subject::Agent(*agent))
             || machines.any(|(instance, _)| is_denied(&Subject::Instance(instance.to_owned())))
@@ -186,7 +186,7 @@ impl TenantState {
     /// more machines the tenant has.
     pub fn with_machines_in(&self, scopes: &BTreeSet<Scope>) -> Self {
         let mut seen = self.clone();
-        let is_inside = |claim: &&Claim| self.is_within(&launcher_scope(&claim.facts), scopes);
+        let is_inside = |claim: &&Arc<Claim>| self.is_within(&launcher_scope(&claim.facts), scopes);
         // A machine may have had a key from another launcher before.
         let without_others = |enrolment: &Enrolment| {
             let claims = enrolment.claims.iter().filter(is_inside).cloned().collect();
@@ -203,7 +203,7 @@ impl TenantState {
             Subject::Agent(agent) => is_claimed(agent),
         });
         let denials: OrdMap<_, _> = denials.map(|(id, denial)| (*id, denial.clone())).collect();
-        seen.denials = denials;
+        (seen.denials, seen.retired) = (denials, self.retired.only_keys());
         seen
     }
 

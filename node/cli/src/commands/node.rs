@@ -491,7 +491,7 @@ fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, CliError> 
     let first = held.document.blocks().first().map(|first| first.proposal);
     let mut changes = ChangeSet::on(held, all, signer);
     let statements = changes.held.document.graph().entries();
-    if let [genesis] = statements
+    if let Some(genesis) = statements.first().filter(|_| statements.len() == 1)
         && genesis.statement.author() == changes.signer.principal()
         && can_begin_at_newest_level(env, changes.doors())
     {

@@ -190,7 +190,7 @@ type Endorsed = (StatementId, Map<String, Value>);
 fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, CliError> {
     let all = &places.read;
     let waiting = all.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
-    let everything = all.iter().flat_map(|place| place.held.document.graph().ids().copied()).collect();
+    let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();
     let is_settled = |id: &StatementId| all.iter().any(|place| is_settled(&place.held.document, id));
     let body = |id: &StatementId| all.iter().find_map(|place| place.held.document.graph().get(id)?.body());
     let find = |text: &String| match names::statement(text, &waiting) {

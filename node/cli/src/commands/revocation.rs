@@ -10,6 +10,7 @@
 pub mod lift;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use clap::Subcommand;
 use keymesh_mesh::state::TenantState;
@@ -331,7 +332,7 @@ fn launched(tenant: &TenantState, launcher: &str) -> Vec<(Subject, InstanceFacts
             false => (Subject::Agent(claim.agent), claim),
         })
     });
-    let is_meant = |(_, claim): &(Subject, &Claim)| {
+    let is_meant = |(_, claim): &(Subject, &Arc<Claim>)| {
         claim.facts.launched_by == launcher && tenant.denial_of(&claim.agent, &claim.facts.instance).is_none()
     };
     claims.filter(is_meant).map(|(subject, claim)| (subject, claim.facts.clone())).collect()

@@ -221,7 +221,7 @@ impl<'e> Reader<'e> {
                 Ok(statements) => {
                     let folded = fold(document, &statements, &self.nodes())
                         .map_err(|what| false_document(door.address, document, &what))?;
-                    let returned = BTreeMap::from([(door.address, folded.graph().ids().copied().collect())]);
+                    let returned = BTreeMap::from([(door.address, folded.graph().ids().collect())]);
                     return Ok(FetchedDocument {
                         document: folded,
                         doors: vec![door.clone()],

@@ -77,6 +77,9 @@ pub enum DiskError {
         /// The failure that stopped it.
         what: String,
     },
+    /// A read or write of the archive failed, so the node has deleted it.
+    #[error("{path}: {what}; check the device and start the node again: it computes this file again from its store", path = path.display())]
+    Archive { path: PathBuf, what: String },
     /// An invalid slot name.
     #[error("`{name}` is not a slot name; use 1 to 100 of a-z, 0-9, `_` and `-`")]
     SlotName {

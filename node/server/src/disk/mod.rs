@@ -5,6 +5,7 @@
 //! DIR/store.redb       statements and the node's own state                 [`redb_store`], used through [`store::Store`]
 //! DIR/store.commits    the last acknowledged commit of the store
 //! DIR/store.damaged-N  a store that could not be opened, kept              [`salvage`]
+//! DIR/archive.redb     the past of tenants, computed from the store        [`archive`]
 //! DIR/mesh.copy        the mesh's members, for a node that lost its store  [`mesh_copy`]
 //! DIR/addresses.copy   the nodes' current addresses                        [`mesh_copy`]
 //! DIR/slots/           shares, sealed, rewritable, erasable                [`slots`]
@@ -25,6 +26,7 @@
 //! block, so the runtime calls them from threads that may wait. The guarantees assume a device that keeps what it has
 //! reported as synced.
 
+pub mod archive;
 pub mod audit_log;
 pub mod blobs;
 pub mod cells;
@@ -48,6 +50,7 @@ mod store_file;
 
 use std::path::{Path, PathBuf};
 
+pub use archive::DiskArchive;
 pub use audit_log::AuditLog;
 pub use blobs::Blobs;
 pub use ciphertexts::{Ciphertexts, OpenedCiphertexts};
@@ -93,6 +96,11 @@ impl DataDir {
 
     fn options(mesh: MeshId, level: u32) -> redb_store::StoreOptions<'static> {
         redb_store::StoreOptions { mesh, level, migrations: redb_store::MIGRATIONS }
+    }
+
+    /// Opens the archive. Starts a new one if it is missing or damaged.
+    pub fn archive(&self) -> Result<DiskArchive, DiskError> {
+        DiskArchive::open(&self.path)
     }
 
     /// Returns the damaged stores that were replaced.

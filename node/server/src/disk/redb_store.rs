@@ -16,12 +16,13 @@
 //! [`super::lock::DirLock`] keeps a second process away with a clear message; redb's own lock is the last resort.
 
 use std::fs::{File, OpenOptions};
+use std::ops::Bound;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, RwLock};
 
-use keymesh_wire::ids::MeshId;
+use keymesh_wire::ids::{DocumentId, MeshId, StatementId};
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
     WriteTransaction,
@@ -32,7 +33,7 @@ use super::error::{DiskError, is_disk_full};
 use super::files;
 use super::pinned::Pinned;
 use super::presence::Present;
-use super::store::{Batch, Family, Record, Store, Verified, statement_of_key};
+use super::store::{Batch, Family, Record, Store, Verified, statement_key, statement_of_key};
 use super::store_file::StoreFile;
 
 type Table = TableDefinition<'static, &'static [u8], &'static [u8]>;
@@ -176,6 +177,23 @@ impl RedbStore {
     /// Returns how far the store was behind its last acknowledged commit when it was opened.
     pub fn rolled_back(&self) -> Option<RolledBack> {
         self.rolled_back
+    }
+
+    /// Returns the documents and ids of up to `limit` statements in a range. Does not read the statements.
+    pub fn statement_ids(
+        &self,
+        range: [Bound<(DocumentId, StatementId)>; 2],
+        limit: usize,
+    ) -> Result<Vec<(DocumentId, StatementId)>, DiskError> {
+        let keys = range.map(|bound| bound.map(|(document, id)| statement_key(document, id)));
+        let [from, to] = keys.each_ref().map(|bound| bound.as_ref().map(|key| &key[..]));
+        let ids = || -> Result<Vec<_>, redb::Error> {
+            let table = self.begin_read()?.open_table(table(Family::Statements))?;
+            let records = table.range::<&[u8]>((from, to))?.take(limit);
+            let ids = records.map(|record| record.map(|(key, _)| statement_of_key(key.value())));
+            Ok(ids.filter_map(Result::transpose).collect::<Result<_, _>>()?)
+        };
+        ids().map_err(|error| failure(&self.path, "listing statements", error))
     }
 
     /// Creates a new store on an empty backend and closes it.
@@ -476,7 +494,7 @@ pub(super) fn create(dir: &Path, options: &StoreOptions<'_>) -> Result<PathBuf, 
     Ok(unfinished)
 }
 
-fn open_file(path: &Path, create: bool) -> Result<File, DiskError> {
+pub(super) fn open_file(path: &Path, create: bool) -> Result<File, DiskError> {
     OpenOptions::new()
         .read(true)
         .write(true)
@@ -488,7 +506,7 @@ fn open_file(path: &Path, create: bool) -> Result<File, DiskError> {
 
 /// Opens a database. redb returns an error for a damaged file, but test builds include its debug assertions, and a
 /// panic on bytes from a disk must not end the node without naming the file.
-fn open_database(path: &Path, backend: impl StorageBackend) -> Result<Database, DiskError> {
+pub(super) fn open_database(path: &Path, backend: impl StorageBackend) -> Result<Database, DiskError> {
     let opened = catch_unwind(AssertUnwindSafe(|| {
         Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).create_with_backend(backend)
     }));
@@ -502,7 +520,7 @@ fn open_database(path: &Path, backend: impl StorageBackend) -> Result<Database, 
     }
 }
 
-fn store_file(path: &Path, file: File) -> Result<StoreFile, DiskError> {
+pub(super) fn store_file(path: &Path, file: File) -> Result<StoreFile, DiskError> {
     StoreFile::new(file).map_err(|error| failure(path, "opening the store", error))
 }
 
@@ -541,7 +559,7 @@ fn checksum(family: &str, key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     *check
 }
 
-fn with_checksum(family: &str, key: &[u8], value: &[u8]) -> Vec<u8> {
+pub(super) fn with_checksum(family: &str, key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut stored = Vec::with_capacity(CHECKSUM_BYTES + value.len());
     stored.extend_from_slice(&checksum(family, key, value));
     stored.extend_from_slice(value);
@@ -553,7 +571,12 @@ pub(super) fn intact_value<'a>(family: Family, key: &[u8], stored: &'a [u8]) -> 
     verified_value(Path::new(""), family.name(), key, stored).ok()
 }
 
-fn verified_value<'a>(path: &Path, family: &str, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], DiskError> {
+pub(super) fn verified_value<'a>(
+    path: &Path,
+    family: &str,
+    key: &[u8],
+    stored: &'a [u8],
+) -> Result<&'a [u8], DiskError> {
     match stored.split_first_chunk::<CHECKSUM_BYTES>() {
         Some((found, value)) if *found == checksum(family, key, value) => Ok(value),
         Some(_) => Err(damaged_record(path, family, key, "its checksum does not match")),

@@ -9,8 +9,8 @@ use keymesh_wire::ids::StatementId;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
-/// Number of a document's newest statements that are searched for changes.
-const MAX_SEARCHED: usize = 200_000;
+/// Number of a document's newest statements that are searched for changes of single keys and machines. Most are on disk.
+const MAX_SEARCHED: usize = 2_000;
 /// Maximum number of changes in a response.
 const MAX_CHANGES: usize = 5;
 
@@ -34,7 +34,10 @@ impl Change {
 /// Returns the latest changes that took effect, the newest first. Leaves out the routine of nodes and agents.
 pub fn latest(document: &Document, names: &Names) -> Vec<Change> {
     let Some(tenant) = document.tenant() else { return Vec::new() };
-    let newest = document.graph().entries().iter().rev().take(MAX_SEARCHED).map(|entry| &entry.statement);
+    let graph = document.graph();
+    let first = graph.len().saturating_sub(MAX_SEARCHED);
+    let earlier = &graph.frame()[..graph.frame().partition_point(|index| *index < first)];
+    let newest = earlier.iter().copied().chain(first..graph.len()).rev().map(|index| &graph.entries()[index].statement);
     let changes = newest.filter(|statement| !tenant.nodes.contains_key(&statement.author())).filter_map(|statement| {
         let body = statement.body().filter(|body| !matches!(body, Body::Endorse(_) | Body::Withdraw(_)))?;
         let change = document.is_in_effect(&statement.id()).then(|| Change::of(document, statement, names))?;

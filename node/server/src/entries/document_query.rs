@@ -38,7 +38,7 @@ pub enum DocumentQuery {
 }
 
 /// Number of a document's newest statements that are searched for decisions of approvers.
-const MAX_SEARCHED: usize = 20_000;
+const MAX_SEARCHED: usize = 5_000;
 /// Maximum number of the latest decisions in a response.
 pub(super) const MAX_DECISIONS: usize = 200;
 /// Maximum number of older decisions that are still in effect.
@@ -94,8 +94,10 @@ pub(super) fn decisions(document: &Document) -> Vec<DecisionEntry> {
 
 fn latest_decisions(document: &Document) -> Vec<DecisionEntry> {
     let mut found: Vec<DecisionEntry> = Vec::new();
-    for entry in document.graph().entries().iter().rev().take(MAX_SEARCHED) {
-        if let Some(mut decision) = decision(&entry.statement).filter(|one| !document.is_invalid(&one.statement)) {
+    let entries = document.graph().entries();
+    for index in (0..entries.len()).rev().take(MAX_SEARCHED) {
+        let found_here = entries.visit(index, |entry| decision(&entry.statement));
+        if let Some(mut decision) = found_here.filter(|one| !document.is_invalid(&one.statement)) {
             let of = |one: &DecisionEntry| (one.approver, one.agent, one.key);
             decision.replaced = found.iter().any(|later| of(later) == of(&decision));
             found.push(decision);

@@ -71,15 +71,15 @@ pub fn is_spelt_like(id: &str, text: &str) -> bool {
 
 /// Converts an instance of the state to its entry.
 pub fn entry(state: &TenantState, id: &str, enrolment: &Enrolment) -> InstanceEntry {
-    let claim = |claim: &Claim| {
-        let holds = |holder: &Claim| holder.agent == claim.agent && is_same_instance(&holder.facts, &claim.facts);
+    let claim = |claim: &Arc<Claim>| {
+        let holds = |holder: &Arc<Claim>| holder.agent == claim.agent && is_same_instance(&holder.facts, &claim.facts);
         let roots = state.live_roots().filter(|root| enrolment.holders.get(&root.id).is_some_and(holds));
         ClaimEntry {
             agent: claim.agent,
             facts: claim.facts.clone(),
             votes: claim.votes.clone(),
             roots: roots.map(|root| root.id).collect(),
-            denial: state.denial_of(&claim.agent, id).map(standing),
+            denial: state.denial_of(&claim.agent, id).as_deref().map(standing),
             forks: state.histories.get(&claim.agent).map(|history| history.forks.clone()).unwrap_or_default(),
         }
     };

@@ -53,7 +53,7 @@ pub fn page_with(
             .keyring
             .ok_or_else(|| WireError::new(Code::Malformed, "names belong to a keyring; pass `keyring`, too"))?;
         let named = named(state, keyring, name).into_iter().filter(after);
-        let named = named.filter_map(|id| Some((id, Some(entry(&id, state.keys.get(&id)?)))));
+        let named = named.filter_map(|id| Some((id, Some(entry(&id, &*state.key(&id)?)))));
         return Ok(super::page(limit, named, bytes));
     }
     let (first, last) = match &query.id {
@@ -65,12 +65,12 @@ pub fn page_with(
         Some(after) if after >= first => Bound::Excluded(after),
         _ => Bound::Included(first),
     };
-    let keys = state.keys.range((start, Bound::Included(last)));
+    let keys = state.keys_from(start).take_while(|(id, _)| *id <= last);
     // A caller that sees only some namespaces sees only the keys in their keyrings.
     let is_asked = |key: &Key| {
         query.keyring.map_or_else(|| state.keyrings.contains_key(&key.keyring), |keyring| key.keyring == keyring)
     };
-    Ok(super::page(limit, keys.map(|(id, key)| (*id, is_asked(key).then(|| entry(id, key)))), bytes))
+    Ok(super::page(limit, keys.map(|(id, key)| (id, is_asked(&key).then(|| entry(&id, &key)))), bytes))
 }
 
 /// Returns an entry for gateways: with attributes, and without the changes whose ciphertexts this node lacks. These may
@@ -121,7 +121,7 @@ fn entry(state: &TenantState, id: &KeyId, key: &Key) -> KeyEntry {
         state: key.state,
         erase_after: key.erase_after,
         expires: state.expiries.get(&(key.keyring, Some(*id))).copied(),
-        erased_by: state.erasures.get(id).map(|erased| (**erased).clone()).unwrap_or_default(),
+        erased_by: state.erased_by(id),
         versions: key.versions.iter().map(version).collect(),
         attributes: None,
         missing_versions: 0,
@@ -176,6 +176,9 @@ pub fn usage_of(state: &TenantState, part: &TenantState) -> Usage {
             Some(newest) => *sealed.entry(newest.wrapped.sealed_to(key.keyring)).or_default() += 1,
             None => {}
         }
+    }
+    for (keyring, erased) in state.retired_keys().iter().filter(|(keyring, _)| part.keyrings.contains_key(*keyring)) {
+        keyrings.entry(*keyring).or_default().0 += erased;
     }
     let sealed = |sealed: BTreeMap<GenerationRef, usize>| {
         sealed.into_iter().map(|(generation, keys)| SealedCount { generation, keys }).collect()

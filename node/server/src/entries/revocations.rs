@@ -1,11 +1,10 @@
 //! Pages of revocations.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use keymesh_mesh::state::tenant::{Denial, RootCommittee};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, CommitteeSpec, Subject};
+use keymesh_wire::body::{CommitteeSpec, Subject};
 use keymesh_wire::entries::{Page, RevocationEntry, RevocationQuery};
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{NodeId, StatementId};
@@ -24,7 +23,7 @@ const ENTRY_BYTES: usize = 900;
 pub fn page(state: &TenantState, query: &RevocationQuery) -> Result<Page<RevocationEntry, StatementId>, WireError> {
     let limit = limit(query.limit)?;
     let start = query.after.map_or(Bound::Unbounded, Bound::Excluded);
-    let denials = state.denials.range((start, Bound::Unbounded)).map(|(id, denial)| (*id, Some(entry(state, denial))));
+    let denials = state.denials_from(start).map(|denial| (denial.statement, Some(entry(state, &denial))));
     Ok(super::page(limit, denials, |entry| ENTRY_BYTES + entry.reason.len()))
 }
 
@@ -48,23 +47,9 @@ fn entry(state: &TenantState, denial: &Denial) -> RevocationEntry {
 /// Returns the time at which enough custodians had confirmed a denial, by their own signed times. `None` if it is not
 /// effective. Without a live root, a denial is effective from its own time.
 pub fn effective_since(document: &Document, id: &StatementId) -> Option<WallTime> {
-    let (graph, tenant) = (document.graph(), document.tenant()?);
-    let denial = tenant.denials.get(id).filter(|denial| denial.effective)?;
-    let mut missing: BTreeSet<NodeId> = denial.witnesses.iter().copied().collect();
-    let mut confirmed: BTreeMap<NodeId, WallTime> = BTreeMap::new();
-    // A custodian confirms a denial after it has received it, and usually soon after.
-    for entry in &graph.entries()[graph.index(id)?..] {
-        if missing.is_empty() {
-            break;
-        }
-        let statement = &entry.statement;
-        if let Some(Body::Witness(targets)) = statement.body()
-            && targets.contains(id)
-            && missing.remove(&statement.author())
-        {
-            confirmed.insert(statement.author(), statement.time());
-        }
-    }
+    let tenant = document.tenant()?;
+    let denial = tenant.denial(id).filter(|denial| denial.effective)?;
+    let confirmed = document.witnessed_at(id);
     // Follow the same rule as the fold: each live root needs one committee that has the denial, in all its epochs whose
     // shares may still be in use. Lost custodians can open nothing, so they count as if they had it.
     let in_sharing = |spec: &CommitteeSpec| {

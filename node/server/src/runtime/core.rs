@@ -14,6 +14,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_client::system::randomness;
+use keymesh_mesh::archive::Archive;
+use keymesh_mesh::cold_store::ColdStore;
 use keymesh_mesh::custody::message::AuditHead;
 use keymesh_mesh::replica::{Channel, Effect, Input, Replica, Step, Write};
 use keymesh_mesh::state::Document;
@@ -25,11 +27,12 @@ use keymesh_wire::{codec, membership};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::open::{FIRST_BLOCK, put_link};
+use super::open::FIRST_BLOCK;
 use super::{dispatch, priority};
 use crate::clock;
+use crate::disk::cold_store::put_link;
 use crate::disk::error::DiskError;
-use crate::disk::{Batch, Ciphertexts, DiskColdStore, MeshCopy, RedbStore, Slots, Store};
+use crate::disk::{Batch, Ciphertexts, DiskArchive, DiskColdStore, MeshCopy, RedbStore, Slots, Store};
 use crate::node::crash::Side;
 use crate::node::{Command, Node};
 
@@ -64,6 +67,8 @@ fn until_beat(stepped: WallTime, now: WallTime) -> Duration {
 pub struct Disk {
     /// Statements.
     pub store: Arc<RedbStore>,
+    /// What the core computed from them, and does not keep in memory.
+    pub archive: Arc<DiskArchive>,
     /// Shares.
     pub slots: Slots,
     /// Ciphertexts.
@@ -74,8 +79,9 @@ pub struct Disk {
 
 impl Disk {
     /// Returns the storage from which the core reads while it runs.
-    pub fn cold_store(&self) -> Arc<DiskColdStore> {
-        Arc::new(DiskColdStore { store: self.store.clone(), ciphertexts: self.ciphertexts.clone() })
+    pub fn cold_store(&self) -> (Arc<dyn ColdStore>, Arc<dyn Archive>) {
+        let (store, ciphertexts, archive) = (self.store.clone(), self.ciphertexts.clone(), self.archive.clone());
+        (Arc::new(DiskColdStore { store, ciphertexts, archive }), self.archive.clone())
     }
 }
 
@@ -94,8 +100,12 @@ impl Core {
     /// Carries out `first`, the step that restored the replica, and then executes commands until it is stopped.
     ///
     /// # Errors
-    /// [`DiskError`] if a batch could not be written.
-    pub fn run(mut self, first: Step) -> Result<(), DiskError> {
+    /// [`DiskError`] if a batch could not be written, or the archive failed.
+    pub fn run(self, first: Step) -> Result<(), DiskError> {
+        self.disk.archive.clone().guard(|| self.execute(first))?
+    }
+
+    fn execute(mut self, first: Step) -> Result<(), DiskError> {
         if let Err(error) = priority::lower_priority() {
             tracing::warn!(%error, "cannot lower the priority of the core: releases may wait while many statements \
                                     arrive");
@@ -103,6 +113,7 @@ impl Core {
         self.finish(first, Vec::new())?;
         let mut stepped = clock::wall();
         loop {
+            self.disk.archive.check()?;
             let mut hurries = !self.replica.is_batching();
             let now = clock::now();
             let wait = self.replica.next_wake().map_or(LONGEST_WAIT, |at| Duration::from_millis(at.since(now.boot).0));

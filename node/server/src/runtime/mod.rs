@@ -230,8 +230,8 @@ impl Running {
         };
         log_addresses(&config);
         let cold_store = disk.cold_store();
-        let (mut replica, first) =
-            Replica::restore_from(replica_config, stored, cold_store, clock::now(), &mut randomness())?;
+        let restore = || Replica::restore_from(replica_config, stored, cold_store, clock::now(), &mut randomness());
+        let (mut replica, first) = disk.archive.guard(restore)??;
         replica.set_limits(config.tenant_limits);
         let descriptors = Descriptors::of_this_process();
         limit_connections(&mut config, &descriptors);

@@ -45,9 +45,10 @@ impl NewData {
     /// # Errors
     /// [`DiskError`].
     pub fn add_document(&self, document: &Document) -> Result<(), DiskError> {
-        for entries in document.graph().entries().chunks(BATCH_STATEMENTS) {
+        let entries = document.graph().entries();
+        for first in (0..entries.len()).step_by(BATCH_STATEMENTS) {
             let mut batch = Batch::new();
-            for entry in entries {
+            for entry in entries.iter().skip(first).take(BATCH_STATEMENTS) {
                 batch.put_statement(document.id(), entry.statement.id(), entry.statement.bytes());
             }
             self.store.commit(&batch)?;
@@ -92,7 +93,7 @@ impl NewData {
     /// [`DiskError`].
     pub fn read_back(dir: &Path, mesh: MeshId) -> Result<usize, DiskError> {
         let data = DataDir::take(dir)?;
-        Ok(open_store(mesh, &data, &mut Vec::new())?.statements.len())
+        Ok(open_store(mesh, &data, &mut Vec::new())?.statements)
     }
 
     fn write_ciphertexts(&mut self) -> Result<(), DiskError> {

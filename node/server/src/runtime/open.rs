@@ -12,7 +12,6 @@ use keymesh_advisor::conditions::lacks_a_share;
 use keymesh_client::system::random_bytes;
 use keymesh_mesh::custody::memory::CustodianMemory;
 use keymesh_mesh::replica::Stored;
-use keymesh_mesh::state::authority::ChainLink;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{DocumentId, MeshId, RequestId, StatementId};
@@ -31,7 +30,6 @@ use crate::clock;
 use crate::config::Config;
 use crate::disk::audit_log::{Options, Records, log_id};
 use crate::disk::error::DiskError;
-use crate::disk::store::{statement_key, statement_of_key};
 use crate::disk::{Batch, DataDir, Family, OpenedCiphertexts, RedbStore, Slots, Store, record_copies};
 use crate::forward::{self, Forwarding};
 use crate::node::addresses::Addresses;
@@ -83,8 +81,6 @@ const LEVEL_SINCE: &str = "level-since";
 pub(super) const FIRST_BLOCK: &str = "first-block";
 /// Key of the store's record that the data comes from a backup.
 pub(super) const RESTORED: &str = "restored";
-/// Prefix of the keys of the store's records of the blocks and restores that documents followed.
-const CHAIN: &str = "chain/";
 
 /// Opens everything that `config` names.
 ///
@@ -105,14 +101,13 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let whole_run = |what| Warning::lasting(what, |_| true);
     let mut warnings: Vec<Warning> = config.warnings().into_iter().map(whole_run).collect();
     let mut stored = Stored::default();
-    let Loaded { store, statements, knows_mesh } = open_store(config.mesh, &data, &mut warnings)?;
-    stored.statements = statements;
+    let Loaded { store, mut statements, knows_mesh } = open_store(config.mesh, &data, &mut warnings)?;
     warnings.extend(kept_stores(&data)?);
     if !knows_mesh {
         import_genesis(&config, &data, &store)?;
         recover_mesh(config.mesh, &data, &store)?;
-        stored.statements.clear();
-        store.for_each(Family::Statements, &[], &mut |record| stored.statements.push(record.value))?;
+        statements = 0;
+        store.for_each(Family::Statements, &[], &mut |_| statements += 1)?;
     }
     let OpenedCiphertexts { ciphertexts, warnings: unreadable } = data.ciphertexts()?;
     warnings.extend(unreadable.into_iter().map(Warning::from));
@@ -121,12 +116,11 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let level_since = if has_run_earlier_versions { level_since(&store)? } else { WallTime(0) };
     let is_restored = store.meta(RESTORED)?.is_some();
     stored.first_block = first_block(&store)?;
-    store.for_each(Family::Meta, CHAIN.as_bytes(), &mut |record| stored.chain.extend(read_link(&record.value)))?;
     let slots = key.open_shares(&data)?;
     read_shares(&slots, &mut stored, &mut warnings)?;
 
     let metrics = Arc::new(Metrics::default());
-    metrics.statements.store(stored.statements.len() as u64, std::sync::atomic::Ordering::Relaxed);
+    metrics.statements.store(statements as u64, std::sync::atomic::Ordering::Relaxed);
     let custodian = Custodian::new(config.clock_max_difference);
     let id = log_id(&config.mesh, &identity.principal());
     let log = data.audit_log(&Options { queue: config.limits.request_queue, ..Options::new(id) })?;
@@ -154,7 +148,8 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let config = Config { advertise, ..config };
     let reached_at = config.reachable.then_some(config.advertise);
     let addresses = Addresses::open(data.addresses(), identity.clone(), config.mesh, reached_at);
-    let disk = Disk { store: Arc::new(store), slots, ciphertexts: Arc::new(ciphertexts), mesh: data.mesh_copy() };
+    let (store, archive) = (Arc::new(store), Arc::new(data.archive()?));
+    let disk = Disk { store, archive, slots, ciphertexts: Arc::new(ciphertexts), mesh: data.mesh_copy() };
     Ok(Opened {
         config,
         identity,
@@ -178,21 +173,6 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
 fn first_block(store: &RedbStore) -> Result<Option<StatementId>, DiskError> {
     let stored = store.meta(FIRST_BLOCK)?;
     Ok(stored.and_then(|bytes| Some(StatementId::from_bytes(bytes.try_into().ok()?))))
-}
-
-/// Adds the record of a block or restore that a document followed. There is one for each block or restore before it.
-pub(super) fn put_link(batch: &mut Batch, document: DocumentId, link: &ChainLink) {
-    let before = link.after.map_or_else(|| "first".to_owned(), |after| after.to_string());
-    let mut value = statement_key(document, link.next).to_vec();
-    value.extend(link.after.iter().flat_map(|after| after.as_bytes()));
-    batch.put_meta(&format!("{CHAIN}{document}/{before}"), value);
-}
-
-fn read_link(value: &[u8]) -> Option<(DocumentId, ChainLink)> {
-    let (key, after) = value.split_at_checked(64)?;
-    let (document, next) = statement_of_key(key)?;
-    let after = if after.is_empty() { None } else { Some(StatementId::from_bytes(after.try_into().ok()?)) };
-    Some((document, ChainLink { after, next }))
 }
 
 /// Returns the time at which this node first ran a version of the present level, and records it.
@@ -293,25 +273,4 @@ fn recall(dir: &Path, id: [u8; 32], memory: &CustodianMemory) -> Result<(), Disk
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_of_a_followed_block_is_read_back() {
-        let document = DocumentId::from_bytes([1; 32]);
-        let [block, next] = [2, 3].map(|byte| StatementId::from_bytes([byte; 32]));
-        let mut batch = Batch::new();
-        let links = [ChainLink { after: None, next: block }, ChainLink { after: Some(block), next }];
-        links.iter().for_each(|link| put_link(&mut batch, document, link));
-        let [first, second] = batch.changes() else { panic!("two records") };
-        assert_ne!(first.key, second.key);
-        for (change, link) in [first, second].into_iter().zip(links) {
-            assert!(change.key.starts_with(CHAIN.as_bytes()));
-            assert_eq!(read_link(change.value.as_deref().expect("a value")), Some((document, link)));
-        }
-        assert_eq!(read_link(&[0; 70]), None);
-    }
 }

@@ -28,26 +28,26 @@ const STORE_LEVEL: u32 = 1;
 /// Time for which operators see the warning that the store was older.
 const ROLLBACK_WARNING_TIME: Millis = Millis::seconds(24 * 3600);
 
-/// A store with its contents.
+/// A store that was verified.
 pub struct Loaded {
     pub store: RedbStore,
-    /// All statements in it.
-    pub statements: Vec<Vec<u8>>,
+    /// The number of statements in it.
+    pub statements: usize,
     /// True if they include statements of the mesh's own document.
     pub knows_mesh: bool,
 }
 
-/// Opens the store and reads all statements. Adds warnings for the operator to `warnings`.
+/// Opens the store and verifies all statements. Adds warnings for the operator to `warnings`.
 ///
 /// # Errors
 /// [`DiskError`] if the store belongs to another mesh or a newer program, or cannot be read.
 pub fn open_store(mesh: MeshId, data: &DataDir, warnings: &mut Vec<Warning>) -> Result<Loaded, DiskError> {
     let own = DocumentId::from(mesh);
-    let (mut statements, mut knows_mesh) = (Vec::new(), false);
-    let opened = data.store_reading(mesh, STORE_LEVEL, &mut |family, key, value| {
+    let (mut statements, mut knows_mesh) = (0, false);
+    let opened = data.store_reading(mesh, STORE_LEVEL, &mut |family, key, _| {
         if family == Family::Statements {
             knows_mesh |= key.starts_with(own.as_bytes());
-            statements.push(value.to_vec());
+            statements += 1;
         }
     });
     let store = match opened {
@@ -71,11 +71,10 @@ pub fn open_store(mesh: MeshId, data: &DataDir, warnings: &mut Vec<Warning>) -> 
         }
         Err(error) => return Err(error),
     };
-    statements.clear();
-    knows_mesh = false;
+    (statements, knows_mesh) = (0, false);
     store.for_each(Family::Statements, &[], &mut |record| {
         knows_mesh |= record.key.starts_with(own.as_bytes());
-        statements.push(record.value);
+        statements += 1;
     })?;
     Ok(Loaded { store, statements, knows_mesh })
 }

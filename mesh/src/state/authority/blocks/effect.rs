@@ -27,10 +27,8 @@ impl Blocks {
 
     /// Returns true if a signature is recent enough for a pending change.
     fn is_fresh(&self, signature: Index) -> bool {
-        let signed =
-            usize::try_from(self.since(signature)).ok().and_then(|block| self.chain.get(block.checked_sub(1)?));
-        let (Some(signed), Some(last)) = (signed, self.last()) else { return true };
-        last.time.0.saturating_sub(signed.time.0) <= FRESH.0
+        let (Some(signed), Some(last)) = (self.time_of(signature), self.last()) else { return true };
+        last.time.0.saturating_sub(signed.0) <= FRESH.0
     }
 }
 
@@ -126,8 +124,7 @@ impl Authority<'_> {
 
     /// Returns the time of the block in which a proposal took effect.
     pub fn took_effect(&self, index: Index) -> Option<WallTime> {
-        let block = usize::try_from(*self.blocks.effect.get(&index)?).ok()?;
-        self.blocks.chain.get(block.checked_sub(1)?).map(|block| block.time)
+        self.blocks.chain.block(*self.blocks.effect.get(&index)?).map(|block| block.time)
     }
 
     /// Returns the time at which the custodians confirmed a proposal. They did not confirm what was in effect before

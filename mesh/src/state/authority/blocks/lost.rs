@@ -65,12 +65,7 @@ impl Authority<'_> {
     /// settled, the time of the previous one decides, because the voters may have needed the signature to agree on this
     /// one.
     pub(super) fn is_recent(&self, signature: Index) -> bool {
-        let chain = &self.blocks.chain;
-        let blocks = match self.blocks.settling {
-            Some(number) => usize::try_from(number).unwrap_or(usize::MAX).saturating_sub(1).min(chain.len()),
-            None => chain.len(),
-        };
-        let now = chain[..blocks].last().map_or(WallTime(0), |block| block.time);
+        let now = self.blocks.time_before(self.blocks.settling.unwrap_or(super::OPEN));
         !self.has(Rule::REPLACING_SIGNATURES_END) || now < self.signed_at(signature).plus(RECENT)
     }
 

@@ -8,6 +8,7 @@ use keymesh_wire::ids::{NodeId, StatementId};
 
 use super::Blocks;
 use crate::agreement::{Agreement, Ballot, Committee, Proposal};
+use crate::archive::record;
 use crate::mutant::{self, Mutant};
 use crate::state::authority::{Authority, Rule, Viewpoint};
 use crate::state::graph::Index;
@@ -21,6 +22,9 @@ pub(super) struct Votes {
     /// The first block that each node states to have.
     pub(super) holds: BTreeMap<NodeId, StatementId>,
 }
+
+record!(Votes { proposals, prepares, commits, holds });
+record!(Proposal<StatementId> { value, prepared });
 
 impl Votes {
     pub(super) fn record(&mut self, id: StatementId, author: NodeId, act: &BlockMessage) {

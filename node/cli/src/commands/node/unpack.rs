@@ -14,7 +14,7 @@ use crate::text::Render;
 use crate::text::output::{Output, count, list_words, path_text};
 use crate::text::view::{Detail, View};
 use keymesh_server::config::Config;
-use keymesh_server::disk::{DataDir, OpenedCiphertexts};
+use keymesh_server::disk::{DataDir, Family, OpenedCiphertexts, Store};
 use keymesh_server::node_key;
 use keymesh_server::runtime::recover::open_store;
 
@@ -23,7 +23,10 @@ use keymesh_server::runtime::recover::open_store;
 pub fn run(config: &Path, passphrase: &PassphraseArgs) -> Result<Output, CliError> {
     let config = Config::load(config)?;
     let data = DataDir::take(&config.data_dir)?;
-    let beyond = with_final_rights(open_store(config.mesh, &data, &mut Vec::new())?.statements);
+    let mut statements = Vec::new();
+    let store = open_store(config.mesh, &data, &mut Vec::new())?.store;
+    store.for_each(Family::Statements, &[], &mut |record| statements.push(record.value))?;
+    let beyond = with_final_rights(statements);
     let OpenedCiphertexts { ciphertexts, warnings } = data.ciphertexts()?;
     let unpacked = ciphertexts.unpack()?;
     let key_decrypted = node_key::unprotect(&config.key_file, passphrase.read()?.as_ref(), &data)?;

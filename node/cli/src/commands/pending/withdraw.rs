@@ -29,7 +29,7 @@ pub fn run(env: &Env, text: &str) -> Result<Output, CliError> {
     let places = Places::read(env)?;
     let waiting =
         places.read.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
-    let everything = || places.read.iter().flat_map(|place| place.document().graph().ids().copied()).collect();
+    let everything = || places.read.iter().flat_map(|place| place.document().graph().ids()).collect();
     let id = match names::statement(text, &waiting) {
         Err(CliError { kind: ErrorKind::NotFound, .. }) => names::statement(text, &everything())?,
         found => found?,

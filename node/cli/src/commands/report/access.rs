@@ -6,8 +6,9 @@ use std::sync::Arc;
 use keymesh_advisor::history::{History, have_same_rules};
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
 use keymesh_mesh::cold_store::Ciphertexts;
+use keymesh_mesh::state::tenant::ByRoot;
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_mesh::view::TenantView;
+use keymesh_mesh::view::{BoundAgent, TenantView};
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::{Millis, WallTime};
@@ -184,8 +185,8 @@ impl Search<'_> {
             let unused = ApprovalLogs::new(view.tenant().nodes.keys().copied(), []);
             match &before {
                 Some(before) if have_same_rules(before.tenant(), view.tenant(), self.keys) => {
-                    let is_known = |agent: &PrincipalId, bound| {
-                        before.agents.get(agent).is_some_and(|known| Arc::ptr_eq(known, bound))
+                    let is_known = |agent: &PrincipalId, bound: &ByRoot<BoundAgent>| {
+                        before.agents.get(agent).is_some_and(|known| known == bound)
                     };
                     let new = view.agents.iter().filter(|(agent, bound)| !is_known(agent, bound));
                     self.evaluate(&view, new.map(|(agent, _)| agent), time, &unused)?;
