@@ -483,6 +483,4 @@ fn name(document: &Document, author: &PrincipalId) -> String {
 }
 
 #[cfg(test)]
-mod flood_tests;
-#[cfg(test)]
 mod tests;

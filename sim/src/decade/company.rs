@@ -158,7 +158,7 @@ impl Company {
         self.nodes.push_back(new);
         let epoch_of = |tenant: &TenantState| tenant.live_root().map_or(0, |root| root.committees[0].epoch);
         let epoch = self.document(at).tenant().map_or(0, epoch_of);
-        let sharing = EpochRef { root: self.root, committee: 0, epoch };
+        let sharing = EpochRef { root: self.root, committee: 0, epoch: epoch + 1 };
         self.change(vec![Body::ReshareRoot(Reshare { sharing, spec: self.committee(), recovery: None })])?;
         self.wait_for("a new epoch", |tenant| epoch_of(tenant) > epoch)?;
         let new = self.nodes[self.nodes.len() - 1].node;

@@ -1,5 +1,7 @@
 //! Floods of statements by those who have a right, had one, or never had one.
 
+mod floods;
+
 use keymesh_snapshots::assert_snapshot;
 use keymesh_wire::api::Submitted;
 use keymesh_wire::body::{BlockMessage, BlockStatement, Role, Scope};

@@ -12,9 +12,9 @@ use minicbor::bytes::ByteVec;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 
-use super::limits::Users;
-use super::totals::Used;
-use super::*;
+use super::super::limits::Users;
+use super::super::totals::Used;
+use super::super::*;
 use crate::custody::test_mesh::{NOW, TestMesh};
 use crate::gossip::Message;
 use crate::replica::{Input, Replica, ReplyTo};
