@@ -4,13 +4,14 @@
 //! [recovery passphrases](crate::recovery): the last letter of each group is a check letter, so [`HolderSecret::parse`]
 //! reports the group of a typing error.
 //!
-//! Everything else is derived from the secret: the key to which backups are sealed, and the seed of the keys to which
+//! Everything else is derived from the secret: the keys to which backups are sealed, and the seed of the keys to which
 //! custodians deal shares of a root. Their public halves are in the holder's [`HolderCard`], which is not secret.
 
 use std::fmt;
 
 use data_encoding::HEXLOWER;
 use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::hybrid::{HybridPublic, HybridSecret};
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use rand_core::CryptoRng;
@@ -108,6 +109,11 @@ impl HolderSecret {
         SealingSecret::from_secret(self.0.derive(b"keymesh holder sealing v1"))
     }
 
+    /// Returns the hybrid key, which replaces [`Self::sealing`] wherever the holder's card has it.
+    pub fn hybrid(&self) -> HybridSecret {
+        HybridSecret::from_secret(self.0.derive(b"keymesh holder hybrid v1"))
+    }
+
     /// Returns the seed of the keys to which custodians deal shares (`keymesh_custody::epochs::holder`).
     pub fn share_seed(&self) -> SecretBytes {
         SecretBytes::copy_of(self.0.derive(b"keymesh holder shares v1").expose_secret())
@@ -135,13 +141,16 @@ pub struct HolderCard {
     /// The keys to which custodians deal shares, with their proofs, encoded by the custody crate.
     #[serde(with = "keymesh_wire::codec::base64")]
     pub shares: Vec<u8>,
+    /// The X-Wing key. Cards of older versions have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hybrid: Option<HybridPublic>,
 }
 
 impl HolderCard {
     /// Returns a text by which two people can compare cards, for example by telephone: eight groups of four digits.
     pub fn fingerprint(&self) -> String {
-        let hash =
-            Sha256::new().chain_update(&self.name).chain_update(self.sealing).chain_update(&self.shares).finalize();
+        let hash = Sha256::new().chain_update(&self.name).chain_update(self.sealing).chain_update(&self.shares);
+        let hash = hash.chain_update(self.hybrid.as_ref().map_or(&[][..], HybridPublic::as_bytes)).finalize();
         let groups: Vec<String> = hash[..16].chunks(2).map(|pair| HEXLOWER.encode(pair)).collect();
         groups.join(" ")
     }
@@ -236,12 +245,13 @@ mod tests {
 
     #[test]
     fn the_fingerprint_covers_the_whole_card() {
-        let card = HolderCard { name: "ann".into(), sealing: [1; 32], shares: vec![1, 2, 3] };
+        let card = HolderCard { name: "ann".into(), sealing: [1; 32], shares: vec![1, 2, 3], hybrid: None };
         assert_eq!(card.fingerprint().split(' ').map(str::len).collect::<Vec<_>>(), [4; 8]);
         for other in [
             HolderCard { name: "bob".into(), ..card.clone() },
             HolderCard { sealing: [2; 32], ..card.clone() },
             HolderCard { shares: vec![1, 2, 4], ..card.clone() },
+            HolderCard { hybrid: Some(secret(1).hybrid().public().clone()), ..card.clone() },
         ] {
             assert_ne!(other.fingerprint(), card.fingerprint());
         }
@@ -250,7 +260,8 @@ mod tests {
     #[test]
     fn a_card_with_an_invalid_sealing_key_is_rejected() {
         let sealing = *secret(1).sealing().public().as_bytes();
-        let card = HolderCard { name: "ann".into(), sealing, shares: vec![1, 2, 3] };
+        let hybrid = Some(secret(1).hybrid().public().clone());
+        let card = HolderCard { name: "ann".into(), sealing, shares: vec![1, 2, 3], hybrid };
         let json = serde_json::to_string(&card).expect("JSON");
         assert_eq!(serde_json::from_str::<HolderCard>(&json).expect("a card"), card);
         let hex = HEXLOWER.encode(&sealing);

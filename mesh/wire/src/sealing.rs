@@ -22,6 +22,7 @@ use rand_core::CryptoRng;
 
 use crate::secret::{Secret32, SecretBytes, wipe_stack_after};
 
+pub mod hybrid;
 mod kem;
 mod known;
 
@@ -56,6 +57,9 @@ pub enum SealError {
     /// The session has used all its sequence numbers.
     #[error("the sealing session has reached its limit of messages")]
     Exhausted,
+    /// The bytes are not a valid hybrid public key.
+    #[error("not an X-Wing public key of {} bytes in canonical form", hybrid::PUBLIC)]
+    HybridKey,
 }
 
 /// An X25519 public key to seal to. It is checked once to be canonical and not of small order, so that sealing cannot

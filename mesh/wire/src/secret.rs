@@ -206,17 +206,26 @@ impl ZeroizeOnDrop for SecretBytes {}
 /// Runs `work` and then wipes the 8 KiB of stack below the caller, where cryptographic crates leave blocks of
 /// plaintext.
 pub fn wipe_stack_after<T>(work: impl FnOnce() -> T) -> T {
+    wipe_words_after::<1024, T>(work)
+}
+
+/// Like [`wipe_stack_after`], but wipes 128 KiB, because ML-KEM expands its keys on the stack.
+pub fn wipe_deep_stack_after<T>(work: impl FnOnce() -> T) -> T {
+    wipe_words_after::<{ 16 * 1024 }, T>(work)
+}
+
+fn wipe_words_after<const WORDS: usize, T>(work: impl FnOnce() -> T) -> T {
     #[inline(never)]
     fn apart<T>(work: impl FnOnce() -> T) -> T {
         work()
     }
     #[inline(never)]
-    fn wipe() {
+    fn wipe<const WORDS: usize>() {
         // `black_box` forces the compiler to write the zeros.
-        std::hint::black_box(&mut [0_u64; 1024]);
+        std::hint::black_box(&mut [0_u64; WORDS]);
     }
     let done = apart(work);
-    wipe();
+    wipe::<WORDS>();
     done
 }
 

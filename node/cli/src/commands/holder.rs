@@ -121,7 +121,8 @@ fn print(secret: &HolderSecret) -> io::Result<()> {
 /// Returns the public half of a holder's key.
 fn card_of(name: String, secret: &HolderSecret) -> HolderCard {
     let sealing = *secret.sealing().public().as_bytes();
-    HolderCard { name, sealing, shares: public_keys::<Ristretto>(secret.share_seed().expose_secret()) }
+    let hybrid = Some(secret.hybrid().public().clone());
+    HolderCard { name, sealing, hybrid, shares: public_keys::<Ristretto>(secret.share_seed().expose_secret()) }
 }
 
 fn show(path: &Path, holder: Option<&Path>, check: bool) -> Result<Output, CliError> {

@@ -136,7 +136,8 @@ mod tests {
         let card = |name: &str| {
             let secret = HolderSecret::generate(&mut randomness());
             let shares = public_keys::<Ristretto>(secret.share_seed().expose_secret());
-            let card = HolderCard { name: name.into(), sealing: *secret.sealing().public().as_bytes(), shares };
+            let card =
+                HolderCard { name: name.into(), sealing: *secret.sealing().public().as_bytes(), shares, hybrid: None };
             let path = folder.path().join(format!("{name}.holder"));
             write(&path, &card, false).expect("written");
             path
