@@ -33,11 +33,11 @@ use keymesh_wire::body::CustodianAccusation;
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::hash;
-use keymesh_wire::ids::{BlobHash, KeyId, MeshId, NodeId, RequestId, TenantId, VersionId};
+use keymesh_wire::ids::{BlobHash, KeyId, MeshId, NodeId, TenantId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::limits;
 use keymesh_wire::request::{QuorumRequest, Receipt};
-use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
@@ -199,7 +199,7 @@ pub struct QuorumKey {
 pub struct BlindReleaseRequest {
     mesh: MeshId,
     signed: Verified<QuorumRequest>,
-    recipient: SealingSecret,
+    recipient: OneTimeKeys,
 }
 
 /// A key to request.
@@ -220,18 +220,16 @@ impl BlindReleaseRequest {
     /// Signs a request with a new one-time key and a new id, issued at `now`. Nodes accept it for
     /// [`limits::REQUEST_LIFE_MS`].
     pub fn new(wanted: &KeyRequest, identity: &Identity, now: WallTime, rng: &mut impl CryptoRng) -> Self {
-        let recipient = SealingSecret::random(rng);
-        let mut request = [0; 16];
-        rng.fill_bytes(&mut request);
+        let recipient = OneTimeKeys::hybrid(rng);
         let request = QuorumRequest {
-            suite: Suite::V1,
+            suite: recipient.suite(),
             tenant: wanted.tenant,
-            request: RequestId::from_bytes(request),
+            request: recipient.request(),
             agent: identity.principal(),
             issued: now,
             key: wanted.key,
             version: wanted.version,
-            recipient: *recipient.public().as_bytes(),
+            recipient: recipient.recipient(),
             receipt: wanted.receipt.clone(),
         };
         Self { mesh: wanted.mesh, signed: Verified::sign(request, identity), recipient }
@@ -255,7 +253,7 @@ impl BlindReleaseRequest {
     /// [`ClientError`].
     pub fn send_without(&self, client: &mut Client, without: &[NodeId]) -> Result<QuorumReleased, ClientError> {
         let (request, without) = (self.signed.bytes().to_vec(), without.to_vec());
-        client.post_json("/v1/quorum-release", &QuorumRelease { request, without })
+        client.post_to_custodians("/v1/quorum-release", &QuorumRelease { request, without }, &self.recipient)
     }
 
     /// Queries one node and opens its response. A node returns as soon as it has enough partials. If some of them are

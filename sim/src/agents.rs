@@ -24,6 +24,7 @@ use keymesh_wire::ids::{
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::request::{EnrolmentRequest, QuorumRequest, Receipt};
 use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
@@ -134,7 +135,7 @@ pub struct BlindRelease {
     pub(crate) tenant: TenantId,
     pub(crate) key: KeyId,
     pub(crate) request: RequestId,
-    recipient: SealingSecret,
+    pub(crate) recipient: OneTimeKeys,
     /// The request that a node forwards.
     pub signed: Verified<QuorumRequest>,
 }
@@ -200,18 +201,18 @@ impl Agent {
         at: u64,
         rng: &mut impl CryptoRng,
     ) -> BlindRelease {
-        let recipient = SealingSecret::random(rng);
-        let request = request_id(rng);
+        let recipient = OneTimeKeys::hybrid(rng);
+        let request = recipient.request();
         let signed = Verified::sign(
             QuorumRequest {
-                suite: Suite::V1,
+                suite: recipient.suite(),
                 tenant,
                 request,
                 agent: self.id(),
                 issued: WallTime(EPOCH + at),
                 key,
                 version: None,
-                recipient: *recipient.public().as_bytes(),
+                recipient: recipient.recipient(),
                 receipt,
             },
             &self.identity,
@@ -362,12 +363,11 @@ impl World {
     pub fn ask(&mut self, node: usize, question: &BlindRelease) -> Handle {
         self.plant_question(question);
         let custodians = self.guardians(node, question.tenant, &question.key);
-        let message = CustodyMessage::QuorumAsk(question.signed.bytes().to_vec());
-        self.forward(node, question.request, &custodians, &message)
+        self.forward(node, question.request, &custodians, &question.message())
     }
 
     pub(crate) fn plant_question(&mut self, question: &BlindRelease) {
-        self.plant_as("a one-time secret", question.recipient.expose_secret().expose_secret());
+        question.recipient.danger_secrets().for_each(|secret| self.plant_as("a one-time secret", secret));
     }
 
     fn facts(&self, node: usize, question: &BlindRelease) -> Option<ReleaseFacts> {
@@ -427,6 +427,11 @@ impl World {
 }
 
 impl BlindRelease {
+    /// Returns the message that forwards the request with its hybrid key.
+    pub(crate) fn message(&self) -> CustodyMessage {
+        CustodyMessage::QuorumAsk(self.signed.bytes().to_vec(), self.recipient.hybrid_key().cloned())
+    }
+
     /// Opens a node's answer. Also returns the agent's findings about the custodians.
     pub fn open(&self, mesh: MeshId, answer: &QuorumReleased) -> (Result<Vec<u8>, String>, Found) {
         let mut found = Found::default();
@@ -486,12 +491,17 @@ fn combined(
         tenant: question.tenant,
         request: question.request,
         subject: facts.hash,
-        recipient: *question.recipient.public().as_bytes(),
+        recipient: question.recipient.recipient(),
         root: facts.root,
     };
     let mut parts: BTreeMap<(NodeId, u8, u32), SignedPartial> = BTreeMap::new();
     for (custodian, part) in all {
-        match target.part(&request, recipient.unwrap_or(&question.recipient), &part.from_custodian(custodian)) {
+        let answer = part.from_custodian(custodian);
+        let opened = match recipient {
+            Some(other) => target.part(&request, other, &answer),
+            None => target.part(&request, &question.recipient, &answer),
+        };
+        match opened {
             Ok(Part::Partial(partial)) if parts.len() < most => {
                 parts.insert((custodian, part.committee, part.epoch), partial);
             }

@@ -427,9 +427,9 @@ impl ByzantineNode {
                 self.alter(&mut envelope);
                 Some(CustodyMessage::EnrolAsk(envelope))
             }
-            CustodyMessage::QuorumAsk(mut envelope) if self.does(Attack::AltersRequests) => {
+            CustodyMessage::QuorumAsk(mut envelope, key) if self.does(Attack::AltersRequests) => {
                 self.alter(&mut envelope);
-                Some(CustodyMessage::QuorumAsk(envelope))
+                Some(CustodyMessage::QuorumAsk(envelope, key))
             }
             // Names statements that do not exist, so that a restarted custodian waits for them.
             CustodyMessage::Tips(tenant, nonce, _) if self.does(Attack::AltersRequests) => {
@@ -437,15 +437,15 @@ impl ByzantineNode {
                 Some(CustodyMessage::Tips(tenant, nonce, vec![invented]))
             }
             CustodyMessage::Hello(_)
-            | CustodyMessage::LeaseAsk(_)
+            | CustodyMessage::LeaseAsk(..)
             | CustodyMessage::EnrolAsk(_)
-            | CustodyMessage::QuorumAsk(_)
+            | CustodyMessage::QuorumAsk(..)
             | CustodyMessage::TipsAsk(..)
             | CustodyMessage::ReceiptSeen(_)
             | CustodyMessage::Tips(..)
             | CustodyMessage::Copies(_)
             | CustodyMessage::Kept(_)
-            | CustodyMessage::GatewayAsk(_)
+            | CustodyMessage::GatewayAsk(..)
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::CountAsk(_) => Some(message),
             CustodyMessage::Repair(envelopes) => self.alter_repair(around, envelopes).map(CustodyMessage::Repair),

@@ -9,16 +9,18 @@ use std::time::Duration;
 
 use keymesh_mesh::custody::collect::{Intake, Next, OpeningCollector, PartialCollector, VoteCollector, intake};
 use keymesh_mesh::custody::message::{Answer, CustodyMessage, Verdict};
-use keymesh_mesh::custody::request::CustodyRequest;
+use keymesh_mesh::custody::request::{CustodyRequest, key_to_forward};
 use keymesh_mesh::release::{CountedApprovals, RequestHistory};
 use keymesh_mesh::replica::Channel;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::{Enrolled, QuorumReleased};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{NodeId, RequestId};
+use keymesh_wire::ids::{NodeId, RequestId, TenantId};
 use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::EnrolmentRequest;
+use keymesh_wire::sealing::hybrid::HybridPublic;
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::time::{BootTime, Millis};
 
 use crate::agents::BlindRelease;
@@ -117,12 +119,20 @@ impl World {
     /// Lets an agent request a key of a quorum keyring from a node. The agent excludes the custodians `without`.
     pub fn request_blind_release(&mut self, node: usize, question: &BlindRelease, without: &[NodeId]) -> Handle {
         self.plant_question(question);
-        self.request_partials(node, CustodyRequest::Quorum(question.signed.clone()), without)
+        let key = self.key_to_forward(node, question.tenant, &question.recipient);
+        self.request_partials(node, CustodyRequest::Quorum(question.signed.clone(), key), without)
     }
 
     /// Lets a gateway use a key for one of its clients through a node. The gateway excludes the custodians `without`.
     pub fn use_for_client(&mut self, node: usize, question: &ClientRequest, without: &[NodeId]) -> Handle {
-        self.request_partials(node, CustodyRequest::Gateway(question.signed.clone()), without)
+        let key = self.key_to_forward(node, question.signed.tenant, &question.recipient);
+        self.request_partials(node, CustodyRequest::Gateway(question.signed.clone(), key), without)
+    }
+
+    fn key_to_forward(&self, node: usize, tenant: TenantId, keys: &OneTimeKeys) -> Option<HybridPublic> {
+        let key =
+            key_to_forward(self.tenant(node, tenant)?, (keys.suite(), keys.request()), keys.hybrid_key().cloned());
+        key.expect("the request's own key")
     }
 
     fn request_partials(&mut self, node: usize, request: CustodyRequest, without: &[NodeId]) -> Handle {
@@ -146,9 +156,13 @@ impl World {
         without: &[NodeId],
     ) {
         let (tenant, message) = match &request {
-            CustodyRequest::Quorum(asked) => (asked.tenant, CustodyMessage::QuorumAsk(asked.bytes().to_vec())),
-            CustodyRequest::Gateway(asked) => (asked.tenant, CustodyMessage::GatewayAsk(asked.bytes().to_vec())),
-            CustodyRequest::Lease(_)
+            CustodyRequest::Quorum(asked, key) => {
+                (asked.tenant, CustodyMessage::QuorumAsk(asked.bytes().to_vec(), key.clone()))
+            }
+            CustodyRequest::Gateway(asked, key) => {
+                (asked.tenant, CustodyMessage::GatewayAsk(asked.bytes().to_vec(), key.clone()))
+            }
+            CustodyRequest::Lease(..)
             | CustodyRequest::Seeds(_)
             | CustodyRequest::Count(_)
             | CustodyRequest::Enrolment(_) => return,
@@ -168,14 +182,14 @@ impl World {
             Some(Duration::from_millis(self.network.round_trip(node, place)))
         };
         let (collector, receipt) = match &request {
-            CustodyRequest::Gateway(asked) => {
+            CustodyRequest::Gateway(asked, _) => {
                 (PartialCollector::for_gateway(&view, asked, record.version, without, round_trip), None)
             }
-            CustodyRequest::Quorum(asked) => (
+            CustodyRequest::Quorum(asked, _) => (
                 PartialCollector::start(&view, asked, record.version, without, round_trip),
                 VerifiedReceipt::of(asked).map(Box::new),
             ),
-            CustodyRequest::Lease(_)
+            CustodyRequest::Lease(..)
             | CustodyRequest::Seeds(_)
             | CustodyRequest::Count(_)
             | CustodyRequest::Enrolment(_) => return,

@@ -147,13 +147,13 @@ impl World {
     /// Processes a message on the custody channel.
     pub(crate) fn custody(&mut self, node: usize, from: NodeId, message: CustodyMessage) {
         match message {
-            CustodyMessage::LeaseAsk(_)
-            | CustodyMessage::QuorumAsk(_)
-            | CustodyMessage::GatewayAsk(_)
+            CustodyMessage::LeaseAsk(..)
+            | CustodyMessage::QuorumAsk(..)
+            | CustodyMessage::GatewayAsk(..)
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::CountAsk(_)
             | CustodyMessage::EnrolAsk(_) => {
-                let is_of_node = matches!(message, CustodyMessage::LeaseAsk(_) | CustodyMessage::SeedAsk(_));
+                let is_of_node = matches!(message, CustodyMessage::LeaseAsk(..) | CustodyMessage::SeedAsk(_));
                 match CustodyRequest::open(&from, &message) {
                     Some(request) => self.serve(node, from, request),
                     None if is_of_node && !self.index_of(&from).is_some_and(|from| self.is_byzantine(from)) => {
@@ -222,12 +222,14 @@ impl World {
         let running = self.nodes[node].running.as_ref()?;
         let (memory, view) = (&running.memory, running.view.as_ref()?);
         match request {
-            CustodyRequest::Lease(request) => Some(Decided::lease(memory, view, request, now)),
-            CustodyRequest::Gateway(request) => Some(Decided::gateway(memory, view, request, remembered, now)),
+            CustodyRequest::Lease(request, hybrid) => Some(Decided::lease(memory, view, request, hybrid.as_ref(), now)),
+            CustodyRequest::Gateway(request, hybrid) => {
+                Some(Decided::gateway(memory, view, request, hybrid.as_ref(), remembered, now))
+            }
             CustodyRequest::Seeds(request) => Some(Decided::seeds(memory, view, request, now)),
-            CustodyRequest::Quorum(request) => {
+            CustodyRequest::Quorum(request, hybrid) => {
                 let QuorumRequest { agent, tenant, key, .. } = **request;
-                let (decided, fork) = Decided::quorum(memory, view, request, remembered, now);
+                let (decided, fork) = Decided::quorum(memory, view, request, hybrid.as_ref(), remembered, now);
                 self.report_fork(node, tenant, fork);
                 let release = decided.refusal().is_none();
                 self.observe(Observation::Decided {
@@ -328,15 +330,15 @@ impl World {
         let shares: Vec<(u8, u32)> = parts.iter().map(|part| (part.committee, part.epoch)).collect();
         let shares = shares.as_slice();
         match request {
-            CustodyRequest::Lease(asked) => {
+            CustodyRequest::Lease(asked, _) => {
                 let LeaseRequest { request, issued, lessee, tenant, keyring, .. } = **asked;
                 self.observe(Observation::Leased { node, request, issued, lessee, tenant, keyring, now, shares });
             }
-            CustodyRequest::Quorum(asked) => {
+            CustodyRequest::Quorum(asked, _) => {
                 let QuorumRequest { request, issued, agent, tenant, key, .. } = **asked;
                 self.observe(Observation::Contributed { node, request, issued, agent, tenant, key, now, shares });
             }
-            CustodyRequest::Gateway(asked) => {
+            CustodyRequest::Gateway(asked, _) => {
                 self.observe(Observation::UsedForClient { node, request: asked, now, shares });
             }
             CustodyRequest::Seeds(_) | CustodyRequest::Count(_) | CustodyRequest::Enrolment(_) => {}

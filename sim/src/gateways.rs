@@ -8,9 +8,8 @@ use keymesh_opening::Reply;
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::gateway::{GatewayRequest, GatewayTask};
-use keymesh_wire::ids::{KeyId, NodeId, RequestId, TenantId};
-use keymesh_wire::sealing::SealingSecret;
-use keymesh_wire::suite::Suite;
+use keymesh_wire::ids::{KeyId, NodeId, TenantId};
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::time::WallTime;
 use rand_core::CryptoRng;
 
@@ -21,7 +20,7 @@ use crate::node::EPOCH;
 #[derive(Debug)]
 pub struct ClientRequest {
     pub signed: Verified<GatewayRequest>,
-    recipient: SealingSecret,
+    pub(crate) recipient: OneTimeKeys,
 }
 
 impl ClientRequest {
@@ -33,19 +32,17 @@ impl ClientRequest {
         at: u64,
         rng: &mut impl CryptoRng,
     ) -> Self {
-        let recipient = SealingSecret::random(rng);
-        let mut id = [0; 16];
-        rng.fill_bytes(&mut id);
+        let recipient = OneTimeKeys::hybrid(rng);
         let request = GatewayRequest {
-            suite: Suite::V1,
+            suite: recipient.suite(),
             tenant,
-            request: RequestId::from_bytes(id),
+            request: recipient.request(),
             agent: gateway.id(),
             issued: WallTime(EPOCH + at),
             client: client.to_owned(),
             key,
             version: None,
-            recipient: *recipient.public().as_bytes(),
+            recipient: recipient.recipient(),
             task,
             proof: None,
             origin: None,

@@ -13,13 +13,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keymesh_wire::api::{LEVEL_HEADER, Membership, NodeInfo, Release, Released, SessionOpen, SessionOpened};
+use keymesh_wire::api::{
+    HYBRID_KEY_HEADER, LEVEL_HEADER, Membership, NodeInfo, QuorumReleased, Release, Released, SessionOpen,
+    SessionOpened,
+};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId, RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::membership::{MEMBERSHIP_BYTES, Members, RosterPin};
 use keymesh_wire::request::{EXPORTER_LABEL, Receipt, SessionProof, session_info};
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sealing::{ENCAPSULATED, SealingSecret, SessionOpener};
 use keymesh_wire::sign::{Identity, Signer};
 use keymesh_wire::suite::{LEVEL, Suite};
@@ -233,6 +237,23 @@ impl Client {
         self.exchange("POST", path, Some(&body), ANSWER_BYTES)
     }
 
+    /// Sends a request to custodians like [`Client::post_json`], together with its hybrid one-time key.
+    ///
+    /// # Errors
+    /// As [`Client::get_json`].
+    pub fn post_to_custodians<Q: Serialize>(
+        &mut self,
+        path: &str,
+        question: &Q,
+        keys: &OneTimeKeys,
+    ) -> Result<QuorumReleased, ClientError> {
+        let (body, key) = (self.encode(question)?, keys.hybrid_key().map(ToString::to_string));
+        let field = key.as_deref().map(|key| (HYBRID_KEY_HEADER, key));
+        let mut responses = self.send(&[("POST", path, Some(&body))], field)?;
+        let answer = self.receive(&mut responses, ANSWER_BYTES)?;
+        self.decode(path, &answer)
+    }
+
     /// Authenticates `identity` on this connection for one tenant.
     ///
     /// # Errors
@@ -264,7 +285,7 @@ impl Client {
         let opening = self.begin_session(identity, request.tenant)?;
         let (open, release) = (self.encode(&opening.request())?, self.encode(request)?);
         let both = [("POST", SESSION, Some(open.as_slice())), ("POST", RELEASE, Some(release.as_slice()))];
-        let mut responses = self.send(&both)?;
+        let mut responses = self.send(&both, None)?;
         let opened = self.receive(&mut responses, ANSWER_BYTES)?;
         let opened = self.decode(SESSION, &opened)?;
         // The node writes its audit record in the meantime.
@@ -329,24 +350,28 @@ impl Client {
     }
 
     fn answer(&mut self, method: &str, path: &str, body: Option<&[u8]>, limit: usize) -> Result<Vec<u8>, ClientError> {
-        let mut responses = self.send(&[(method, path, body)])?;
+        let mut responses = self.send(&[(method, path, body)], None)?;
         self.receive(&mut responses, limit)
     }
 
-    /// Sends requests at once: method, path and body of each.
-    fn send(&mut self, requests: &[(&str, &str, Option<&[u8]>)]) -> Result<http::Responses, ClientError> {
+    /// Sends requests at once: method, path and body of each. Those with a body also get the header `field`.
+    fn send(
+        &mut self,
+        requests: &[(&str, &str, Option<&[u8]>)],
+        field: Option<(&str, &str)>,
+    ) -> Result<http::Responses, ClientError> {
         if !std::mem::take(&mut self.usable) {
             return Err(ClientError::Closed { address: self.address });
         }
         self.stream.sock.set_deadline(Instant::now() + self.timeout);
-        let json: &[_] = &[("Content-Type", "application/json")];
+        let json: Vec<_> = [("Content-Type", "application/json")].into_iter().chain(field).collect();
         let level = LEVEL.to_string();
         let level: &[_] = &[(LEVEL_HEADER, level.as_str())];
         let requests = requests.iter().map(|&(method, path, body)| http::Request {
             method,
             path,
             host: &self.host,
-            fields: if body.is_some() { json } else { level },
+            fields: if body.is_some() { json.as_slice() } else { level },
             body,
         });
         let requests: Vec<_> = requests.collect();

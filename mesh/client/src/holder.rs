@@ -109,7 +109,7 @@ impl HolderSecret {
         SealingSecret::from_secret(self.0.derive(b"keymesh holder sealing v1"))
     }
 
-    /// Returns the hybrid key, which replaces [`Self::sealing`] wherever the holder's card has it.
+    /// Returns the hybrid key, which replaces [`Self::sealing`] if the holder's card has it.
     pub fn hybrid(&self) -> HybridSecret {
         HybridSecret::from_secret(self.0.derive(b"keymesh holder hybrid v1"))
     }

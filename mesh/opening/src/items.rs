@@ -3,7 +3,7 @@
 use keymesh_wire::gateway::{GatewayAnswers, SignedShare};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::label::PartialBinding;
-use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::recipient::Open;
 
 use crate::{Request, SealedAnswer};
 
@@ -15,7 +15,7 @@ pub struct ItemAnswers {
 
 impl ItemAnswers {
     /// Opens a custodian's answers to this many items with the one-time key of the recipient.
-    pub fn open(request: &Request, secret: &SealingSecret, answer: &SealedAnswer<'_>, items: usize) -> Option<Self> {
+    pub fn open(request: &Request, secret: &impl Open, answer: &SealedAnswer<'_>, items: usize) -> Option<Self> {
         let binding = request.binding(answer);
         let answers = GatewayAnswers::open(secret, &binding, answer.sealed).ok()?;
         (answers.0.len() == items).then_some(Self { binding, answers })

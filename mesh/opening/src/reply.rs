@@ -16,7 +16,7 @@ use keymesh_wire::codec;
 use keymesh_wire::gateway::{GatewayRequest, GatewayTask};
 use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::label::PartialPurpose;
-use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::recipient::Open;
 use keymesh_wire::secret::{SecretBytes, wipe_stack_after};
 use keymesh_wire::time::WallTime;
 use zeroize::Zeroizing;
@@ -53,7 +53,7 @@ impl Reply {
     /// the public keys of the root in the response. Also returns the custodians whose answers cannot be opened.
     pub fn read(
         asked: &GatewayRequest,
-        secret: &SealingSecret,
+        secret: &impl Open,
         released: QuorumReleased,
         publics: Arc<Vec<RootPublic<Ristretto>>>,
         now: WallTime,

@@ -6,7 +6,7 @@ use keymesh_custody::{
 };
 use keymesh_wire::body::{Contribution, CustodianAccusation};
 use keymesh_wire::label::PartialBinding;
-use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::recipient::Open;
 use keymesh_wire::secret::wipe_stack_after;
 use zeroize::Zeroizing;
 
@@ -90,7 +90,7 @@ impl Target<'_> {
     ///
     /// # Errors
     /// [`Invalid`].
-    pub fn part(&self, request: &Request, secret: &SealingSecret, answer: &SealedAnswer<'_>) -> Result<Part, Invalid> {
+    pub fn part(&self, request: &Request, secret: &impl Open, answer: &SealedAnswer<'_>) -> Result<Part, Invalid> {
         let binding = request.binding(answer);
         let given = Contribution::open(secret, &binding, answer.sealed).map_err(|_| Fault::NotForUs)?;
         let term = usize::from(answer.committee).checked_sub(self.committees);

@@ -251,7 +251,7 @@ fn leased(
     let (_, effects) = carried_out(node.step(NOW, &mut rng, wanted));
     let asked = effects.into_iter().find_map(|effect| match effect {
         Effect::Send { frame, .. } => match CustodyMessage::from_frame(&frame) {
-            Ok(CustodyMessage::LeaseAsk(envelope)) => Some(envelope),
+            Ok(CustodyMessage::LeaseAsk(envelope, _)) => Some(envelope),
             _ => None,
         },
         _ => None,
@@ -260,7 +260,7 @@ fn leased(
     let (mut said, mut warned) = (Vec::new(), Vec::new());
     for custodian in ["n3", "n1", "n5"] {
         let view = fixture.node(custodian).view().clone();
-        let grant = decide_lease(&view, &asked, NOW).0.expect("given");
+        let grant = decide_lease(&view, &asked, None, NOW).0.expect("given");
         let parts =
             grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng).expect("made");
         for part in parts {

@@ -3,7 +3,7 @@
 //! [`Next`] says what the node does next. Each step continues with the result of what was done, so none can be left out:
 //!
 //! ```text
-//! let mut next = Decided::lease(&memory, &view, &request, now).begin(now);
+//! let mut next = Decided::lease(&memory, &view, &request, key, now).begin(now);
 //! loop {
 //!     next = match next {
 //!         Next::Record(recording) => recording.written(proof that the record is durable, if it is),
@@ -30,6 +30,7 @@ use keymesh_wire::gateway::GatewayRequest;
 use keymesh_wire::ids::{NodeId, RequestId, TenantId};
 use keymesh_wire::receipt::{Fork, VerifiedReceipt};
 use keymesh_wire::request::{EnrolmentRequest, QuorumRequest};
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::time::{Now, WallTime};
 
 use super::client_rates::{ClientItems, CountedItems};
@@ -107,9 +108,15 @@ pub struct Decided {
 
 impl Decided {
     /// Decides about a node's request for a lease.
-    pub fn lease(memory: &CustodianMemory, view: &View, request: &Verified<LeaseRequest>, now: Now) -> Self {
+    pub fn lease(
+        memory: &CustodianMemory,
+        view: &View,
+        request: &Verified<LeaseRequest>,
+        hybrid: Option<&HybridPublic>,
+        now: Now,
+    ) -> Self {
         let asked = Request::new(request, request.request);
-        Self::new(memory, asked, Recipient::Node, decide_lease(view, request, now))
+        Self::new(memory, asked, Recipient::Node, decide_lease(view, request, hybrid, now))
     }
 
     /// Decides about a custodian's request for the seeds of its seat.
@@ -124,11 +131,12 @@ impl Decided {
         memory: &CustodianMemory,
         view: &View,
         request: &Verified<QuorumRequest>,
+        hybrid: Option<&HybridPublic>,
         remembered: RequestHistory,
         now: Now,
     ) -> (Self, Option<Box<Fork>>) {
         let shown = VerifiedReceipt::of(request);
-        let decided = decide_quorum(view, request, remembered, now);
+        let decided = decide_quorum(view, request, hybrid, remembered, now);
         let (decided, fork) = memory.lock().agents.complete(view, shown.as_ref(), decided);
         let asked = Request::new(request, request.request);
         (Self::new(memory, asked, Recipient::Agent, decided), fork)
@@ -139,10 +147,11 @@ impl Decided {
         memory: &CustodianMemory,
         view: &View,
         request: &Verified<GatewayRequest>,
+        hybrid: Option<&HybridPublic>,
         remembered: RequestHistory,
         now: Now,
     ) -> Self {
-        let decided = decide_gateway(view, request, remembered, now);
+        let decided = decide_gateway(view, request, hybrid, remembered, now);
         Self::new(memory, Request::new(request, request.request), Recipient::Agent, decided)
     }
 

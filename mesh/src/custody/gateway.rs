@@ -23,6 +23,7 @@ use keymesh_wire::gateway::{
 use keymesh_wire::ids::{BlobHash, RootId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::limits;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Now, WallTime};
 use minicbor::bytes::ByteVec;
@@ -88,6 +89,7 @@ pub fn is_for_client(view: &View, request: &Verified<GatewayRequest>, now: Now) 
 pub fn decide_gateway(
     view: &View,
     request: &Verified<GatewayRequest>,
+    hybrid: Option<&HybridPublic>,
     remembered: RequestHistory,
     now: Now,
 ) -> PartialDecision {
@@ -99,7 +101,7 @@ pub fn decide_gateway(
     record.task = Some(request.task.name().to_owned());
     record.items = u32::try_from(request.task.items()).ok();
     record.origin = origin(request);
-    let decision = decide(view, request, remembered, now, &mut record);
+    let decision = decide(view, request, hybrid, remembered, now, &mut record);
     finish(decision, record)
 }
 
@@ -130,6 +132,7 @@ fn not_for_client(reason: ClientRefusal) -> Refusal {
 fn decide(
     view: &View,
     request: &Verified<GatewayRequest>,
+    hybrid: Option<&HybridPublic>,
     remembered: RequestHistory,
     now: Now,
     record: &mut AuditRecord,
@@ -167,7 +170,9 @@ fn decide(
             subject,
             purpose: PartialPurpose::Gateway,
             request: request.request,
+            suite: request.suite,
             recipient: request.recipient,
+            hybrid: hybrid.cloned(),
             expires,
             condition: Condition::Client(ClientCondition {
                 decided_on: permitted.tenant.clone(),

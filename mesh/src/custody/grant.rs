@@ -13,6 +13,8 @@ use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::ids::{BlobHash, NodeId, RequestId, RootId, TenantId};
 use keymesh_wire::label::{PartialBinding, PartialPurpose};
 use keymesh_wire::sealing::SealingPublic;
+use keymesh_wire::sealing::hybrid::HybridPublic;
+use keymesh_wire::sealing::recipient::{RecipientKey, request_id};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::WallTime;
@@ -26,6 +28,8 @@ use super::seats::{SeatRef, SeatSeeds};
 use super::seeds::SeatHolder;
 use super::work::Work;
 use crate::release::{Recorded, ReleaseRequest, is_still_permitted};
+use crate::state::TenantState;
+use crate::state::authority::Rule;
 use crate::state::tenant::ServedTerm;
 use crate::view::{HeldShare, Sharing, TenantView, View};
 
@@ -38,7 +42,10 @@ pub struct PartialGrant {
     work: Work,
     pub(super) shares: Vec<(u8, Arc<HeldShare>)>,
     hardware: Option<TermGrant>,
-    recipient: SealingPublic,
+    /// The X25519 key in the request, to which contributions are bound.
+    recipient: [u8; 32],
+    /// The key to which they are sealed.
+    key: RecipientKey,
     purpose: PartialPurpose,
     tenant: TenantId,
     request: RequestId,
@@ -201,12 +208,12 @@ impl PartialGrant {
         };
         for (committee, held) in &self.shares {
             let binding = self.binding(*committee, held.epoch);
-            let sealed = self.work.use_share(&held.share, &self.recipient, &binding, identity, rng)?;
+            let sealed = self.work.use_share(&held.share, &self.key, &binding, identity, rng)?;
             parts.push(reply(binding, sealed));
         }
         if let Some((place, value)) = value {
             let binding = self.binding(place, 0);
-            let sealed = self.work.seal_value(value, &self.recipient, &binding, identity, rng);
+            let sealed = self.work.seal_value(value, &self.key, &binding, identity, rng);
             parts.push(reply(binding, sealed));
         }
         Ok(parts)
@@ -219,7 +226,7 @@ impl PartialGrant {
             tenant: self.tenant,
             request: self.request,
             capsule: self.subject,
-            recipient: *self.recipient.as_bytes(),
+            recipient: self.recipient,
             root: self.root,
             committee,
             epoch,
@@ -239,9 +246,28 @@ pub(super) struct GrantRequest {
     pub(super) subject: BlobHash,
     pub(super) purpose: PartialPurpose,
     pub(super) request: RequestId,
+    pub(super) suite: Suite,
     pub(super) recipient: [u8; 32],
+    /// The hybrid one-time key that came with the request, from any node.
+    pub(super) hybrid: Option<HybridPublic>,
     pub(super) expires: WallTime,
     pub(super) condition: Condition,
+}
+
+impl GrantRequest {
+    /// Returns the one-time key to seal to. A node that withholds or replaces a hybrid key gets no answer.
+    fn key(&self, tenant: &TenantState) -> Result<RecipientKey, Refusal> {
+        let classical = SealingPublic::from_bytes(self.recipient)
+            .map_err(|_| refusal(RefusalCode::Refused, "the one-time key is not a valid X25519 key"))?;
+        match self.hybrid.as_ref().filter(|key| request_id(key) == self.request) {
+            Some(key) => Ok(RecipientKey::Hybrid(key.clone())),
+            // This is not the requester's fault, and an honest node may not know the tenant's level yet.
+            None if self.suite >= Suite::HYBRID && tenant.has(Rule::HYBRID_ANSWERS) => {
+                Err(refusal(RefusalCode::NotReady, "the request arrived without its hybrid one-time key"))
+            }
+            None => Ok(RecipientKey::Classical(classical)),
+        }
+    }
 }
 
 /// Prepares the contributions to a permitted request, if this node has a share of the root or a token.
@@ -250,9 +276,8 @@ pub(super) fn grant(view: &View, tenant: &TenantView, asked: GrantRequest) -> Re
     if view.fenced.contains(&tenant.tenant().tenant) {
         return Err(not_ready("this custodian is fenced until its peers answer after its start"));
     }
-    let recipient = SealingPublic::from_bytes(asked.recipient)
-        .map_err(|_| refusal(RefusalCode::Refused, "the one-time key is not a valid X25519 key"))?;
     let state = tenant.tenant();
+    let key = asked.key(state)?;
     let sharings = tenant.sharings.get(&asked.root).ok_or_else(|| not_ready("the root is not live"))?;
     // While one epoch replaces another, recipients may need either. Each part names its epoch.
     let mine = |place: u8, committee: &[Sharing]| -> Vec<(u8, Arc<HeldShare>)> {
@@ -275,7 +300,8 @@ pub(super) fn grant(view: &View, tenant: &TenantView, asked: GrantRequest) -> Re
         work: asked.work,
         shares,
         hardware,
-        recipient,
+        recipient: asked.recipient,
+        key,
         purpose: asked.purpose,
         tenant: state.tenant,
         request: asked.request,

@@ -9,6 +9,7 @@ use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, NodeId, Nonce, PrincipalId, RequestId, RootId, StatementId, TenantId,
 };
 use keymesh_wire::limits;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::{Level, Suite};
 use keymesh_wire::time::WallTime;
 use minicbor::bytes::ByteVec;
@@ -28,19 +29,23 @@ pub enum CustodyMessage {
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
     ),
-    /// Requests a partial for a lease: the envelope of a [`LeaseRequest`].
+    /// Requests a partial for a lease: the envelope of a [`LeaseRequest`], and its hybrid one-time key. Such keys are only sent
+    /// within tenants whose nodes can all read them ([`super::request::key_to_forward`]).
     #[n(2)]
     LeaseAsk(
         #[n(0)]
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
+        #[n(1)] Option<HybridPublic>,
     ),
-    /// Forwards an agent's quorum request: the envelope of a [`keymesh_wire::request::QuorumRequest`].
+    /// Forwards an agent's quorum request: the envelope of a [`keymesh_wire::request::QuorumRequest`], and its
+    /// hybrid one-time key.
     #[n(3)]
     QuorumAsk(
         #[n(0)]
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
+        #[n(1)] Option<HybridPublic>,
     ),
     /// Forwards an enrolment: the envelope of a [`keymesh_wire::request::EnrolmentRequest`].
     #[n(4)]
@@ -76,12 +81,14 @@ pub enum CustodyMessage {
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
     ),
-    /// Forwards a gateway's request: the envelope of a [`keymesh_wire::gateway::GatewayRequest`].
+    /// Forwards a gateway's request: the envelope of a [`keymesh_wire::gateway::GatewayRequest`], and its hybrid
+    /// one-time key.
     #[n(12)]
     GatewayAsk(
         #[n(0)]
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
+        #[n(1)] Option<HybridPublic>,
     ),
     /// Requests the seeds of the sender's seat: the envelope of a [`SeedRequest`].
     #[n(13)]
@@ -100,12 +107,12 @@ impl CustodyMessage {
     pub fn lowest_level(&self) -> Level {
         match self {
             Self::CountAsk(_) => Level(4),
-            Self::GatewayAsk(_) | Self::SeedAsk(_) => Level(3),
+            Self::GatewayAsk(..) | Self::SeedAsk(_) => Level(3),
             Self::Copies(_) | Self::Kept(_) | Self::ReceiptSeen(_) => Level(2),
             Self::Hello(_)
             | Self::Ceremony(_)
-            | Self::LeaseAsk(_)
-            | Self::QuorumAsk(_)
+            | Self::LeaseAsk(..)
+            | Self::QuorumAsk(..)
             | Self::EnrolAsk(_)
             | Self::Answer(_)
             | Self::TipsAsk(..)

@@ -21,6 +21,7 @@ use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::limits;
 use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::QuorumRequest;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Millis, Now, WallTime};
 
@@ -101,6 +102,7 @@ pub fn as_release(request: &QuorumRequest, remembered: RequestHistory) -> Releas
 pub fn decide_quorum(
     view: &View,
     request: &Verified<QuorumRequest>,
+    hybrid: Option<&HybridPublic>,
     remembered: RequestHistory,
     now: Now,
 ) -> PartialDecision {
@@ -109,17 +111,22 @@ pub fn decide_quorum(
     record.asker = Some(request.agent);
     record.key = Some(request.key);
     record.receipt = VerifiedReceipt::of(request).map(|shown| shown.envelope);
-    let decision = quorum(view, request, remembered, now, &mut record);
+    let decision = quorum(view, request, hybrid, remembered, now, &mut record);
     finish(decision, record)
 }
 
 /// Decides about a node's lease request, based on this custodian's own replica.
-pub fn decide_lease(view: &View, request: &Verified<LeaseRequest>, now: Now) -> PartialDecision {
+pub fn decide_lease(
+    view: &View,
+    request: &Verified<LeaseRequest>,
+    hybrid: Option<&HybridPublic>,
+    now: Now,
+) -> PartialDecision {
     let mut record = AuditRecord::new(AuditKind::LeasePartial, Outcome::Refused, now.wall, view.me, request.request);
     record.tenant = Some(request.tenant);
     record.asker = Some(request.lessee);
     record.keyring = Some(request.keyring);
-    let decision = lease(view, request, now);
+    let decision = lease(view, request, hybrid, now);
     finish(decision, record)
 }
 
@@ -146,6 +153,7 @@ pub(super) fn fresh(view: &View, issued: WallTime, now: Now) -> Result<WallTime,
 fn quorum(
     view: &View,
     request: &Verified<QuorumRequest>,
+    hybrid: Option<&HybridPublic>,
     remembered: RequestHistory,
     now: Now,
     record: &mut AuditRecord,
@@ -173,7 +181,9 @@ fn quorum(
             subject,
             purpose: PartialPurpose::Release,
             request: request.request,
+            suite: request.suite,
             recipient: request.recipient,
+            hybrid: hybrid.cloned(),
             expires,
             condition: Condition::Release(
                 permitted.tenant.clone(),
@@ -183,7 +193,12 @@ fn quorum(
     )
 }
 
-fn lease(view: &View, request: &Verified<LeaseRequest>, now: Now) -> Result<PartialGrant, Refusal> {
+fn lease(
+    view: &View,
+    request: &Verified<LeaseRequest>,
+    hybrid: Option<&HybridPublic>,
+    now: Now,
+) -> Result<PartialGrant, Refusal> {
     let expires = fresh(view, request.issued, now)?;
     let tenant = view
         .tenant(&request.tenant)
@@ -218,7 +233,9 @@ fn lease(view: &View, request: &Verified<LeaseRequest>, now: Now) -> Result<Part
             subject,
             purpose: PartialPurpose::Lease,
             request: request.request,
+            suite: request.suite,
             recipient: request.recipient,
+            hybrid: hybrid.cloned(),
             expires,
             condition: Condition::Lease(lessee),
         },

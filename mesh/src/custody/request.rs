@@ -1,25 +1,32 @@
 //! The requests that custodians answer.
 
+use keymesh_wire::api::HYBRID_KEY_HEADER;
 use keymesh_wire::envelope::{Signable, Verified};
+use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::gateway::GatewayRequest;
 use keymesh_wire::ids::{NodeId, RequestId};
 use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::{EnrolmentRequest, QuorumRequest};
+use keymesh_wire::sealing::hybrid::HybridPublic;
+use keymesh_wire::sealing::recipient::request_id;
+use keymesh_wire::suite::Suite;
 
 use super::memory::CustodianMemory;
 use super::message::{CountRequest, CustodyMessage, LeaseRequest, SeedRequest};
 use super::{gateway, partial};
 use crate::release::ReleaseRequest;
+use crate::state::TenantState;
+use crate::state::authority::Rule;
 
-/// A request to a custodian. Signatures are valid.
+/// A request to a custodian. Signatures are valid. Hybrid one-time keys are not yet compared with their requests.
 #[derive(Debug)]
 pub enum CustodyRequest {
     /// A node requests a lease.
-    Lease(Verified<LeaseRequest>),
+    Lease(Verified<LeaseRequest>, Option<HybridPublic>),
     /// An agent requests a blind release.
-    Quorum(Verified<QuorumRequest>),
+    Quorum(Verified<QuorumRequest>, Option<HybridPublic>),
     /// A gateway uses a key for one of its clients.
-    Gateway(Verified<GatewayRequest>),
+    Gateway(Verified<GatewayRequest>, Option<HybridPublic>),
     /// A custodian requests the seeds of its seat.
     Seeds(Verified<SeedRequest>),
     /// A node lets this custodian count an opening. Not signed, because only the answer to this node matters.
@@ -33,11 +40,12 @@ impl CustodyRequest {
     /// the node that signed them.
     pub fn open(from: &NodeId, message: &CustodyMessage) -> Option<Self> {
         match message {
-            CustodyMessage::LeaseAsk(envelope) => {
-                verified(envelope).filter(|asked: &Verified<LeaseRequest>| asked.lessee == *from).map(Self::Lease)
+            CustodyMessage::LeaseAsk(envelope, key) => {
+                let asked = verified(envelope).filter(|asked: &Verified<LeaseRequest>| asked.lessee == *from);
+                Some(Self::Lease(asked?, key.clone()))
             }
-            CustodyMessage::QuorumAsk(envelope) => verified(envelope).map(Self::Quorum),
-            CustodyMessage::GatewayAsk(envelope) => verified(envelope).map(Self::Gateway),
+            CustodyMessage::QuorumAsk(envelope, key) => Some(Self::Quorum(verified(envelope)?, key.clone())),
+            CustodyMessage::GatewayAsk(envelope, key) => Some(Self::Gateway(verified(envelope)?, key.clone())),
             CustodyMessage::SeedAsk(envelope) => {
                 verified(envelope).filter(|asked: &Verified<SeedRequest>| asked.custodian == *from).map(Self::Seeds)
             }
@@ -58,25 +66,46 @@ impl CustodyRequest {
     /// Returns the request for a key that this is, with what the node remembers of it. Only these can need approvals.
     pub fn as_release(&self, memory: &CustodianMemory) -> Option<ReleaseRequest> {
         match self {
-            Self::Quorum(request) => {
+            Self::Quorum(request, _) => {
                 Some(partial::as_release(request, memory.history(VerifiedReceipt::of(request).as_ref())))
             }
-            Self::Gateway(request) => Some(gateway::as_release(request, memory.history(None))),
-            Self::Lease(_) | Self::Seeds(_) | Self::Count(_) | Self::Enrolment(_) => None,
+            Self::Gateway(request, _) => Some(gateway::as_release(request, memory.history(None))),
+            Self::Lease(..) | Self::Seeds(_) | Self::Count(_) | Self::Enrolment(_) => None,
         }
     }
 
     /// Returns the request's id, which the response repeats.
     pub fn id(&self) -> RequestId {
         match self {
-            Self::Lease(request) => request.request,
-            Self::Quorum(request) => request.request,
-            Self::Gateway(request) => request.request,
+            Self::Lease(request, _) => request.request,
+            Self::Quorum(request, _) => request.request,
+            Self::Gateway(request, _) => request.request,
             Self::Seeds(request) => request.request,
             Self::Count(request) => request.request,
             Self::Enrolment(request) => request.request,
         }
     }
+}
+
+/// Returns the hybrid one-time key with which a node forwards the request of an agent or gateway that has this suite and
+/// id. There is none while the tenant can have nodes of earlier versions, which could not read the message.
+///
+/// # Errors
+/// [`Code::Malformed`] if the request needs another key than `given`.
+pub fn key_to_forward(
+    tenant: &TenantState,
+    (suite, request): (Suite, RequestId),
+    given: Option<HybridPublic>,
+) -> Result<Option<HybridPublic>, WireError> {
+    let key = given.filter(|key| request_id(key) == request);
+    if suite >= Suite::HYBRID && key.is_none() {
+        let what = format!(
+            "the request has suite {}; send the key from which its id is derived in the header {HYBRID_KEY_HEADER}",
+            suite.0
+        );
+        return Err(WireError::new(Code::Malformed, what));
+    }
+    Ok(key.filter(|_| tenant.has(Rule::HYBRID_ANSWERS)))
 }
 
 fn verified<T: Signable>(envelope: &[u8]) -> Option<Verified<T>> {

@@ -81,7 +81,10 @@ fn decide(view: &View, request: &Verified<SeedRequest>, now: Now) -> Result<Part
             subject: subject(request),
             purpose: PartialPurpose::Seeds,
             request: request.request,
+            // Seeds follow from the root alone, so a hybrid key would not protect them.
+            suite: Suite::V1,
             recipient: request.recipient,
+            hybrid: None,
             expires,
             condition: Condition::Seat(holder),
         },

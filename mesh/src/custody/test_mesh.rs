@@ -11,6 +11,7 @@ use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, MeshId, RootId, 
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
 use keymesh_wire::sealing::{self, SealingSecret};
 use keymesh_wire::secret::SecretBytes;
+use keymesh_wire::suite::Level;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 use rand_chacha::ChaCha20Rng;
@@ -273,6 +274,14 @@ impl TestMesh {
             _ => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
         };
         self.agree_on(number, new)
+    }
+
+    /// Raises a tenant without blocks to level 4.
+    pub(crate) fn raise_to_level_4(&mut self) {
+        self.agree_on_block(1);
+        self.tenant.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(Level(4)));
+        self.agree_on_block(2);
+        self.agree_on(3, BlockMessage::Raise { ballot: 0, level: Level(4) });
     }
 
     /// Lets the custodians agree on this proposal of a block.

@@ -162,7 +162,7 @@ impl Leases {
                 continue;
             };
             let envelope = request.sign(denials, &node.config.identity).bytes().to_vec();
-            let frame = CustodyMessage::LeaseAsk(envelope).to_frame();
+            let frame = CustodyMessage::LeaseAsk(envelope, request.hybrid_key().cloned()).to_frame();
             for custodian in request.custodians() {
                 cx.step.effects.push(Effect::Send { to: custodian, channel: Channel::Custody, frame: frame.clone() });
             }

@@ -26,15 +26,17 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{NodeId, RequestId, RootId, TenantId};
 use keymesh_wire::label::PartialPurpose;
 use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::hybrid::HybridPublic;
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
-use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{BootTime, Millis, Now};
 use rand_core::CryptoRng;
 
 use crate::custody::message::{LeaseRequest, PartialReply, Prerequisites, RefusalCode};
 use crate::custody::partial::{generation_purpose, stored_capsule};
 use crate::local_node::Culprit;
+use crate::state::authority::Rule;
 use crate::state::tenant::ServedTerm;
 use crate::view::{Lease, LeaseTarget, Sharing, View, newest_sufficient};
 
@@ -60,8 +62,7 @@ pub struct PendingLeaseRequest {
     root: RootId,
     generation: Generation,
     lease: Millis,
-    request: RequestId,
-    secret: SealingSecret,
+    keys: OneTimeKeys,
     asked: Now,
     capsule: VerifiedCapsule<Ristretto>,
     sharings: Vec<Vec<Sharing>>,
@@ -111,16 +112,13 @@ impl PendingLeaseRequest {
             stored_capsule(view, held, wanted.keyring, root, &generation.capsule, purpose).ok()?;
         let needed =
             |served: &ServedTerm| NeededTerm { name: served.term.name.clone(), nodes: state.servers_of(served) };
-        let mut request = [0; 16];
-        rng.fill_bytes(&mut request);
         Some(Self {
             tenant,
             wanted,
             root,
             generation: generation.clone(),
             lease: *lease,
-            request: RequestId::from_bytes(request),
-            secret: SealingSecret::random(rng),
+            keys: if state.has(Rule::HYBRID_ANSWERS) { OneTimeKeys::hybrid(rng) } else { OneTimeKeys::classical(rng) },
             asked: now,
             capsule,
             sharings: held.sharings.get(&root)?.clone(),
@@ -137,14 +135,14 @@ impl PendingLeaseRequest {
     /// Returns the signed request.
     pub fn sign(&self, denials: [u8; 32], identity: &Identity) -> Verified<LeaseRequest> {
         let request = LeaseRequest {
-            suite: Suite::V1,
+            suite: self.keys.suite(),
             tenant: self.tenant,
-            request: self.request,
+            request: self.id(),
             lessee: identity.principal(),
             issued: self.asked.wall,
             keyring: self.wanted.keyring,
             generation: self.wanted.number,
-            recipient: *self.secret.public().as_bytes(),
+            recipient: self.keys.recipient(),
             denials,
             opened: self.wanted.opened,
         };
@@ -152,7 +150,12 @@ impl PendingLeaseRequest {
     }
 
     pub fn id(&self) -> RequestId {
-        self.request
+        self.keys.request()
+    }
+
+    /// Returns the key to send along with the request.
+    pub fn hybrid_key(&self) -> Option<&HybridPublic> {
+        self.keys.hybrid_key()
     }
 
     /// Returns the tenant and the requested generation.
@@ -195,12 +198,12 @@ impl PendingLeaseRequest {
         let request = Request {
             purpose: PartialPurpose::Lease,
             tenant: self.tenant,
-            request: self.request,
+            request: self.id(),
             subject: self.generation.capsule,
-            recipient: *self.secret.public().as_bytes(),
+            recipient: self.keys.recipient(),
             root: self.root,
         };
-        let received = self.capsule(&self.term_names()).part(&request, &self.secret, &part.from_custodian(from));
+        let received = self.capsule(&self.term_names()).part(&request, &self.keys, &part.from_custodian(from));
         let received = match received {
             Ok(received) => received,
             Err(invalid) => {

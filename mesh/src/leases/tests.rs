@@ -46,7 +46,7 @@ impl Lessee {
     fn step(&mut self, now: Now, input: Input) -> Option<Verified<LeaseRequest>> {
         let envelope = self.effects(now, input).into_iter().find_map(|effect| match effect {
             Effect::Send { channel: Channel::Custody, frame, .. } => match CustodyMessage::from_frame(&frame) {
-                Ok(CustodyMessage::LeaseAsk(envelope)) => Some(envelope),
+                Ok(CustodyMessage::LeaseAsk(envelope, _)) => Some(envelope),
                 _ => None,
             },
             _ => None,
@@ -95,7 +95,7 @@ impl Lessee {
 /// Returns the answer of a custodian that has all statements so far.
 fn answer(mesh: &TestMesh, now: Now, custodian: &str, asked: &Verified<LeaseRequest>) -> PartialReply {
     let view = mesh.node(custodian).view().clone();
-    let grant = decide_lease(&view, asked, now).0.expect("given");
+    let grant = decide_lease(&view, asked, None, now).0.expect("given");
     let mut rng = ChaCha20Rng::seed_from_u64(6);
     let parts = grant.contribute(&Recorded::durable(1), &view, now.wall, &identity(custodian), &mut rng).expect("made");
     parts.into_iter().next().expect("a share")

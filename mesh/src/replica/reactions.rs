@@ -134,13 +134,13 @@ impl Replica {
                 self.repairs.receive(node, from, RecipientKeys::LongTerm, &frame, cx);
             }
             CustodyMessage::Hello(_)
-            | CustodyMessage::LeaseAsk(_)
-            | CustodyMessage::QuorumAsk(_)
+            | CustodyMessage::LeaseAsk(..)
+            | CustodyMessage::QuorumAsk(..)
             | CustodyMessage::EnrolAsk(_)
             | CustodyMessage::Copies(_)
             | CustodyMessage::Kept(_)
             | CustodyMessage::ReceiptSeen(_)
-            | CustodyMessage::GatewayAsk(_)
+            | CustodyMessage::GatewayAsk(..)
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::CountAsk(_) => {}
         }

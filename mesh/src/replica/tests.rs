@@ -176,7 +176,7 @@ fn lease(mesh: &TestMesh, node: &mut Replica) -> Step {
     let wanted = Input::WantLease { tenant: mesh.tenant_id(), generation: mesh.generation() };
     let request = effects(node.step(NOW, &mut rng, wanted)).into_iter().find_map(|effect| match effect {
         Effect::Send { frame, .. } => match CustodyMessage::from_frame(&frame) {
-            Ok(CustodyMessage::LeaseAsk(envelope)) => Some(envelope),
+            Ok(CustodyMessage::LeaseAsk(envelope, _)) => Some(envelope),
             _ => None,
         },
         _ => None,
@@ -185,7 +185,7 @@ fn lease(mesh: &TestMesh, node: &mut Replica) -> Step {
     let mut last = Step::default();
     for custodian in &CUSTODIANS[..2] {
         let view = mesh.node(custodian).view().clone();
-        let grant = decide_lease(&view, &request, NOW).0.expect("granted");
+        let grant = decide_lease(&view, &request, None, NOW).0.expect("granted");
         for part in
             grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng).expect("made")
         {

@@ -45,6 +45,10 @@ use crate::time::{Millis, WallTime};
 /// The header with the level of a client. Versions up to level 3 do not send it.
 pub const LEVEL_HEADER: &str = "Keymesh-Level";
 
+/// The header with the [hybrid one-time key](crate::sealing::recipient) of a request to custodians, as base64url. It is not
+/// in the body, because nodes of earlier versions refuse unknown fields there.
+pub const HYBRID_KEY_HEADER: &str = "Keymesh-Hybrid-Key";
+
 /// Information that a node gives to clients that have not authenticated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeInfo {

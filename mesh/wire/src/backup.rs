@@ -9,6 +9,9 @@
 //! Every part is sealed with AES-256-GCM to a random key, which the header contains sealed to each recipient. A part opens
 //! only in its own place of its own backup, so a backup whose parts were removed, swapped or altered does not open.
 //!
+//! With [`Suite::HYBRID`], the key is sealed to the recipients' hybrid keys, so that a later quantum computer cannot open it.
+//! One recipient without such a key would undo that, so a backup never mixes both kinds.
+//!
 //! Statements are signed by their authors, but a backup is not: anyone who knows a recipient's public key can create one
 //! from an older state. Operators therefore compare its time and its last blocks before they restore it.
 
@@ -18,6 +21,7 @@ use sha2::{Digest, Sha256};
 
 use crate::codec::{self, CodecError};
 use crate::ids::{DocumentId, MeshId, NodeId, TenantId};
+use crate::sealing::hybrid::{self, HybridPublic, HybridSecret};
 use crate::sealing::{self, SealingPublic, SealingSecret};
 use crate::secret::Secret32;
 use crate::suite::{Level, Suite};
@@ -28,7 +32,7 @@ pub const MAGIC: &[u8] = b"keymesh backup\n";
 /// Maximum number of recipients.
 pub const RECIPIENTS: usize = 64;
 /// Maximum size of a header.
-pub const HEADER_BYTES: usize = 64 * 1024;
+pub const HEADER_BYTES: usize = 128 * 1024;
 /// Size of the records at which a part ends. One more record may follow.
 pub const PART_BYTES: usize = 1024 * 1024;
 /// Maximum size of a sealed part.
@@ -53,6 +57,7 @@ pub struct Recipient {
     /// The name on the holder's card.
     #[n(0)]
     pub name: String,
+    /// The X25519 key on the card. With [`Suite::HYBRID`], it only identifies the holder.
     #[n(1)]
     pub key: SealingPublic,
     /// The key of the parts, sealed to this recipient.
@@ -189,12 +194,27 @@ impl BackupSealer {
     /// Starts a backup for these recipients, with their names. Also returns its first bytes.
     pub fn new(recipients: &[(String, SealingPublic)], rng: &mut impl CryptoRng) -> (Self, Vec<u8>) {
         let key = Secret32::random(rng);
-        let mut header = Header { suite: Suite::V1, recipients: Vec::with_capacity(recipients.len()) };
-        for (name, public) in recipients {
+        let recipients = recipients.iter().map(|(name, public)| {
             let sealed = sealing::seal_to(public, KEY, &[], key.expose_secret(), rng);
-            header.recipients.push(Recipient { name: name.clone(), key: *public, sealed });
-        }
-        let header = codec::encode(&header);
+            Recipient { name: name.clone(), key: *public, sealed }
+        });
+        let header = Header { suite: Suite::V1, recipients: recipients.collect() };
+        Self::start(key, &header)
+    }
+
+    /// Like [`BackupSealer::new`], for recipients that all have a hybrid key.
+    pub fn hybrid(recipients: &[(String, SealingPublic, HybridPublic)], rng: &mut impl CryptoRng) -> (Self, Vec<u8>) {
+        let key = Secret32::random(rng);
+        let recipients = recipients.iter().map(|(name, id, public)| {
+            let sealed = hybrid::seal_to(public, KEY, &[], key.expose_secret(), rng);
+            Recipient { name: name.clone(), key: *id, sealed }
+        });
+        let header = Header { suite: Suite::HYBRID, recipients: recipients.collect() };
+        Self::start(key, &header)
+    }
+
+    fn start(key: Secret32, header: &Header) -> (Self, Vec<u8>) {
+        let header = codec::encode(header);
         let length = u32::try_from(header.len()).unwrap_or(u32::MAX);
         let first = [MAGIC, &length.to_be_bytes(), &header].concat();
         (Self { key, header: Sha256::digest(&header).into(), parts: 0 }, first)
@@ -219,21 +239,39 @@ pub struct BackupOpener {
 }
 
 impl BackupOpener {
-    /// Opens a backup with the key of one of its recipients.
+    /// Opens a backup of [`Suite::V1`] with the key of one of its recipients.
     ///
     /// # Errors
     /// [`BackupError`].
     pub fn new(header: &[u8], secret: &SealingSecret) -> Result<Self, BackupError> {
+        Self::with_keys(header, secret, None)
+    }
+
+    /// Like [`BackupOpener::new`]. With the recipient's hybrid key, it also opens backups of [`Suite::HYBRID`].
+    ///
+    /// # Errors
+    /// [`BackupError`].
+    pub fn with_keys(
+        header: &[u8],
+        secret: &SealingSecret,
+        hybrid: Option<&HybridSecret>,
+    ) -> Result<Self, BackupError> {
         let digest = Sha256::digest(header).into();
         let header: Header = codec::decode(header, HEADER_BYTES).map_err(BackupError::Header)?;
-        if header.suite != Suite::V1 {
-            return Err(BackupError::Suite(header.suite.0));
-        }
+        let hybrid = match (header.suite, hybrid) {
+            (Suite::V1, _) => None,
+            (Suite::HYBRID, Some(hybrid)) => Some(hybrid),
+            (Suite(other), _) => return Err(BackupError::Suite(other)),
+        };
         let Some(mine) = header.recipients.iter().find(|recipient| recipient.key == secret.public()) else {
             return Err(BackupError::OtherRecipients(header.recipients.into_iter().map(|one| one.name).collect()));
         };
-        let key = sealing::open_secret_with(secret, KEY, &[], &mine.sealed);
-        let key = key.map_err(|_| BackupError::Key(mine.name.clone()))?;
+        let key = match hybrid {
+            Some(hybrid) => hybrid::open_with(hybrid, KEY, &[], &mine.sealed),
+            None => sealing::open_with(secret, KEY, &[], &mine.sealed),
+        };
+        let key = key.ok().and_then(|key| Secret32::from_secret_bytes(&key));
+        let key = key.ok_or_else(|| BackupError::Key(mine.name.clone()))?;
         Ok(Self { key, header: digest, parts: 0 })
     }
 
@@ -297,6 +335,20 @@ mod tests {
         let other = SealingSecret::random(&mut ChaCha20Rng::seed_from_u64(9));
         let error = BackupOpener::new(&header, &other).expect_err("no recipient");
         assert_eq!(error, BackupError::OtherRecipients(vec!["ann".to_owned(), "bob".to_owned()]));
+    }
+
+    #[test]
+    fn a_hybrid_backup_for_the_most_recipients_opens_only_with_a_hybrid_key() {
+        let mut rng = ChaCha20Rng::seed_from_u64(1);
+        let (classical, hybrid) = (SealingSecret::random(&mut rng), HybridSecret::random(&mut rng));
+        let recipient = ("a".repeat(crate::limits::NAME_BYTES), classical.public(), hybrid.public().clone());
+        let (mut sealer, first) = BackupSealer::hybrid(&vec![recipient; RECIPIENTS], &mut rng);
+        let (header, part) = (&first[MAGIC.len() + 4..], sealer.seal(record(7), Place::Last, &mut rng));
+        let mut opener = BackupOpener::with_keys(header, &classical, Some(&hybrid)).expect("a recipient");
+        assert_eq!(opener.open(Place::Last, &part[5..]), Ok(record(7)));
+        assert_eq!(BackupOpener::new(header, &classical).err(), Some(BackupError::Suite(2)));
+        let other = HybridSecret::random(&mut rng);
+        assert!(matches!(BackupOpener::with_keys(header, &classical, Some(&other)), Err(BackupError::Key(_))));
     }
 
     #[test]

@@ -19,7 +19,8 @@ use crate::codec::{self, base64};
 use crate::envelope::{Signable, Verified};
 use crate::ids::{KeyId, KeyringId, NodeId, PrincipalId, RequestId, RootId, TenantId, VersionId};
 use crate::label::PartialBinding;
-use crate::sealing::{self, SealError, SealingPublic, SealingSecret};
+use crate::sealing::SealError;
+use crate::sealing::recipient::{Open, Seal};
 use crate::secret::SecretBytes;
 use crate::sign::{Identity, SIGNATURE_BYTES};
 use crate::suite::Suite;
@@ -253,17 +254,17 @@ impl GatewayAnswers {
     pub const LIMIT: usize = 64 * 1024;
 
     /// Seals the answers to the recipient of a request, and wipes them.
-    pub fn seal(self, recipient: &SealingPublic, binding: &PartialBinding, rng: &mut impl CryptoRng) -> Vec<u8> {
+    pub fn seal(self, recipient: &impl Seal, binding: &PartialBinding, rng: &mut impl CryptoRng) -> Vec<u8> {
         let plaintext = SecretBytes::from_vec(codec::encode(&self));
-        sealing::seal_to(recipient, &binding.bytes(), &[], plaintext.expose_secret(), rng)
+        recipient.seal(&binding.bytes(), plaintext.expose_secret(), rng)
     }
 
     /// Opens answers that were sealed for exactly this binding.
     ///
     /// # Errors
     /// [`SealError::Refused`] if they were sealed for another binding, or are malformed.
-    pub fn open(secret: &SealingSecret, binding: &PartialBinding, sealed: &[u8]) -> Result<Self, SealError> {
-        let plaintext = sealing::open_with(secret, &binding.bytes(), &[], sealed)?;
+    pub fn open(secret: &impl Open, binding: &PartialBinding, sealed: &[u8]) -> Result<Self, SealError> {
+        let plaintext = secret.open(&binding.bytes(), sealed)?;
         codec::decode(plaintext.expose_secret(), Self::LIMIT).map_err(|_| SealError::Refused)
     }
 }

@@ -6,6 +6,8 @@
 //! in `kem`. For data on disk it uses AES-256-GCM with a random 96-bit nonce (NIST SP 800-38D, 8.2.2). It serves I1 and
 //! I10: shares and keys cross a boundary only when sealed.
 //!
+//! A later quantum computer can open what was sealed to an X25519 key, but not what [`hybrid`] seals.
+//!
 //! Base mode does not authenticate the sender; [`crate::sign`] provides signatures. The caller defines `info`, `aad`
 //! and the encoding of the plaintext.
 
@@ -25,6 +27,7 @@ use crate::secret::{Secret32, SecretBytes, wipe_stack_after};
 pub mod hybrid;
 mod kem;
 mod known;
+pub mod recipient;
 
 use kem::{Dhkem, Private};
 use known::SecretCache;

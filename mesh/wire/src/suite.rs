@@ -15,6 +15,9 @@ pub struct Suite(#[n(0)] pub u16);
 impl Suite {
     /// The first suite.
     pub const V1: Self = Self(1);
+    /// Like [`Suite::V1`], but sealed to X-Wing keys ([`crate::sealing::hybrid`]). Only for requests to custodians and for
+    /// backups.
+    pub const HYBRID: Self = Self(2);
 }
 
 /// The compatibility level of a software version. It determines the supported statement kinds, wire protocols, store

@@ -164,6 +164,7 @@ fn documented_commands_are_accepted() {
         "holder new ann",
         "holder new ann --out ann.holder-key",
         "holder show ann.holder --check",
+        "holder upgrade ann.holder --holder ann.holder-key",
         "holder open drill.request --holder ann.holder-key",
         "holder open drill.request --key -",
         "root status --wait=2m",

@@ -19,6 +19,7 @@ use keymesh_mesh::view::View;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{NodeId, RequestId};
 use keymesh_wire::request::QuorumRequest;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use tokio::sync::{Notify, TryAcquireError};
 
 use crate::clock;
@@ -99,9 +100,11 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
     }
     let (view, now) = (node.view(), clock::now());
     let decided = match &request {
-        CustodyRequest::Lease(request) => Decided::lease(memory, &view, request, now),
-        CustodyRequest::Quorum(request) => decide_quorum(node, &view, request, remembered),
-        CustodyRequest::Gateway(request) => Decided::gateway(memory, &view, request, remembered, now),
+        CustodyRequest::Lease(request, key) => Decided::lease(memory, &view, request, key.as_ref(), now),
+        CustodyRequest::Quorum(request, key) => decide_quorum(node, &view, request, key.as_ref(), remembered),
+        CustodyRequest::Gateway(request, key) => {
+            Decided::gateway(memory, &view, request, key.as_ref(), remembered, now)
+        }
         CustodyRequest::Seeds(request) => Decided::seeds(memory, &view, request, now),
         CustodyRequest::Count(asked) => {
             return Some((request.id(), respond(node, count(memory, &view, &from, asked, now)).await));
@@ -128,9 +131,10 @@ pub fn decide_quorum(
     node: &Node,
     view: &View,
     request: &Verified<QuorumRequest>,
+    hybrid: Option<&HybridPublic>,
     remembered: RequestHistory,
 ) -> Decided {
-    let (decided, fork) = Decided::quorum(&node.custodian.memory, view, request, remembered, clock::now());
+    let (decided, fork) = Decided::quorum(&node.custodian.memory, view, request, hybrid, remembered, clock::now());
     if let Some(fork) = fork {
         node.report_fork(request.tenant, fork);
     }

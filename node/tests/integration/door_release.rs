@@ -8,7 +8,7 @@ use crate::support::{Acme, Mesh, POLICY, Tenant, admin, connect, eventually, fil
 use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest};
 use keymesh_client::client::{Trust, is_refusal, request_for};
 use keymesh_mesh::release::{RENEWAL_REFUSED, RefusalReason};
-use keymesh_wire::api::{AuditPage, AuditQuery, Enrol, QuorumReleased, Release, Renew, Renewed};
+use keymesh_wire::api::{AuditPage, AuditQuery, Enrol, QuorumRelease, QuorumReleased, Release, Renew, Renewed};
 use keymesh_wire::audit::{AuditKind, Outcome};
 use keymesh_wire::body::{Body, EpochRef, Revocation, Subject};
 use keymesh_wire::envelope::Verified;
@@ -16,6 +16,7 @@ use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, RequestId};
 use keymesh_wire::request::{EnrolmentRequest, Receipt};
 use keymesh_wire::right::{AccessTerms, WhenRevoked};
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::Millis;
@@ -125,6 +126,12 @@ fn three_nodes_create_a_root_and_release_keys_to_authorised_agents() {
         assert_eq!(question.open(&again, None, wall()).expect("opened").key.expose_secret(), blind.data_key);
     }
     println!("three blind releases and their retries: {:?}", started.elapsed());
+
+    let keys = OneTimeKeys::hybrid(&mut rng());
+    let request = BlindReleaseRequest::new(&wanted, &agent, wall(), &mut rng()).request().clone();
+    let asked = QuorumRelease { request: Verified::sign(request, &agent).bytes().to_vec(), without: Vec::new() };
+    let other_key = connect(mesh.door(0), &mesh.trust(0)).post_to_custodians("/v1/quorum-release", &asked, &keys);
+    assert_eq!(other_key.expect_err("not the request's key").code(), Some(Code::Malformed));
 
     // A request that one sharing answered is answered by the next one once that has taken over.
     let question = BlindReleaseRequest::new(&wanted, &agent, wall(), &mut rng());

@@ -70,7 +70,7 @@ impl ByzantineNode {
         };
         self.solicited.insert(request.request, solicited);
         let envelope = Verified::sign(request, around.identity).bytes().to_vec();
-        let frame = CustodyMessage::LeaseAsk(envelope).to_frame();
+        let frame = CustodyMessage::LeaseAsk(envelope, None).to_frame();
         frames.extend(around.linked.iter().map(|peer| (*peer, Channel::Custody, frame.clone())));
     }
 

@@ -57,16 +57,18 @@ impl ByzantineNode {
     /// Remembers a request. Returns true if the node's core receives it.
     pub(super) fn receive_custody(&mut self, message: &CustodyMessage) -> bool {
         let asked = match message {
-            CustodyMessage::LeaseAsk(envelope) => Verified::<LeaseRequest>::from_bytes(envelope).ok().map(|asked| {
+            CustodyMessage::LeaseAsk(envelope, _) => Verified::<LeaseRequest>::from_bytes(envelope).ok().map(|asked| {
                 let what = What::Lease(asked.wanted());
                 (asked.request, ReceivedRequest { tenant: asked.tenant, recipient: asked.recipient, what })
             }),
-            CustodyMessage::QuorumAsk(envelope) => Verified::<QuorumRequest>::from_bytes(envelope).ok().map(|asked| {
-                let what = What::Release(asked.key);
-                (asked.request, ReceivedRequest { tenant: asked.tenant, recipient: asked.recipient, what })
-            }),
+            CustodyMessage::QuorumAsk(envelope, _) => {
+                Verified::<QuorumRequest>::from_bytes(envelope).ok().map(|asked| {
+                    let what = What::Release(asked.key);
+                    (asked.request, ReceivedRequest { tenant: asked.tenant, recipient: asked.recipient, what })
+                })
+            }
             CustodyMessage::EnrolAsk(_)
-            | CustodyMessage::GatewayAsk(_)
+            | CustodyMessage::GatewayAsk(..)
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::CountAsk(_) => None,
             CustodyMessage::Hello(_)

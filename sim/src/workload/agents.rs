@@ -1,6 +1,5 @@
 //! What agents do: enrol and request keys, also repeatedly; and what clones and attackers try.
 
-use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_wire::body::{Body, Revocation, Subject};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::receipt::NewHistory;
@@ -281,7 +280,7 @@ impl Run {
         let Some(node) = self.holder(tenant).filter(|_| !self.tenants[tenant].questions.is_empty()) else { return };
         let old = self.tenants[tenant].questions.remove(0);
         self.world.describe_act(|| format!("an old request {:?} is shown again at n{}", old.request, node + 1));
-        let message = CustodyMessage::QuorumAsk(old.signed.bytes().to_vec());
+        let message = old.message();
         let custodians = self.world.guardians(node, old.tenant, &old.key);
         self.world.forward(node, old.request, &custodians, &message);
         self.count("replayed requests");

@@ -77,8 +77,8 @@ fn a_custodian_refuses_decided_contributions_after_a_new_denial() {
     };
     let asked = Verified::sign(asked, &lessee);
     let grants = |setup: &ReadyMesh| {
-        let (quorum, _) = decide_quorum(&setup.view(), &question.signed, Default::default(), now);
-        let (lease, _) = decide_lease(&setup.view(), &asked, now);
+        let (quorum, _) = decide_quorum(&setup.view(), &question.signed, None, Default::default(), now);
+        let (lease, _) = decide_lease(&setup.view(), &asked, None, now);
         (quorum.expect("permitted"), lease.expect("permitted"))
     };
     let (quorum, lease) = grants(&setup);

@@ -193,7 +193,7 @@ fn a_lessee_that_misses_denials_gets_no_partial() {
         let request = Verified::sign(request, &lessee.identity);
         let custodian = mesh.fixture.world.node(0);
         let now = custodian.now(mesh.fixture.world.at());
-        let (decision, record) = decide_lease(custodian.view().expect("running"), &request, now);
+        let (decision, record) = decide_lease(custodian.view().expect("running"), &request, None, now);
         (decision.map(|_| ()).map_err(|refusal| refusal.code), record.outcome)
     };
     assert_eq!(ask(&mesh), (Err(RefusalCode::DenialsDiffer), Outcome::Refused));

@@ -9,6 +9,7 @@ use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest};
 use keymesh_agent::system;
 use keymesh_wire::ids::{KeyId, TenantId};
 use keymesh_wire::request::Receipt;
+use keymesh_wire::sealing::hybrid;
 use serde_json::{Value, json};
 
 use super::begin::millis;
@@ -234,6 +235,8 @@ fn whole_answer(demo: &DemoState, key: &str) -> Result<(Vec<u8>, Vec<u8>), Testn
     let opened = question
         .open(&answer, None, system::wall())
         .map_err(|error| TestnetError::Unexpected(format!("cannot open the answer: {error}")))?;
+    let is_hybrid = answer.partials.iter().all(|partial| partial.sealed.len() > hybrid::ENCAPSULATED);
+    promised!(is_hybrid, "a custodian did not seal its partial to the agent's hybrid key");
     let message = serde_json::to_vec(&answer).unwrap_or_default();
     // The sealed parts are sent as base64url, so search their decoded bytes, too.
     let mut bytes = message;

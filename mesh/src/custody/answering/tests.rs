@@ -57,7 +57,8 @@ impl Scene {
             receipt: Receipt::default(),
         };
         let signed = Verified::sign(request, &identity("agent"));
-        let (decided, fork) = Decided::quorum(&self.memory, self.fixture.node("n3").view(), &signed, remembered, NOW);
+        let (decided, fork) =
+            Decided::quorum(&self.memory, self.fixture.node("n3").view(), &signed, None, remembered, NOW);
         assert!(fork.is_none());
         decided
     }

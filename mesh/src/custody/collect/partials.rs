@@ -19,6 +19,7 @@ use keymesh_wire::gateway::{GatewayRequest, GatewayTask};
 use keymesh_wire::ids::{KeyId, NodeId, TenantId, VersionId};
 use keymesh_wire::quorum::Quorum;
 use keymesh_wire::request::QuorumRequest;
+use keymesh_wire::sealing::hybrid;
 
 use super::Next;
 use super::hedge::{self, Plan};
@@ -31,7 +32,7 @@ use crate::view::View;
 /// Time that custodians have to contribute.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Larger than any sealed partial. Prevents custodians from making the response larger than agents accept.
-const MAX_SEALED: usize = 1024;
+const MAX_SEALED: usize = 1024 + hybrid::ENCAPSULATED;
 /// Larger than the answer to any item of a gateway's request.
 const MAX_ITEM: usize = 512;
 

@@ -54,7 +54,7 @@ impl Scene {
     }
 
     fn begin(&self, recent: &mut RecentContributions, asked: &Verified<LeaseRequest>) -> Continuation {
-        let (decision, _) = decide_lease(self.custodian.view(), asked, NOW);
+        let (decision, _) = decide_lease(self.custodian.view(), asked, None, NOW);
         recent.begin(Request::new(asked, asked.request), decision, NOW.wall)
     }
 

@@ -112,7 +112,7 @@ impl Scene {
     fn decide(&self, request: &GatewayRequest) -> PartialDecision {
         let view = self.fixture.node("n3").view().clone();
         let signed = Verified::sign(request.clone(), &identity("agent"));
-        decide_gateway(&view, &signed, RequestHistory::default(), NOW)
+        decide_gateway(&view, &signed, None, RequestHistory::default(), NOW)
     }
 
     /// Returns the reason for a refusal.
@@ -138,7 +138,7 @@ impl Scene {
     ) -> (Vec<ByteVec>, PartialBinding) {
         let view = self.fixture.node(custodian).view().clone();
         let signed = Verified::sign(request.clone(), &identity("agent"));
-        let grant = decide_gateway(&view, &signed, RequestHistory::default(), NOW).0.expect("permitted");
+        let grant = decide_gateway(&view, &signed, None, RequestHistory::default(), NOW).0.expect("permitted");
         let made = complete(grant).contribute(&Recorded::durable(7), &view, NOW.wall, &identity(custodian), &mut rng());
         let part = made.expect("still permitted").remove(0);
         let capsule = match &request.task {

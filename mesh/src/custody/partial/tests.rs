@@ -5,16 +5,21 @@ use std::sync::Arc;
 use keymesh_custody::{KeyShare, seal};
 use keymesh_wire::body::*;
 use keymesh_wire::codec;
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::{RequestId, StatementId, TenantId};
 use keymesh_wire::label::CapsuleLabel;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::hybrid;
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use minicbor::bytes::ByteVec;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 
 use super::*;
+use crate::custody::message::CustodyMessage;
 use crate::custody::message::PartialReply;
+use crate::custody::request::key_to_forward;
 use crate::custody::test_mesh::{NOW, TestMesh, copy, hash};
 use crate::release::Recorded;
 use crate::state::tests::document_builder::*;
@@ -52,7 +57,7 @@ type Decision = (Result<PartialGrant, Refusal>, AuditRecord);
 
 fn decide(view: &View, request: LeaseRequest) -> Decision {
     let lessee = ["n1", "n2", "n4", "n9"].into_iter().find(|node| who(node) == request.lessee).expect("known");
-    decide_lease(view, &Verified::sign(request, &identity(lessee)), NOW)
+    decide_lease(view, &Verified::sign(request, &identity(lessee)), None, NOW)
 }
 
 /// Returns the code of a refusal, after checking that the audit record contains the same reason.
@@ -316,8 +321,8 @@ pub(crate) fn blind() -> Blind {
     Blind { fixture, key }
 }
 
-fn decide_blind(fixture: &TestMesh, key: keymesh_wire::ids::KeyId, issued: WallTime, view: &View) -> Decision {
-    let request = QuorumRequest {
+fn blind_request(fixture: &TestMesh, key: KeyId, issued: WallTime) -> QuorumRequest {
+    QuorumRequest {
         suite: Suite::V1,
         tenant: fixture.tenant_id(),
         request: RequestId::from_bytes([2; 16]),
@@ -327,8 +332,52 @@ fn decide_blind(fixture: &TestMesh, key: keymesh_wire::ids::KeyId, issued: WallT
         version: None,
         recipient: recipient(),
         receipt: Receipt::default(),
+    }
+}
+
+fn decide_blind(fixture: &TestMesh, key: KeyId, issued: WallTime, view: &View) -> Decision {
+    let request = Verified::sign(blind_request(fixture, key, issued), &identity("agent"));
+    decide_quorum(view, &request, None, Default::default(), NOW)
+}
+
+#[test]
+fn a_node_in_between_cannot_withhold_or_replace_a_hybrid_key() {
+    let Blind { mut fixture, key } = blind();
+    let mut rng = rng();
+    let (keys, other) = (OneTimeKeys::hybrid(&mut rng), OneTimeKeys::hybrid(&mut rng));
+    let old = blind_request(&fixture, key, NOW.wall);
+    let new =
+        QuorumRequest { suite: keys.suite(), request: keys.request(), recipient: keys.recipient(), ..old.clone() };
+    let is_hybrid = |view: &View, request: &QuorumRequest, key| {
+        let request = Verified::sign(request.clone(), &identity("agent"));
+        let given = decide_quorum(view, &request, key, Default::default(), NOW).0.map_err(|refusal| refusal.code)?;
+        contribute(given, view).map(|parts| parts[0].sealed.len() > hybrid::ENCAPSULATED)
     };
-    decide_quorum(view, &Verified::sign(request, &identity("agent")), Default::default(), NOW)
+    let before = fixture.node("n3").view().clone();
+    assert_eq!(is_hybrid(&before, &new, None), Ok(false), "nodes of earlier versions cannot forward the key");
+    fixture.raise_to_level_4();
+    let view = fixture.node("n3").view().clone();
+    assert_eq!(is_hybrid(&view, &new, keys.hybrid_key()), Ok(true));
+    assert_eq!(is_hybrid(&view, &new, None), Err(RefusalCode::NotReady));
+    assert_eq!(is_hybrid(&view, &new, other.hybrid_key()), Err(RefusalCode::NotReady));
+    assert_eq!(is_hybrid(&view, &old, None), Ok(false), "an agent of an earlier version");
+    assert_eq!(is_hybrid(&view, &old, other.hybrid_key()), Ok(false), "only the agent chooses a key");
+
+    let forwarded = |view: &View, key: Option<&HybridPublic>| {
+        let tenant = view.tenant(&fixture.tenant_id()).expect("held").tenant();
+        key_to_forward(tenant, (new.suite, new.request), key.cloned()).map_err(|error| error.code)
+    };
+    assert_eq!(forwarded(&before, keys.hybrid_key()), Ok(None));
+    assert_eq!(forwarded(&view, keys.hybrid_key()), Ok(keys.hybrid_key().cloned()));
+    assert_eq!(forwarded(&view, other.hybrid_key()), Err(Code::Malformed));
+    assert_eq!(forwarded(&view, None), Err(Code::Malformed));
+}
+
+#[test]
+fn requests_without_a_hybrid_key_have_the_bytes_of_earlier_versions() {
+    assert_eq!(CustodyMessage::LeaseAsk(vec![7], None).to_frame(), [0x82, 2, 0x81, 0x41, 7]);
+    assert_eq!(CustodyMessage::QuorumAsk(vec![7], None).to_frame(), [0x82, 3, 0x81, 0x41, 7]);
+    assert_eq!(CustodyMessage::GatewayAsk(vec![7], None).to_frame(), [0x82, 12, 0x81, 0x41, 7]);
 }
 
 #[test]

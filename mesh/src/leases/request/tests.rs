@@ -3,7 +3,8 @@
 use keymesh_wire::body::{Body, Contribution, NewKeyring, Placement};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::label::PartialBinding;
-use keymesh_wire::sealing;
+use keymesh_wire::sealing::{self, SealingPublic, hybrid};
+use keymesh_wire::suite::Suite;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 
@@ -32,10 +33,14 @@ fn ask(fixture: &TestMesh) -> (PendingLeaseRequest, Verified<LeaseRequest>) {
     (asking, request)
 }
 
+fn recipient_of(asking: &PendingLeaseRequest) -> SealingPublic {
+    SealingPublic::from_bytes(asking.keys.recipient()).expect("a valid key")
+}
+
 /// Returns the part of an honest custodian.
 fn part(fixture: &TestMesh, custodian: &str, asked: &Verified<LeaseRequest>) -> PartialReply {
     let view = fixture.node(custodian).view().clone();
-    let grant = decide_lease(&view, asked, NOW).0.expect("given");
+    let grant = decide_lease(&view, asked, None, NOW).0.expect("given");
     let parts =
         grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng()).expect("made");
     parts.into_iter().next().expect("a share")
@@ -105,7 +110,7 @@ fn a_request_contains_its_time_and_purpose_and_goes_to_every_custodian_once() {
     assert_eq!((request.lessee, request.issued, request.denials), (who("n2"), NOW.wall, [5; 32]));
     assert_eq!((request.tenant, request.wanted()), asking.target());
     assert_eq!(asking.target(), (fixture.tenant_id(), fixture.generation()));
-    assert_eq!((request.request, request.recipient), (asking.id(), *asking.secret.public().as_bytes()));
+    assert_eq!((request.request, request.recipient), (asking.id(), asking.keys.recipient()));
     asking.sharings.push(asking.sharings[0].clone());
     assert_eq!(asking.custodians(), sorted(&CUSTODIANS));
 }
@@ -158,7 +163,7 @@ fn a_custodian_that_sends_garbage_is_reported_and_then_ignored() {
     assert_eq!(named(asking.receive(who("n3"), &garbled)), [(who("n3"), false)]);
     let mine = PartialBinding { request: asked.request, recipient: asked.recipient, ..binding(&fixture, "n1") };
     let mine = PartialBinding { expires: honest.expires, ..mine };
-    let recipient = asking.secret.public();
+    let recipient = recipient_of(&asking);
     let sealed = sealing::seal_to(&recipient, &mine.bytes(), &[], &[7; 70], &mut rng());
     assert_eq!(named(asking.receive(who("n1"), &PartialReply { sealed, ..honest.clone() })), [(who("n1"), false)]);
     for custodian in ["n1", "n3"] {
@@ -174,7 +179,7 @@ fn signed_garbage_is_a_proof() {
     let honest = part(&fixture, "n3", &asked);
     let mine = PartialBinding { request: asked.request, recipient: asked.recipient, ..binding(&fixture, "n3") };
     let mine = PartialBinding { expires: honest.expires, ..mine };
-    let (recipient, head) = (asking.secret.public(), asking.capsule.head().to_bytes());
+    let (recipient, head) = (recipient_of(&asking), asking.capsule.head().to_bytes());
     let sealed = Contribution::seal(&recipient, &mine, &head, b"garbage", &identity("n3"), &mut rng());
     assert_eq!(named(asking.receive(who("n3"), &PartialReply { sealed, ..honest })), [(who("n3"), true)]);
 }
@@ -286,4 +291,23 @@ fn a_part_with_too_many_prerequisites_is_ignored() {
     assert_eq!(named(asking.use_known(|_| true)), []);
     assert_eq!(named(asking.receive(who("n3"), &naming(most, part(&fixture, "n3", &asked)))), []);
     opened(asking.use_known(|_| true));
+}
+
+#[test]
+fn a_lessee_has_a_hybrid_key_once_all_nodes_can_read_it() {
+    let mut fixture = TestMesh::new();
+    let (asking, asked) = ask(&fixture);
+    assert_eq!((asked.suite, asking.hybrid_key()), (Suite::V1, None));
+    fixture.raise_to_level_4();
+    let (mut asking, asked) = ask(&fixture);
+    assert_eq!(asked.suite, Suite::HYBRID);
+    for custodian in ["n1", "n3"] {
+        let view = fixture.node(custodian).view().clone();
+        let grant = decide_lease(&view, &asked, asking.hybrid_key(), NOW).0.expect("given");
+        let parts = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng());
+        let part = parts.expect("made").remove(0);
+        assert!(part.sealed.len() > hybrid::ENCAPSULATED);
+        assert_eq!(named(asking.receive(who(custodian), &part)), []);
+    }
+    assert_eq!(opened(asking.use_known(|_| true)).1, []);
 }

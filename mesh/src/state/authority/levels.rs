@@ -70,6 +70,8 @@ impl Rule {
     pub const DENIALS_END_ALL_RIGHTS: Self = Self(Level(4));
     /// Only small keyrings list for each generation all earlier ones, and nodes compare only these lists.
     pub const FEW_GENERATIONS_ARE_LISTED: Self = Self(Level(4));
+    /// All nodes can forward hybrid one-time keys, so custodians seal to no other key of a recipient that has one.
+    pub const HYBRID_ANSWERS: Self = Self(Level(4));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 }

@@ -19,7 +19,8 @@ use crate::envelope::{EnvelopeError, Signable, Verified};
 use crate::ids::{BlobHash, PrincipalId};
 use crate::label::PartialBinding;
 use crate::limits;
-use crate::sealing::{self, SealError, SealingPublic, SealingSecret};
+use crate::sealing::SealError;
+use crate::sealing::recipient::{Open, Seal};
 use crate::secret::SecretBytes;
 use crate::sign::{Identity, SIGNATURE_BYTES};
 
@@ -68,7 +69,7 @@ impl Contribution {
     /// # Panics
     /// If the identity is not that of the custodian in the binding.
     pub fn seal(
-        recipient: &SealingPublic,
+        recipient: &impl Seal,
         binding: &PartialBinding,
         head: &[u8],
         partial: &[u8],
@@ -77,15 +78,15 @@ impl Contribution {
     ) -> Vec<u8> {
         let claim = Verified::sign(PartialClaim::new(binding.clone(), head, partial), identity);
         let plaintext = SecretBytes::from_vec([claim.signature().as_slice(), partial].concat());
-        sealing::seal_to(recipient, &binding.bytes(), &[], plaintext.expose_secret(), rng)
+        recipient.seal(&binding.bytes(), plaintext.expose_secret(), rng)
     }
 
     /// Opens a contribution that was sealed for exactly this binding.
     ///
     /// # Errors
     /// [`SealError::Refused`] if it was sealed for another binding, or its length is out of range.
-    pub fn open(secret: &SealingSecret, binding: &PartialBinding, sealed: &[u8]) -> Result<Self, SealError> {
-        let plaintext = sealing::open_with(secret, &binding.bytes(), &[], sealed)?;
+    pub fn open(secret: &impl Open, binding: &PartialBinding, sealed: &[u8]) -> Result<Self, SealError> {
+        let plaintext = secret.open(&binding.bytes(), sealed)?;
         let fits = SIGNATURE_BYTES..=SIGNATURE_BYTES + limits::PARTIAL_BYTES;
         if !fits.contains(&plaintext.expose_secret().len()) {
             return Err(SealError::Refused);

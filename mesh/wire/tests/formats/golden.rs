@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use data_encoding::HEXLOWER;
 use keymesh_wire::audit::AuditRecord;
+use keymesh_wire::backup::{BackupOpener, BackupSealer, MAGIC, Place, Record};
 use keymesh_wire::body::{
     Body, CommitteeSpec, EnrolmentVote, EpochMessage, EpochRef, EpochStatement, EvidenceKind, FurtherFacts,
     GenerationRef, HardwareTerm, InstanceFacts, KeyOrigin, NewClient, NewGeneration, NewVersion, Placement, RootSpec,
@@ -20,11 +21,16 @@ use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, Nonce, RootId, StatementId,
 use keymesh_wire::label::{CapsuleLabel, PartialBinding, VersionLabel};
 use keymesh_wire::limits;
 use keymesh_wire::request::session_info;
-use keymesh_wire::secret::SecretBytes;
+use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::hybrid::{self, HybridSecret};
+use keymesh_wire::sealing::recipient::request_id;
+use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::{CheckedStatement, Content};
 use keymesh_wire::suite::Level;
 use keymesh_wire::tpm::TpmName;
+use rand::SeedableRng;
+use rand_chacha::ChaCha20Rng;
 
 use super::samples::*;
 
@@ -297,5 +303,36 @@ fn ids_of_keyrings_and_keys_match_the_golden_file() {
 fn every_golden_file_is_checked_by_a_test() {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let files = std::fs::read_dir(directory).expect("the directory exists").count();
-    assert_eq!(files, KINDS + 79);
+    assert_eq!(files, KINDS + 83);
+}
+
+fn hybrid_secret() -> HybridSecret {
+    HybridSecret::from_secret(Secret32::from_array(&mut [1; 32]))
+}
+
+#[test]
+fn hybrid_sealing_matches_the_golden_files() {
+    let secret = hybrid_secret();
+    assert_matches_golden("hybrid-request-id-v2", request_id(secret.public()).as_bytes());
+    let sealed = hybrid::seal_to(secret.public(), b"info", b"", b"a key", &mut ChaCha20Rng::seed_from_u64(2));
+    let golden = assert_matches_golden("hybrid-sealed-v2", &sealed);
+    assert_eq!(hybrid::open_with(&secret, b"info", b"", &golden).expect("opens").expose_secret(), b"a key");
+}
+
+#[test]
+fn backups_of_both_suites_match_the_golden_files() {
+    let (classical, hybrid) = (SealingSecret::from_secret(Secret32::from_array(&mut [3; 32])), hybrid_secret());
+    let mut rng = ChaCha20Rng::seed_from_u64(4);
+    let (name, key) = ("ann".to_owned(), classical.public());
+    let records = vec![Record::Ciphertext { bytes: vec![5; 8] }];
+    for (file, (mut sealer, first)) in [
+        ("backup-v1", BackupSealer::new(&[(name.clone(), key)], &mut rng)),
+        ("backup-v2", BackupSealer::hybrid(&[(name, key, hybrid.public().clone())], &mut rng)),
+    ] {
+        let part = sealer.seal(records.clone(), Place::Last, &mut rng);
+        let golden = assert_matches_golden(file, &[&first[..], &part].concat());
+        let (header, part) = (&golden[MAGIC.len() + 4..first.len()], &golden[first.len() + 5..]);
+        let mut opener = BackupOpener::with_keys(header, &classical, Some(&hybrid)).expect("its recipient");
+        assert_eq!(opener.open(Place::Last, part).as_ref(), Ok(&records));
+    }
 }

@@ -7,13 +7,24 @@ use std::path::{Path, PathBuf};
 use std::vec;
 
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_client::holder::HolderSecret;
 use keymesh_client::system::randomness;
 use keymesh_wire::backup::{
     BackupError, BackupOpener, BackupSealer, HEADER_BYTES, MAGIC, PART_BYTES, Place, Record, SEALED_PART_BYTES,
 };
-use keymesh_wire::sealing::{SealingPublic, SealingSecret};
+use keymesh_wire::sealing::SealingPublic;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 
 use crate::error::CliError;
+
+/// A holder who can open a backup.
+#[derive(Debug)]
+pub struct Recipient {
+    pub name: String,
+    pub key: SealingPublic,
+    /// Absent on cards of earlier versions.
+    pub hybrid: Option<HybridPublic>,
+}
 
 /// A backup that is being written.
 #[derive(Debug)]
@@ -30,10 +41,17 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Starts a backup that these recipients can open.
-    pub fn create(path: &Path, recipients: &[(String, SealingPublic)]) -> Result<Self, CliError> {
+    /// Starts a backup that these recipients can open. It uses their hybrid keys if all of them have one.
+    pub fn create(path: &Path, recipients: &[Recipient]) -> Result<Self, CliError> {
         let (draft, file) = AtomicFile::create(path).map_err(write_error(path))?;
-        let (sealer, first) = BackupSealer::new(recipients, &mut randomness());
+        let hybrid = recipients.iter().map(|one| Some((one.name.clone(), one.key, one.hybrid.clone()?)));
+        let (sealer, first) = match hybrid.collect::<Option<Vec<_>>>() {
+            Some(hybrid) => BackupSealer::hybrid(&hybrid, &mut randomness()),
+            None => {
+                let classical: Vec<_> = recipients.iter().map(|one| (one.name.clone(), one.key)).collect();
+                BackupSealer::new(&classical, &mut randomness())
+            }
+        };
         let (records, size, written) = (Vec::new(), 0, 0);
         let mut backup = Self { path: path.to_owned(), draft, file, sealer, records, size, written };
         backup.write(&first)?;
@@ -86,7 +104,7 @@ pub struct BackupReader {
 
 impl BackupReader {
     /// Opens a backup with the key of one of its recipients.
-    pub fn open(path: &Path, secret: &SealingSecret) -> Result<Self, CliError> {
+    pub fn open(path: &Path, secret: &HolderSecret) -> Result<Self, CliError> {
         let failed = |source| CliError::file(path, "read", source);
         let mut file = BufReader::new(File::open(path).map_err(failed)?);
         let mut magic = [0; MAGIC.len()];
@@ -94,7 +112,8 @@ impl BackupReader {
             return Err(invalid(path, "it has no backup header"));
         }
         let header = read_block(path, &mut file, HEADER_BYTES)?;
-        let opener = BackupOpener::new(&header, secret).map_err(|error| unopened(path, &error))?;
+        let opener = BackupOpener::with_keys(&header, &secret.sealing(), Some(&secret.hybrid()));
+        let opener = opener.map_err(|error| unopened(path, &error))?;
         Ok(Self { path: path.to_owned(), file, opener, records: Vec::new().into_iter(), is_last: false })
     }
 
@@ -176,7 +195,15 @@ mod tests {
         Record::Ciphertext { bytes: vec![byte; 60_000] }
     }
 
-    fn read(path: &Path, secret: &SealingSecret) -> Result<Vec<Record>, CliError> {
+    fn secret() -> HolderSecret {
+        HolderSecret::generate(&mut randomness())
+    }
+
+    fn recipient(name: &str, secret: &HolderSecret) -> Recipient {
+        Recipient { name: name.into(), key: secret.sealing().public(), hybrid: Some(secret.hybrid().public().clone()) }
+    }
+
+    fn read(path: &Path, secret: &HolderSecret) -> Result<Vec<Record>, CliError> {
         let mut backup = BackupReader::open(path, secret)?;
         let mut records = Vec::new();
         while let Some(record) = backup.next_record()? {
@@ -189,8 +216,8 @@ mod tests {
     fn a_backup_of_several_parts_reads_back_and_every_shorter_one_is_refused() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("mesh.backup");
-        let secret = SealingSecret::random(&mut randomness());
-        let mut backup = BackupWriter::create(&path, &[("ann".to_owned(), secret.public())]).expect("started");
+        let secret = secret();
+        let mut backup = BackupWriter::create(&path, &[recipient("ann", &secret)]).expect("started");
         for byte in 0..40 {
             backup.add(ciphertext(byte)).expect("added");
         }
@@ -219,10 +246,28 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_uses_hybrid_keys_only_if_all_cards_have_one() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (ann, bob) = (secret(), secret());
+        for (name, hybrid) in [("old", None), ("new", recipient("bob", &bob).hybrid)] {
+            let (path, is_hybrid) = (folder.path().join(name), hybrid.is_some());
+            let recipients = [recipient("ann", &ann), Recipient { hybrid, ..recipient("bob", &bob) }];
+            BackupWriter::create(&path, &recipients).expect("started").finish().expect("finished");
+            let mut file = BufReader::new(File::open(&path).expect("a backup"));
+            file.seek_relative(MAGIC.len() as i64).expect("a backup");
+            let header = read_block(&path, &mut file, HEADER_BYTES).expect("a header");
+            for holder in [&ann, &bob] {
+                assert_eq!(read(&path, holder).expect("a recipient"), []);
+                assert_eq!(BackupOpener::new(&header, &holder.sealing()).is_err(), is_hybrid);
+            }
+        }
+    }
+
+    #[test]
     fn an_unfinished_backup_leaves_no_file_and_an_existing_one_stays() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("mesh.backup");
-        let recipients = [("ann".to_owned(), SealingSecret::random(&mut randomness()).public())];
+        let recipients = [recipient("ann", &secret())];
         let mut backup = BackupWriter::create(&path, &recipients).expect("started");
         backup.add(ciphertext(1)).expect("added");
         drop(backup);
@@ -238,8 +283,7 @@ mod tests {
     fn the_key_of_another_holder_is_refused_with_the_names_of_the_recipients() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("mesh.backup");
-        let secret = || SealingSecret::random(&mut randomness());
-        let recipients = [("ann".to_owned(), secret().public()), ("bob".to_owned(), secret().public())];
+        let recipients = [recipient("ann", &secret()), recipient("bob", &secret())];
         BackupWriter::create(&path, &recipients).expect("started").finish().expect("finished");
         assert_snapshot!("backup-for-others", read(&path, &secret()).expect_err("refused"));
     }

@@ -59,6 +59,21 @@ An admin who received a card compares the fingerprint with its holder, for examp
         #[arg(long, conflicts_with = "holder")]
         check: bool,
     },
+    /// Add the key that protects against quantum computers to a card of an earlier version
+    #[command(after_help = "\
+Examples:
+  keymesh holder upgrade ann.holder                            # asks for the written key
+  keymesh holder upgrade ann.holder --holder ann.holder-key
+
+The holder's key stays the same, and still opens earlier backups. The card gets a new fingerprint.")]
+    Upgrade {
+        /// The holder's card, NAME.holder, which is replaced
+        #[arg(value_name = "CARD")]
+        card: PathBuf,
+        /// Read the holder's key from this file, or - for standard input
+        #[arg(long, value_name = "FILE")]
+        holder: Option<PathBuf>,
+    },
     /// Answer an admin's request with a holder's key; works offline
     #[command(after_help = "\
 Examples:
@@ -73,6 +88,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     match command {
         Command::New { name, out } => create(env, &name, out.as_deref()),
         Command::Show { card, holder, check } => show(&card, holder.as_deref(), check),
+        Command::Upgrade { card, holder } => upgrade(&card, holder.as_deref()),
         Command::Open(open) => open::run(env, &open),
     }
 }
@@ -125,6 +141,24 @@ fn card_of(name: String, secret: &HolderSecret) -> HolderCard {
     HolderCard { name, sealing, hybrid, shares: public_keys::<Ristretto>(secret.share_seed().expose_secret()) }
 }
 
+/// Returns true if a card of this or an earlier version has the public half of this key.
+fn belongs_to(card: &HolderCard, secret: &HolderSecret) -> bool {
+    let full = card_of(card.name.clone(), secret);
+    *card == HolderCard { hybrid: full.hybrid.filter(|_| card.hybrid.is_some()), ..full }
+}
+
+fn upgrade(path: &Path, holder: Option<&Path>) -> Result<Output, CliError> {
+    let (old, secret) = (read_card(path)?, read_secret(holder)?);
+    if !belongs_to(&old, &secret) {
+        return Err(CliError::usage(format!("this key does not belong to {}", path.display()))
+            .hint(format!("use the key of {}", old.name)));
+    }
+    let card = card_of(old.name, &secret);
+    holder_exchange::write(path, &card, true)?;
+    let report = UpgradedCard { fingerprint: card.fingerprint(), name: card.name, card: path_text(path) };
+    Ok(Output::of(&report, Detail::Summary))
+}
+
 fn show(path: &Path, holder: Option<&Path>, check: bool) -> Result<Output, CliError> {
     let card = read_card(path)?;
     for index in (1..=MAX_HOLDERS).filter_map(MemberIndex::new) {
@@ -132,7 +166,7 @@ fn show(path: &Path, holder: Option<&Path>, check: bool) -> Result<Output, CliEr
             .map_err(|error| CliError::content(path, "the card of a recovery holder", error))?;
     }
     let key = if holder.is_some() || check { Some(read_secret(holder)?) } else { None };
-    let key_belongs_to_it = key.map(|key| card_of(card.name.clone(), &key) == card);
+    let key_belongs_to_it = key.map(|key| belongs_to(&card, &key));
     let report = HolderReport { fingerprint: card.fingerprint(), name: card.name, key_belongs_to_it };
     Ok(Output::of(&report, Detail::Summary))
 }
@@ -158,6 +192,21 @@ impl Render for NewHolder {
             ),
         };
         format!("{key}\nGive {card} to the admins. It is not secret; its fingerprint is {fingerprint}")
+    }
+}
+
+/// The result of `keymesh holder upgrade`.
+#[derive(Debug, Serialize)]
+struct UpgradedCard {
+    name: String,
+    card: String,
+    fingerprint: String,
+}
+
+impl Render for UpgradedCard {
+    fn text(&self, _: &View) -> String {
+        let Self { name, card, fingerprint } = self;
+        format!("The card of {name} has a hybrid key. Give {card} to the admins; its fingerprint is now {fingerprint}")
     }
 }
 
@@ -197,6 +246,27 @@ mod tests {
         let card = card_of("ann".into(), &first);
         assert_eq!(card_of("ann".into(), &first), card);
         assert_ne!(card_of("ann".into(), &second), card);
+        let old = HolderCard { hybrid: None, ..card.clone() };
+        assert!(belongs_to(&card, &first) && belongs_to(&old, &first) && !belongs_to(&old, &second));
+        let swapped = HolderCard { hybrid: card_of("ann".into(), &second).hybrid, ..card };
+        assert!(!belongs_to(&swapped, &first));
+    }
+
+    #[test]
+    fn only_its_own_key_upgrades_a_card() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| folder.path().join(name);
+        let [ann, _] = ["ann", "bob"].map(|name| {
+            let secret = HolderSecret::generate(&mut randomness());
+            let card = card_of(name.into(), &secret);
+            let old = HolderCard { hybrid: None, ..card.clone() };
+            save(&path(name), &old, &secret, Some(&path(&format!("{name}-key")))).expect("saved");
+            card
+        });
+        assert!(upgrade(&path("ann"), Some(&path("bob-key"))).is_err());
+        assert_eq!(read_card(&path("ann")).expect("a card").hybrid, None);
+        upgrade(&path("ann"), Some(&path("ann-key"))).expect("upgraded");
+        assert_eq!(read_card(&path("ann")).expect("a card"), ann);
     }
 
     #[test]

@@ -34,6 +34,9 @@ pub struct BackupReport {
     /// The names of the holders who can open it, if it was just created.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
+    /// The holders whose cards are of an earlier version, so that a later quantum computer can open the backup.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub without_hybrid_key: Vec<String>,
     /// The size of the file, if it was just created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
@@ -127,6 +130,7 @@ impl BackupReport {
             missing,
             unreadable_tenants: None,
             recipients: Vec::new(),
+            without_hybrid_key: Vec::new(),
             bytes: None,
             recorded: Vec::new(),
             not_recorded: BTreeMap::new(),
@@ -190,6 +194,13 @@ impl Render for BackupReport {
         let mut lines = vec![first, format!("\n{}\n", table.text(view, "no documents"))];
         lines.extend(self.missing.iter().map(|missing| format!("WARNING: {}", missing.describe())));
         lines.extend(self.documents.iter().flat_map(warnings));
+        if !self.without_hybrid_key.is_empty() {
+            lines.push(format!(
+                "WARNING: a later quantum computer can open this backup, because of the old card of {}; each of them can \
+                 replace it with the same key: keymesh holder upgrade CARD",
+                list_words(&self.without_hybrid_key)
+            ));
+        }
         let no_right = self.missing.iter().filter(|missing| missing.cause == MissingCause::NoRight).count();
         let unreadable = self.unreadable_tenants.map_or(0, |unreadable| unreadable.saturating_sub(no_right));
         if unreadable > 0 {

@@ -13,17 +13,16 @@ use std::time::Duration;
 use keymesh_agent::quorum::{RootPin, decode_committees};
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
-use keymesh_client::system::{random_bytes, randomness, wall};
+use keymesh_client::system::{randomness, wall};
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_opening::{Reply, Unusable};
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::gateway::{ClientConsent, ClientSignature, GatewayRequest, GatewayTask, GatewayUse, ORIGIN_BYTES};
-use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RequestId, RootId, TenantId, VersionId};
+use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RootId, TenantId, VersionId};
 use keymesh_wire::limits;
-use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sign::Identity;
-use keymesh_wire::suite::Suite;
 
 use super::connections::Connections;
 use super::custodians::{Custodians, Root};
@@ -76,7 +75,7 @@ impl Publics {
 /// A signed request, with the one-time key that opens its answers.
 struct Signed {
     request: Verified<GatewayRequest>,
-    recipient: SealingSecret,
+    recipient: OneTimeKeys,
     wanted: WantedVersion,
     publics: Publics,
 }
@@ -108,9 +107,9 @@ impl Requests {
 
     fn sign(&self, caller: &Caller, wanted: &WantedVersion, task: GatewayTask) -> Signed {
         let identity: &Identity = self.connections.identity();
-        let recipient = SealingSecret::random(&mut randomness());
-        let (request, key) = (RequestId::from_bytes(random_bytes()), wanted.key);
-        let to = *recipient.public().as_bytes();
+        let recipient = OneTimeKeys::hybrid(&mut randomness());
+        let (request, key) = (recipient.request(), wanted.key);
+        let to = recipient.recipient();
         let proof = caller.session.as_ref().map(|session| {
             let consent = ClientConsent { session: session.key.principal(), request, key, recipient: to };
             let consent = Verified::sign(consent, &session.key).bytes().to_vec();
@@ -118,7 +117,7 @@ impl Requests {
         });
         let origin = caller.origin.as_ref().map(|text| text[..text.floor_char_boundary(ORIGIN_BYTES)].to_owned());
         let request = GatewayRequest {
-            suite: Suite::V1,
+            suite: recipient.suite(),
             tenant: self.tenant,
             request,
             agent: identity.principal(),
@@ -153,7 +152,8 @@ impl Signed {
         {
             tried += 1;
             let (request, left_out) = (self.request.bytes().to_vec(), without.iter().copied().collect());
-            let released = session.post_json("/v1/gateway", &GatewayUse { request, without: left_out });
+            let asked = GatewayUse { request, without: left_out };
+            let released = session.client_mut().post_to_custodians("/v1/gateway", &asked, &self.recipient);
             let (reply, mut culprits) = match released {
                 Ok(released) => self.open(released).map_err(|what| useless(what, false))?,
                 // The others may not be enough without a custodian that was only suspected.

@@ -10,12 +10,14 @@ use keymesh_mesh::custody::answering::Decided;
 use keymesh_mesh::custody::collect::{Intake, PartialCollector, intake};
 use keymesh_mesh::custody::gateway::{as_release, is_for_client};
 use keymesh_mesh::custody::message::CustodyMessage;
+use keymesh_mesh::custody::request::key_to_forward;
 use keymesh_mesh::release::Source;
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::gateway::GatewayRequest;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 
 use super::quorum::open_request;
 use super::{Allowance, Caller, Node, REFUSED_BY_CUSTODIANS, served};
@@ -34,6 +36,7 @@ impl Node {
     pub async fn use_for_client(
         self: &Arc<Self>,
         envelope: Vec<u8>,
+        hybrid: Option<HybridPublic>,
         without: &[NodeId],
         caller: Option<&Caller>,
         allowance: &Allowance,
@@ -41,11 +44,13 @@ impl Node {
         self.ensure_serving()?;
         let request = open_request::<GatewayRequest>(&envelope, without, caller, |request| request.tenant)?;
         let view = self.view();
-        served(&view, &request.tenant)?;
+        let tenant = served(&view, &request.tenant)?.tenant();
+        let hybrid = key_to_forward(tenant, (request.suite, request.request), hybrid)?;
         let memory = &self.custodian.memory;
         let mut asked = as_release(&request, memory.history(None));
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
-        let decided = Decided::gateway(memory, &view, &request, asked.remembered.clone(), clock::now());
+        let decided =
+            Decided::gateway(memory, &view, &request, hybrid.as_ref(), asked.remembered.clone(), clock::now());
         let mut record = decided.record().clone();
         let own = match intake(decided.refusal(), &record, &self.me, without) {
             Intake::Collect { contributes } => contributes.then_some(decided),
@@ -64,7 +69,8 @@ impl Node {
         };
         let round_trip = |custodian: &NodeId| self.transport.round_trip(custodian);
         let collector = PartialCollector::for_gateway(&view, &request, record.version, without, round_trip)?;
-        let answered = self.gather(request.request, &CustodyMessage::GatewayAsk(envelope), collector, own).await;
+        let message = CustodyMessage::GatewayAsk(envelope, hybrid);
+        let answered = self.gather(request.request, &message, collector, own).await;
         let error = match answered {
             Ok(answer) => {
                 self.metrics.gateway_requests.fetch_add(1, Ordering::Relaxed);

@@ -12,6 +12,7 @@ use keymesh_mesh::custody::answering::Decided;
 use keymesh_mesh::custody::collect::{Intake, Next, PartialCollector, intake};
 use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::custody::partial::as_release;
+use keymesh_mesh::custody::request::key_to_forward;
 use keymesh_mesh::release::Source;
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::audit::{AuditRecord, Outcome};
@@ -21,6 +22,7 @@ use keymesh_wire::ids::{NodeId, RequestId, TenantId};
 use keymesh_wire::limits;
 use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::QuorumRequest;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use tokio::time::Instant;
 
 use super::{Allowance, Caller, Node, REFUSED_BY_CUSTODIANS, served};
@@ -66,6 +68,7 @@ impl Node {
     pub async fn quorum_release(
         self: &Arc<Self>,
         envelope: Vec<u8>,
+        hybrid: Option<HybridPublic>,
         without: &[NodeId],
         caller: Option<&Caller>,
         allowance: &Allowance,
@@ -73,11 +76,12 @@ impl Node {
         self.ensure_serving()?;
         let request = open_request::<QuorumRequest>(&envelope, without, caller, |request| request.tenant)?;
         let view = self.view();
-        served(&view, &request.tenant)?;
+        let tenant = served(&view, &request.tenant)?.tenant();
+        let hybrid = key_to_forward(tenant, (request.suite, request.request), hybrid)?;
         let remembered = self.custodian.memory.history(VerifiedReceipt::of(&request).as_ref());
         let mut asked = as_release(&request, remembered);
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
-        let decided = custodian::decide_quorum(self, &view, &request, asked.remembered.clone());
+        let decided = custodian::decide_quorum(self, &view, &request, hybrid.as_ref(), asked.remembered.clone());
         let mut record = decided.record().clone();
         let is_approved = record.approvals.is_some();
         let own = match intake(decided.refusal(), &record, &self.me, without) {
@@ -93,7 +97,8 @@ impl Node {
         };
         let round_trip = |custodian: &NodeId| self.transport.round_trip(custodian);
         let collector = PartialCollector::start(&view, &request, record.version, without, round_trip)?;
-        let answered = self.gather(request.request, &CustodyMessage::QuorumAsk(envelope), collector, own).await;
+        let message = CustodyMessage::QuorumAsk(envelope, hybrid);
+        let answered = self.gather(request.request, &message, collector, own).await;
         if let Err(error) = &answered
             && error.code == Code::Refused
         {

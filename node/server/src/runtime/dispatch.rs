@@ -106,9 +106,9 @@ pub async fn custody(node: &Arc<Node>, from: NodeId, message: CustodyMessage) {
         | CustodyMessage::Tips(..)
         | CustodyMessage::Repair(_) => node.input(Input::Custody { from, message }).await,
         CustodyMessage::Answer(answer) => custodian::deliver(node, from, answer).await,
-        CustodyMessage::LeaseAsk(_)
-        | CustodyMessage::QuorumAsk(_)
-        | CustodyMessage::GatewayAsk(_)
+        CustodyMessage::LeaseAsk(..)
+        | CustodyMessage::QuorumAsk(..)
+        | CustodyMessage::GatewayAsk(..)
         | CustodyMessage::SeedAsk(_)
         | CustodyMessage::CountAsk(_)
         | CustodyMessage::EnrolAsk(_) => custodian::serve(node, from, message),

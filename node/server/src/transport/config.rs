@@ -91,7 +91,7 @@ impl fmt::Display for Channel {
 /// The protocols that carry the bytes. Both authenticate the peer by its node key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carrier {
-    /// TCP with Noise and Yamux.
+    /// TCP with TLS or Noise, and Yamux.
     Tcp,
     /// QUIC over UDP.
     Quic,

@@ -1,7 +1,7 @@
 //! Opaque frames between admitted nodes, over libp2p.
 //!
-//! Guarantees: a frame delivered as from a node was sent by the holder of that node's key (Noise over TCP, TLS 1.3 over
-//! QUIC). Only listed nodes connect, in either direction. A listed node is dialled until it answers, with growing,
+//! Guarantees: a frame delivered as from a node was sent by the holder of that node's key (TLS 1.3 over QUIC or TCP;
+//! see `tcp`). Only listed nodes connect, in either direction. A listed node is dialled until it answers, with growing,
 //! jittered pauses. Frames of one channel arrive in order while a connection lasts. A broken connection loses the
 //! frames in flight, and the owner gets [`Event::Down`]. Queues, read-ahead, events and their bytes are limited, and a
 //! slow owner slows down its peers.
@@ -29,6 +29,7 @@ mod refusals;
 mod stats;
 mod streams;
 mod swarm;
+mod tcp;
 
 use std::fmt;
 use std::io;
@@ -71,9 +72,8 @@ pub enum TransportError {
     /// The seed gives no key that libp2p accepts.
     #[error("the identity seed was not accepted: {reason}")]
     Identity { reason: String },
-    /// Noise could not be set up with the key.
-    #[error("Noise could not be set up: {reason}")]
-    Noise { reason: String },
+    #[error("cannot set up TLS or Noise with the node's key: {reason}")]
+    Encryption { reason: String },
     /// The call was not made on a tokio runtime.
     #[error("a transport starts only inside a tokio runtime")]
     NoRuntime,

@@ -5,21 +5,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use libp2p::swarm::NetworkBehaviour;
-use libp2p::{Swarm, noise, ping, tcp, yamux};
+use libp2p::{Swarm, ping};
 use libp2p_allow_block_list::AllowedPeers;
 
 use super::config::{Carrier, Limits};
-use super::{TransportError, listen, streams};
+use super::{TransportError, listen, streams, tcp};
 use crate::sockets;
 
 /// Maximum number of connections that libp2p permits for one peer, including closing ones. A dead connection can take
 /// minutes to close, so this is far above what a peer uses. The driver closes all but the newest.
 const CONNECTIONS_PER_PEER: u32 = 32;
-
-/// Yamux grants every stream 256 KiB and lets busy streams share the rest of one GiB per connection. libp2p only
-/// exposes the number of streams. This number leaves 16 MiB to share. A peer cannot use that many, because streams
-/// beyond a few are dropped before they are negotiated.
-const YAMUX_STREAMS: usize = 4096 - 64;
 
 /// Maximum number of streams that a peer may negotiate at the same time on one connection.
 const MAX_NEGOTIATING: usize = 16;
@@ -59,15 +54,9 @@ pub(super) fn listening(
         ),
         streams: streams::Behaviour::default(),
     };
-    let yamux = || {
-        let mut config = yamux::Config::default();
-        config.set_max_num_streams(YAMUX_STREAMS);
-        config
-    };
+    let tcp = tcp::transport(keypair)?;
     let mut swarm = libp2p::SwarmBuilder::with_existing_identity(keypair.clone())
         .with_tokio()
-        .with_tcp(tcp::Config::default().nodelay(true), noise::Config::new, yamux)
-        .map_err(|source| TransportError::Noise { reason: source.to_string() })?
         .with_quic_config(|mut config| {
             config.max_concurrent_stream_limit = QUIC_STREAMS;
             config.max_stream_data = QUIC_STREAM_WINDOW;
@@ -76,6 +65,8 @@ pub(super) fn listening(
             config.keep_alive_interval = QUIC_KEEP_ALIVE;
             config
         })
+        .with_other_transport(|_| tcp)
+        .map_err(|never| match never {})?
         .with_behaviour(|_| behaviour)
         .map_err(|never| match never {})?
         .with_swarm_config(|config| config.with_max_negotiating_inbound_streams(MAX_NEGOTIATING))

@@ -140,8 +140,10 @@ fn an_admitted_node_that_sends_garbage_floods_and_orphans_is_reported_and_does_n
             number += 1;
             let hello = Hello { level: Level(1), time: WallTime(number as u64), audit: None };
             frames += u64::from(send(Channel::Custody, CustodyMessage::Hello(hello).to_frame()));
-            frames +=
-                u64::from(send(Channel::Custody, CustodyMessage::QuorumAsk(strange_request(&acme, number)).to_frame()));
+            frames += u64::from(send(
+                Channel::Custody,
+                CustodyMessage::QuorumAsk(strange_request(&acme, number), None).to_frame(),
+            ));
             frames += u64::from(send(Channel::Spread, push(vec![orphan(number as u32)])));
         }
         std::thread::sleep(Duration::from_millis(1));

@@ -11,7 +11,7 @@ use crate::state::{Document, TenantState};
 /// Returns the part of `n4`, whose token has this key.
 fn answer(fixture: &TestMesh, token: &SoftwareKey, asked: &Verified<LeaseRequest>) -> Result<PartialReply, Refusal> {
     let view = fixture.node("n4").view().clone();
-    let grant = decide_lease(&view, asked, NOW).0.expect("given");
+    let grant = decide_lease(&view, asked, None, NOW).0.expect("given");
     let value = token.answer(grant.question().expect("a hardware term")).map_err(|error| error.to_string());
     let grant = grant.with_value(value);
     let mut parts = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity("n4"), &mut rng())?;
@@ -47,7 +47,7 @@ fn a_missing_or_other_token_is_named_and_ends_the_request() {
     assert_eq!(other_key.code, RefusalCode::NotReady);
 
     let view = fixture.node("n4").view().clone();
-    let grant = decide_lease(&view, &asked, NOW).0.expect("given").with_value(Err("no token".to_owned()));
+    let grant = decide_lease(&view, &asked, None, NOW).0.expect("given").with_value(Err("no token".to_owned()));
     let missing = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity("n4"), &mut rng());
     assert_snapshot!("hardware-term", other_key.reason, missing.expect_err("no value").reason);
     assert!(matches!(asking.refuse(who("n4")), Progress::Refused), "no other node has the key");
@@ -61,7 +61,7 @@ fn a_node_that_sends_a_false_value_is_reported_with_the_term() {
     let PartialReply { committee, expires, .. } = honest;
     let mine = PartialBinding { request: asked.request, recipient: asked.recipient, ..binding(&fixture, "n4") };
     let mine = PartialBinding { committee, expires, ..mine };
-    let (recipient, head) = (asking.secret.public(), asking.capsule.head().to_bytes());
+    let (recipient, head) = (recipient_of(&asking), asking.capsule.head().to_bytes());
     let sealed = Contribution::seal(&recipient, &mine, &head, &[7; 32], &identity("n4"), &mut rng());
     let Progress::Waiting(culprits) = asking.receive(who("n4"), &PartialReply { sealed, ..honest.clone() }) else {
         panic!("it opens nothing");

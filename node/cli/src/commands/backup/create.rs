@@ -13,7 +13,7 @@ use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
 use crate::backup::contents::{describe, needed_ciphertexts};
-use crate::backup::file::BackupWriter;
+use crate::backup::file::{BackupWriter, Recipient};
 use crate::backup::last_backups::{LastBackups, Tenants};
 use crate::backup::snapshot::{Snapshot, Source};
 use crate::commands::node::protect::PassphraseArgs;
@@ -103,7 +103,8 @@ pub fn run(env: &Env, create: &Create) -> Result<Output, CliError> {
     let beginning = Beginning { mesh: source.mesh, time, expected };
     let mut report = BackupReport {
         unreadable_tenants: Some(unreadable.len()),
-        recipients: recipients.into_iter().map(|(name, _)| name).collect(),
+        without_hybrid_key: recipients.iter().filter(|one| one.hybrid.is_none()).map(|one| one.name.clone()).collect(),
+        recipients: recipients.into_iter().map(|recipient| recipient.name).collect(),
         bytes: Some(bytes),
         ..BackupReport::new(file, beginning, documents, env.now())
     };
@@ -155,18 +156,19 @@ fn file_time(time: WallTime) -> String {
 }
 
 /// Reads the holders' cards.
-fn recipients(create: &Create) -> Result<Vec<(String, SealingPublic)>, CliError> {
-    let mut found: BTreeMap<SealingPublic, String> = BTreeMap::new();
+fn recipients(create: &Create) -> Result<Vec<Recipient>, CliError> {
+    let mut found: BTreeMap<SealingPublic, Recipient> = BTreeMap::new();
     for path in &create.to {
         let card = holder::read_card(path)?;
         let key = SealingPublic::from_bytes(card.sealing)
             .map_err(|error| CliError::content(path, "the card of a recovery holder", error))?;
-        found.insert(key, card.name);
+        let hybrid = card.hybrid.or_else(|| found.remove(&key)?.hybrid);
+        found.insert(key, Recipient { name: card.name, key, hybrid });
     }
     if found.len() > RECIPIENTS {
         return Err(CliError::usage(format!("a backup can have at most {RECIPIENTS} recipients")));
     }
-    Ok(found.into_iter().map(|(key, name)| (name, key)).collect())
+    Ok(found.into_values().collect())
 }
 
 /// Writes a document and the ciphertexts that it needs.

@@ -43,7 +43,7 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, CliError> {
             .hint("name a new directory, because a restored node gets a new key"));
     }
     let protection = init.protection(env)?;
-    let secret = holder::read_secret(holder.as_deref())?.sealing();
+    let secret = holder::read_secret(holder.as_deref())?;
     let mut backup = BackupReader::open(file, &secret)?;
     // The same path as in the node's configuration.
     let data = init.dir.join("data");

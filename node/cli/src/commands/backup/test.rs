@@ -58,7 +58,7 @@ fn begin(env: &Env, test: &Test, file: &Path) -> Result<Output, CliError> {
         return Err(CliError::usage(format!("{path} exists already"))
             .hint("evaluate the answers to it, delete it, or choose another file with --request"));
     }
-    let secret = holder::read_secret(test.holder.as_deref())?.sealing();
+    let secret = holder::read_secret(test.holder.as_deref())?;
     let mut backup = BackupReader::open(file, &secret)?;
     let (mut signers, mut tenants) = (Vec::new(), Vec::new());
     let backup = restore_temporarily(env, test, file, &mut backup, |document| {

@@ -30,7 +30,7 @@ pub struct Verify {
 }
 
 pub fn run(env: &Env, verify: &Verify) -> Result<Output, CliError> {
-    let secret = holder::read_secret(verify.holder.as_deref())?.sealing();
+    let secret = holder::read_secret(verify.holder.as_deref())?;
     let mut backup = BackupReader::open(&verify.file, &secret)?;
     let beginning = contents::begin(&mut backup)?;
     let documents = contents::documents(&mut backup, |_| Ok(()))?;

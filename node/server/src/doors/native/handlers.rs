@@ -8,18 +8,19 @@ use std::time::Duration;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use keymesh_mesh::release::ReleaseRequest;
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, ConsoleLink, DocumentStatements,
-    Enrol, Enrolled, FirstBlock, Membership, MembershipQuery, NodeInfo, OpenConsole, QuorumRelease, QuorumReleased,
-    Release, Released, Renew, Renewed, SessionOpen, SessionOpened, Status, Submit, Submitted,
+    Enrol, Enrolled, FirstBlock, HYBRID_KEY_HEADER, Membership, MembershipQuery, NodeInfo, OpenConsole, QuorumRelease,
+    QuorumReleased, Release, Released, Renew, Renewed, SessionOpen, SessionOpened, Status, Submit, Submitted,
 };
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::gateway::GatewayUse;
 use keymesh_wire::header_copy::HeaderCopies;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -178,17 +179,33 @@ pub(super) async fn find_header_copies(
 pub(super) async fn quorum_release(
     State(shared): Node,
     Extension(connection): Conn,
+    headers: HeaderMap,
     body: Body,
 ) -> Answer<QuorumReleased> {
     let asked: QuorumRelease = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller();
-    Ok(Json(shared.node.quorum_release(asked.request, &asked.without, caller.as_ref(), &connection.allowance).await?))
+    let (caller, key) = (connection.caller(), hybrid_key(&headers)?);
+    let answer = shared.node.quorum_release(asked.request, key, &asked.without, caller.as_ref(), &connection.allowance);
+    Ok(Json(answer.await?))
 }
 
-pub(super) async fn gateway(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<QuorumReleased> {
+pub(super) async fn gateway(
+    State(shared): Node,
+    Extension(connection): Conn,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<QuorumReleased> {
     let asked: GatewayUse = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller();
-    Ok(Json(shared.node.use_for_client(asked.request, &asked.without, caller.as_ref(), &connection.allowance).await?))
+    let (caller, key) = (connection.caller(), hybrid_key(&headers)?);
+    let answer = shared.node.use_for_client(asked.request, key, &asked.without, caller.as_ref(), &connection.allowance);
+    Ok(Json(answer.await?))
+}
+
+/// Returns the hybrid one-time key that came with a request to custodians.
+fn hybrid_key(headers: &HeaderMap) -> Result<Option<HybridPublic>, WireError> {
+    let key = headers.get(HYBRID_KEY_HEADER).map(|key| key.to_str().unwrap_or_default().parse()).transpose();
+    key.map_err(|error| {
+        WireError::new(Code::Malformed, format!("the header {HYBRID_KEY_HEADER} is {error}; send it as base64url"))
+    })
 }
 
 pub(super) async fn accusations(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Accused> {
