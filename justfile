@@ -164,3 +164,7 @@ boots *ARGS:
 # Build the appliance's disk image and update in target/appliance; needs root. `--help` lists the options
 appliance *ARGS:
     appliance/build {{ARGS}}
+
+# Build the disk image for confidential machines in target/appliance; needs root. `--help` lists the options
+confidential *ARGS:
+    appliance/build-confidential {{ARGS}}

@@ -75,8 +75,11 @@ enum Command {
     /// Bind this instance to its agent's key, once
     Enrol {
         /// Read the launch ticket from this file, as the launcher wrote it
-        #[arg(long, value_name = "FILE")]
-        ticket: PathBuf,
+        #[arg(long, value_name = "FILE", required_unless_present = "ticket_from_metadata")]
+        ticket: Option<PathBuf>,
+        /// Read the launch ticket from the instance's attribute `keymesh-ticket` on Google Cloud
+        #[arg(long, conflicts_with = "ticket")]
+        ticket_from_metadata: bool,
         #[command(flatten)]
         evidence: EvidenceArgs,
     },
@@ -86,7 +89,7 @@ enum Command {
     /// Manage volumes that the mesh opens
     #[command(subcommand)]
     Volume(Volume),
-    /// Encrypt disk images
+    /// Encrypt and measure disk images
     #[command(subcommand)]
     Image(Image),
     /// Have volumes opened while the system boots
@@ -124,7 +127,7 @@ pub fn run() -> ExitCode {
     let done = match command {
         Command::Join(how) => join::run(&common, how),
         Command::Identity(command) => identity::run(&common, command),
-        Command::Enrol { ticket, evidence } => identity::enrol(&common, &ticket, &evidence),
+        Command::Enrol { ticket, evidence, .. } => identity::enrol(&common, ticket.as_deref(), &evidence),
         Command::Key(command) => key::run(&common, command),
         Command::Volume(command) => volume::run(&common, command),
         Command::Image(command) => image::run(&common, command),

@@ -114,7 +114,7 @@ pub fn read(kind: Option<EvidenceKind>, bytes: &[u8]) -> Result<Piece, EvidenceF
             let decoded = || BASE64.decode(unarmoured(text)?.as_bytes()).ok().filter(|message| !message.is_empty());
             message_of(text).or_else(decoded).ok_or(EvidenceFileError::NotAttested)?
         }
-        EvidenceKind::AwsNitroTpm => text::decode_armour(bytes.to_vec()),
+        EvidenceKind::AwsNitroTpm | EvidenceKind::TdxQuote => text::decode_armour(bytes.to_vec()),
         EvidenceKind::JoinToken | EvidenceKind::TpmQuote | EvidenceKind::Other(_) => {
             return Err(EvidenceFileError::NoFile);
         }
@@ -127,6 +127,10 @@ fn guess(bytes: &[u8], text: Option<&str>) -> EvidenceKind {
     // COSE_Sign1 starts with its tag or with an array of four.
     if matches!(bytes, [0xd2 | 0x84, ..]) {
         return EvidenceKind::AwsNitroTpm;
+    }
+    // A quote starts with its version, the type of its key, and the number of TDX.
+    if matches!(bytes, [_, 0, 2, 0, 0x81, 0, 0, 0, ..]) {
+        return EvidenceKind::TdxQuote;
     }
     let Some(text) = text else { return EvidenceKind::AwsInstanceIdentity };
     match token(text) {

@@ -34,7 +34,14 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("identity new", &[""]),
     ("identity show", &[""]),
     ("identity tpm", &["> rack-8.tpm"]),
-    ("enrol", &["--ticket launch.ticket", "--ticket launch.ticket --join rack-7    # without a cloud"]),
+    (
+        "enrol",
+        &[
+            "--ticket launch.ticket",
+            "--ticket launch.ticket --join rack-7    # without a cloud",
+            "--ticket-from-metadata --evidence tdx    # a confidential machine",
+        ],
+    ),
     ("key get", &["db-1 --out-fd 1 | program-that-reads-a-key", "payments/disks/db-1 --to-keyring db"]),
     ("key load", &["db-1 db --user postgres --limit 1h"]),
     ("key unload", &["db --user postgres"]),
@@ -49,6 +56,12 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("volume list", &[""]),
     ("volume status", &["", "--file data.img --check"]),
     ("volume open", &["--file /dev/disk/by-id/virtio-data data    # then mount /dev/mapper/data"]),
+    (
+        "volume open-checked",
+        &[
+            "--file /dev/nvme0n2 data --format --key db-1 --root-public 9f2c51f0a2c47be1d3086a5c44e9b7107c3de85a21f64b90cd17e3a8f5026b4d",
+        ],
+    ),
     ("volume close", &["data"]),
     ("volume suspend", &["data"]),
     ("volume resume", &["data"]),
@@ -56,6 +69,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("volume unlock", &["--file data.img --test"]),
     ("volume show", &["--file data.img"]),
     ("image encrypt", &["debian.raw --key web --save recovery.txt"]),
+    ("image measure", &["confidential.raw", "disk.raw --uki linux.efi"]),
     ("boot install", &[""]),
     ("boot status", &[""]),
     ("boot remove", &[""]),

@@ -1,4 +1,4 @@
-//! Checks the free space of the file system that contains a volume's file or an image.
+//! Checks the free space of the file system that contains a volume's file or an image, and whether it is in memory.
 //!
 //! Files of volumes are sparse: they take space only when they are written to. If there is none then, the file system
 //! inside the volume gets I/O errors and loses data.
@@ -38,12 +38,33 @@ pub fn warning(file: &Path) -> Option<String> {
     ))
 }
 
-#[allow(unsafe_code)] // The standard library does not report free space.
+/// Returns true if the file system of `path` is in memory.
+pub fn is_in_memory(path: &Path) -> bool {
+    const TMPFS: u32 = 0x0102_1994;
+    const RAMFS: u32 = 0x8584_58f6;
+    matches!(calls::file_system(path), Some(TMPFS | RAMFS))
+}
+
+/// Returns true if the kernel may write memory to a disk.
+pub fn has_swap() -> bool {
+    // The first line has the names of the columns.
+    fs::read_to_string("/proc/swaps").is_ok_and(|swaps| swaps.lines().count() > 1)
+}
+
+#[allow(unsafe_code)] // The standard library does not describe file systems.
 mod calls {
     use std::ffi::CString;
     use std::mem::MaybeUninit;
     use std::os::unix::ffi::OsStrExt as _;
     use std::path::Path;
+
+    /// Returns the magic number of a file system.
+    pub(super) fn file_system(path: &Path) -> Option<u32> {
+        let path = CString::new(path.as_os_str().as_bytes()).ok()?;
+        let mut facts = MaybeUninit::<libc::statfs>::uninit();
+        // SAFETY: the name ends in zero, and the call fills `facts` if it returns 0.
+        unsafe { (libc::statfs(path.as_ptr(), facts.as_mut_ptr()) == 0).then(|| facts.assume_init().f_type as u32) }
+    }
 
     #[allow(clippy::useless_conversion)] // The fields have 32 bits on some processors.
     pub(super) fn free(path: &Path) -> Option<u64> {

@@ -30,6 +30,9 @@ pub const PROJECT: &str = "keymesh-test";
 /// The Azure subscription of all instances.
 pub const SUBSCRIPTION: &str = "8d10da13-8125-4ba9-a717-bf7490507b3d";
 
+/// The file in an instance's directory that Google's metadata service returns as the attribute `keymesh-ticket`.
+pub const TICKET_ATTRIBUTE: &str = "keymesh-ticket";
+
 /// The parameters of a new instance.
 #[derive(Debug, Clone, Copy)]
 pub struct Launch<'a> {
@@ -289,6 +292,7 @@ impl Machine {
         };
         if let Some(cloud) = self.cloud {
             command.arg("--cloud").arg(place(Some(cloud)).0).arg("--authority").arg(&net.dir);
+            command.arg("--ticket").arg(net.dir.join("instances").join(self.name).join(TICKET_ATTRIBUTE));
         }
         for (flag, value) in [
             ("--account", place(self.cloud).1),

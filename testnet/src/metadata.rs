@@ -10,6 +10,7 @@
 mod authority;
 mod clouds;
 mod signer;
+mod tsm;
 
 #[cfg(test)]
 mod tests;
@@ -30,9 +31,10 @@ use keymesh_mesh::evidence::rfc3339;
 use keymesh_wire::time::WallTime;
 use tokio::sync::oneshot;
 
-pub use authority::{AZURE_FILE, Authority, GOOGLE_FILE, NITRO_TPM_FILE, SPIFFE_FILE};
+pub use authority::{AZURE_FILE, Authority, GOOGLE_FILE, KEYS_FILE, NITRO_TPM_FILE, SPIFFE_FILE};
 pub use clouds::{Cloud, serve_cloud};
 pub use signer::{CERTIFICATE_FILE, SIGNER_FILE, Signer, SignerError, make_signer, sign_document};
+pub use tsm::{registers_of, serve_quotes};
 
 const TOKEN_PATH: &str = "/latest/api/token";
 const TOKEN_HEADER: &str = "x-aws-ec2-metadata-token";

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use clap::Args;
 use keymesh_agent::evidence::{join, read};
-use keymesh_agent::metadata::{self, nitro_tpm, tpm, with_intermediates};
+use keymesh_agent::metadata::{self, nitro_tpm, tdx, tpm, with_intermediates};
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, KIND_NAMES, Piece, kind_named};
 use keymesh_wire::name::{self, NameError};
@@ -20,7 +20,7 @@ use super::settings::{METADATA_WAIT, Settings};
 /// Options that choose the evidence of an enrolment.
 #[derive(Debug, Default, Args)]
 pub struct EvidenceArgs {
-    /// Show this kind of evidence: aws, gcp, azure, nitro-tpm, tpm or spiffe. Also accepts a file, or KIND=FILE. Repeat
+    /// Show this kind of evidence: aws, gcp, azure, nitro-tpm, tpm, tdx or spiffe. Also accepts a file, or KIND=FILE. Repeat
     /// it to show several; if none of them identifies the instance, the agent also queries the metadata service
     /// [default: what the cloud offers]
     #[arg(long, value_name = "KIND|FILE")]
@@ -31,6 +31,9 @@ pub struct EvidenceArgs {
     /// Use this certificate of the issuer of Azure's signing certificate, if the agent cannot download it
     #[arg(long, value_name = "FILE")]
     pub intermediate: Vec<PathBuf>,
+    /// Get TDX quotes from this directory of configfs [default: /sys/kernel/config/tsm/report]
+    #[arg(long, value_name = "DIR")]
+    pub tsm: Option<PathBuf>,
     /// Print what a provider has to sign for this enrolment, and exit: the audience of a token, or a nonce
     #[arg(long, value_name = "audience|nonce", num_args = 0..=1, default_missing_value = "audience")]
     pub print_challenge: Option<ChallengeForm>,
@@ -92,6 +95,10 @@ pub(super) fn collect(
             (kind, Some(path)) => from_file(kind, path)?,
             (Some(EvidenceKind::AwsNitroTpm), None) => nitro_tpm::evidence(challenge)?,
             (Some(EvidenceKind::TpmQuote), None) => tpm::evidence(challenge)?,
+            (Some(EvidenceKind::TdxQuote), None) => {
+                let reports = shown.tsm.as_deref().unwrap_or(Path::new(tdx::REPORTS));
+                tdx::evidence(reports, challenge).map_err(Failure::other)?
+            }
             (Some(kind), None) if metadata::issues_evidence(kind) => {
                 settings.identity_evidence(Some(kind), challenge, until)?
             }

@@ -84,11 +84,16 @@ fn tpm() -> CommandResult {
     Ok(Report::new(keys.clone(), json!({ "keys": keys, "endorsement": endorsement }), Vec::new()))
 }
 
-/// Binds this instance to the agent's key.
-pub fn enrol(common: &Common, ticket: &Path, wanted: &EvidenceArgs) -> CommandResult {
+/// Binds this instance to the agent's key. Without a file, the ticket comes from the metadata service.
+pub fn enrol(common: &Common, ticket: Option<&Path>, wanted: &EvidenceArgs) -> CommandResult {
     enrol_with(common, wanted, || {
-        let file = evidence::read_file(ticket, "launch ticket", TicketFile::TEXT_LIMIT)?;
-        TicketFile::read(file).map_err(|error| Failure::new(Status::Usage, format!("{} is {error}", ticket.display())))
+        let (source, bytes) = match ticket {
+            Some(file) => {
+                (file.display().to_string(), evidence::read_file(file, "launch ticket", TicketFile::TEXT_LIMIT)?)
+            }
+            None => ("the attribute keymesh-ticket".to_owned(), Settings::read(common)?.ticket()?.into_bytes()),
+        };
+        TicketFile::read(bytes).map_err(|error| Failure::new(Status::Usage, format!("{source} is {error}")))
     })
 }
 
@@ -112,6 +117,9 @@ pub fn enrol_with(
     let mesh = settings.mesh()?;
     let until = Instant::now() + settings.wait.unwrap_or(enrol::WAIT);
     let mut pieces = evidence::collect(&settings, wanted, &challenge, until)?;
+    if pieces.iter().any(|piece| piece.kind == EvidenceKind::TdxQuote) {
+        settings.key_in_memory()?;
+    }
     if let Some(sealed) = &ticket.sealed {
         ticket.bearer = Some(tpm::open(sealed)?.to_vec());
         if !pieces.iter().any(|piece| piece.kind == EvidenceKind::TpmQuote) {

@@ -1,4 +1,4 @@
-//! `keymesh-agent image`: encrypts disk images.
+//! `keymesh-agent image`: encrypts and measures disk images.
 
 use std::path::{self, Path, PathBuf};
 
@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::failure::{Failure, Status};
 use super::key::{get, release_json};
+use super::measure::{self, Measure};
 use super::options::{Common, VolumeKey, WantedKey};
 use super::report::{CommandResult, Report, path_json, print_stderr};
 use super::settings::Settings;
@@ -21,6 +22,8 @@ use super::volume::recovery;
 pub enum Image {
     /// Make an encrypted image from a plain one, without root privileges
     Encrypt(Encrypt),
+    /// Print the condition with which a policy recognises a confidential machine (Intel TDX) that started this image
+    Measure(Measure),
 }
 
 /// The options of `image encrypt`.
@@ -48,6 +51,7 @@ pub struct Encrypt {
 pub fn run(common: &Common, command: Image) -> CommandResult {
     match command {
         Image::Encrypt(how) => encrypt(common, how),
+        Image::Measure(how) => measure::run(how),
     }
 }
 

@@ -13,6 +13,7 @@ mod initramfs;
 pub mod join;
 pub mod key;
 pub mod manual;
+mod measure;
 pub mod options;
 pub mod report;
 pub mod serve;

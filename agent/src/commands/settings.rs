@@ -9,6 +9,7 @@ use keymesh_agent::config::{self, Config, Node};
 use keymesh_agent::machine_key::MachineKey;
 use keymesh_agent::metadata::{self, Metadata, MetadataError};
 use keymesh_agent::node_pool::{NodePool, Times};
+use keymesh_agent::{enrol, space};
 use keymesh_client::client::Trust;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
@@ -102,10 +103,31 @@ impl Settings {
         challenge: &Challenge,
         until: Instant,
     ) -> Result<Piece, Failure> {
-        let ask = || Metadata::connect_to(self.metadata_address(), METADATA_WAIT, kind)?.evidence(challenge);
-        let seconds = until.saturating_duration_since(Instant::now()).as_secs();
-        let waiting = |error: &MetadataError| print_stderr(&format!("{error}; retrying for up to {seconds} s"));
-        Ok(metadata::ask_until(until, ask, waiting)?)
+        ask_until(until, || Metadata::connect_to(self.metadata_address(), METADATA_WAIT, kind)?.evidence(challenge))
+    }
+
+    /// Gets the launch ticket from the metadata service.
+    pub(super) fn ticket(&self) -> Result<String, Failure> {
+        let until = Instant::now() + self.wait.unwrap_or(enrol::WAIT);
+        ask_until(until, || metadata::ticket(self.metadata_address(), METADATA_WAIT))
+    }
+
+    /// Returns the directory of the agent's key if it is in memory, as a confidential machine needs it. The host of a
+    /// machine can copy a key from its disk, and use it elsewhere.
+    pub(super) fn key_in_memory(&mut self) -> Result<PathBuf, Failure> {
+        let file = self.identity_path();
+        let real = file.canonicalize().ok().filter(|real| space::is_in_memory(real));
+        let Some(folder) = real.as_deref().and_then(Path::parent) else {
+            let text = format!(
+                "the agent's key {} is on a disk, where the cloud can copy it; set identity = \"/run/keymesh/agent.key\" in \
+                 the configuration, and create a new key there",
+                file.display()
+            );
+            return Err(Failure::new(Status::Refused, text));
+        };
+        let swap = "this machine has swap, through which the agent's key can reach a disk; turn it off, or encrypt it";
+        self.warn(space::has_swap().then(|| swap.to_owned()));
+        Ok(folder.to_owned())
     }
 
     /// Returns the zone whose nodes are tried first, if one is configured.
@@ -144,6 +166,13 @@ impl Settings {
         let (candidates, trust, is_open) = (self.config.nodes.clone(), Trust::Mesh(mesh), !self.names_nodes);
         NodePool { zone: self.zone(), candidates, trust, times, memory, is_open }
     }
+}
+
+/// Queries the metadata service until it responds, and says once that it is waiting.
+fn ask_until<T>(until: Instant, ask: impl Fn() -> Result<T, MetadataError>) -> Result<T, Failure> {
+    let seconds = until.saturating_duration_since(Instant::now()).as_secs();
+    let waiting = |error: &MetadataError| print_stderr(&format!("{error}; retrying for up to {seconds} s"));
+    Ok(metadata::ask_until(until, ask, waiting)?)
 }
 
 fn missing(what: &str, flag: &str) -> Failure {

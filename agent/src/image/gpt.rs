@@ -122,6 +122,13 @@ impl Table {
         used.map(parse).collect()
     }
 
+    /// Returns the table as firmware measures it: the header, the number of partitions, and their entries.
+    pub(super) fn measured(&self) -> Vec<u8> {
+        let used: Vec<&[u8]> =
+            self.entries.chunks_exact(self.entry_size).filter(|entry| entry[..16] != [0; 16]).collect();
+        [&self.header[..92], &(used.len() as u64).to_le_bytes(), &used.concat()].concat()
+    }
+
     /// Sets the length of partition `number`. The partition keeps its start if it is the last one, and moves behind all
     /// others if not. Returns its start and the disk size that this needs, in bytes.
     pub fn enlarge(&mut self, number: u32, length: u64) -> Option<(u64, u64)> {

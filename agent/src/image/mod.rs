@@ -10,6 +10,8 @@
 //! the plain image.
 
 pub mod gpt;
+pub mod measure;
+mod pe;
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};

@@ -15,7 +15,7 @@ const KEY_ROUNDS: u64 = 1000;
 const KEY_HASH: &str = "sha384";
 
 /// The cipher of a slot for the mesh's key. It differs from `aes-xts-plain64` only beyond 2 TiB, and a slot has 250 KiB.
-const KEY_CIPHER: &str = "aes-xts-plain";
+pub(crate) const KEY_CIPHER: &str = "aes-xts-plain";
 
 /// Key derivation rounds of a slot for a recovery passphrase. Its algorithms are the defaults, because any rescue
 /// system must be able to open it.

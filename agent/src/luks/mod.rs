@@ -438,6 +438,31 @@ impl Cryptsetup {
         Ok(())
     }
 
+    /// Opens the volume with the header in another file, so that `cryptsetup` reads none from the volume. Without a name,
+    /// only tests the key.
+    pub(crate) fn open_with_header(
+        &self,
+        volume: &Path,
+        header: &Path,
+        name: Option<&str>,
+        key: &DataKey,
+    ) -> Result<(), LuksError> {
+        let mut command = self.opening(None, None);
+        command.arg("--header").arg(header).args(name.is_none().then_some("--test-passphrase"));
+        command.arg("--").arg(volume).args(name);
+        self.run("open", volume, &mut command, Some(&key.into())).map(drop)
+    }
+
+    /// Returns a header's metadata as `cryptsetup` reads it. This needs version 2.4.
+    pub(crate) fn metadata(&self, volume: &Path) -> Result<Value, LuksError> {
+        let mut command = self.command("luksDump");
+        command.args(["--type=luks2", "--dump-json-metadata", "--"]).arg(volume);
+        let printed = self.run("luksDump", volume, &mut command, None)?.stdout;
+        let damaged = |error: serde_json::Error| header::HeaderError::Damaged(error.to_string());
+        serde_json::from_slice(&printed)
+            .map_err(|error| LuksError::Header { volume: volume.to_owned(), source: damaged(error) })
+    }
+
     /// Closes `/dev/mapper/NAME`.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::limits;
+use keymesh_wire::ticket::TicketFile;
 
 use super::cloud::{Ask, Cloud, MetadataError};
 
@@ -32,6 +33,11 @@ impl Cloud for Gcp {
         let token = get(ask, "identity token (the instance needs a service account)", &path, limits::EVIDENCE_BYTES)?;
         Ok(Piece::new(EvidenceKind::GcpIdentityToken, [token.trim().as_bytes().to_vec()]))
     }
+}
+
+pub(super) fn ticket(ask: &Ask) -> Result<String, MetadataError> {
+    let path = "/computeMetadata/v1/instance/attributes/keymesh-ticket";
+    get(ask, "launch ticket (the instance needs the attribute keymesh-ticket)", path, TicketFile::TEXT_LIMIT)
 }
 
 fn get(ask: &Ask, what: &'static str, path: &str, limit: usize) -> Result<String, MetadataError> {

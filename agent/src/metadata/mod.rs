@@ -12,6 +12,7 @@ mod azure;
 mod cloud;
 mod gcp;
 pub mod nitro_tpm;
+pub mod tdx;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::thread;
@@ -75,6 +76,14 @@ pub fn issues_evidence(kind: EvidenceKind) -> bool {
 /// Returns true if a cloud's metadata service can report the id of this instance, named as in evidence.
 pub fn identifies(instance: &str) -> bool {
     ["aws:", "gcp:", "azure:"].iter().any(|provider| instance.starts_with(provider))
+}
+
+/// Returns the launch ticket that the launcher has put into the attribute `keymesh-ticket` of an instance of Google.
+///
+/// # Errors
+/// [`MetadataError`].
+pub fn ticket(address: SocketAddr, within: Duration) -> Result<String, MetadataError> {
+    gcp::ticket(&Ask { address, within, token: String::new() })
 }
 
 /// The metadata service of a cloud.

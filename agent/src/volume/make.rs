@@ -28,7 +28,7 @@ pub const MIN_BYTES: u64 = 17 * 1024 * 1024;
 pub use MIN_BYTES as LEAST_BYTES;
 
 /// Size of a new volume's header, with the area for key slots.
-const HEADER: u64 = 16 * 1024 * 1024;
+pub(super) const HEADER: u64 = 16 * 1024 * 1024;
 
 /// The key slot of a new volume for the key as text. Slot 0 is for the key's bytes.
 const TEXT_SLOT: u8 = 1;
@@ -118,7 +118,7 @@ impl NewVolume {
     }
 }
 
-fn write(cryptsetup: &Cryptsetup, at: &Path, key: &DataKey, token: &Token) -> Result<(), VolumeError> {
+pub(super) fn write(cryptsetup: &Cryptsetup, at: &Path, key: &DataKey, token: &Token) -> Result<(), VolumeError> {
     cryptsetup.format(at, key)?;
     complete_volume(cryptsetup, at, key, token)?;
     cryptsetup.finish(at)?;

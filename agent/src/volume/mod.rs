@@ -10,6 +10,7 @@
 //! | [`roles`] | the `keymesh-slots` token: the purpose of the other key slots |
 //! | [`key_slots`] | adds or replaces a key: `adopt` and `rotate` |
 //! | [`header_copy`] | the copy of the header in the mesh, from which a destroyed one is rebuilt |
+//! | [`checked`] | creates and opens volumes whose header the machine's host can change |
 //! | [`machine`] | finds volumes among the machine's devices, and which of them are open |
 //! | [`root`] | encrypts the root of a running machine in place |
 //! | `needed` | checks whether the system can run without an open volume |
@@ -17,6 +18,7 @@
 //! Each volume of the mesh has two key slots for its key: one for the bytes, and one for the same key as text
 //! ([`crate::passphrase`]), which boot prompts need.
 
+pub mod checked;
 pub mod disk;
 mod error;
 pub mod header_copy;

@@ -2,6 +2,7 @@
 //!
 //! A certificate matters unless another one of its kind can replace it. Providers that sign with several keys at a
 //! time, such as Google, replace them every week, so for short-lived certificates "soon" is a third of their lifetime.
+//! Of Intel's files, only the newest edition matters, and "soon" is two weeks.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,8 @@ use keymesh_wire::time::{Millis, WallTime};
 const WARNING_PERIOD: Millis = Millis::seconds(30 * 24 * 3600);
 /// The minimum of that time, for the most short-lived certificates.
 const SOON_AT_LEAST: Millis = Millis::seconds(3 * 24 * 3600);
+/// That time for files with editions.
+const EDITION_PERIOD: Millis = Millis::seconds(14 * 24 * 3600);
 
 /// The certificates and keys that a tenant trusts, by hash.
 pub type Roots = BTreeMap<BlobHash, (EvidenceKind, Vec<u8>)>;
@@ -34,6 +37,7 @@ impl Stage {
     pub fn of(trusted: &Trusted, now: WallTime) -> Self {
         let Some((from, until)) = trusted.validity else { return Self::Valid };
         let soon = Millis(until.0.saturating_sub(from.0) / 3).min(WARNING_PERIOD).max(SOON_AT_LEAST);
+        let soon = if trusted.edition.is_some() { EDITION_PERIOD } else { soon };
         if until < now {
             Self::Ended
         } else if until < now.plus(soon) {
@@ -64,6 +68,9 @@ impl Certificates {
             }
             let replaces = |other: &BlobHash, other_kind: &EvidenceKind| {
                 let lasts = |other: &Trusted| {
+                    if trusted.edition.is_some() {
+                        return other.replaces(trusted);
+                    }
                     let is_alike = trusted.ends || other.subject == trusted.subject;
                     is_alike && Stage::of(other, now) == Stage::Valid
                 };
@@ -84,7 +91,12 @@ mod tests {
     const DAY: u64 = 24 * 3600 * 1000;
 
     fn trusted(subject: &str, from: u64, until: u64, ends: bool) -> Trusted {
-        Trusted { subject: subject.to_owned(), validity: Some((WallTime(from * DAY), WallTime(until * DAY))), ends }
+        Trusted {
+            subject: subject.to_owned(),
+            validity: Some((WallTime(from * DAY), WallTime(until * DAY))),
+            ends,
+            edition: None,
+        }
     }
 
     /// Returns the indices of the certificates that are reported on day 100.
@@ -105,6 +117,23 @@ mod tests {
         assert_eq!(pointed_out(&[trusted("a", 0, 129, false), trusted("b", 90, 500, false)]), [0], "another region's");
         assert_eq!(pointed_out(&[trusted("a", 0, 99, false)]), [0], "it verifies no machine that starts now");
         assert_eq!(pointed_out(&[trusted("a", 0, 99, false), trusted("a", 90, 500, false)]), Vec::<usize>::new());
+    }
+
+    #[test]
+    fn the_newest_edition_of_each_file_is_reported_two_weeks_before_its_end() {
+        let file = |subject, number, from| {
+            let edition = Some(keymesh_mesh::evidence::Edition { number, issued: WallTime(from * DAY) });
+            Trusted { edition, ..trusted(subject, from, from + 30, true) }
+        };
+        assert_eq!(pointed_out(&[file("levels", 1, 85)]), Vec::<usize>::new());
+        assert_eq!(pointed_out(&[file("levels", 1, 83), file("enclave", 1, 99)]), [0], "another file is no successor");
+        assert_eq!(pointed_out(&[file("levels", 1, 60), file("levels", 1, 83)]), [1]);
+        assert_eq!(pointed_out(&[file("levels", 1, 83), file("levels", 1, 99)]), Vec::<usize>::new());
+        assert_eq!(
+            pointed_out(&[file("levels", 2, 60), file("levels", 1, 99)]),
+            [0],
+            "an earlier review does not count"
+        );
     }
 
     #[test]

@@ -199,7 +199,9 @@ fn verify_evidence(
     let ticket = Verified::<Ticket>::from_bytes(&request.ticket).ok();
     let challenge = Challenge::new(&request.tenant, ticket.as_ref().map(|ticket| &ticket.nonce), &request.agent);
     let tpm = ticket.as_ref().and_then(|ticket| ticket.tpm);
-    let expected = EvidenceExpectation { challenge, now, tolerance, tpm };
+    // A bound key can only confirm the instance and the facts that it has.
+    let is_enrolled = tenant.agents.get(&request.agent).is_some();
+    let expected = EvidenceExpectation { challenge, now, tolerance, tpm, is_enrolled };
     let shown = evidence.verify(&tenant.evidence, &expected).map_err(|error| {
         let hint = match Hint::from_evidence_error(&error) {
             Hint::EvidenceElsewhere if ticket.is_none() && !request.ticket.is_empty() => Hint::TicketUnreadable,

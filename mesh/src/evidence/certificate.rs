@@ -22,6 +22,8 @@ use x509_cert::Certificate;
 use x509_cert::name::Name;
 use x509_cert::serial_number::SerialNumber;
 
+use super::tdx::TdxFileError;
+
 /// Maximum length of a certificate in bytes of DER.
 pub const CERTIFICATE_LIMIT: usize = 8 * 1024;
 /// Minimum size of an RSA modulus in bits.
@@ -119,6 +121,8 @@ pub enum CertificateError {
     /// This kind of evidence needs no file, or this version does not support it.
     #[error("this kind of evidence needs no certificates or keys from a file")]
     UnknownKind,
+    #[error(transparent)]
+    Tdx(#[from] TdxFileError),
 }
 
 impl From<der::Error> for CertificateError {
@@ -128,7 +132,7 @@ impl From<der::Error> for CertificateError {
 }
 
 /// Returns true if two X.509 certificates have the same subject and issuer, so that one can replace the other.
-pub fn has_same_signer(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn has_same_signer(one: &[u8], other: &[u8]) -> bool {
     let names = |certificate: &[u8]| {
         let certificate = Certificate::from_der(certificate).ok()?.tbs_certificate;
         Some((certificate.subject, certificate.issuer))
@@ -248,8 +252,11 @@ impl PinnedCertificate {
 /// Returns the start and the end of a certificate's validity.
 pub(super) fn validity(certificate: &Certificate) -> (WallTime, WallTime) {
     let validity = &certificate.tbs_certificate.validity;
-    let wall = |time: x509_cert::time::Time| WallTime(time.to_unix_duration().as_secs() * 1000);
-    (wall(validity.not_before), wall(validity.not_after))
+    (wall_time(validity.not_before), wall_time(validity.not_after))
+}
+
+pub(super) fn wall_time(time: x509_cert::time::Time) -> WallTime {
+    WallTime(time.to_unix_duration().as_secs() * 1000)
 }
 
 /// Reads the certificates in a file, as DER, and checks that each can be pinned.

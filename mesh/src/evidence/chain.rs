@@ -1,10 +1,10 @@
 //! Verification of certificate chains up to a pinned root, for providers that often change the signing certificate.
 //!
 //! `webpki`, the library that checks server certificates for TLS, builds and checks the path. Revocation lists are not
-//! queried, because custodians decide only from data that they hold.
+//! downloaded, because custodians decide only from data that they hold.
 
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use webpki::{CertRevocationList, EndEntityCert, KeyUsage, RevocationOptionsBuilder, anchor_from_trusted_cert};
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::ext::pkix::BasicConstraints;
@@ -19,6 +19,18 @@ pub(super) fn signer<'c>(
     signer: &'c CertificateDer<'c>,
     intermediates: &[CertificateDer<'_>],
     roots: &[Vec<u8>],
+    expected: &EvidenceExpectation,
+) -> Result<EndEntityCert<'c>, EvidenceError> {
+    unrevoked_signer(signer, intermediates, roots, &[], expected)
+}
+
+/// Like [`signer`]. Unless `lists` is empty, it must have a list for each certificate of the chain that does not revoke
+/// it. The caller checks whether the lists have expired.
+pub(super) fn unrevoked_signer<'c>(
+    signer: &'c CertificateDer<'c>,
+    intermediates: &[CertificateDer<'_>],
+    roots: &[Vec<u8>],
+    lists: &[&CertRevocationList<'_>],
     expected: &EvidenceExpectation,
 ) -> Result<EndEntityCert<'c>, EvidenceError> {
     let parsed = Certificate::from_der(signer).map_err(|_| EvidenceError::Malformed { part: "the certificate" })?;
@@ -37,7 +49,7 @@ pub(super) fn signer<'c>(
             intermediates,
             moment,
             KeyUsage::server_auth(),
-            None,
+            RevocationOptionsBuilder::new(lists).ok().map(RevocationOptionsBuilder::build),
             None,
         )
         .map_err(EvidenceError::Chain)?;
@@ -70,5 +82,5 @@ pub(super) fn describe(root: &[u8]) -> Result<Trusted, CertificateError> {
     }
     let certificate = Certificate::from_der(root)?;
     let subject = certificate.tbs_certificate.subject.to_string();
-    Ok(Trusted { subject, validity: Some(validity(&certificate)), ends: false })
+    Ok(Trusted { subject, validity: Some(validity(&certificate)), ends: false, edition: None })
 }

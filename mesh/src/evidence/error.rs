@@ -6,6 +6,7 @@ use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 
 use super::ber::BerError;
+use super::tdx::TdxError;
 
 /// A reason to reject evidence. Each is the fault of the machine that presents it, and permanent for these bytes and
 /// these roots.
@@ -144,6 +145,8 @@ pub enum EvidenceError {
     /// The measurements lack a register that policies can read.
     #[error("the evidence lacks register {number} of the TPM; keymesh-agent includes all required registers")]
     MissingRegister { number: i128 },
+    #[error(transparent)]
+    Tdx(#[from] TdxError),
     /// This version does not know this kind of evidence.
     #[error("evidence of kind {0} is not known here")]
     UnknownKind(EvidenceKind),
@@ -210,6 +213,7 @@ impl EvidenceError {
             | Self::NoTpm
             | Self::OtherTpm
             | Self::NoQuote
+            | Self::Tdx(_)
             | Self::NoInstance
             | Self::TwoIdentities { .. }
             | Self::OtherInstance { .. } => false,

@@ -17,6 +17,8 @@ pub struct EvidenceExpectation {
     pub tolerance: Millis,
     /// The TPM that the launch ticket names. If set, the evidence must include a quote from it.
     pub tpm: Option<TpmName>,
+    /// True if the agent's key is bound already. Intel's files then count after their end, too.
+    pub is_enrolled: bool,
 }
 
 impl EvidenceExpectation {

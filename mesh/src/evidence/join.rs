@@ -45,7 +45,7 @@ impl Kind for JoinToken {
 
     fn describe(&self, _: &[u8]) -> Result<Trusted, CertificateError> {
         let subject = "machines that a launcher's ticket names".to_owned();
-        Ok(Trusted { subject, validity: None, ends: false })
+        Ok(Trusted { subject, validity: None, ends: false, edition: None })
     }
 }
 

@@ -3,7 +3,7 @@
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::time::WallTime;
 
-use super::certificate::{CertificateError, PinnedCertificate};
+use super::certificate::{CertificateError, PinnedCertificate, has_same_signer};
 use super::error::EvidenceError;
 use super::expectation::EvidenceExpectation;
 use super::facts::Facts;
@@ -37,6 +37,27 @@ pub(super) trait Kind: Sync {
     /// # Errors
     /// [`CertificateError`].
     fn describe(&self, root: &[u8]) -> Result<Trusted, CertificateError>;
+
+    /// Returns true if `new` may be trusted without an admin, because `known` is. All nodes must agree on this, so it
+    /// depends on no clock.
+    fn renews(&self, known: &[u8], new: &[u8]) -> bool {
+        has_same_signer(known, new)
+    }
+
+    /// Removes the roots that others replace, so that they cost no time in [`Kind::verify`].
+    fn in_use(&self, roots: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        roots
+    }
+
+    /// Implements [`super::is_needed`].
+    fn is_needed(&self, _roots: &[Vec<u8>], _new: &[u8], _now: WallTime) -> Result<bool, CertificateError> {
+        Ok(true)
+    }
+
+    /// Implements [`super::missing`].
+    fn missing(&self, _roots: &[Vec<u8>]) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Returns the provider whose instances it identifies, if any.
     fn provider(&self) -> Option<&'static Provider> {
@@ -75,10 +96,24 @@ pub struct Trusted {
     pub validity: Option<(WallTime, WallTime)>,
     /// True if evidence is refused after the end of its validity.
     pub ends: bool,
+    /// Set for files of which only the highest edition with this subject counts.
+    pub edition: Option<Edition>,
+}
+
+/// The edition of a file that its publisher replaces regularly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Edition {
+    pub number: u64,
+    pub issued: WallTime,
 }
 
 impl Trusted {
+    /// Returns true if this is a later edition of `other`.
+    pub fn replaces(&self, other: &Self) -> bool {
+        other.edition.is_some() && self.edition > other.edition && self.subject == other.subject
+    }
+
     pub(super) fn of(certificate: &PinnedCertificate, ends: bool) -> Self {
-        Self { subject: certificate.subject(), validity: Some(certificate.validity()), ends }
+        Self { subject: certificate.subject(), validity: Some(certificate.validity()), ends, edition: None }
     }
 }

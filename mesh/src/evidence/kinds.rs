@@ -1,10 +1,11 @@
 //! The table of all kinds of evidence.
 
 use keymesh_wire::body::EvidenceKind;
+use keymesh_wire::time::WallTime;
 
-use super::certificate::CertificateError;
+use super::certificate::{CertificateError, has_same_signer};
 use super::kind::{Kind, Trusted};
-use super::{aws, azure, gcp, join, nitro_tpm, recognise, spiffe, tpm};
+use super::{aws, azure, gcp, join, nitro_tpm, recognise, spiffe, tdx, tpm};
 
 /// All kinds of evidence.
 pub(super) const KINDS: &[&dyn Kind] = &[
@@ -15,7 +16,12 @@ pub(super) const KINDS: &[&dyn Kind] = &[
     &nitro_tpm::AttestationDocument,
     &spiffe::JwtSvid,
     &tpm::Quote,
+    &tdx::TdxQuote,
 ];
+
+pub(super) fn find(kind: EvidenceKind) -> Option<&'static dyn Kind> {
+    KINDS.iter().copied().find(|known| known.kind() == kind)
+}
 
 /// Returns all kinds that this version supports.
 pub fn kinds() -> impl Iterator<Item = EvidenceKind> {
@@ -34,8 +40,7 @@ pub fn identity_kind(provider: &str) -> Option<EvidenceKind> {
 /// # Errors
 /// [`CertificateError`] if the file is invalid, or if a certificate belongs to another kind.
 pub fn read_trusted(kind: EvidenceKind, file: &[u8], domain: Option<&str>) -> Result<Vec<Vec<u8>>, CertificateError> {
-    let known = KINDS.iter().find(|known| known.kind() == kind);
-    let known = known.ok_or(CertificateError::UnknownKind)?;
+    let known = find(kind).ok_or(CertificateError::UnknownKind)?;
     recognise::expect(kind, file)?;
     known.read_trusted(file, domain)
 }
@@ -45,6 +50,23 @@ pub fn read_trusted(kind: EvidenceKind, file: &[u8], domain: Option<&str>) -> Re
 /// # Errors
 /// [`CertificateError`] if this version cannot read it.
 pub fn describe(kind: EvidenceKind, root: &[u8]) -> Result<Trusted, CertificateError> {
-    let known = KINDS.iter().find(|known| known.kind() == kind);
-    known.ok_or(CertificateError::UnknownKind)?.describe(root)
+    find(kind).ok_or(CertificateError::UnknownKind)?.describe(root)
+}
+
+/// Returns true if the role `certificate-renewer` may add `new`, because the tenant trusts `known` for the same kind.
+pub fn is_renewal(kind: EvidenceKind, known: &[u8], new: &[u8]) -> bool {
+    find(kind).map_or_else(|| has_same_signer(known, new), |kind| kind.renews(known, new))
+}
+
+/// Returns true if a tenant that trusts `roots` for a kind should also trust `new`, which is not among them.
+///
+/// # Errors
+/// [`CertificateError`] if custodians would ignore it.
+pub fn is_needed(kind: EvidenceKind, roots: &[Vec<u8>], new: &[u8], now: WallTime) -> Result<bool, CertificateError> {
+    find(kind).ok_or(CertificateError::UnknownKind)?.is_needed(roots, new, now)
+}
+
+/// Returns what a tenant has to trust in addition to `roots` before evidence of this kind can be accepted.
+pub fn missing(kind: EvidenceKind, roots: &[Vec<u8>]) -> Vec<String> {
+    find(kind).map(|kind| kind.missing(roots)).unwrap_or_default()
 }

@@ -10,7 +10,7 @@
 //! An instance can present several pieces of evidence. All must be valid, exactly one must identify the instance, and
 //! none may refer to another one.
 //!
-//! To add a kind of evidence, create a file here that implements [`Kind`](kind::Kind), and add a line to [`KINDS`].
+//! To add a kind of evidence, create a file here that implements [`Kind`](kind::Kind), and add a line to [`KINDS`](kinds::KINDS).
 
 mod aws;
 mod azure;
@@ -32,6 +32,7 @@ mod nitro_tpm;
 mod provider;
 mod recognise;
 mod spiffe;
+pub mod tdx;
 mod tpm;
 
 #[cfg(test)]
@@ -50,20 +51,19 @@ use minicbor::{Decode, Encode};
 pub use aws::{DOCUMENT_LIMIT, verify};
 pub use ber::BerError;
 pub use certificate::{
-    CERTIFICATE_LIMIT, CertificateError, Fingerprint, MAX_KEY_BITS, MIN_KEY_BITS, PinnedCertificate, has_same_signer,
+    CERTIFICATE_LIMIT, CertificateError, Fingerprint, MAX_KEY_BITS, MIN_KEY_BITS, PinnedCertificate,
 };
 pub use document::AwsDocument;
 pub use error::EvidenceError;
 pub use expectation::EvidenceExpectation;
 pub use facts::Facts;
 pub use jwk::{JsonWebKey, verified_claims};
-pub use kind::Trusted;
-pub use kinds::{describe, identity_kind, kinds, read_trusted};
+pub use kind::{Edition, Trusted};
+pub use kinds::{describe, identity_kind, is_needed, is_renewal, kinds, missing, read_trusted};
 pub use recognise::recognise;
 
 use error::clip;
 use kind::Proof;
-use kinds::KINDS;
 
 /// The evidence that an instance presents, not yet verified.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -102,7 +102,8 @@ impl FromIterator<(EvidenceKind, Vec<u8>)> for EvidenceRoots {
     fn from_iter<I: IntoIterator<Item = (EvidenceKind, Vec<u8>)>>(roots: I) -> Self {
         let mut by_kind: BTreeMap<EvidenceKind, Vec<Vec<u8>>> = BTreeMap::new();
         roots.into_iter().for_each(|(kind, root)| by_kind.entry(kind).or_default().push(root));
-        Self(by_kind)
+        let in_use = |(kind, roots)| Some((kind, kinds::find(kind)?.in_use(roots)));
+        Self(by_kind.into_iter().filter_map(in_use).collect())
     }
 }
 
@@ -135,8 +136,7 @@ fn verify_pieces(
         if proofs.iter().any(|(kind, _)| *kind == piece.kind) {
             return Err(EvidenceError::Repeated(piece.kind));
         }
-        let kind = KINDS.iter().find(|known| known.kind() == piece.kind);
-        let kind = kind.ok_or(EvidenceError::UnknownKind(piece.kind))?;
+        let kind = kinds::find(piece.kind).ok_or(EvidenceError::UnknownKind(piece.kind))?;
         let parts: Vec<&[u8]> = piece.parts.iter().map(|part| part.as_slice()).collect();
         proofs.push((piece.kind, kind.verify(&parts, roots.of(piece.kind), expected)?));
     }

@@ -10,14 +10,16 @@ use x509_cert::der::Decode as _;
 
 use super::certificate::{self, CertificateError, key_set};
 use super::error::clip;
+use super::tdx;
 
 /// Parts of the subjects in each provider's certificates, in the form of RFC 4514.
-const SUBJECTS: [(&str, EvidenceKind); 5] = [
+const SUBJECTS: [(&str, EvidenceKind); 6] = [
     ("O=Amazon Web Services LLC", EvidenceKind::AwsInstanceIdentity),
     ("CN=federated-signon.system.gserviceaccount.com", EvidenceKind::GcpIdentityToken),
     ("CN=aws.nitro-enclaves", EvidenceKind::AwsNitroTpm),
     ("CN=DigiCert Global Root", EvidenceKind::AzureAttestedDocument),
     ("O=Microsoft Corporation", EvidenceKind::AzureAttestedDocument),
+    ("CN=Intel SGX", EvidenceKind::TdxQuote),
 ];
 
 /// Returns the kind of evidence that the certificates or keys in a file sign.
@@ -25,6 +27,9 @@ const SUBJECTS: [(&str, EvidenceKind); 5] = [
 /// # Errors
 /// [`CertificateError`] if the kind cannot be detected, or if the file has certificates of several kinds.
 pub fn recognise(file: &[u8]) -> Result<EvidenceKind, CertificateError> {
+    if tdx::is_intels(file) {
+        return Ok(EvidenceKind::TdxQuote);
+    }
     if let Some(set) = key_set(file) {
         // Other key sets leave out the purpose of a key or give it as `sig`.
         let is_spiffe_key = |key: &serde_json::Value| matches!(key["use"].as_str(), Some("jwt-svid" | "x509-svid"));

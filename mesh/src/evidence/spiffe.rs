@@ -129,6 +129,6 @@ impl Kind for JwtSvid {
         let root: Root =
             serde_json::from_slice(root).map_err(|error| CertificateError::Keys(clip(&error.to_string())))?;
         let subject = format!("spiffe://{} key {}", root.trust_domain, root.key.kid);
-        Ok(Trusted { subject, validity: None, ends: false })
+        Ok(Trusted { subject, validity: None, ends: false, edition: None })
     }
 }

@@ -5,6 +5,7 @@ mod gcp;
 mod nitro_tpm;
 mod recognise;
 mod spiffe;
+mod tdx;
 mod together;
 mod tpm;
 
@@ -29,7 +30,13 @@ pub(super) fn expectation() -> EvidenceExpectation {
 pub(super) fn expectation_for(tenant: u8, ticket: u8, agent: u8) -> EvidenceExpectation {
     let (tenant, ticket) = (TenantId::from_bytes([tenant; 32]), Nonce::from_bytes([ticket; 16]));
     let challenge = Challenge::new(&tenant, Some(&ticket), &PrincipalId::from_bytes([agent; 32]));
-    EvidenceExpectation { challenge, now: WallTime(1_772_366_460_000), tolerance: Millis::seconds(60), tpm: None }
+    EvidenceExpectation {
+        challenge,
+        now: WallTime(1_772_366_460_000),
+        tolerance: Millis::seconds(60),
+        tpm: None,
+        is_enrolled: false,
+    }
 }
 
 pub(super) fn roots(kind: EvidenceKind, root: &[u8]) -> EvidenceRoots {

@@ -7,11 +7,15 @@ use serde::Serialize;
 use crate::evidence::forms::provider_of;
 use crate::evidence::{identity_kind, join};
 
+/// The fact that the machine's processor proved that it encrypts the memory.
+pub const MEMORY_ENCRYPTED: &str = "memory_encrypted";
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Value {
     Text(String),
     Number(i64),
+    Flag(bool),
     /// A sorted set of texts.
     Texts(Vec<String>),
 }
@@ -21,6 +25,7 @@ impl std::fmt::Display for Value {
         match self {
             Self::Text(text) => f.write_str(text),
             Self::Number(number) => write!(f, "{number}"),
+            Self::Flag(flag) => write!(f, "{flag}"),
             Self::Texts(texts) => write!(f, "[{}]", texts.join(", ")),
         }
     }
@@ -43,6 +48,7 @@ pub fn facts_of(facts: &InstanceFacts) -> Vec<(&'static str, Value)> {
         ("instance", text(instance)),
         ("launched_by", text(launched_by)),
         ("measured", Some(Value::Texts(measured))),
+        (MEMORY_ENCRYPTED, Some(Value::Flag(attested_by(facts).contains(&EvidenceKind::TdxQuote)))),
         ("pending", Some(number(pending.0))),
         ("provider", text(provider)),
         ("region", text(region)),

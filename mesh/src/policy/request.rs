@@ -131,6 +131,7 @@ fn expression(value: Value) -> RestrictedExpression {
     match value {
         Value::Text(text) => RestrictedExpression::new_string(text),
         Value::Number(number) => RestrictedExpression::new_long(number),
+        Value::Flag(flag) => RestrictedExpression::new_bool(flag),
         Value::Texts(texts) => RestrictedExpression::new_set(texts.into_iter().map(RestrictedExpression::new_string)),
     }
 }

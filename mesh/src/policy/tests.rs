@@ -518,6 +518,20 @@ fn evidence_facts_exist_for_instances_enrolled_by_older_versions() {
 }
 
 #[test]
+fn memory_is_encrypted_only_with_a_tdx_quote() {
+    let shown = |kind| InstanceFacts {
+        further: Some(FurtherFacts {
+            attested_by: vec![EvidenceKind::GcpIdentityToken, kind],
+            ..FurtherFacts::default()
+        }),
+        ..facts()
+    };
+    assert!(permits("context.memory_encrypted", &shown(EvidenceKind::TdxQuote)));
+    assert!(permits("!context.memory_encrypted", &shown(EvidenceKind::TpmQuote)));
+    assert!(permits("!context.memory_encrypted", &facts()));
+}
+
+#[test]
 fn age_counts_from_the_launch_time_signed_by_the_provider() {
     assert!(permits("context has age && context.age == 86400", &facts()));
     assert!(!permits("context has age && context.age < 86400", &facts()));

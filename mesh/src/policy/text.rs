@@ -95,6 +95,11 @@ impl Policy {
         self.unreadable.as_ref()
     }
 
+    /// Returns true if a rule reads the fact of this name, or tests for it.
+    pub fn reads(&self, fact: &str) -> bool {
+        self.policies().any(|rule| rule.to_json().is_ok_and(|json| reads(&json, fact)))
+    }
+
     /// Returns the number of permits and forbids.
     pub fn rules(&self) -> usize {
         self.rules.len()

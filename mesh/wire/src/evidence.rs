@@ -22,6 +22,7 @@ pub fn kind_named(text: &str) -> Option<EvidenceKind> {
         "azure" => EvidenceKind::AzureAttestedDocument,
         "nitro-tpm" | "nitrotpm" => EvidenceKind::AwsNitroTpm,
         "tpm" => EvidenceKind::TpmQuote,
+        "tdx" => EvidenceKind::TdxQuote,
         "spiffe" => EvidenceKind::SpiffeJwtSvid,
         "join" => EvidenceKind::JoinToken,
         text => return text.parse().ok().filter(|kind| EvidenceKind::KNOWN.contains(kind)),
@@ -30,7 +31,7 @@ pub fn kind_named(text: &str) -> Option<EvidenceKind> {
 }
 
 /// The names that [`kind_named`] accepts, for help texts and errors.
-pub const KIND_NAMES: &str = "aws, gcp, azure, nitro-tpm, tpm, spiffe";
+pub const KIND_NAMES: &str = "aws, gcp, azure, nitro-tpm, tpm, tdx, spiffe";
 
 /// One piece of evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -77,6 +78,13 @@ impl Challenge {
     pub fn audience(&self) -> String {
         format!("keymesh:{}", self.0)
     }
+
+    /// Returns the report data, for processors that sign 64 bytes. Its label keeps it apart from other uses of quotes.
+    pub fn report_data(&self) -> [u8; 64] {
+        let mut data = [0; 64];
+        data.iter_mut().zip(self.0.bytes().chain(*b"keymesh enrolment")).for_each(|(to, byte)| *to = byte);
+        data
+    }
 }
 
 #[cfg(test)]
@@ -94,6 +102,10 @@ mod tests {
         // Custodians of all versions must compute this text.
         assert_eq!(this.text(), "HJTMKU53TU5MIJPD6QJPCDWN2J4TXUPI");
         assert_eq!(this.audience(), "keymesh:HJTMKU53TU5MIJPD6QJPCDWN2J4TXUPI");
+        assert_eq!(
+            this.report_data()[..],
+            [b"HJTMKU53TU5MIJPD6QJPCDWN2J4TXUPIkeymesh enrolment", &[0; 15][..]].concat()
+        );
         assert!(this.text().len() == 32 && this.text().bytes().all(|byte| byte.is_ascii_alphanumeric()));
         for other in [of(9, Some(2), 3), of(1, Some(9), 3), of(1, None, 3), of(1, Some(2), 9)] {
             assert_ne!(other, this);

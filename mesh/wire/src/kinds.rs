@@ -233,6 +233,7 @@ impl Body {
         let of_values = match self {
             Self::Grant(new) => of_role(&new.role),
             Self::RevokeGrant(gone) => of_role(&gone.role),
+            Self::TrustEvidence(root) if root.kind == EvidenceKind::TdxQuote => Level(4),
             Self::TrustEvidence(root) if root.kind > EvidenceKind::AwsInstanceIdentity => Level(2),
             Self::VoteEnrolment(vote) => match &vote.facts.further {
                 Some(further) if further.launcher_scope.is_some() => Level(3),

@@ -1,5 +1,7 @@
 //! Entry point and command line.
 
+mod wiping;
+
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,6 +13,9 @@ use keymesh_gateway::gateway::{self, GatewayError};
 use keymesh_manual::guesses::Guesses;
 use keymesh_manual::{Shell, version};
 use keymesh_wire::suite::LEVEL;
+
+#[global_allocator]
+static ALLOCATOR: wiping::Wiping = wiping::Wiping;
 
 const STATUSES: &str = "\
 Exit status:

@@ -9,6 +9,7 @@ pub mod azure;
 pub mod gcp;
 pub mod nitro_tpm;
 pub mod spiffe;
+pub mod tdx;
 
 use std::time::Duration;
 

@@ -10,10 +10,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
+use keymesh_clouds::tdx::Chip;
 use keymesh_mesh::evidence::rfc3339;
 use keymesh_testnet::metadata::{
-    AZURE_FILE, Authority, Cloud, GOOGLE_FILE, InstanceSpec, NITRO_TPM_FILE, SPIFFE_FILE, Signer, make_signer, serve,
-    serve_cloud, wall_now,
+    AZURE_FILE, Authority, Cloud, GOOGLE_FILE, InstanceSpec, NITRO_TPM_FILE, SPIFFE_FILE, Signer, make_signer,
+    registers_of, serve, serve_cloud, serve_quotes, wall_now,
 };
 use keymesh_wire::time::WallTime;
 
@@ -36,6 +37,15 @@ struct Options {
     /// Print a NitroTPM document for the nonce in this file, as the program `nitro-tpm-attest` does, and exit
     #[arg(long, value_name = "FILE", requires = "authority")]
     nonce: Option<PathBuf>,
+    /// Return this file as Google's attribute `keymesh-ticket`
+    #[arg(long, value_name = "FILE", requires = "cloud")]
+    ticket: Option<PathBuf>,
+    /// Offer quotes of a simulated TDX chip in this directory, as the kernel does in configfs, instead of metadata
+    #[arg(long, value_name = "DIR", requires = "authority")]
+    tsm: Option<PathBuf>,
+    /// Compute the chip's registers from this event log of a TPM
+    #[arg(long, value_name = "FILE", requires = "tsm")]
+    event_log: Option<PathBuf>,
     /// Listen on this address; port 0 selects a free port
     #[arg(long, default_value = "127.0.0.1:0")]
     listen: SocketAddr,
@@ -103,6 +113,15 @@ fn run(options: Options) -> Result<(), Box<dyn Error>> {
         io::stdout().write_all(&authority.nitro_tpm_document(&instance, &std::fs::read(nonce)?, 4))?;
         return Ok(());
     }
+    if let Some(reports) = &options.tsm {
+        let mut chip = Chip::default();
+        if let Some(log) = &options.event_log {
+            let registers = registers_of(&std::fs::read(log)?).ok_or("the event log is damaged, or lacks SHA-384")?;
+            chip.registers[2..4].copy_from_slice(&registers);
+        }
+        let serving = serve_quotes(reports, authority.ok_or_else(needed("authority"))?.intel, chip)?;
+        return Ok(serving.join().map_err(|_| "the simulated chip failed")??);
+    }
     let spec = InstanceSpec {
         account: options.account.ok_or_else(needed("account"))?,
         region: options.region.ok_or_else(needed("region"))?,
@@ -115,7 +134,9 @@ fn run(options: Options) -> Result<(), Box<dyn Error>> {
     };
     let service = match options.cloud {
         None => serve(spec, &Signer::load(&options.key_file.ok_or_else(needed("key-file"))?)?, options.listen)?,
-        Some(cloud) => serve_cloud(cloud, spec, authority.ok_or_else(needed("authority"))?, options.listen)?,
+        Some(cloud) => {
+            serve_cloud(cloud, spec, authority.ok_or_else(needed("authority"))?, options.ticket, options.listen)?
+        }
     };
     writeln!(io::stdout(), "{}", serde_json::json!({ "url": service.url() }))?;
     service.wait()?;

@@ -19,7 +19,7 @@ use crate::topology;
 
 /// Firmware for Secure Boot. Its variables contain no keys yet, so the boot loader enrols those of the image.
 const FIRMWARE: &str = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd";
-const VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
+pub(crate) const VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 
 /// Programs that the machine and its disks need, each with its Debian package.
 pub const NEEDS: &[(&str, &str)] = &[
@@ -27,6 +27,7 @@ pub const NEEDS: &[(&str, &str)] = &[
     // Not a program, but found in the same way.
     ("../share/OVMF/OVMF_CODE_4M.secboot.fd", "ovmf"),
     ("swtpm", "swtpm"),
+    ("socat", "socat"),
     ("mcopy", "mtools"),
     ("mkfs.vfat", "dosfstools"),
     ("mke2fs", "e2fsprogs"),
@@ -92,7 +93,7 @@ impl Appliance {
         self.booted += 1;
         let dir = self.dir.join(format!("start-{}", self.booted));
         fs::create_dir_all(&dir).map_err(TestnetError::io("make", &dir))?;
-        let (tpm, socket) = self.start_tpm(&dir)?;
+        let (tpm, socket) = start_tpm(&self.dir.join("tpm"), &dir)?;
         let mut command = Command::new("qemu-system-x86_64");
         command.args(["-machine", "q35,smm=on", "-accel", "tcg,thread=multi", "-cpu", "max"]);
         command.args(["-smp", "1", "-m", "2048"]);
@@ -113,25 +114,6 @@ impl Appliance {
         command.args(["-device", "virtio-net-pci,netdev=net", "-device", "virtio-rng-pci"]);
         add_console(&mut command, &dir);
         Ok(RunningAppliance { guest: Guest::start(command, &dir)?, _tpm: tpm })
-    }
-
-    /// Starts the emulated TPM, which ends with the machine. Returns it with its socket.
-    fn start_tpm(&self, dir: &Path) -> Result<(Process, PathBuf), TestnetError> {
-        let socket = dir.join("tpm");
-        let mut command = Command::new("swtpm");
-        command.args(["socket", "--tpm2", "--log", "level=0"]);
-        command.arg("--tpmstate").arg(format!("dir={}", self.dir.join("tpm").display()));
-        command.arg("--ctrl").arg(format!("type=unixio,path={}", socket.display()));
-        let mut process = Process::spawn("tpm", command, &dir.join("tpm.log"))?;
-        let until = Instant::now() + Duration::from_secs(10);
-        while !socket.exists() {
-            process.expect_running()?;
-            if Instant::now() > until {
-                return Err(TestnetError::Unexpected("swtpm created no socket within 10 s".into()));
-            }
-            thread::sleep(Duration::from_millis(20));
-        }
-        Ok((process, socket))
     }
 
     /// Writes `keymesh.toml` on the boot partition of the stopped machine.
@@ -188,6 +170,25 @@ impl Appliance {
         }
         run(&self.transcript, "veritysetup", ["verify", text(&files[0]), text(&files[1]), &hash]).map(drop)
     }
+}
+
+/// Starts an emulated TPM with its state in `state`. It ends with the machine. Returns it with its socket.
+pub(crate) fn start_tpm(state: &Path, dir: &Path) -> Result<(Process, PathBuf), TestnetError> {
+    let socket = dir.join("tpm");
+    let mut command = Command::new("swtpm");
+    command.args(["socket", "--tpm2", "--log", "level=0"]);
+    command.arg("--tpmstate").arg(format!("dir={}", state.display()));
+    command.arg("--ctrl").arg(format!("type=unixio,path={}", socket.display()));
+    let mut process = Process::spawn("tpm", command, &dir.join("tpm.log"))?;
+    let until = Instant::now() + Duration::from_secs(10);
+    while !socket.exists() {
+        process.expect_running()?;
+        if Instant::now() > until {
+            return Err(TestnetError::Unexpected("swtpm created no socket within 10 s".into()));
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+    Ok((process, socket))
 }
 
 /// Returns the invite that a new node prints on the console, as JSON.

@@ -25,6 +25,16 @@ pub fn forwarded(number: usize) -> SocketAddr {
     SocketAddr::new(Ipv4Addr::new(10, 0, 2, last).into(), PORT)
 }
 
+/// Returns the options of QEMU for a network `net` in which a guest reaches only these services.
+pub fn closed_network(doors: &[SocketAddr]) -> String {
+    let mut network = "user,id=net,restrict=on,ipv6=off".to_owned();
+    for (number, door) in doors.iter().enumerate() {
+        let guest = forwarded(number);
+        network.push_str(&format!(",guestfwd=tcp:{guest}-cmd:socat -lf/dev/null STDIO TCP4:{door},,nodelay"));
+    }
+    network
+}
+
 /// The log of the console.
 const CONSOLE: &str = "console.log";
 
@@ -106,11 +116,7 @@ impl Guest {
             fs::write(&path, text).map_err(TestnetError::io("write", &path))?;
             command.arg("-drive").arg(format!("if=virtio,format=raw,readonly=on,file={}", path.display()));
         }
-        let mut network = "user,id=net,restrict=on,ipv6=off".to_owned();
-        for (number, door) in how.doors.iter().enumerate() {
-            let guest = forwarded(number);
-            network.push_str(&format!(",guestfwd=tcp:{guest}-cmd:socat -lf/dev/null STDIO TCP4:{door},,nodelay"));
-        }
+        let mut network = closed_network(how.doors);
         if how.in_overlay {
             network = "tap,id=net,ifname=overlay,script=no,downscript=no,vnet_hdr=off".to_owned();
         }
@@ -143,7 +149,7 @@ impl Guest {
     }
 
     /// Starts QEMU with a command line to which [`add_console`] has added the console.
-    pub(super) fn start(command: Command, dir: &Path) -> Result<Self, TestnetError> {
+    pub(crate) fn start(command: Command, dir: &Path) -> Result<Self, TestnetError> {
         let process = Process::spawn("guest", command, &dir.join("qemu.log"))?;
         Ok(Self { process, _doors: Vec::new(), console: dir.join(CONSOLE), dir: dir.to_owned() })
     }
@@ -279,7 +285,7 @@ impl Guest {
 }
 
 /// Adds a console, whose output is logged, and a monitor to QEMU's command line. Both are sockets in `dir`.
-pub(super) fn add_console(command: &mut Command, dir: &Path) {
+pub(crate) fn add_console(command: &mut Command, dir: &Path) {
     let socket = |name: &str| format!("socket,id={name},path={},server=on,wait=off", dir.join(name).display());
     command.arg("-chardev").arg(format!("{},logfile={}", socket("console"), dir.join(CONSOLE).display()));
     command.args(["-serial", "chardev:console"]);

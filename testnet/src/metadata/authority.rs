@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use keymesh_clouds::tdx::Intel;
 use keymesh_clouds::{KeyType, Purpose, Signer, gcp, nitro_tpm, spiffe};
 use serde_json::{Value, json};
 
@@ -21,7 +22,7 @@ pub const NITRO_TPM_FILE: &str = "nitro-tpm-root.pem";
 pub const SPIFFE_FILE: &str = "spiffe-bundle.json";
 
 /// The private keys, readable only by their owner.
-const KEYS_FILE: &str = "clouds.json";
+pub const KEYS_FILE: &str = "clouds.json";
 
 const DAY: u64 = 86_400;
 
@@ -32,6 +33,7 @@ pub struct Authority {
     pub(super) azure: Signer,
     nitro_tpm: Signer,
     spiffe: Signer,
+    pub intel: Intel,
 }
 
 impl Authority {
@@ -47,10 +49,11 @@ impl Authority {
             azure: Signer::root("azure-root", KeyType::P384),
             nitro_tpm: Signer::root("nitro-tpm-root", KeyType::P384),
             spiffe: Signer::root("spiffe-key", KeyType::P256),
+            intel: Intel::default(),
         };
         let keys = json!({
             "google": made.google.key_pem(), "azure": made.azure.key_pem(), "nitro_tpm": made.nitro_tpm.key_pem(),
-            "spiffe": made.spiffe.key_pem(),
+            "spiffe": made.spiffe.key_pem(), "intel": made.intel.keys(),
         });
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(dir.join(KEYS_FILE))?;
         file.write_all(keys.to_string().as_bytes())?;
@@ -73,6 +76,8 @@ impl Authority {
             azure: signer("azure-root", "azure"),
             nitro_tpm: signer("nitro-tpm-root", "nitro_tpm"),
             spiffe: signer("spiffe-key", "spiffe"),
+            // Earlier versions did not write these keys.
+            intel: serde_json::from_value(keys["intel"].clone()).map(|keys| Intel::load(&keys)).unwrap_or_default(),
         })
     }
 

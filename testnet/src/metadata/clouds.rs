@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
@@ -38,19 +39,28 @@ struct Service {
     signer: Signer,
     /// The authority that issued the signer's certificate, if the cloud has one.
     issuer: Option<Signer>,
+    /// The file with the value of Google's attribute `keymesh-ticket`.
+    ticket: Option<PathBuf>,
 }
 
 /// Serves one instance's metadata on `listen` as this cloud does, in a separate thread. Port 0 selects a free port.
 ///
-/// The account is the id of a project or a subscription, the instance a number or a machine's id.
+/// The account is the id of a project or a subscription, the instance a number or a machine's id. Google's service
+/// returns the file `ticket`, once it exists, as the attribute `keymesh-ticket`.
 ///
 /// # Errors
 /// An I/O error if it cannot listen.
-pub fn serve_cloud(cloud: Cloud, spec: InstanceSpec, authority: Authority, listen: SocketAddr) -> io::Result<Running> {
+pub fn serve_cloud(
+    cloud: Cloud,
+    spec: InstanceSpec,
+    authority: Authority,
+    ticket: Option<PathBuf>,
+    listen: SocketAddr,
+) -> io::Result<Running> {
     let (listener, address) = listen_on(listen)?;
     let app = match cloud {
         Cloud::Gcp => {
-            let service = Service { spec, signer: authority.google, issuer: None };
+            let service = Service { spec, signer: authority.google, issuer: None, ticket };
             Router::new().fallback(google).with_state(Arc::new(service))
         }
         Cloud::Azure => {
@@ -61,7 +71,12 @@ pub fn serve_cloud(cloud: Cloud, spec: InstanceSpec, authority: Authority, liste
             let service = &["metadata.azure.com", &regional];
             let purpose = Purpose { service, issuer_at: Some(&issuer_at), ..Purpose::default() };
             let signer = issuer.signer("metadata.azure.com", KeyType::Rsa, &purpose);
-            Router::new().fallback(microsoft).with_state(Arc::new(Service { spec, signer, issuer: Some(issuer) }))
+            Router::new().fallback(microsoft).with_state(Arc::new(Service {
+                spec,
+                signer,
+                issuer: Some(issuer),
+                ticket: None,
+            }))
         }
     };
     run(listener, address, app)
@@ -82,6 +97,12 @@ async fn google(State(service): State<Arc<Service>>, uri: Uri, headers: HeaderMa
     match uri.path().strip_prefix("/computeMetadata/v1/instance/") {
         Some("id") => spec.instance.clone().into_response(),
         Some("zone") => format!("projects/123456789012/zones/{}", spec.zone).into_response(),
+        Some("attributes/keymesh-ticket") => service
+            .ticket
+            .as_ref()
+            .and_then(|file| std::fs::read(file).ok())
+            .ok_or(StatusCode::NOT_FOUND)
+            .into_response(),
         Some("service-accounts/default/identity") => {
             let Some(audience) = parameter(&uri, "audience") else { return StatusCode::BAD_REQUEST.into_response() };
             let (created, now) = (spec.pending.0 / 1000, wall_now().0 / 1000);

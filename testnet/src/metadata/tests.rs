@@ -31,7 +31,7 @@ fn spec() -> InstanceSpec {
 /// Returns what a custodian expects now.
 fn asked() -> EvidenceExpectation {
     let challenge = Challenge::new(&TenantId::from_bytes([1; 32]), None, &PrincipalId::from_bytes([2; 32]));
-    EvidenceExpectation { challenge, now: wall_now(), tolerance: Millis::seconds(60), tpm: None }
+    EvidenceExpectation { challenge, now: wall_now(), tolerance: Millis::seconds(60), tpm: None, is_enrolled: false }
 }
 
 fn roots(kind: EvidenceKind, root: &[u8]) -> EvidenceRoots {
@@ -72,7 +72,7 @@ fn the_agent_gets_valid_evidence_from_the_emulators_of_other_clouds() {
         ),
     ] {
         let authority = Authority::load(dir.path()).unwrap();
-        let service = serve_cloud(cloud, spec, authority, "127.0.0.1:0".parse().unwrap()).unwrap();
+        let service = serve_cloud(cloud, spec, authority, None, "127.0.0.1:0".parse().unwrap()).unwrap();
         let metadata = Metadata::connect(service.address(), TIMEOUT).unwrap();
         let asked = asked();
         let evidence = Evidence::Pieces(vec![metadata.evidence(&asked.challenge).unwrap()]);

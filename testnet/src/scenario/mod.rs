@@ -10,6 +10,8 @@ pub mod approvals;
 pub mod bastion;
 pub mod boot;
 pub mod clients;
+pub mod confidential;
+pub mod confidential_image;
 pub mod copied_folder;
 pub mod copies;
 pub mod custody_changes;
@@ -18,6 +20,7 @@ pub mod evidence;
 pub mod half_a_year;
 pub mod halt;
 pub mod hardware_root;
+pub mod keys_in_memory;
 pub mod long_cut;
 pub mod lost_audit;
 pub mod lost_custodians;
@@ -122,7 +125,9 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<approvals::Approvals>(),
     Scenario::of::<copies::Copies>(),
     Scenario::of::<evidence::Evidence>(),
+    Scenario::of::<confidential::Confidential>(),
     Scenario::of::<clients::Clients>(),
+    Scenario::of::<keys_in_memory::KeysInMemory>(),
     Scenario::of::<sealers::Sealers>(),
     Scenario::of::<hardware_root::HardwareRoot>(),
     Scenario::of::<upgrade::Upgrade>(),
@@ -131,6 +136,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<boot::Boot>(),
     Scenario::of::<packages::Packages>(),
     Scenario::of::<appliance::Appliance>(),
+    Scenario::of::<confidential_image::ConfidentialImage>(),
 ];
 
 /// Returns the scenario with this name.

@@ -16,6 +16,8 @@ const TESTED: &[&str] = &[
     "teams",
     "copies",
     "evidence",
+    "confidential",
+    "keys-in-memory",
     "halt",
     "bastion",
     "copied-folder",
@@ -45,6 +47,7 @@ const COVERED: &[(&str, &str)] = &[
     ("boot", ".ci/run"),
     ("packages", "testnet/tests/integration/quickstart.rs"),
     ("appliance", "appliance/src/config.rs"),
+    ("confidential-image", "agent/src/image/measure.rs"),
 ];
 
 fn assert_succeeds(name: &str) {
@@ -96,6 +99,16 @@ fn copied_machines_are_distinguished_from_moved_ones() {
 #[test]
 fn machines_of_all_clouds_prove_their_identity() {
     assert_succeeds("evidence");
+}
+
+#[test]
+fn only_confidential_machines_with_the_right_software_get_the_key() {
+    assert_succeeds("confidential");
+}
+
+#[test]
+fn no_key_stays_in_the_memory_of_nodes_agents_and_gateways() {
+    assert_succeeds("keys-in-memory");
 }
 
 #[test]

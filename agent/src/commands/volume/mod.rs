@@ -5,6 +5,7 @@ mod encrypt_root;
 pub(super) mod format;
 mod grow;
 mod header;
+mod open_checked;
 pub(super) mod opener;
 pub(super) mod opening;
 pub(super) mod recovery;
@@ -111,6 +112,8 @@ pub enum Volume {
         #[arg(long)]
         discard: bool,
     },
+    /// Open a volume on a confidential machine, whose host may have changed the header
+    OpenChecked(open_checked::OpenChecked),
     /// Close a volume
     Close {
         #[command(flatten)]
@@ -172,6 +175,7 @@ pub fn run(common: &Common, command: Volume) -> CommandResult {
         Volume::Open { file, name, read_only, discard } => {
             opening::open(common, &file, &name, Activation { read_only, discard })
         }
+        Volume::OpenChecked(how) => open_checked::run(common, how),
         Volume::Close { which } => opening::close(common, &which),
         Volume::Suspend { which } => opening::suspend(common, &which),
         Volume::Resume { which } => opening::resume(common, &which),

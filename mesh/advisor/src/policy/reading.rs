@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use cedar_policy::Policy;
+use keymesh_mesh::policy::facts::MEMORY_ENCRYPTED;
+use keymesh_wire::body::EvidenceKind;
 use serde_json::Value;
 
 /// The attributes that a rule reads and the values that it compares them with.
@@ -32,6 +34,7 @@ const UNTRIED: &[&str] = &[
     "created",
     "gateway",
     "measured",
+    "memory_encrypted",
     "provider",
     "receipt",
     "spiffe_id",
@@ -74,6 +77,10 @@ impl Reading {
 
     fn operator(&mut self, operator: &str, operands: &Value) {
         let attribute_name = operands.get("attr").and_then(Value::as_str);
+        if attribute_name == Some(MEMORY_ENCRYPTED) {
+            // This fact says the same as the kind of evidence, which explanations can suggest.
+            self.values.push(("attested_by".to_owned(), EvidenceKind::TdxQuote.to_string()));
+        }
         self.is_simple &= !attribute_name.is_some_and(|name| UNTRIED.contains(&name));
         let sides = || Some((operands.get("left")?, operands.get("right")?));
         match operator {
@@ -118,7 +125,8 @@ pub(super) fn attribute(json: &Value) -> Option<String> {
     }
 }
 
-fn texts(json: &Value, found: &mut Vec<String>) {
+/// Collects the literal texts of a value or a set.
+pub(super) fn texts(json: &Value, found: &mut Vec<String>) {
     match json {
         Value::String(text) => found.push(text.clone()),
         Value::Array(items) => items.iter().for_each(|item| texts(item, found)),

@@ -5,6 +5,7 @@
 //! access on a view that differs only in this policy, and rules are evaluated as for a release, so that the preview and
 //! the decision cannot differ.
 
+mod confidential;
 mod samples;
 
 #[cfg(test)]
@@ -27,6 +28,7 @@ use super::draft::{Draft, with_drafts};
 use super::reading::Reading;
 use crate::outlook::{ApprovalLogs, outlook_for_client};
 
+pub use confidential::unmeasured;
 pub use samples::{attestable, completed, facts as other_facts};
 
 /// Maximum number of pairs of an instance and a key that are tried, which takes a second or two.
@@ -97,6 +99,13 @@ pub enum Finding {
         /// True if the tenant has others of this kind. If not, they may simply be registered after the policy.
         others: bool,
     },
+    /// A permit for machines with encrypted memory does not say which software they must have started.
+    Unmeasured {
+        rule: String,
+        line: usize,
+        /// The registers that it does not require.
+        registers: Vec<&'static str>,
+    },
 }
 
 impl Finding {
@@ -113,14 +122,17 @@ impl Finding {
             Self::Impossible { .. } => true,
             // Kinds of objects, such as `Keyring`, are capitalised.
             Self::Unknown { attribute, .. } => attribute.starts_with(char::is_uppercase),
-            Self::Empty | Self::Never { .. } => false,
+            Self::Empty | Self::Never { .. } | Self::Unmeasured { .. } => false,
         }
     }
 
     fn line(&self) -> usize {
         match self {
             Self::Empty => 0,
-            Self::Never { line, .. } | Self::Impossible { line, .. } | Self::Unknown { line, .. } => *line,
+            Self::Never { line, .. }
+            | Self::Impossible { line, .. }
+            | Self::Unknown { line, .. }
+            | Self::Unmeasured { line, .. } => *line,
         }
     }
 }
@@ -136,6 +148,13 @@ impl fmt::Display for Finding {
             Self::Never { rule, line } => {
                 write!(f, "line {line}: {rule} can never apply: no instance and key here satisfy all of its conditions")
             }
+            Self::Unmeasured { rule, line, registers } => write!(
+                f,
+                "line {line}: {rule} is for machines with encrypted memory, but does not require {} in context.measured, so \
+                 the cloud could start its own software there and get the keys; `keymesh-agent image measure` prints the \
+                 condition",
+                registers.join(", ")
+            ),
             Self::Impossible { rule, line, attribute, value, expected, near } => {
                 write!(f, "line {line}: {rule} compares {attribute} with `{value}`, but {expected}")?;
                 meant(f, near)
@@ -174,11 +193,10 @@ pub fn review(
 ) -> Review {
     let known = KnownNames::of(tenant.tenant());
     let targets = samples::targets(tenant, scope);
-    let mut findings = Vec::new();
+    let mut findings = unmeasured(text, policy);
     for (id, reading) in policy.policies().filter_map(|rule| Some((rule.id(), Reading::of(rule)?))) {
         let Some((_, label)) = policy.rule(id) else { continue };
-        let start = reading.source.as_ref().and_then(|source| text.find(source.as_str())).unwrap_or_default();
-        let rule = Rule { label, text, start };
+        let rule = Rule::new(label, text, &reading);
         let of_values = reading.values.iter().filter_map(|(attribute, value)| rule.value(&known, attribute, value));
         let of_patterns = reading.patterns.iter().filter_map(|(attribute, pattern)| rule.pattern(attribute, pattern));
         let found: Vec<Finding> = of_values.chain(of_patterns).collect();
@@ -204,7 +222,12 @@ struct Rule<'a> {
     start: usize,
 }
 
-impl Rule<'_> {
+impl<'a> Rule<'a> {
+    fn new(label: &'a str, text: &'a str, reading: &Reading) -> Self {
+        let start = reading.source.as_ref().and_then(|source| text.find(source.as_str())).unwrap_or_default();
+        Self { label, text, start }
+    }
+
     /// Returns the line of a part of the rule, or of its beginning if `part` is empty.
     fn line(&self, part: &str) -> usize {
         let rest = self.text.get(self.start..).unwrap_or_default();

@@ -5,6 +5,7 @@
 
 use crate::custody::message::Refusal;
 use crate::evidence::EvidenceError;
+use crate::evidence::tdx::TdxError;
 
 macro_rules! hints {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal: $words:literal,)+) => {
@@ -67,6 +68,17 @@ hints! {
     EvidenceApart = "evidence-apart":
         "the pieces of evidence do not belong together; pass exactly one that identifies the instance, and others only of the \
         same instance",
+    /// One of Intel's files is missing or has expired.
+    TdxFiles = "tdx-files":
+        "one of Intel's files for this platform is missing or has expired; have an admin look up which with `keymesh audit \
+        --kind enrolment --decision refused`, and add it with `keymesh evidence trust`",
+    /// Intel revoked the platform, or rates it as out of date.
+    TdxPlatform = "tdx-platform":
+        "Intel has revoked this machine's host, or rates it as out of date; start a new machine, or wait until the cloud has \
+        updated its hosts",
+    /// The host can debug or migrate the machine.
+    TdxExposed = "tdx-exposed":
+        "the host can debug or migrate this machine, so its memory is not protected; start a machine without these features",
     /// The tenant does not accept machines by their ticket alone.
     NoJoins = "no-joins":
         "this tenant does not accept a machine by its launch ticket alone; pass evidence, or have an admin allow it with \
@@ -143,6 +155,9 @@ impl Hint {
             EvidenceError::NoInstance | EvidenceError::TwoIdentities { .. } | EvidenceError::OtherInstance { .. } => {
                 Self::EvidenceApart
             }
+            EvidenceError::Tdx(TdxError::Missing { .. } | TdxError::Expired { .. }) => Self::TdxFiles,
+            EvidenceError::Tdx(TdxError::Revoked | TdxError::OutOfDate { .. }) => Self::TdxPlatform,
+            EvidenceError::Tdx(TdxError::Debugging | TdxError::Migration) => Self::TdxExposed,
             EvidenceError::ShortToken => Self::EvidenceUnreadable,
             EvidenceError::MissingField { field }
             | EvidenceError::FieldType { field }

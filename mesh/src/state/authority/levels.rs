@@ -72,6 +72,8 @@ impl Rule {
     pub const FEW_GENERATIONS_ARE_LISTED: Self = Self(Level(4));
     /// All nodes can forward hybrid one-time keys, so custodians seal to no other key of a recipient that has one.
     pub const HYBRID_ANSWERS: Self = Self(Level(4));
+    /// Policies can read `context.memory_encrypted`. Earlier nodes would refuse every release under such a policy.
+    pub const POLICIES_READ_MEMORY_ENCRYPTION: Self = Self(Level(4));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 }

@@ -12,7 +12,7 @@ use super::delegations::Delegations;
 use super::role_assignment::{RoleAssignment, What};
 use super::viewpoint::Viewpoint;
 use super::{Authority, Rule};
-use crate::evidence::has_same_signer;
+use crate::evidence::is_renewal;
 use crate::mutant::{self, Mutant};
 use crate::state::graph::Index;
 
@@ -149,7 +149,7 @@ impl Authority<'_> {
         self.in_effect(&history.given, at).next().is_some() && others.all(is_theirs)
     }
 
-    /// Returns true if `who` may trust a certificate because the tenant trusts another one of the same signer. An admin
+    /// Returns true if `who` may trust a certificate because it renews one that the tenant trusts. An admin
     /// has to decide about a certificate that was distrusted once.
     fn may_renew(&self, who: &PrincipalId, new: &EvidenceRoot, at: Viewpoint<'_>) -> bool {
         let is_distrusted = |certificate: &[u8], trusted: Option<Index>| {
@@ -159,7 +159,7 @@ impl Authority<'_> {
         let renews = |index: Index| match self.graph.entries()[index].statement.body() {
             Some(Body::TrustEvidence(old)) => {
                 old.kind == new.kind
-                    && has_same_signer(&old.certificate, &new.certificate)
+                    && is_renewal(new.kind, &old.certificate, &new.certificate)
                     && !is_distrusted(&old.certificate, Some(index))
             }
             _ => false,

@@ -132,6 +132,9 @@ impl Body {
             }
             Self::CreateKey(key) => name(&key.name),
             Self::SetPolicy(policy) => text("policy", &policy.text, limits::POLICY_BYTES),
+            Self::TrustEvidence(root) if root.kind == super::EvidenceKind::TdxQuote => {
+                text("certificate", &root.certificate, limits::INTEL_FILE_BYTES)
+            }
             Self::TrustEvidence(root) => text("certificate", &root.certificate, 8 * 1024),
             Self::VoteEnrolment(vote) => {
                 let facts = &vote.facts;

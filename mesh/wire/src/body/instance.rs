@@ -38,6 +38,8 @@ open_list! {
     5 SpiffeJwtSvid "spiffe-jwt-svid";
     /// Quotes of a TPM that the launch ticket identifies.
     6 TpmQuote "tpm-quote";
+    /// Quotes of Intel TDX, whose processors encrypt a machine's memory.
+    7 TdxQuote "tdx-quote";
 }
 
 /// The identity of an instance according to its evidence, e.g. `aws:123456789012:i-0abc`.

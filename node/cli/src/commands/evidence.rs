@@ -8,7 +8,8 @@ mod trust;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use keymesh_mesh::evidence::join;
+use keymesh_mesh::evidence::{join, missing};
+use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, Role, Scope};
 use keymesh_wire::certificates::{self, CertificatesError};
 use keymesh_wire::evidence::{KIND_NAMES, kind_named};
@@ -38,17 +39,18 @@ Examples:
   keymesh evidence trust --cert digicert-global-root-g2.pem --as ann.key     # Azure
   keymesh evidence trust --kind nitro-tpm --cert aws-nitro-root.pem --as ann.key
   keymesh evidence trust --trust-domain example.org --cert bundle.json --as ann.key    # SPIFFE
+  keymesh evidence trust --cert intel-root.der --as ann.key                  # Intel TDX; then Intel's other files
   keymesh evidence trust --join-tokens --as ann.key       # machines elsewhere: a launcher's ticket names them
 
 Download certificates from the provider's own documentation and compare their SHA-256. The command trusts all
 certificates in a file and skips those that are trusted already, so a timer can repeat it when Google's change. Its key
 needs no admin's rights: `keymesh role grant ci=ci.key certificate-renewer` lets it replace trusted certificates by newer
-ones of the same signer.")]
+ones of the same signer, and add the files that Intel's root vouches for.")]
     Trust {
         /// Read this file, as the provider publishes it: PEM, DER, PKCS#7, or JSON with several
         #[arg(long, value_name = "FILE", required_unless_present = "join_tokens")]
         cert: Option<PathBuf>,
-        /// Trust it for this kind of evidence: aws, gcp, azure, nitro-tpm or spiffe [default: detected from the file]
+        /// Trust it for this kind of evidence: aws, gcp, azure, nitro-tpm, tdx or spiffe [default: detected from the file]
         #[arg(long, value_name = "KIND", value_parser = kind)]
         kind: Option<EvidenceKind>,
         /// Use the file as the bundle of this SPIFFE trust domain
@@ -131,6 +133,17 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             Ok(Output::of(&EvidenceList::of(env.now(), part.tenant()), Detail::Summary))
         }),
     }
+}
+
+/// Returns what a tenant trusts for one kind of evidence.
+fn roots_of(tenant: &TenantState, kind: EvidenceKind) -> Vec<Vec<u8>> {
+    tenant.evidence_roots.values().filter(|(of, _)| *of == kind).map(|(_, root)| root.clone()).collect()
+}
+
+/// Returns a note if evidence of a kind needs more than these roots.
+fn incomplete(kind: EvidenceKind, roots: &[Vec<u8>]) -> Option<String> {
+    let missing = missing(kind, roots);
+    (!missing.is_empty()).then(|| format!("{kind} evidence also needs: {}", missing.join("; ")))
 }
 
 fn hex(hash: &BlobHash) -> String {

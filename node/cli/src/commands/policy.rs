@@ -21,7 +21,10 @@ use std::sync::Arc;
 
 use clap::Subcommand;
 use keymesh_advisor::outlook::ApprovalLogs;
+use keymesh_advisor::policy::review::unmeasured;
 use keymesh_mesh::policy::Policy;
+use keymesh_mesh::policy::facts::MEMORY_ENCRYPTED;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_server::entries::instances::machine;
@@ -33,6 +36,7 @@ use crate::error::{CliError, ErrorKind};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
+use crate::session::final_rights::needs_upgrade;
 use crate::session::{clock, confirm, names, partial_tenant};
 use crate::text::output::{Output, list_words};
 use crate::text::view::Detail;
@@ -117,7 +121,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             let given = file.as_deref().map(read).transpose()?;
             let mut changes = match ChangeSet::on_tenant(env) {
                 Err(refused @ CliError { kind: ErrorKind::Refused, .. }) => {
-                    return given.map_or(Err(refused), |(text, _)| set_unseen(env, &scope, &text));
+                    return given.map_or(Err(refused), |(text, policy)| set_unseen(env, &scope, &text, &policy));
                 }
                 changes => changes?,
             };
@@ -129,6 +133,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
                     edit::written(&changes.held.document, &place, &scope)?,
                 )?,
             };
+            ensure_readable(changes.held.tenant(), &policy)?;
             let advice = approval::advice(env, changes.held.tenant(), &place, &text)?;
             let logs = approval_logs::read(env, changes.doors(), changes.held.tenant(), None);
             let state = changes.held.document.state();
@@ -149,8 +154,9 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             Ok(sent.outcome(format!("{what} the policy of {scope}")).lines(weakens).facts(&preview).output())
         }
         Command::Check { scope: None, file } => {
-            let (_, policy) = read(&file)?;
-            let report = TextCheck { file: file.display().to_string(), rules: policy.rules() };
+            let (text, policy) = read(&file)?;
+            let warnings = unmeasured(&text, &policy).iter().map(ToString::to_string).collect();
+            let report = TextCheck { file: file.display().to_string(), rules: policy.rules(), warnings };
             Ok(Output::of(&report, Detail::Summary))
         }
         Command::Check { scope: Some(scope), file } => {
@@ -179,6 +185,12 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
+/// Fails if nodes of an earlier version may still serve the tenant, and could not read the policy.
+fn ensure_readable(tenant: &TenantState, policy: &Policy) -> Result<(), CliError> {
+    let is_readable = tenant.has(Rule::POLICIES_READ_MEMORY_ENCRYPTION) || !policy.reads(MEMORY_ENCRYPTED);
+    if is_readable { Ok(()) } else { Err(needs_upgrade(tenant)) }
+}
+
 /// The facts about a policy that was set by a user who cannot see its effect.
 #[derive(Debug, Serialize)]
 struct UnseenPolicy {
@@ -186,10 +198,12 @@ struct UnseenPolicy {
 }
 
 /// Sets the policy of a namespace for a user whose roles show no other parts of the tenant, and so no instances.
-fn set_unseen(env: &Env, scope: &str, text: &str) -> Result<Output, CliError> {
+fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Output, CliError> {
     partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let place = names::scope(changes.held.tenant(), scope)?;
+        ensure_readable(changes.held.tenant(), policy)?;
+        unmeasured(text, policy).iter().for_each(|finding| env.progress(format_args!("warning: {finding}")));
         changes.add(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let sent = changes.send(env, NodeSelection::All)?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");

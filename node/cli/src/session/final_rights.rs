@@ -102,6 +102,12 @@ pub fn ensure_newest_rules(env: &Env, tenant: &TenantState) -> Result<(), CliErr
     )))
 }
 
+/// Returns the error for a change that needs rules which the tenant's admins have not adopted yet.
+pub fn needs_upgrade(tenant: &TenantState) -> CliError {
+    CliError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name))
+        .hint(format!("first run: keymesh tenant upgrade {}", tenant.name))
+}
+
 impl AwaitedUpgrade {
     /// Queries the nodes.
     pub fn ask(env: &Env, tenant: &TenantState) -> Self {

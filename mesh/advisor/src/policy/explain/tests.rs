@@ -191,5 +191,6 @@ fn missing_evidence_is_suggested_as_a_change() {
         ["1: context.attested_by.contains(\"aws-nitro-tpm\") [attested_by=[aws-instance-identity]]"]
     );
     assert_eq!(ways(&tpm), ["attested_by=aws-nitro-tpm"]);
+    assert_eq!(ways(&when("context.memory_encrypted")), ["attested_by=tdx-quote"]);
     assert_eq!(ways(&when("context.measured.contains(\"pcr7:00\")")), ["measured=pcr7:00"]);
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use cedar_policy::{PolicyId, PolicySet};
 use keymesh_mesh::evidence::forms::{instance_rule, is_instance, is_zone, provider_of, providers, region_of};
-use keymesh_mesh::evidence::{join, kinds};
+use keymesh_mesh::evidence::{join, kinds, tdx};
 use keymesh_mesh::policy::{Action, CedarRequest, Policy, PolicyRequest, Subject, Target};
 use keymesh_mesh::view::{TenantView, class_name};
 use keymesh_wire::body::{CustodyClass, InstanceFacts, Scope};
@@ -54,6 +54,13 @@ pub fn attestable(attribute: &str, value: &str) -> Result<(), &'static str> {
             "an image looks like ami-0123456789abcdef0 or azure/22_04-lts-gen2",
         ),
         "instance" => (is_instance(value), instance_rule(value)),
+        "measured" if value.starts_with("mrtd") || value.starts_with("rtmr") => {
+            let fits = |(name, digest): (&str, &str)| {
+                tdx::REGISTERS.contains(&name) && digest.len() == 2 * tdx::REGISTER_BYTES && hex(digest)
+            };
+            let form = "a measurement of TDX is mrtd: or rtmr0: to rtmr3:, then 96 digits in lower-case hex";
+            (value.split_once(':').is_some_and(fits), form)
+        }
         "measured" => {
             let register = value.strip_prefix("pcr").and_then(|rest| rest.split_once(':'));
             let fits = register.is_some_and(|(number, digest)| number.parse::<u8>().is_ok() && hex(digest));

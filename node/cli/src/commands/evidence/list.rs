@@ -1,16 +1,16 @@
 //! `keymesh evidence list`: what a tenant trusts, with notes on what has expired or expires soon.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::expiry::{Certificates, Stage};
-use keymesh_mesh::evidence::describe;
+use keymesh_mesh::evidence::{Trusted, describe};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::hex;
+use super::{hex, incomplete, roots_of};
 use crate::text::Render;
 use crate::text::table::Table;
 use crate::text::time::moment;
@@ -43,8 +43,14 @@ impl EvidenceList {
         let ending: BTreeMap<BlobHash, Stage> =
             Certificates::default().ending(&tenant.evidence_roots, now).into_iter().collect();
         let (mut evidence, mut warnings) = (Vec::new(), Vec::new());
-        for (fingerprint, (kind, root)) in &tenant.evidence_roots {
-            let trusted = describe(*kind, root);
+        let all = tenant.evidence_roots.iter().map(|(hash, (kind, root))| (hash, kind, describe(*kind, root)));
+        let all: Vec<_> = all.collect();
+        let is_replaced =
+            |trusted: &Trusted| all.iter().any(|(.., other)| other.as_ref().is_ok_and(|other| other.replaces(trusted)));
+        // Earlier editions of Intel's files have no effect, and there are dozens each year.
+        for (fingerprint, kind, trusted) in all.iter().filter(|(.., trusted)| !trusted.as_ref().is_ok_and(is_replaced))
+        {
+            let (fingerprint, kind, trusted) = (*fingerprint, *kind, trusted.clone());
             let stage = trusted.as_ref().map_or(Stage::Valid, |trusted| Stage::of(trusted, now));
             let (subject, validity, ends) = match trusted {
                 Ok(trusted) => (trusted.subject, trusted.validity, trusted.ends),
@@ -72,6 +78,8 @@ impl EvidenceList {
             }
             evidence.push(EvidenceReport { sha256: hex(fingerprint), kind: *kind, subject, valid_until, state });
         }
+        let kinds: BTreeSet<EvidenceKind> = evidence.iter().map(|report| report.kind).collect();
+        warnings.extend(kinds.into_iter().filter_map(|kind| incomplete(kind, &roots_of(tenant, kind))));
         Self { evidence, warnings }
     }
 }

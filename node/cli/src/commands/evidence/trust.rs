@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use keymesh_mesh::evidence::{CertificateError, Trusted, describe, read_trusted, recognise};
+use keymesh_mesh::evidence::{CertificateError, Trusted, describe, is_needed, read_trusted, recognise};
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
 use keymesh_wire::ids::{BlobHash, StatementId};
 use keymesh_wire::text;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::{MAX_BYTES, hex};
+use super::{MAX_BYTES, hex, incomplete, roots_of};
 use crate::error::{CliError, ErrorKind};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
+use crate::session::final_rights::{ensure_final_rights, needs_upgrade};
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::Render;
 use crate::text::output::Output;
@@ -33,6 +33,9 @@ struct TrustReport {
     /// True if the kind was detected from the file.
     #[serde(skip)]
     is_detected: bool,
+    /// A note on files that this kind of evidence still needs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    incomplete: Option<String>,
 }
 
 /// A certificate or key in a file.
@@ -42,6 +45,9 @@ struct CertificateReport {
     subject: String,
     /// True if it was not trusted before.
     new: bool,
+    /// True if it is left out, because the trusted edition is newer, or says the same and lasts long enough.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    skipped: bool,
     #[serde(skip)]
     validity: Option<(WallTime, WallTime)>,
 }
@@ -70,31 +76,45 @@ struct CertificateFile {
 pub fn run(env: &Env, path: &Path, asked: Option<EvidenceKind>, domain: Option<&str>) -> Result<Output, CliError> {
     let file = CertificateFile::read(path, asked, domain)?;
     // Those who only renew certificates do not see the whole tenant.
-    partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, &file))
+    partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, path, &file))
 }
 
-fn trust(env: &Env, part: PartialTenant, file: &CertificateFile) -> Result<Output, CliError> {
+fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<Output, CliError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let (kind, tenant) = (file.kind, changes.held.tenant());
     if kind > EvidenceKind::AwsInstanceIdentity {
         ensure_final_rights(env, tenant)?;
     }
     let is_known = |(root, _): &&(Vec<u8>, Trusted)| tenant.evidence_roots.contains_key(&BlobHash::of(root));
-    let (known, new): (Vec<_>, Vec<_>) = file.roots.iter().partition(is_known);
-    let report = |(root, trusted): &(Vec<u8>, Trusted), new| CertificateReport {
+    let (known, unknown): (Vec<_>, Vec<_>) = file.roots.iter().partition(is_known);
+    let report = |(root, trusted): &(Vec<u8>, Trusted), new, skipped| CertificateReport {
         sha256: hex(&BlobHash::of(root)),
         subject: trusted.subject.clone(),
         new,
+        skipped,
         validity: trusted.validity,
     };
-    let certificates =
-        known.iter().map(|root| report(root, false)).chain(new.iter().map(|root| report(root, true))).collect();
-    let trust = TrustReport::new(kind, certificates, file.is_detected);
+    let mut certificates: Vec<_> = known.iter().map(|root| report(root, false, false)).collect();
+    let (mut roots, mut new) = (roots_of(tenant, kind), Vec::new());
+    for entry @ (root, _) in unknown {
+        let body = Body::TrustEvidence(EvidenceRoot { kind, certificate: root.clone() });
+        if kind == EvidenceKind::TdxQuote && !tenant.is_in_use(&body) {
+            return Err(needs_upgrade(tenant));
+        }
+        let is_needed = is_needed(kind, &roots, root, env.now()).map_err(|problem| invalid(path, &problem))?;
+        certificates.push(report(entry, is_needed, !is_needed));
+        if is_needed {
+            roots.push(root.clone());
+            new.push(body);
+        }
+    }
+    let trust =
+        TrustReport { incomplete: incomplete(kind, &roots), ..TrustReport::new(kind, certificates, file.is_detected) };
     if new.is_empty() {
         return Ok(Output::of(&AlreadyTrusted::new(trust), Detail::Summary));
     }
-    for (certificate, _) in new {
-        changes.add(env, &Body::TrustEvidence(EvidenceRoot { kind, certificate: certificate.clone() }))?;
+    for body in &new {
+        changes.add(env, body)?;
     }
     let sent = changes.send(env, NodeSelection::All)?;
     Ok(sent.outcome(trust.describe(sent.is_effective())).facts(trust).output())
@@ -127,13 +147,15 @@ impl TrustReport {
             kind,
             certificates,
             is_detected,
+            incomplete: None,
         }
     }
 
     /// Describes the certificates. `is_effective` is false if the new ones are only proposed.
     fn describe(&self, is_effective: bool) -> String {
-        let line = |CertificateReport { sha256, subject, new, validity }: &CertificateReport| {
+        let line = |CertificateReport { sha256, subject, new, skipped, validity }: &CertificateReport| {
             let verb = match (new, is_effective) {
+                _ if *skipped => "skipped, because the trusted edition is newer or still says the same:",
                 (false, _) => "trusted already:",
                 (true, true) => "trusted:",
                 (true, false) => "proposed to trust",
@@ -146,7 +168,8 @@ impl TrustReport {
         let chosen = self
             .is_detected
             .then(|| format!("\nfor evidence of kind {}, as detected from the file; change it with --kind", self.kind));
-        lines.join("\n") + &chosen.unwrap_or_default()
+        let incomplete = self.incomplete.as_ref().map(|note| format!("\n{note}"));
+        lines.join("\n") + &chosen.unwrap_or_default() + &incomplete.unwrap_or_default()
     }
 }
 
@@ -173,6 +196,7 @@ mod tests {
             sha256: digits.repeat(16),
             subject: format!("CN={digits}"),
             new,
+            skipped: false,
             validity: Some((WallTime(1_700_000_000_000), WallTime(1_790_000_000_000))),
         };
         let report = |new| {

@@ -23,6 +23,9 @@ use crate::text::view::View;
 pub struct TextCheck {
     pub file: String,
     pub rules: usize,
+    /// Likely mistakes that the text alone shows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The result of `keymesh policy check` for a scope.
@@ -187,7 +190,8 @@ impl Render for TextCheck {
         match self.rules {
             0 => "warning: the policy is empty, so it permits nothing".to_owned(),
             rules => format!(
-                "{} is a policy with {}; name its scope to see what it would change",
+                "{}{} is a policy with {}; name its scope to see what it would change",
+                self.warnings.iter().map(|warning| format!("warning: {warning}\n")).collect::<String>(),
                 self.file,
                 count(rules, "rule")
             ),
@@ -195,7 +199,7 @@ impl Render for TextCheck {
     }
 
     fn is_bad(&self) -> bool {
-        self.rules == 0
+        self.rules == 0 || !self.warnings.is_empty()
     }
 }
 
@@ -253,7 +257,7 @@ mod tests {
     #[test]
     fn checks() {
         let file = || "payments.cedar".to_owned();
-        assert_matches("policy-check-text", &TextCheck { file: file(), rules: 2 });
+        assert_matches("policy-check-text", &TextCheck { file: file(), rules: 2, warnings: Vec::new() });
         assert_matches("policy-check", &ScopeCheck { file: file(), rules: 2, preview: preview() });
         assert_json_matches("policy-set", &preview());
     }

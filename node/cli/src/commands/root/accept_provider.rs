@@ -14,6 +14,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
+use crate::session::final_rights::needs_upgrade;
 use crate::text::output::Output;
 
 /// A provider to accept.
@@ -40,8 +41,7 @@ pub fn run(env: &Env, acceptance: &Acceptance) -> Result<Output, CliError> {
     }
     let body = Body::AcceptProvider(provider.clone());
     if !tenant.is_in_use(&body) {
-        return Err(CliError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name))
-            .hint(format!("first run: keymesh tenant upgrade {}", tenant.name)));
+        return Err(needs_upgrade(tenant));
     }
     if !tenant.accepted_providers.contains(&provider) {
         acceptance.consent.ask(env, || impact::of_permanent(env, &changes, &body))?;

@@ -1,0 +1,77 @@
+//! `keymesh-agent image measure`: prints what a confidential machine measures when it starts an image.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use keymesh_agent::image::gpt::Table;
+use keymesh_agent::image::measure::{Register, measure};
+use keymesh_wire::text::trim_copied;
+use serde_json::json;
+
+use super::evidence::read_file;
+use super::failure::{Failure, Status};
+use super::report::{CommandResult, Report, path};
+
+/// Maximum size of a unified kernel image.
+const MAX_BYTES: usize = 1 << 30;
+
+/// The options of `image measure`.
+#[derive(Debug, clap::Args)]
+pub struct Measure {
+    /// Measure this raw disk image
+    #[arg(value_name = "IMAGE")]
+    image: PathBuf,
+    /// Read the unified kernel image that the disk has as EFI/BOOT/BOOTX64.EFI from this file [default: IMAGE with the
+    /// extension .efi]
+    #[arg(long, value_name = "FILE")]
+    uki: Option<PathBuf>,
+    /// Accept the cloud's firmware with this measurement (MRTD), in hex; repeat it for more
+    #[arg(long, value_name = "MRTD", value_parser = register)]
+    firmware: Vec<Register>,
+}
+
+pub fn run(how: Measure) -> CommandResult {
+    let wrong =
+        |file: &Path, what: &dyn std::fmt::Display| Failure::new(Status::Usage, format!("{} {what}", path(file)));
+    let Measure { image, uki, firmware } = how;
+    let disk = File::open(&image).map_err(|error| wrong(&image, &format_args!("cannot be read: {error}")))?;
+    let table = Table::read(&disk).map_err(|error| wrong(&image, &format_args!("cannot be measured: {error}")))?;
+    let table = table.ok_or_else(|| wrong(&image, &"has no GUID partition table; name a raw disk image"))?;
+    let uki = uki.unwrap_or_else(|| image.with_extension("efi"));
+    let file = read_file(&uki, "unified kernel image", MAX_BYTES);
+    let file = file.map_err(|failure| Failure { text: format!("{}; name it with --uki", failure.text), ..failure })?;
+    let measured = measure(&table, &file).map_err(|error| wrong(&uki, &error))?;
+
+    let facts = |name: &str, values: &[Register]| {
+        values.iter().map(|value| format!("{name}:{}", HEXLOWER.encode(value))).collect()
+    };
+    let (mrtd, rtmr1): (Vec<String>, _) = (facts("mrtd", &firmware), facts("rtmr1", &[measured.rtmr1]));
+    let rtmr2 = facts("rtmr2", &[measured.rtmr2, measured.rtmr2_with_tpm]);
+    let required = [&mrtd, &rtmr1, &rtmr2].into_iter().filter_map(|values| match values.as_slice() {
+        [] => None,
+        [value] => Some(format!("context.measured.contains(\"{value}\")")),
+        values => Some(format!("context.measured.containsAny([\n  \"{}\"])", values.join("\",\n  \""))),
+    });
+    let condition =
+        ["context.memory_encrypted".to_owned()].into_iter().chain(required).collect::<Vec<_>>().join(" &&\n");
+    let warnings = [
+        (
+            firmware.is_empty(),
+            "the condition accepts any firmware, and firmware can invent these values; pass --firmware",
+        ),
+        (
+            !measured.covers_root,
+            "the kernel's command line has no roothash=, so the cloud can change the root unnoticed; use dm-verity",
+        ),
+    ];
+    let warnings = warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect();
+    let json = json!({ "mrtd": mrtd, "rtmr1": rtmr1[0], "rtmr2": rtmr2[0], "rtmr2_with_tpm": rtmr2[1], "condition": condition });
+    Ok(Report::new(condition, json, warnings))
+}
+
+fn register(text: &str) -> Result<Register, String> {
+    let text = trim_copied(text);
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.strip_prefix("mrtd:").unwrap_or(text).as_bytes()).ok();
+    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or_else(|| "must have 96 hex digits".to_owned())
+}

@@ -1,0 +1,184 @@
+//! Volumes on disks that the machine's host can change at any time, as in confidential machines.
+//!
+//! Nothing authenticates a LUKS2 header. A host that writes a null cipher into it gets plain data, or a volume whose key
+//! it knows (CVE-2025-59054, CVE-2025-58356). So `cryptsetup` never reads a header from such a disk. It works on a copy in
+//! memory, and only if the copy has exactly the algorithms that the agent uses. New headers are made in memory, too,
+//! because the host could replace one between two steps and have the mesh's key added to its own.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use keymesh_client::atomic_file::AtomicFile;
+use keymesh_client::data_key::DataKey;
+use serde_json::Value;
+
+use super::make::{self, HEADER};
+use super::{MIN_BYTES, Token, VolumeError, read_token};
+use crate::device;
+use crate::luks::header::{Header, HeaderError};
+use crate::luks::marks::KEY_CIPHER;
+use crate::luks::{Cryptsetup, LuksError};
+
+const CIPHER: &str = "aes-xts-plain64";
+const KEY_BYTES: u64 = 64;
+
+/// The length of both copies of a new header's metadata, which precede the key slots.
+const METADATA: u64 = 32 * 1024;
+
+/// A header in memory that has passed the check.
+#[derive(Debug)]
+pub struct CheckedHeader {
+    copy: AtomicFile,
+    volume: PathBuf,
+}
+
+impl CheckedHeader {
+    /// Copies the header of `volume` to the directory `memory`, and checks the copy.
+    ///
+    /// # Errors
+    /// [`VolumeError::Unfit`] if the header has anything that the agent does not write.
+    pub fn read(cryptsetup: &Cryptsetup, volume: &Path, memory: &Path) -> Result<Self, VolumeError> {
+        let (header, mut copy) = Self::blank(volume, memory)?;
+        let copied = File::open(volume).and_then(|disk| io::copy(&mut disk.take(HEADER), &mut copy));
+        copied.map_err(header.failed("copy the header of"))?;
+        // Two parsers, or the two copies of the metadata, could disagree. So check what `cryptsetup` itself sees.
+        cryptsetup.header(header.copy.path()).map_err(|error| error.with_path(volume))?;
+        let metadata = cryptsetup.metadata(header.copy.path()).map_err(|error| error.with_path(volume))?;
+        match unexpected(&metadata) {
+            None => Ok(header),
+            Some(part) => Err(header.unfit(format!(
+                "has a header with unexpected {part}, and was not opened; unless other programs have changed it, treat this \
+                 as an attack by the machine's host"
+            ))),
+        }
+    }
+
+    /// Makes a new header in the directory `memory`, and writes it to `volume`, which [`is_empty`].
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    pub fn create(
+        cryptsetup: &Cryptsetup,
+        volume: &Path,
+        memory: &Path,
+        key: &DataKey,
+        token: &Token,
+    ) -> Result<Self, VolumeError> {
+        let (header, _) = Self::blank(volume, memory)?;
+        make::write(cryptsetup, header.copy.path(), key, token).map_err(|error| error.with_path(volume))?;
+        // The key may have taken hours, for example because it needed approvals.
+        if !is_empty(volume)? {
+            return Err(VolumeError::Exists { volume: volume.to_owned(), what: "was created in the meantime" });
+        }
+        let install = || {
+            let (disk, mut bytes) = (File::options().write(true).open(volume)?, vec![0; HEADER as usize]);
+            File::open(header.copy.path())?.read_exact(&mut bytes)?;
+            let (metadata, slots) = bytes.split_at(METADATA as usize);
+            // The disk counts as a volume only when its key slots are complete.
+            disk.write_all_at(slots, METADATA).and_then(|()| disk.sync_all())?;
+            disk.write_all_at(metadata, 0).and_then(|()| disk.sync_all())
+        };
+        install().map_err(header.failed("write the header of"))?;
+        Ok(header)
+    }
+
+    /// Returns the header's token. Anyone with access to the disk can have written it.
+    ///
+    /// # Errors
+    /// [`VolumeError`] if there is none.
+    pub fn token(&self, cryptsetup: &Cryptsetup) -> Result<Token, VolumeError> {
+        let read = read_token(cryptsetup, self.copy.path()).map_err(|error| error.with_path(&self.volume));
+        read.map(|(_, token)| token)
+    }
+
+    /// Opens the volume as `/dev/mapper/NAME`, or only tests the key if there is no name.
+    ///
+    /// # Errors
+    /// [`LuksError`].
+    pub fn open(&self, cryptsetup: &Cryptsetup, name: Option<&str>, key: &DataKey) -> Result<(), LuksError> {
+        cryptsetup.open_with_header(&self.volume, self.copy.path(), name, key)
+    }
+
+    /// Creates a sparse file of the volume's size, because `cryptsetup` chooses and checks the size of sectors by it.
+    fn blank(volume: &Path, memory: &Path) -> Result<(Self, File), VolumeError> {
+        let failed = |doing| move |source| VolumeError::Io { volume: volume.to_owned(), doing, source };
+        let size = File::open(volume).and_then(|mut disk| disk.seek(SeekFrom::End(0))).map_err(failed("read"))?;
+        let (copy, file) = AtomicFile::create(&memory.join("header")).map_err(failed("copy the header of"))?;
+        let header = Self { copy, volume: volume.to_owned() };
+        if size < MIN_BYTES {
+            return Err(header.unfit("is too small; a volume needs at least 17 MiB".to_owned()));
+        }
+        file.set_len(size).map_err(failed("copy the header of"))?;
+        Ok((header, file))
+    }
+
+    fn failed(&self, doing: &'static str) -> impl FnOnce(io::Error) -> VolumeError {
+        let volume = self.volume.clone();
+        move |source| VolumeError::Io { volume, doing, source }
+    }
+
+    fn unfit(&self, what: String) -> VolumeError {
+        VolumeError::Unfit { volume: self.volume.clone(), what: what.into() }
+    }
+}
+
+/// Returns true if `volume` is empty, and false if it has a LUKS header.
+///
+/// # Errors
+/// [`VolumeError::Holds`] if it has other data.
+pub fn is_empty(volume: &Path) -> Result<bool, VolumeError> {
+    let failed = |source| VolumeError::Io { volume: volume.to_owned(), doing: "read", source };
+    match Header::read(volume) {
+        Err(HeaderError::NotLuks) => {}
+        Err(HeaderError::Io(source)) => return Err(failed(source)),
+        _ => return Ok(false),
+    }
+    match device::contents(volume).map_err(failed)? {
+        Some(found) => Err(VolumeError::Holds { volume: volume.to_owned(), found }),
+        None => Ok(true),
+    }
+}
+
+/// Returns the first part of a header's metadata that differs from what the agent writes.
+fn unexpected(metadata: &Value) -> Option<&'static str> {
+    let all = |part: &str, is_expected: &dyn Fn(&Value) -> bool| {
+        metadata[part].as_object().is_some_and(|entries| entries.values().all(is_expected))
+    };
+    let count = |part: &str| metadata[part].as_object().map(serde_json::Map::len);
+    let only = |entry: &Value, names: &[&str]| {
+        entry.as_object().is_some_and(|fields| fields.keys().all(|name| names.contains(&name.as_str())))
+    };
+    let is_hash = |name: &Value| matches!(name.as_str(), Some("sha256" | "sha384" | "sha512"));
+    let is_segment = |segment: &Value| {
+        only(segment, &["type", "offset", "size", "iv_tweak", "encryption", "sector_size"])
+            && segment["type"] == "crypt"
+            && segment["encryption"] == CIPHER
+            && segment["offset"].as_str() == Some(&HEADER.to_string())
+            && (segment["size"] == "dynamic" && segment["iv_tweak"] == "0")
+    };
+    let is_slot = |slot: &Value| {
+        let (area, stripes, derivation) = (&slot["area"], &slot["af"], &slot["kdf"]);
+        (slot["type"] == "luks2" && slot["key_size"] == KEY_BYTES)
+            && (area["type"] == "raw"
+                && (area["encryption"] == CIPHER || area["encryption"] == KEY_CIPHER)
+                && area["key_size"] == KEY_BYTES)
+            && (stripes["type"] == "luks1" && stripes["stripes"] == 4000 && is_hash(&stripes["hash"]))
+            && (derivation["type"] == "pbkdf2" && is_hash(&derivation["hash"]))
+    };
+    let is_digest = |digest: &Value| digest["type"] == "pbkdf2" && is_hash(&digest["hash"]);
+    let is_token = |token: &Value| token["type"].as_str().is_some_and(|name| name.starts_with(super::token::TYPE));
+    let parts = [
+        ("encryption of the data", count("segments") == Some(1) && all("segments", &is_segment)),
+        ("key slots", all("keyslots", &is_slot)),
+        ("digests of its key", count("digests") == Some(1) && all("digests", &is_digest)),
+        ("tokens", all("tokens", &is_token)),
+        ("flags or requirements", only(&metadata["config"], &["json_size", "keyslots_size"])),
+    ];
+    parts.into_iter().find(|(_, is_expected)| !is_expected).map(|(part, _)| part)
+}
+
+#[cfg(test)]
+#[path = "checked_tests.rs"]
+mod tests;

@@ -1,0 +1,124 @@
+//! Quotes of Intel TDX: the processor proves that it encrypts a machine's memory, and which software the machine started.
+//!
+//! Guarantees: [`TdxQuote`] accepts a quote only if
+//!
+//! 1. the platform's certificate leads to a trusted root and is not revoked,
+//! 2. the platform signed the report of Intel's current quoting enclave, which names the key that signed the quote,
+//! 3. Intel rates the platform and its TDX module as up to date,
+//! 4. the machine can be neither debugged nor migrated, and
+//! 5. the quote was made for this enrolment.
+//!
+//! Intel's files are tenant data ([`trusted`]). They decide whether a quote is accepted, but facts come only from the
+//! quote. Otherwise, custodians with different files would vote for different facts. A quote identifies no instance.
+
+mod error;
+mod file;
+mod platform;
+mod quote;
+mod ratings;
+mod trusted;
+
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
+use data_encoding::HEXLOWER;
+use keymesh_wire::body::EvidenceKind;
+use keymesh_wire::time::WallTime;
+use sha2::{Digest as _, Sha256};
+
+use super::certificate::CertificateError;
+use super::error::EvidenceError;
+use super::expectation::EvidenceExpectation;
+use super::kind::{Kind, Proof, Trusted};
+pub use error::{TdxError, TdxFileError};
+use file::File;
+pub(super) use file::is_intels;
+use platform::Platform;
+use quote::Quote;
+use trusted::TrustedFiles;
+
+/// The names of the registers in `context.measured`: the firmware, then those that the machine extends while it starts.
+pub const REGISTERS: [&str; 5] = ["mrtd", "rtmr0", "rtmr1", "rtmr2", "rtmr3"];
+
+/// The length of a register in bytes.
+pub const REGISTER_BYTES: usize = 48;
+
+/// TDX quotes as a kind of evidence.
+pub(super) struct TdxQuote;
+
+impl Kind for TdxQuote {
+    fn kind(&self) -> EvidenceKind {
+        EvidenceKind::TdxQuote
+    }
+
+    fn verify(
+        &self,
+        parts: &[&[u8]],
+        roots: &[Vec<u8>],
+        expected: &EvidenceExpectation,
+    ) -> Result<Proof, EvidenceError> {
+        let [quote] = parts else { return Err(EvidenceError::Malformed { part: "the parts of the evidence" }) };
+        let quote = Quote::parse(quote)?;
+        let platform = Platform::read(&quote.certificate)?;
+        let files = TrustedFiles::read(roots);
+        files.verify_platform(&platform, expected)?;
+        verify_signatures(&quote, &platform)?;
+        files.enclave(expected)?.check(&quote.enclave)?;
+        files.levels(&platform, expected)?.check(&platform, &quote.machine)?;
+        if quote.machine.can_be_debugged() {
+            return Err(TdxError::Debugging.into());
+        }
+        if quote.machine.can_be_migrated() {
+            return Err(TdxError::Migration.into());
+        }
+        let found = quote.machine.report_data();
+        if *found != expected.challenge.report_data() {
+            return Err(EvidenceError::OtherEnrolment { found: HEXLOWER.encode(&found[..32]) });
+        }
+        // Registers that are still zero are kept, so that policies can require that.
+        let registers = REGISTERS.iter().zip(quote.machine.registers());
+        let measured = registers.map(|(name, value)| format!("{name}:{}", HEXLOWER.encode(value))).collect();
+        Ok(Proof { measured, ..Proof::default() })
+    }
+
+    fn read_trusted(&self, file: &[u8], _: Option<&str>) -> Result<Vec<Vec<u8>>, CertificateError> {
+        file::read_published(file)
+    }
+
+    fn describe(&self, root: &[u8]) -> Result<Trusted, CertificateError> {
+        Ok(File::parse(root)?.describe())
+    }
+
+    fn renews(&self, known: &[u8], new: &[u8]) -> bool {
+        file::vouches(known, new)
+    }
+
+    fn in_use(&self, roots: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        TrustedFiles::read(&roots).in_use().into_iter().map(<[u8]>::to_vec).collect()
+    }
+
+    fn is_needed(&self, roots: &[Vec<u8>], new: &[u8], now: WallTime) -> Result<bool, CertificateError> {
+        Ok(TrustedFiles::read(roots).is_needed(&File::parse(new)?, now)?)
+    }
+
+    fn missing(&self, roots: &[Vec<u8>]) -> Vec<String> {
+        TrustedFiles::read(roots).missing()
+    }
+}
+
+/// Follows the signatures from the platform over the quoting enclave and its key to the quote.
+fn verify_signatures(quote: &Quote<'_>, platform: &Platform<'_>) -> Result<(), TdxError> {
+    if !is_signed(&platform.key, quote.enclave.bytes(), quote.enclave_signature) {
+        return Err(TdxError::EnclaveSignature);
+    }
+    let named = Sha256::new().chain_update(quote.key).chain_update(quote.authentication).finalize();
+    if *quote.enclave.report_data() != [&named[..], &[0; 32]].concat() {
+        return Err(TdxError::OtherKey);
+    }
+    // The quote has the key without the byte that marks an uncompressed point.
+    let key = [&[4], quote.key].concat();
+    if is_signed(&key, quote.signed, quote.signature) { Ok(()) } else { Err(TdxError::QuoteSignature) }
+}
+
+/// Verifies a signature in the form that Intel uses outside of X.509: ECDSA on P-256, as two numbers of 32 bytes.
+fn is_signed(key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key).verify(message, signature).is_ok()
+}
