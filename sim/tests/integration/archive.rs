@@ -5,7 +5,7 @@ use std::process::Command;
 use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::fixture::Fixture;
 use keymesh_sim::world::Plan;
-use keymesh_wire::body::{Body, Forgetting, Role, RoleGrant, Scope};
+use keymesh_wire::body::{Body, Forgetting, Person, Role, RoleGrant, Scope};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::time::Millis;
 
@@ -58,6 +58,37 @@ fn retired_machines_return_when_admins_stop_forgetting_them() {
     assert!(mesh.settle());
     for state in (0..5).map(|node| mesh.fixture.state(node)) {
         assert!(state.claim_of(&mesh.agent.id()).is_some() && state.denials.contains_key(&denial));
+    }
+    mesh.assert_sound();
+}
+
+#[test]
+fn changes_of_admins_survive_starts_from_the_archive() {
+    let (mut mesh, _) = with_retired_agent(3);
+    let [carol, dave] = ["carol", "dave"].map(|name| Person {
+        principal: Agent::new(Instance::A1, &mut mesh.fixture.world.rng).id(),
+        name: name.into(),
+    });
+    let changes = [Body::AddAdmin(carol.clone()), Body::AddAdmin(dave.clone())];
+    for change in &changes {
+        mesh.fixture.admins_submit(0, change);
+        mesh.fixture.world.run(3_000);
+    }
+    // Two of four admins are no majority, so this stays a proposal. It would take effect for a node that forgot the new admins.
+    mesh.fixture.admins_submit(0, &Body::AddAdmin(Person { principal: mesh.agent.id(), name: "eve".into() }));
+    for _ in 0..5 {
+        // Further blocks make the nodes write checkpoints.
+        for _ in 0..4 {
+            let principal = Agent::new(Instance::A1, &mut mesh.fixture.world.rng).id();
+            let role = RoleGrant { principal, name: "auditor".into(), role: Role::Auditor, scope: Scope::Tenant };
+            mesh.fixture.admins_submit(0, &Body::Grant(role));
+            mesh.fixture.world.run(2_000);
+        }
+        mesh.fixture.world.restart_all();
+        mesh.fixture.world.run(2_000);
+        for admins in (0..5).map(|node| &mesh.fixture.state(node).admins) {
+            assert!(admins.len() == 4 && admins.contains_key(&carol.principal) && admins.contains_key(&dave.principal));
+        }
     }
     mesh.assert_sound();
 }

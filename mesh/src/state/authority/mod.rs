@@ -256,7 +256,9 @@ impl<'g> Authority<'g> {
             }
             _ => (Vec::new(), Vec::new(), usize::MAX),
         };
-        self.index.possible_admins = self.founders.iter().map(|founder| founder.principal).collect();
+        // After a checkpoint, the set already has the admins that were added later.
+        let state = self.held.to_mut();
+        state.index.possible_admins.extend(state.founders.iter().map(|founder| founder.principal));
     }
 
     fn decides_over_others(&self, index: Index) -> bool {
