@@ -36,6 +36,7 @@ pub mod restored_backup;
 pub mod scenario_mesh;
 pub mod sealers;
 pub mod teams;
+pub mod turnover;
 pub mod upgrade;
 
 use crate::error::TestnetError;
@@ -116,6 +117,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<lost_custodians::LostCustodians>(),
     Scenario::of::<recovery::Recovery>(),
     Scenario::of::<half_a_year::HalfAYear>(),
+    Scenario::of::<turnover::Turnover>(),
     Scenario::of::<replace_root::ReplaceRoot>(),
     Scenario::of::<lost_audit::LostAudit>(),
     Scenario::of::<altered_audit::AlteredAudit>(),

@@ -23,6 +23,7 @@ const TESTED: &[&str] = &[
     "copied-folder",
     "restore",
     "half-a-year",
+    "turnover",
     "replace-root",
     "clients",
     "planned",
@@ -138,6 +139,11 @@ fn a_mesh_continues_on_restored_nodes() {
 #[test]
 fn several_people_run_a_mesh_for_half_a_year() {
     assert_succeeds("half-a-year");
+}
+
+#[test]
+fn retired_machines_stay_revoked_with_and_without_archives() {
+    assert_succeeds("turnover");
 }
 
 #[test]
