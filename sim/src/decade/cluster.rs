@@ -183,7 +183,8 @@ impl Cluster {
                 self.at = self.at.max(next.min(end));
             }
         }
-        Err(format!("on day {}, this did not happen within an hour: {what}", self.at / 86_400_000))
+        let nodes: String = self.connected().map(describe).collect();
+        Err(format!("on day {}, this did not happen within an hour: {what}{nodes}", self.at / 86_400_000))
     }
 
     fn now(&self) -> Now {
@@ -234,6 +235,16 @@ impl Member {
         let Some(replica) = &self.replica else { return u64::MAX };
         replica.next_wake().map_or(u64::MAX, |wake| wake.0).min(self.last_tick + TICK)
     }
+}
+
+/// Returns a line that shows how far a node is with each of its documents.
+fn describe((node, replica): (NodeId, &Replica)) -> String {
+    let documents = replica.held().map(|document| {
+        let (id, all, open) = (document.id(), document.graph().len(), document.open_statements());
+        let awaited = if document.blocks().is_awaited() { ", which is awaited" } else { "" };
+        format!("; {id} has {all} statements, {open} in no block{awaited}")
+    });
+    format!("\n  {node} has {} fences{}", replica.view().fenced.len(), documents.collect::<String>())
 }
 
 fn input(from: NodeId, channel: Channel, frame: Vec<u8>) -> Option<Input> {

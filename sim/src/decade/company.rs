@@ -163,8 +163,9 @@ impl Company {
         self.wait_for("a new epoch", |tenant| epoch_of(tenant) > epoch)?;
         let new = self.nodes[self.nodes.len() - 1].node;
         self.wait_for("witnesses of the new custodian", |tenant| tenant.is_witnessed_by(&new))?;
-        self.change(vec![Body::DisplaceNode(old.node)])?;
+        // A displaced node no longer gets the tenant's statements, so the others could not agree with it.
         self.cluster.remove(old.node);
+        self.change(vec![Body::DisplaceNode(old.node)])?;
         self.sign(at, self.mesh, vec![Body::RemoveNode(old.node)], Vec::new())?;
         self.settle()
     }
