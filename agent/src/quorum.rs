@@ -17,7 +17,7 @@
 //! The serving node names the custodian of each partial, and sealing does not authenticate the sender. A custodian
 //! blamed in an error is therefore the one that the partial names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
 
@@ -25,7 +25,8 @@ use data_encoding::HEXLOWER;
 use keymesh_client::client::{Client, Session};
 use keymesh_client::data_key::DataKey;
 use keymesh_client::error::ClientError;
-use keymesh_custody::hardware::{HardwareTerms, StoredCapsule, TermKey, TermValue};
+use keymesh_custody::hardware::{StoredCapsule, TermKey, TermValue};
+use keymesh_custody::mask::Layers;
 use keymesh_custody::{CapsuleError, CombineError, DecodeError, Ristretto, RootPublic, VerifiedCapsule, public_hash};
 use keymesh_opening::{Invalid, Part, Request, SignedPartial, Target};
 use keymesh_wire::api::{Accuse, Accused, AuditRef, QuorumRelease, QuorumReleased, SealedPartial};
@@ -267,10 +268,17 @@ impl BlindReleaseRequest {
         root: Option<RootPin>,
         clock: impl Fn() -> WallTime,
     ) -> Result<QuorumKey, QuorumError> {
-        let (mut without, mut known) = (Vec::new(), Vec::new());
+        // The custodians to leave out in each attempt.
+        let mut attempts: VecDeque<Vec<NodeId>> = VecDeque::from([Vec::new()]);
+        let (mut known, mut tried) = (Vec::new(), 0);
         loop {
+            let without = attempts.pop_front().unwrap_or_default();
+            // This limits the loop, whatever the node sends.
+            tried += 1;
             let answer = match self.send_without(client, &without) {
                 Ok(answer) => answer,
+                // The others may not be enough without a custodian that was only suspected.
+                Err(ClientError::Wire { .. }) if !attempts.is_empty() && tried <= limits::COMMITTEE => continue,
                 Err(error) if known.is_empty() => return Err(error.into()),
                 Err(error) => return Err(QuorumError::Useless { error: Box::new(error), warnings: known }),
             };
@@ -282,12 +290,18 @@ impl BlindReleaseRequest {
                 Err(QuorumError::Combine { source, warnings }) => (source, warnings),
                 Err(error) => return Err(error),
             };
-            let culprits = warnings.iter().map(|warning| warning.custodian).filter(|who| !without.contains(who));
-            let fresh: BTreeSet<NodeId> = culprits.collect();
-            without.extend(&fresh);
+            let is_new = |who: &NodeId| !without.contains(who);
+            let culprits: BTreeSet<NodeId> = warnings.iter().map(|warning| warning.custodian).filter(is_new).collect();
+            if !culprits.is_empty() {
+                attempts.push_front(without.iter().copied().chain(culprits).collect());
+            } else if source == CombineError::Masked {
+                // False values of a mask show only that one of the answers is false.
+                let suspects: BTreeSet<NodeId> =
+                    answer.partials.iter().map(|from| from.custodian).filter(is_new).collect();
+                attempts.extend(suspects.into_iter().map(|suspect| [&without[..], &[suspect]].concat()));
+            }
             known.extend(warnings);
-            // This limits the loop to the number of custodians of a root, whatever the node sends.
-            if fresh.is_empty() || without.len() > limits::COMMITTEE {
+            if attempts.is_empty() || tried > limits::COMMITTEE {
                 return Err(QuorumError::Combine { source, warnings: known });
             }
         }
@@ -312,9 +326,9 @@ impl BlindReleaseRequest {
         if let Some(expected) = root.filter(|expected| *expected != found) {
             return Err(QuorumError::RootChanged { expected, found });
         }
-        let (capsule, hardware) = stored_capsule(self.mesh, self.signed.tenant, answer, &committees)?;
+        let layers = stored_capsule(self.mesh, self.signed.tenant, answer, &committees)?;
         let terms: Vec<&str> = answer.hardware.iter().map(|term| term.name.as_str()).collect();
-        let target = Target { capsule: &capsule, hardware: &hardware, committees: committees.len(), terms: &terms };
+        let target = Target { layers: &layers, committees: committees.len(), terms: &terms };
         let Partials { partials, values, mut warnings } = self.open_partials(answer, &target, now)?;
         let parts: Vec<&SignedPartial> = partials.iter().map(|(_, partial)| partial).collect();
         let value = |term: usize| values.get(&term).map(|(_, value)| value);
@@ -401,16 +415,16 @@ pub fn verified_capsule(
     answer: &QuorumReleased,
     committees: &[RootPublic<Ristretto>],
 ) -> Result<VerifiedCapsule<Ristretto>, QuorumError> {
-    stored_capsule(mesh, tenant, answer, committees).map(|(capsule, _)| capsule)
+    stored_capsule(mesh, tenant, answer, committees).map(|layers| layers.capsule)
 }
 
-/// Like [`verified_capsule`], with the capsule's hardware terms.
+/// Like [`verified_capsule`], with the capsule's hardware terms and mask.
 fn stored_capsule(
     mesh: MeshId,
     tenant: TenantId,
     answer: &QuorumReleased,
     committees: &[RootPublic<Ristretto>],
-) -> Result<(VerifiedCapsule<Ristretto>, HardwareTerms), QuorumError> {
+) -> Result<Layers, QuorumError> {
     let (root, keyring) = (answer.root, answer.keyring);
     let label = |purpose| CapsuleLabel { suite: Suite::V1, mesh, tenant, root, keyring, purpose }.bytes();
     let labels = CapsulePurpose::of_version(answer.key, answer.version).map(label);
@@ -419,7 +433,7 @@ fn stored_capsule(
         answer.hardware.iter().map(|term| TermKey::from_bytes(&term.key)).collect();
     let terms = terms.map_err(malformed("hardware terms"))?;
     let capsule = StoredCapsule::from_bytes(&answer.capsule, !terms.is_empty()).map_err(malformed("capsule"))?;
-    Ok(capsule.verify_any(&labels, committees, &terms)?)
+    Ok(capsule.verify_layers(&labels, answer.envelope.as_ref().map(BlobHash::as_bytes), committees, &terms)?)
 }
 
 /// Decodes the public sides of a root's committees, as sent by nodes.

@@ -117,14 +117,14 @@ impl World {
     }
 
     /// Returns the capsule as its recipient verifies it.
-    fn verified(&self) -> (VerifiedCapsule<Ristretto>, HardwareTerms) {
+    fn verified(&self) -> Layers {
         let answer = self.answer(Vec::new());
         stored_capsule(self.label.mesh, self.label.tenant, &answer, std::slice::from_ref(&self.public)).expect("valid")
     }
 
     /// Returns the value that a token with this key computes for the hardware term.
     fn value(&self, token: &SoftwareKey, request: &QuorumRequest) -> SealedPartial {
-        let (capsule, hardware) = self.verified();
+        let Layers { capsule, hardware, .. } = self.verified();
         let value = token.answer(hardware.question().expect("a term")).expect("a point");
         let signer = identity(120);
         let binding = self.binding(1, signer.principal(), request);
@@ -150,7 +150,7 @@ impl World {
         request: &QuorumRequest,
         alter: impl Fn(&mut PartialBinding),
     ) -> SealedPartial {
-        let (capsule, _) = self.verified();
+        let capsule = self.verified().capsule;
         let signer = identity(100 + share as u8);
         let custodian = signer.principal();
         let mut binding = self.binding(0, custodian, request);
@@ -173,6 +173,7 @@ impl World {
 
     fn answer(&self, partials: Vec<SealedPartial>) -> QuorumReleased {
         QuorumReleased {
+            envelope: None,
             key: KEY,
             version: VERSION,
             keyring: self.label.keyring,

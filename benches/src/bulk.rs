@@ -96,7 +96,8 @@ impl<'p> KeyMaker<'p> {
         let secret = Secret32::random(&mut randomness());
         let ciphertext = seal_to(&self.public, &label.bytes(), &[], secret.expose_secret(), &mut randomness());
         let hash = BlobHash::from_bytes(Sha256::digest(&ciphertext).into());
-        let version = WrappedVersion { version, generation: 1, ciphertext: hash, opened: None, origin: None };
+        let version =
+            WrappedVersion { version, generation: 1, ciphertext: hash, opened: None, origin: None, envelope: None };
         self.made += 1;
         let name = format!("volume-{}", self.made);
         let body = Body::CreateKey(NewKey { nonce, keyring: self.keyring, name, version });

@@ -82,7 +82,7 @@ impl Fixture {
         let part = part.ok_or(BenchError::Unexpected("the tenant's document is no tenant's"))?;
         let lease = Lease {
             generation: 1,
-            secret: keys.generation,
+            secret: keymesh_mesh::view::GenerationSecret::Classical(keys.generation),
             expires: BootTime(1_000_000),
             until: WallTime(u64::MAX),
             custodians: nodes.iter().take(3).map(Identity::principal).collect(),

@@ -209,7 +209,7 @@ fn write_folder(folder: &Path, many: usize) -> Result<Written, BenchError> {
         randomness().fill_bytes(&mut sealed);
         let ciphertext = tenant.draft.attach(sealed);
         let version = VersionId::from_bytes(random_bytes());
-        let version = WrappedVersion { version, generation: 1, ciphertext, opened: None, origin: None };
+        let version = WrappedVersion { version, generation: 1, ciphertext, opened: None, origin: None, envelope: None };
         let name = format!("volume-{number:07}");
         let nonce = Nonce::from_bytes(random_bytes());
         people.sign(&mut tenant, &Body::CreateKey(NewKey { nonce, keyring: keys.leased_ring, name, version }))?;

@@ -207,7 +207,7 @@ impl People {
         let public = *pair.public().as_bytes();
         let purpose = CapsulePurpose::Generation { number: 1, public };
         let (root, capsule) = capsule(tenant, keyring, purpose, pair.expose_secret().expose_secret())?;
-        let generation = Generation { number: 1, public, capsule: tenant.draft.attach(capsule) };
+        let generation = Generation { number: 1, public, capsule: tenant.draft.attach(capsule), hybrid: None };
         let class = CustodyClass::Leased { generation, lease: self.lease };
         let name = "volumes".to_owned();
         self.sign(tenant, &Body::CreateKeyring(NewKeyring { nonce, namespace, name, root, class }))?;
@@ -243,8 +243,14 @@ impl People {
         let key = key_id(&tenant.draft.id(), &self.ann.principal(), &nonce);
         let version = VersionId::from_bytes(random_bytes());
         let sealed = seal(tenant, key, version, &Secret32::random(&mut randomness()))?;
-        let version =
-            WrappedVersion { version, generation, ciphertext: tenant.draft.attach(sealed), opened: None, origin: None };
+        let version = WrappedVersion {
+            version,
+            generation,
+            ciphertext: tenant.draft.attach(sealed),
+            opened: None,
+            origin: None,
+            envelope: None,
+        };
         self.sign(tenant, &Body::CreateKey(NewKey { nonce, keyring, name: "web-1".to_owned(), version }))?;
         Ok(key)
     }

@@ -10,8 +10,8 @@
 //! - [`state`] computes the state of a document from its signed statements: who has which right, which keys exist, and
 //!   who holds the shares that open them. [`gossip`] brings the statements to the other nodes.
 //! - [`policy`] evaluates the rules that admins signed, and [`evidence`] verifies what machines claim about themselves.
-//! - [`custody`] decides whether a custodian uses its share for a request. [`keygen`], [`resharing`], [`repair`] and
-//!   [`leases`] are the protocols between custodians and other nodes.
+//! - [`custody`] decides whether a custodian uses its share for a request. [`keygen`], [`resharing`], [`repair`],
+//!   [`masks`] and [`leases`] are the protocols between custodians and other nodes.
 //!
 //! Comments call the invariants of keymesh I1 to I10. `docs/architecture.md` lists them.
 
@@ -26,6 +26,7 @@ pub mod gossip;
 pub mod keygen;
 pub mod leases;
 mod local_node;
+pub mod masks;
 pub mod mutant;
 pub mod policy;
 mod rate_limit;

@@ -23,7 +23,7 @@ use keymesh_wire::ids::{
 };
 use keymesh_wire::label::VersionLabel;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
-use keymesh_wire::sealing::{self, SealError};
+use keymesh_wire::sealing::SealError;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Now, WallTime};
@@ -147,6 +147,7 @@ pub struct Grant {
     lease: Arc<Lease>,
     label: VersionLabel,
     ciphertext: Arc<[u8]>,
+    envelope: Option<BlobHash>,
 }
 
 /// An error that stops a release after it was recorded.
@@ -182,7 +183,7 @@ impl Grant {
     /// Decrypts the key, the slowest part of a release, so that it can run while the record is written.
     pub fn prepare(self) -> Prepared {
         Prepared {
-            key: sealing::open_again_with(&self.lease.secret, &self.label.bytes(), &[], &self.ciphertext),
+            key: self.lease.secret.open(&self.label.bytes(), &self.ciphertext, self.envelope, &self.decided_on.blobs),
             version: self.version(),
             request: self.request,
             decided_on: self.decided_on,
@@ -614,7 +615,9 @@ fn release(
     if !may_lease(view, permitted.tenant, &view.me) {
         return Ok(Decision::Elsewhere { why: "this node may not lease keyrings of the tenant" });
     }
-    let Some(ciphertext) = permitted.tenant.blobs.get(&permitted.version.ciphertext) else {
+    let (blobs, envelope) = (&permitted.tenant.blobs, permitted.version.envelope.map(|envelope| envelope.hash));
+    let has_envelope = envelope.is_none_or(|envelope| blobs.contains_key(&envelope));
+    let Some(ciphertext) = blobs.get(&permitted.version.ciphertext).filter(|_| has_envelope) else {
         return Ok(Decision::Elsewhere { why: "the key's ciphertext has not arrived here yet" });
     };
     let sealed_to = permitted.version.sealed_to(permitted.keyring_id);
@@ -642,6 +645,7 @@ fn release(
             version: permitted.version.version,
         },
         ciphertext: ciphertext.clone(),
+        envelope,
     }))
 }
 

@@ -5,6 +5,7 @@
 //! only when its document changes, and then only where it changed.
 
 mod agents;
+mod envelopes;
 mod prepared;
 mod targets;
 
@@ -16,7 +17,6 @@ use imbl::OrdMap;
 use keymesh_custody::{KeyShare, Ristretto, RootPublic};
 use keymesh_wire::body::{EpochRef, GenerationRef, KeyState, NodeCard, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RootId, StatementId, TenantId};
-use keymesh_wire::sealing::SealingSecret;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
@@ -27,6 +27,7 @@ use crate::state::halts::Halt;
 use crate::state::tenant::{Claim, RootCommittee, TenantState};
 
 pub use agents::{Agents, BoundAgent};
+pub use envelopes::{EnvelopeOpener, GenerationSecret, SetSecrets};
 use prepared::Prepared;
 use targets::Targets;
 pub use targets::{KeyTarget, class_name, with_request};
@@ -71,7 +72,7 @@ pub type LeaseTarget = (TenantId, GenerationRef);
 pub struct Lease {
     pub generation: u32,
     /// The secret key of the generation.
-    pub secret: SealingSecret,
+    pub secret: GenerationSecret,
     /// End of the lease by the boot clock, counted from the time of the request.
     pub expires: BootTime,
     /// End of the lease by the wall clock as it was at the time of the request.
@@ -141,6 +142,8 @@ pub struct TenantView {
     pub policies: BTreeMap<Scope, Vec<(StatementId, Arc<Policy>)>>,
     /// The roots for verifying evidence.
     pub evidence: EvidenceRoots,
+    /// This custodian's secrets for masks.
+    pub set_secrets: SetSecrets,
 }
 
 /// Parsed policies, kept from one view to the next, because parsing takes far longer than deciding.
@@ -187,6 +190,7 @@ impl TenantView {
                 .filter(|before| before.tenant().refuses_as(state))
                 .map_or_else(OnceLock::new, |before| before.denials.clone()),
             state: document.clone(),
+            set_secrets: SetSecrets::new(),
             above,
             blobs,
         })

@@ -158,6 +158,7 @@ struct ReleaseFacts {
     root: RootId,
     keyring: KeyringId,
     version: VersionId,
+    envelope: Option<BlobHash>,
     hash: BlobHash,
     capsule: Vec<u8>,
     sharings: Vec<Vec<Sharing>>,
@@ -382,6 +383,7 @@ impl World {
             keyring: key.keyring,
             version: version.version,
             hash: version.ciphertext,
+            envelope: version.envelope.map(|envelope| envelope.hash),
             capsule: tenant.blobs.get(&version.ciphertext)?.to_vec(),
             sharings: tenant.sharings.get(&root)?.clone(),
         })
@@ -462,6 +464,7 @@ impl ReleaseFacts {
             keyring: answer.keyring,
             version: answer.version,
             hash: BlobHash::from_bytes(Sha256::digest(&answer.capsule).into()),
+            envelope: answer.envelope,
             capsule: answer.capsule.clone(),
             sharings: (0..).zip(&answer.committees).map(sharing).collect::<Result<_, _>>()?,
         })
@@ -484,8 +487,9 @@ fn combined(
     let capsule = StoredCapsule::from_bytes(&facts.capsule, false).map_err(|error| error.to_string())?;
     let current = facts.sharings.iter().filter_map(|committee| committee.last());
     let current: Vec<RootPublic<Ristretto>> = current.map(|sharing| sharing.public.clone()).collect();
-    let (capsule, hardware) = capsule.verify_any(&labels, &current, &[]).map_err(|error| error.to_string())?;
-    let target = Target { capsule: &capsule, hardware: &hardware, committees: facts.sharings.len(), terms: &[] };
+    let layers = capsule.verify_layers(&labels, facts.envelope.as_ref().map(BlobHash::as_bytes), &current, &[]);
+    let layers = layers.map_err(|error| error.to_string())?;
+    let target = Target { layers: &layers, committees: facts.sharings.len(), terms: &[] };
     let request = Request {
         purpose: PartialPurpose::Release,
         tenant: question.tenant,

@@ -447,6 +447,8 @@ impl ByzantineNode {
             | CustodyMessage::Kept(_)
             | CustodyMessage::GatewayAsk(..)
             | CustodyMessage::SeedAsk(_)
+            | CustodyMessage::SecretsAsk(..)
+            | CustodyMessage::Secrets(..)
             | CustodyMessage::CountAsk(_) => Some(message),
             CustodyMessage::Repair(envelopes) => self.alter_repair(around, envelopes).map(CustodyMessage::Repair),
         }

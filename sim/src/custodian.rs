@@ -167,9 +167,11 @@ impl World {
                     self.pass_input(node, Input::Custody { from, message: CustodyMessage::Answer(answer) });
                 }
             }
-            CustodyMessage::Ceremony(_) | CustodyMessage::TipsAsk(..) | CustodyMessage::Tips(..) => {
-                self.pass_input(node, Input::Custody { from, message })
-            }
+            CustodyMessage::Ceremony(_)
+            | CustodyMessage::TipsAsk(..)
+            | CustodyMessage::Tips(..)
+            | CustodyMessage::SecretsAsk(..)
+            | CustodyMessage::Secrets(..) => self.pass_input(node, Input::Custody { from, message }),
             CustodyMessage::Repair(_) => {
                 self.monitor.coverage.count("steps of repairs");
                 self.pass_input(node, Input::Custody { from, message });

@@ -8,6 +8,8 @@ use keymesh_mesh::recovery::{HolderRequest, choose_deals};
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{DrillPassed, Holder, HolderSet};
 use keymesh_wire::ids::{RootId, StatementId};
+use keymesh_wire::sealing::hybrid::HybridSecret;
+use keymesh_wire::secret::Secret32;
 use rand_core::CryptoRng;
 
 /// The result of a drill.
@@ -24,12 +26,24 @@ pub fn seed(holder: u8) -> [u8; 32] {
     [holder; 32]
 }
 
+/// Returns a holder's hybrid key.
+pub fn hybrid(holder: u8) -> HybridSecret {
+    HybridSecret::from_secret(Secret32::from_array(&mut seed(!holder)))
+}
+
+/// Like [`set`], with the holders' hybrid keys.
+pub fn hybrid_set(root: RootId) -> HolderSet {
+    let mut set = set(root);
+    (1..).zip(&mut set.holders).for_each(|(index, holder)| holder.hybrid = Some(hybrid(index).public().clone()));
+    set
+}
+
 /// Returns a set of which any two of three holders can recover a root.
 pub fn set(root: RootId) -> HolderSet {
     let indexes = (1..=3).filter_map(MemberIndex::new);
     let holders = indexes.zip(["dan", "eve", "fay"]).map(|(index, name)| {
         let key = holder::secret::<Ristretto>(&seed(index.get()), index).public().to_bytes();
-        Holder { name: name.to_owned(), sealing: seed(index.get()), key }
+        Holder { name: name.to_owned(), sealing: seed(index.get()), key, hybrid: None }
     });
     HolderSet { root, threshold: 2, holders: holders.collect() }
 }
@@ -48,7 +62,8 @@ pub fn drill(document: &Document, set: &StatementId, holders: &[u8], rng: &mut i
         let request = HolderRequest::drill(tenant.mesh, tenant, named, deals, &false_deals, rng).ok()?;
         let mut answers = Vec::new();
         for holder in holders {
-            answers.push(request.answer(&seed(*holder), &[], rng).ok()?);
+            let answer = request.answer(&seed(*holder), &[], rng).ok()?;
+            answers.push(request.answer_for_sets(answer, &hybrid(*holder), &[], rng).ok()?);
         }
         let result = request.evaluate_drill(&answers).ok()?;
         if result.false_deals.is_empty() {

@@ -91,6 +91,9 @@ kinds! { Body, STATEMENTS, statement,
     WaiveDenials by "edit",
     CopyHeader by "nodes, after copy_header",
     AcceptProvider by "reshare_unsoundly",
+    UseMasks by "masks",
+    SetSecrets by "custodians, in masks",
+    SendSetShares by "masks",
     AdoptLevel by "begin",
 }
 

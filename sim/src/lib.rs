@@ -34,6 +34,7 @@ pub mod fixture;
 pub mod gateways;
 pub mod holders;
 pub mod kinds;
+pub mod masks;
 pub mod model;
 pub mod monitor;
 pub mod mutants;

@@ -115,6 +115,15 @@ enum Command {
     Scale(scale::Arguments),
     /// Measure the memory of a node over ten years of a company's life.
     Decade(decade::Arguments),
+    /// Run generated lives of a root whose keys are protected against quantum computers.
+    Masks {
+        /// Run the seeds from A up to, but not including, B, as `A..B`
+        #[arg(long, value_parser = range)]
+        seeds: Range<u64>,
+        /// Let this many events happen in each
+        #[arg(long, default_value_t = 6)]
+        events: usize,
+    },
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
@@ -140,6 +149,12 @@ fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
     match command {
         Command::Scale(arguments) => Ok(scale::run(&arguments, out)?),
         Command::Decade(arguments) => Ok(decade::run(&arguments, weigh, out)?),
+        Command::Masks { seeds, events } => {
+            for seed in seeds {
+                writeln!(out, "seed {seed}: {:?}", keymesh_sim::masks::run(seed, events))?;
+            }
+            Ok(true)
+        }
         Command::Run { seed, quiet, trace, mutant, pins } => {
             let subject = failures::subject(Scenario::draw(seed, &pins), mutant)?;
             writeln!(out, "{}", subject.scenario)?;

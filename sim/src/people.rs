@@ -1,18 +1,17 @@
 //! Users: they read a node's replica and sign with their own keys outside of any node, like the command line does.
 
-use keymesh_custody::{Ristretto, RootPublic, seal};
+use keymesh_mesh::masks::{Authors, Recipient};
 use keymesh_mesh::state::tenant::GenerationState;
 use keymesh_mesh::view::View;
 use keymesh_wire::body::{
-    Body, CustodyClass, Generation, NewGeneration, NewKey, NewKeyring, NewVersion, Person, WrappedVersion, key_id,
-    keyring_id,
+    Body, CustodyClass, Generation, MaskScope, NewGeneration, NewKey, NewKeyring, NewVersion, Person, WrappedVersion,
+    key_id, keyring_id,
 };
 use keymesh_wire::ids::{
     BlobHash, DocumentId, KeyId, KeyringId, MeshId, NamespaceId, NodeId, Nonce, RootId, StatementId, TenantId,
     VersionId,
 };
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
-use keymesh_wire::sealing::{self, SealingPublic, SealingSecret};
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
@@ -195,7 +194,7 @@ pub struct Creation<I> {
     pub blobs: Vec<Vec<u8>>,
     pub id: I,
     /// The secret half of a keyring's generation, which must not appear anywhere.
-    pub secret: Option<SealingSecret>,
+    pub secret: Option<Secret32>,
 }
 
 /// The creator of an object, and where it is created.
@@ -213,8 +212,27 @@ impl Creator<'_> {
         CapsuleLabel { suite: Suite::V1, mesh, tenant, root, keyring, purpose }.bytes()
     }
 
-    fn publics<'v>(&self, view: &'v View) -> &'v [RootPublic<Ristretto>] {
-        view.tenant(&self.tenant).and_then(|tenant| tenant.roots.get(&self.root)).expect("the root is live there")
+    fn recipient<'v>(&self, view: &'v View, scope: MaskScope) -> Recipient<'v> {
+        let tenant = view.tenant(&self.tenant).expect("a tenant held there");
+        let committees = tenant.roots.get(&self.root).expect("the root is live there");
+        Recipient { committees, terms: &[], sets: tenant.tenant().masks.keys_for(&self.root, scope) }
+    }
+
+    /// Generates a generation with its ciphertexts and its secret. `published` replaces the true public half.
+    fn generate(
+        &self,
+        view: &View,
+        (keyring, number): (KeyringId, u32),
+        published: Option<[u8; 32]>,
+        rng: &mut impl CryptoRng,
+    ) -> (Generation, Vec<Vec<u8>>, Secret32) {
+        let label =
+            |public| self.label(keyring, CapsulePurpose::Generation { number, public: published.unwrap_or(public) });
+        let made =
+            Authors::default().generation(self.recipient(view, MaskScope::Leased), number, label, WallTime(0), rng);
+        let (mut generation, sealed, secret) = made.expect("a small payload to a live root");
+        generation.public = published.unwrap_or(generation.public);
+        (generation, sealed.into_blobs().collect(), secret)
     }
 
     /// Creates a leased keyring. Dishonest creators can replace the true public half with `published`.
@@ -229,30 +247,18 @@ impl Creator<'_> {
     ) -> Creation<KeyringId> {
         let nonce = nonce(rng);
         let id = keyring_id(&self.tenant.into(), &self.signer.identity.principal(), &nonce);
-        let secret = SealingSecret::random(rng);
-        let public = published.unwrap_or(*secret.public().as_bytes());
-        let label = self.label(id, CapsulePurpose::Generation { number: 1, public });
-        let capsule = seal(&label, self.publics(view), secret.expose_secret().expose_secret(), rng)
-            .expect("a small payload to a live root")
-            .to_bytes();
-        let generation = Generation { number: 1, public, capsule: hash(&capsule) };
+        let (generation, blobs, secret) = self.generate(view, (id, 1), published, rng);
         let class = CustodyClass::Leased { generation, lease };
         let body = Body::CreateKeyring(NewKeyring { nonce, namespace, name: name.to_owned(), root: self.root, class });
-        Creation { body, blobs: vec![capsule], id, secret: Some(secret) }
+        Creation { body, blobs, id, secret: Some(secret) }
     }
 
     /// Creates another generation of a leased keyring.
     pub fn generation(&self, view: &View, keyring: KeyringId, rng: &mut impl CryptoRng) -> Creation<KeyringId> {
         let known = &view.tenant(&self.tenant).expect("a tenant held there").tenant().keyrings[&keyring];
-        let secret = SealingSecret::random(rng);
-        let (number, public) = (known.next_number(), *secret.public().as_bytes());
-        let label = self.label(keyring, CapsulePurpose::Generation { number, public });
-        let capsule = seal(&label, self.publics(view), secret.expose_secret().expose_secret(), rng)
-            .expect("a small payload to a live root")
-            .to_bytes();
-        let generation = Generation { number, public, capsule: hash(&capsule) };
+        let (generation, blobs, secret) = self.generate(view, (keyring, known.next_number()), None, rng);
         let body = Body::OpenGeneration(NewGeneration { keyring, generation, root: known.named_root() });
-        Creation { body, blobs: vec![capsule], id: keyring, secret: Some(secret) }
+        Creation { body, blobs, id: keyring, secret: Some(secret) }
     }
 
     /// Creates a quorum keyring.
@@ -275,9 +281,9 @@ impl Creator<'_> {
     ) -> Creation<KeyId> {
         let nonce = nonce(rng);
         let id = key_id(&self.tenant.into(), &self.signer.identity.principal(), &nonce);
-        let (version, ciphertext) = self.wrap(view, keyring, id, data, rng);
+        let (version, blobs) = self.wrap(view, keyring, id, data, rng);
         let body = Body::CreateKey(NewKey { nonce, keyring, name: name.to_owned(), version });
-        Creation { body, blobs: vec![ciphertext], id, secret: None }
+        Creation { body, blobs, id, secret: None }
     }
 
     /// Creates a new version of a key, with its ciphertext.
@@ -288,9 +294,9 @@ impl Creator<'_> {
         key: KeyId,
         data: &[u8; 32],
         rng: &mut impl CryptoRng,
-    ) -> (Body, Vec<u8>) {
-        let (version, ciphertext) = self.wrap(view, keyring, key, data, rng);
-        (Body::AddVersion(NewVersion { key, keyring, version }), ciphertext)
+    ) -> (Body, Vec<Vec<u8>>) {
+        let (version, blobs) = self.wrap(view, keyring, key, data, rng);
+        (Body::AddVersion(NewVersion { key, keyring, version }), blobs)
     }
 
     /// Seals `data` as a version of a key, as the keyring's class requires.
@@ -301,12 +307,12 @@ impl Creator<'_> {
         key: KeyId,
         data: &[u8; 32],
         rng: &mut impl CryptoRng,
-    ) -> (WrappedVersion, Vec<u8>) {
+    ) -> (WrappedVersion, Vec<Vec<u8>>) {
         let mut version = [0; 16];
         rng.fill_bytes(&mut version);
         let version = VersionId::from_bytes(version);
         let known = &view.tenant(&self.tenant).expect("a tenant held there").tenant().keyrings[&keyring];
-        let (generation, opened, ciphertext) = match known.class {
+        let (generation, opened, sealed) = match known.class {
             CustodyClass::Leased { .. } => {
                 let everybody = |_: &NodeId| true;
                 // Some users seal to a generation that is not the current one.
@@ -315,7 +321,6 @@ impl Creator<'_> {
                 let drawn = known.generations.get(drawn).filter(|drawn| drawn.root.is_none() && !drawn.is_copy);
                 let chosen = drawn.or(current).unwrap_or(&known.generations[0]);
                 let GenerationState { id, generation, .. } = chosen;
-                let public = SealingPublic::from_bytes(generation.public).expect("a key to seal to");
                 let label = VersionLabel {
                     suite: Suite::V1,
                     mesh: self.mesh,
@@ -325,7 +330,7 @@ impl Creator<'_> {
                     key,
                     version,
                 };
-                (id.number, id.opened, sealing::seal_to(&public, &label.bytes(), &[], data, rng))
+                (id.number, id.opened, Authors::default().version(generation, &label.bytes(), data, WallTime(0), rng))
             }
             CustodyClass::Quorum => {
                 let state = view.tenant(&self.tenant).expect("a tenant held there").tenant();
@@ -333,10 +338,15 @@ impl Creator<'_> {
                 // Gateways store some values as secrets.
                 let is_secret = state.level >= Some(CapsulePurpose::SECRET_LEVEL) && version.as_bytes()[0] < 64;
                 let label = self.label(keyring, if is_secret { secret } else { usual });
-                let capsule = seal(&label, self.publics(view), data, rng).expect("a small payload to a live root");
-                (0, known.named_root().map(Into::into), capsule.to_bytes())
+                let to = self.recipient(view, MaskScope::All);
+                (0, known.named_root().map(Into::into), Authors::default().capsule(to, &label, data, WallTime(0), rng))
             }
         };
-        (WrappedVersion { version, generation, ciphertext: hash(&ciphertext), opened, origin: None }, ciphertext)
+        let sealed = sealed.expect("a small payload and valid keys");
+        let (ciphertext, envelope) = (hash(&sealed.ciphertext), sealed.named_envelope());
+        (
+            WrappedVersion { version, generation, ciphertext, opened, origin: None, envelope },
+            sealed.into_blobs().collect(),
+        )
     }
 }

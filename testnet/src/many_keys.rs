@@ -48,7 +48,8 @@ impl Testnet {
                 let secret = Secret32::random(&mut randomness());
                 let sealed = seal_to(&public, &label.bytes(), &[], secret.expose_secret(), &mut randomness());
                 let ciphertext = BlobHash::of(&sealed);
-                let version = WrappedVersion { version, generation, ciphertext, opened: None, origin: None };
+                let version =
+                    WrappedVersion { version, generation, ciphertext, opened: None, origin: None, envelope: None };
                 let body = Body::CreateKey(NewKey { nonce, keyring, name: format!("volume-{made}"), version });
                 let statement = CheckedStatement::sign(&body, Some(document), heads, wall(), &admin)
                     .map_err(|error| TestnetError::Unexpected(format!("cannot create a key: {error}")))?;

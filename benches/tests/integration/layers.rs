@@ -252,7 +252,7 @@ const CORE: &[&[&str]] = &[
     &["custody"],
     &["step"],
     &["local_node"],
-    &["keygen", "leases", "relay", "repair", "resharing"],
+    &["keygen", "leases", "masks", "relay", "repair", "resharing"],
     &["recovery"],
     &["replica"],
 ];

@@ -154,6 +154,7 @@ impl Details {
             Body::ProposeRoot(spec) => self.new_root(RootId::from(*id), spec, tenant, names),
             Body::ReshareRoot(change) => self.reshare(change, tenant, names),
             Body::AcceptProvider(provider) => self.accepted_provider(provider, tenant, names),
+            Body::UseMasks(scope) => self.fact_as("keyrings", scope, summary::mask_scope(*scope)),
             Body::NameHolders(new) => self.recovery_holders(new, tenant),
             Body::ReplaceRoot(new) => self.root_replacement(new, tenant, names),
             Body::RetireRoot(new) => self.root_retirement(new, tenant),
@@ -281,6 +282,8 @@ impl Details {
             | Body::DealToHolders(_)
             | Body::PassDrill(_)
             | Body::DealForRecovery(_)
+            | Body::SetSecrets(_)
+            | Body::SendSetShares(_)
             | Body::ServeHardware(_)
             | Body::CopyGeneration(_)
             | Body::RevokeClient(_)

@@ -36,7 +36,7 @@ impl TestTenant {
         }
         tenant.sign("ann", &policy("permit(principal, action, resource);"));
         let namespace = tenant.namespace("ann", None, "dev");
-        let generation = Generation { number: 1, public: [1; 32], capsule: blob("capsule") };
+        let generation = Generation { number: 1, public: [1; 32], capsule: blob("capsule"), hybrid: None };
         let class = CustodyClass::Leased { generation, lease: Millis::seconds(60) };
         let new = NewKeyring { nonce: nonce("volumes"), namespace, name: "volumes".into(), root, class };
         tenant.sign("ann", &Body::CreateKeyring(new));

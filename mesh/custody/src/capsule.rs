@@ -35,7 +35,7 @@ use crate::share::RootPublic;
 use crate::suite::{self, Element, MAX_POINT_LEN, MAX_SCALAR_LEN, Scalar, Suite};
 
 /// Longest payload, in bytes.
-pub const MAX_PAYLOAD: usize = 64 * 1024;
+pub const MAX_PAYLOAD: usize = 64 * 1024 + 128;
 /// Longest label, in bytes.
 pub const MAX_LABEL: usize = 4 * 1024;
 /// Maximum number of committees that one capsule can require.

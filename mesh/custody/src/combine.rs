@@ -76,6 +76,9 @@ pub enum CombineError {
         /// Its index, counted from 0.
         term: usize,
     },
+    /// The values of its [`crate::mask`] are missing or false. Answers of other custodians can help.
+    #[error("the custodians' values do not remove the capsule's mask")]
+    Masked,
     /// All proofs are valid but the capsule does not open, so the sealer made it that way. Retrying does not help.
     #[error("the capsule was sealed incorrectly; no partials can open it")]
     CapsuleUnsound {
@@ -89,7 +92,7 @@ impl CombineError {
     pub fn culprits(&self) -> &[Culprit] {
         match self {
             Self::NotEnough { culprits, .. } | Self::CapsuleUnsound { culprits } => culprits,
-            Self::OtherRoots | Self::MissingTerm { .. } => &[],
+            Self::OtherRoots | Self::MissingTerm { .. } | Self::Masked => &[],
         }
     }
 }

@@ -360,7 +360,7 @@ fn hedged(hash: FramedHash<Sha512>) -> Zeroizing<NonZeroScalar> {
 }
 
 /// Returns the HMAC-SHA-256 of `message`. This is the first step of HKDF (RFC 5869, section 2.2).
-fn mac(key: &[u8; 32], message: &[u8]) -> Zeroizing<[u8; 32]> {
+pub(crate) fn mac(key: &[u8; 32], message: &[u8]) -> Zeroizing<[u8; 32]> {
     let (mac, _) = Hkdf::<Sha256>::extract(Some(key.as_slice()), message);
     let mut out = Zeroizing::new([0; 32]);
     out.copy_from_slice(&mac);

@@ -40,7 +40,7 @@
 //! - A resharing stalls if there are too few dealers or recipients. A dealer that sends last can bias the new
 //!   polynomial, but not its value at zero.
 //! - A recipient of t partials can open the capsule again later. Giving t deals to t′ recipients gives them the root.
-//! - Nothing here is post-quantum: an attacker that can compute logarithms can open recorded deals.
+//! - An attacker that can compute logarithms knows the root. Only a [`mask`] then still protects a payload.
 //! - This crate does not check whether a party may open a capsule or change a committee; the caller does (I5).
 //!
 //! # Overview
@@ -63,6 +63,7 @@ mod dkg;
 pub mod epochs;
 pub mod hardware;
 mod hash;
+pub mod mask;
 mod partial;
 mod proof;
 mod public_hash;

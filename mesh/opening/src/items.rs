@@ -1,24 +1,38 @@
 //! A custodian's answers to a request with several items.
 
+use keymesh_custody::mask::SetValues;
 use keymesh_wire::gateway::{GatewayAnswers, SignedShare};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::label::PartialBinding;
 use keymesh_wire::sealing::recipient::Open;
 
-use crate::{Request, SealedAnswer};
+use crate::{Request, SealedAnswer, mask_values};
 
 /// One custodian's answers for one committee.
 pub struct ItemAnswers {
     binding: PartialBinding,
     answers: GatewayAnswers,
+    pub(crate) values: SetValues,
 }
 
 impl ItemAnswers {
     /// Opens a custodian's answers to this many items with the one-time key of the recipient.
     pub fn open(request: &Request, secret: &impl Open, answer: &SealedAnswer<'_>, items: usize) -> Option<Self> {
+        Self::open_masked(request, secret, answer, items, false)
+    }
+
+    /// Like [`ItemAnswers::open`], with the values of a mask if the capsule `is_masked`.
+    pub(crate) fn open_masked(
+        request: &Request,
+        secret: &impl Open,
+        answer: &SealedAnswer<'_>,
+        items: usize,
+        is_masked: bool,
+    ) -> Option<Self> {
         let binding = request.binding(answer);
-        let answers = GatewayAnswers::open(secret, &binding, answer.sealed).ok()?;
-        (answers.0.len() == items).then_some(Self { binding, answers })
+        let (values, rest) = mask_values::split(secret, &binding, answer.sealed, is_masked)?;
+        let answers = GatewayAnswers::open(&rest, &binding, answer.sealed).ok()?;
+        (answers.0.len() == items).then_some(Self { binding, answers, values })
     }
 
     pub fn custodian(&self) -> NodeId {

@@ -6,8 +6,12 @@
 //!
 //! [`Target`] opens the capsule of a lease or a blind release. There, custodians sign their partials, so an invalid one is
 //! a proof against them. [`Reply`] combines the answers to a gateway's request, which can have many items.
+//!
+//! [`Authors`] is the other side: it seals what these open.
 
+mod authors;
 mod items;
+mod mask_values;
 mod reply;
 mod tang;
 mod target;
@@ -18,7 +22,9 @@ use keymesh_wire::label::{PartialBinding, PartialPurpose};
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::WallTime;
 
+pub use authors::{Authors, Recipient, Sealed, SealingError};
 pub use items::ItemAnswers;
+pub use mask_values::WithValues;
 pub use reply::{Reply, Unusable};
 pub use tang::Point;
 pub use target::{Fault, Invalid, Part, SignedPartial, Target};

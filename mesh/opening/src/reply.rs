@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use keymesh_custody::derive::{DerivedPartial, combine_derived};
 use keymesh_custody::hardware::{StoredCapsule, TermKey, TermValue};
+use keymesh_custody::mask::Layers;
 use keymesh_custody::{
     BoundPartial, Capsule, CombineError, Opened, Partial, Ristretto, RootPublic, VerifiedCapsule, combine,
 };
@@ -27,6 +28,8 @@ use crate::{ItemAnswers, Request};
 pub struct Reply {
     /// The capsule of the version; empty unless the request opens it.
     pub capsule: Vec<u8>,
+    /// The hash of the capsule's envelope, if it has a mask.
+    pub envelope: Option<BlobHash>,
     /// The public keys of the root's committees in their present epochs.
     pub publics: Arc<Vec<RootPublic<Ristretto>>>,
     pub parts: Vec<ItemAnswers>,
@@ -73,12 +76,13 @@ impl Reply {
         let (mut parts, mut culprits) = (Vec::new(), BTreeSet::new());
         for sealed in &released.partials {
             let is_fresh = sealed.expires >= now;
-            match ItemAnswers::open(&request, secret, &sealed.into(), asked.task.items()).filter(|_| is_fresh) {
+            let (items, is_masked) = (asked.task.items(), released.envelope.is_some());
+            match ItemAnswers::open_masked(&request, secret, &sealed.into(), items, is_masked).filter(|_| is_fresh) {
                 Some(part) => parts.push(part),
                 None => drop(culprits.insert(sealed.custodian)),
             }
         }
-        (Self { capsule: released.capsule, publics, parts }, culprits)
+        (Self { capsule: released.capsule, envelope: released.envelope, publics, parts }, culprits)
     }
 
     /// Opens the version of a key that the request names. Its capsule has one of these labels, and `terms` are the keys of its
@@ -89,7 +93,8 @@ impl Reply {
     pub fn open(&self, labels: &[Vec<u8>], terms: &[TermKey]) -> Result<SecretBytes, Unusable> {
         let broken = |error: &dyn ToString| Unusable::because(format!("the capsule: {}", error.to_string()));
         let stored = StoredCapsule::from_bytes(&self.capsule, !terms.is_empty()).map_err(|error| broken(&error))?;
-        let (capsule, hardware) = stored.verify_any(labels, &self.publics, terms).map_err(|error| broken(&error))?;
+        let layers = stored.verify_layers(labels, self.envelope.as_ref().map(BlobHash::as_bytes), &self.publics, terms);
+        let Layers { capsule, hardware, mask } = layers.map_err(|error| broken(&error))?;
         let values = self.parts.iter().filter_map(|part| {
             let term = part.committee().checked_sub(self.publics.len())?;
             let value = TermValue::from_bytes(part.item(0)?)?;
@@ -99,7 +104,14 @@ impl Reply {
         let opened = self.open_item(&capsule, 0)?;
         let opened = opened.ok_or_else(|| Unusable::because("the capsule was sealed incorrectly"))?;
         let value = |term: usize| values.iter().find(|(known, _)| *known == term).map(|(_, value)| value);
-        hardware.open(opened.payload, value).map(secret).map_err(Unusable::because)
+        let inner = hardware.open(opened.payload, value).map_err(Unusable::because)?;
+        let Some(mask) = mask else { return Ok(secret(inner)) };
+        let values: Vec<_> = self.parts.iter().map(|part| &part.values).collect();
+        let unmasked = wipe_stack_after(|| mask.unmask(&inner, &values)).ok_or_else(|| Unusable {
+            suspects: self.parts.iter().map(ItemAnswers::custodian).collect(),
+            ..Unusable::because(CombineError::Masked)
+        })?;
+        Ok(secret(unmasked.payload))
     }
 
     /// Opens capsules of sealed data. The result for a capsule that cannot be opened is `None`.

@@ -1,22 +1,20 @@
 //! Opens the capsule of a lease or a blind release with signed partials.
 
-use keymesh_custody::hardware::{HardwareTerms, TermValue};
-use keymesh_custody::{
-    BoundPartial, CombineError, DecodeError, Partial, PartialError, Ristretto, RootPublic, VerifiedCapsule, combine,
-};
+use keymesh_custody::hardware::TermValue;
+use keymesh_custody::mask::{Layers, SetValues};
+use keymesh_custody::{BoundPartial, CombineError, DecodeError, Partial, PartialError, Ristretto, RootPublic, combine};
 use keymesh_wire::body::{Contribution, CustodianAccusation};
 use keymesh_wire::label::PartialBinding;
 use keymesh_wire::sealing::recipient::Open;
 use keymesh_wire::secret::wipe_stack_after;
 use zeroize::Zeroizing;
 
-use crate::{Request, SealedAnswer};
+use crate::{Request, SealedAnswer, mask_values};
 
 /// A capsule that its recipient has verified.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'t> {
-    pub capsule: &'t VerifiedCapsule<Ristretto>,
-    pub hardware: &'t HardwareTerms,
+    pub layers: &'t Layers,
     /// The number of committees of its root.
     pub committees: usize,
     /// The names of the root's hardware terms.
@@ -36,6 +34,8 @@ pub enum Part {
 pub struct SignedPartial {
     partial: Partial<Ristretto>,
     given: Contribution,
+    /// The values of the capsule's mask, which the signature does not cover.
+    values: SetValues,
     binding: PartialBinding,
     bound: Vec<u8>,
 }
@@ -62,6 +62,9 @@ pub enum Fault {
     /// A value that the token of a hardware term cannot have computed.
     #[error("its value for hardware term {name} is false; check its token")]
     HardwareTerm { name: String },
+    /// The key's author can cause this, too, so it does not count against the custodian.
+    #[error("its values of the mask differ from those that opened the key; it or the key's author is dishonest")]
+    MaskValues,
 }
 
 /// The reason why a custodian's answer cannot be used.
@@ -92,10 +95,13 @@ impl Target<'_> {
     /// [`Invalid`].
     pub fn part(&self, request: &Request, secret: &impl Open, answer: &SealedAnswer<'_>) -> Result<Part, Invalid> {
         let binding = request.binding(answer);
-        let given = Contribution::open(secret, &binding, answer.sealed).map_err(|_| Fault::NotForUs)?;
+        let split = mask_values::split(secret, &binding, answer.sealed, self.layers.mask.is_some());
+        let (values, rest) = split.ok_or(Fault::NotForUs)?;
+        let given = Contribution::open(&rest, &binding, answer.sealed).map_err(|_| Fault::NotForUs)?;
         let term = usize::from(answer.committee).checked_sub(self.committees);
         if let Some((term, name)) = term.and_then(|term| Some((term, self.terms.get(term)?))) {
-            let value = TermValue::from_bytes(given.partial()).filter(|value| self.hardware.accepts(term, value));
+            let value =
+                TermValue::from_bytes(given.partial()).filter(|value| self.layers.hardware.accepts(term, value));
             // The commitment does not convince others, so there is no proof.
             let value = value.ok_or_else(|| Fault::HardwareTerm { name: (*name).to_owned() })?;
             return Ok(Part::Value(term, value));
@@ -103,7 +109,7 @@ impl Target<'_> {
         match Partial::from_bytes(given.partial()) {
             Ok(partial) => {
                 let bound = binding.bytes();
-                Ok(Part::Partial(SignedPartial { partial, given, binding, bound }))
+                Ok(Part::Partial(SignedPartial { partial, given, values, binding, bound }))
             }
             Err(error) => Err(Invalid { fault: Fault::Malformed(error), proof: self.accuse(&given, &binding) }),
         }
@@ -116,7 +122,7 @@ impl Target<'_> {
     }
 
     fn accuse(&self, given: &Contribution, binding: &PartialBinding) -> Option<Box<CustodianAccusation>> {
-        given.accuse(binding, &self.capsule.head().to_bytes()).map(Box::new)
+        given.accuse(binding, &self.layers.capsule.head().to_bytes()).map(Box::new)
     }
 
     /// Opens the capsule with partials of one epoch for each committee, whose public keys are `publics`, and with the
@@ -130,7 +136,7 @@ impl Target<'_> {
     ) -> (Result<Opened, CombineError>, Vec<(usize, Invalid)>) {
         let offers: Vec<_> =
             parts.iter().map(|part| BoundPartial { partial: &part.partial, binding: &part.bound }).collect();
-        let combined = wipe_stack_after(|| combine(self.capsule, publics, &offers));
+        let combined = wipe_stack_after(|| combine(&self.layers.capsule, publics, &offers));
         let culprits = match &combined {
             Ok(opened) => &opened.culprits,
             Err(error) => error.culprits(),
@@ -139,7 +145,15 @@ impl Target<'_> {
             let proof = self.proof(parts.get(culprit.offer)?);
             Some((culprit.offer, Invalid { fault: Fault::Proof(culprit.reason.clone()), proof }))
         });
-        let invalid = invalid.collect();
-        (combined.and_then(|opened| self.hardware.open(opened.payload, value)), invalid)
+        let mut invalid: Vec<(usize, Invalid)> = invalid.collect();
+        let inner = combined.and_then(|opened| self.layers.hardware.open(opened.payload, value));
+        let (Some(mask), Ok(masked)) = (&self.layers.mask, &inner) else { return (inner, invalid) };
+        let values: Vec<&SetValues> = parts.iter().map(|part| &part.values).collect();
+        let Some(mut unmasked) = wipe_stack_after(|| mask.unmask(masked, &values)) else {
+            return (Err(CombineError::Masked), invalid);
+        };
+        unmasked.differing.retain(|place| invalid.iter().all(|(known, _)| known != place));
+        invalid.extend(unmasked.differing.into_iter().map(|place| (place, Fault::MaskValues.into())));
+        (Ok(unmasked.payload), invalid)
     }
 }

@@ -12,6 +12,7 @@ mod client;
 use std::sync::Arc;
 
 use keymesh_custody::hardware::HardwareTerms;
+use keymesh_custody::mask::Layers;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::{ClientOperation, CustodyClass};
 use keymesh_wire::codec;
@@ -30,6 +31,7 @@ use minicbor::bytes::ByteVec;
 
 use super::client_rates::{ClientId, ClientItems};
 use super::grant::{Condition, GrantRequest, PartialDecision, PartialGrant, grant, still_permitted};
+use super::mask::MaskRequest;
 use super::message::{Refusal, RefusalCode};
 use super::partial::{finish, fresh, hardware_of, refusal, stored_version};
 use super::seats::{SeatRef, SeatTable, tang_label};
@@ -158,7 +160,7 @@ fn decide(
     };
     let root = permitted.keyring.root_of(&permitted.version.sealed_to(permitted.keyring_id));
     let root = root.unwrap_or(permitted.keyring.root);
-    let (work, terms, subject) = prepare(view, request, &permitted, root)?;
+    let Prepared { work, terms, mask, subject } = prepare(view, request, &permitted, root)?;
     let release = ReleaseRequest { version: Some(permitted.version.version), ..release };
     grant(
         view,
@@ -167,6 +169,7 @@ fn decide(
             root,
             work,
             terms,
+            mask,
             subject,
             purpose: PartialPurpose::Gateway,
             request: request.request,
@@ -198,24 +201,33 @@ fn check_form(task: &GatewayTask) -> Result<(), &'static str> {
     (is_valid && has_items).then_some(()).ok_or(MALFORMED_TASK)
 }
 
-/// Returns what the custodian computes for a request, the hardware terms of the capsule to open, and the hash to which
-/// the answers are bound.
+/// What the custodian computes for a request.
+struct Prepared {
+    work: Work,
+    /// The hardware terms of the capsule to open.
+    terms: Option<HardwareTerms>,
+    mask: Option<MaskRequest>,
+    /// The hash to which the answers are bound.
+    subject: BlobHash,
+}
+
 fn prepare(
     view: &View,
     request: &GatewayRequest,
     permitted: &Permitted<'_>,
     root: RootId,
-) -> Result<(Work, Option<HardwareTerms>, BlobHash), Refusal> {
+) -> Result<Prepared, Refusal> {
     let (tenant, keyring) = (permitted.tenant, permitted.keyring_id);
     let (key, version) = (request.key, permitted.version.version);
     let has_hardware = !hardware_of(tenant, &root).is_empty();
     let work = match &request.task {
         GatewayTask::Open(operation) => {
-            let ((capsule, terms), purpose) = stored_version(view, permitted, root, key)?;
+            let (Layers { capsule, hardware, mask }, purpose) = stored_version(view, permitted, root, key)?;
             if matches!(purpose, CapsulePurpose::Secret { .. }) && *operation != ClientOperation::Read {
                 return Err(refused("the value is a secret, so it is opened only for clients that may read it"));
             }
-            return Ok((Work::Open(capsule), Some(terms), permitted.version.ciphertext));
+            let (mask, subject) = (MaskRequest::of(mask, permitted.version.envelope), permitted.version.ciphertext);
+            return Ok(Prepared { work: Work::Open(capsule), terms: Some(hardware), mask, subject });
         }
         GatewayTask::Unseal(capsules) => {
             let purpose = CapsulePurpose::Sealed { key, version };
@@ -242,7 +254,7 @@ fn prepare(
             Work::Tang(tang(view, request, permitted, root, machine, Some(point))?)
         }
     };
-    Ok((work, None, BlobHash::of(&codec::encode(&request.task))))
+    Ok(Prepared { work, terms: None, mask: None, subject: BlobHash::of(&codec::encode(&request.task)) })
 }
 
 fn tang(

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use keymesh_custody::hardware::{HardwareTerms, TermQuestion, TermValue};
+use keymesh_opening::WithValues;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::ids::{BlobHash, NodeId, RequestId, RootId, TenantId};
 use keymesh_wire::label::{PartialBinding, PartialPurpose};
@@ -22,6 +23,7 @@ use rand_core::CryptoRng;
 
 use super::client_rates::ClientItems;
 use super::gateway::ClientCondition;
+use super::mask::{MaskGrant, MaskRequest};
 use super::message::{PartialReply, Prerequisites, Refusal, RefusalCode};
 use super::partial::{Lessee, hardware_of, refusal};
 use super::seats::{SeatRef, SeatSeeds};
@@ -42,6 +44,7 @@ pub struct PartialGrant {
     work: Work,
     pub(super) shares: Vec<(u8, Arc<HeldShare>)>,
     hardware: Option<TermGrant>,
+    mask: Option<MaskGrant>,
     /// The X25519 key in the request, to which contributions are bound.
     recipient: [u8; 32],
     /// The key to which they are sealed.
@@ -197,6 +200,8 @@ impl PartialGrant {
             }
         });
         let value = value.transpose()?;
+        let values = self.mask.as_ref().map(MaskGrant::values).transpose()?;
+        let key = WithValues { key: &self.key, values: values.as_ref() };
         let mut parts = Vec::with_capacity(self.shares.len() + 1);
         let reply = |binding: PartialBinding, sealed| PartialReply {
             committee: binding.committee,
@@ -208,12 +213,12 @@ impl PartialGrant {
         };
         for (committee, held) in &self.shares {
             let binding = self.binding(*committee, held.epoch);
-            let sealed = self.work.use_share(&held.share, &self.key, &binding, identity, rng)?;
+            let sealed = self.work.use_share(&held.share, &key, &binding, identity, rng)?;
             parts.push(reply(binding, sealed));
         }
         if let Some((place, value)) = value {
             let binding = self.binding(place, 0);
-            let sealed = self.work.seal_value(value, &self.key, &binding, identity, rng);
+            let sealed = self.work.seal_value(value, &key, &binding, identity, rng);
             parts.push(reply(binding, sealed));
         }
         Ok(parts)
@@ -242,6 +247,8 @@ pub(super) struct GrantRequest {
     pub(super) work: Work,
     /// The hardware terms of the capsule to open, if it can have some.
     pub(super) terms: Option<HardwareTerms>,
+    /// The mask of the capsule to open.
+    pub(super) mask: Option<MaskRequest>,
     /// The hash of the capsule to open. For other work, a hash that identifies it.
     pub(super) subject: BlobHash,
     pub(super) purpose: PartialPurpose,
@@ -279,11 +286,16 @@ pub(super) fn grant(view: &View, tenant: &TenantView, asked: GrantRequest) -> Re
     let state = tenant.tenant();
     let key = asked.key(state)?;
     let sharings = tenant.sharings.get(&asked.root).ok_or_else(|| not_ready("the root is not live"))?;
+    let custodian = Some(&view.me).filter(|me| sharings.iter().flatten().any(|sharing| sharing.members.contains(me)));
+    let mask = asked.mask.map(|mask| mask.grant(tenant, &asked.root, custodian, &key)).transpose()?;
     // While one epoch replaces another, recipients may need either. Each part names its epoch.
     let mine = |place: u8, committee: &[Sharing]| -> Vec<(u8, Arc<HeldShare>)> {
         let held = view.held(&state.tenant, asked.root, place).iter();
+        // A threshold of an earlier committee can lack sets of a later edition.
+        let first = mask.as_ref().and_then(|mask| mask.epochs.get(usize::from(place))).copied().unwrap_or(0);
         let is_in_use = |held: &&Arc<HeldShare>| {
-            committee.iter().any(|sharing| sharing.epoch == held.epoch && sharing.members.contains(&view.me))
+            held.epoch >= first
+                && committee.iter().any(|sharing| sharing.epoch == held.epoch && sharing.members.contains(&view.me))
         };
         held.filter(is_in_use).map(|held| (place, held.clone())).collect()
     };
@@ -300,6 +312,7 @@ pub(super) fn grant(view: &View, tenant: &TenantView, asked: GrantRequest) -> Re
         work: asked.work,
         shares,
         hardware,
+        mask,
         recipient: asked.recipient,
         key,
         purpose: asked.purpose,

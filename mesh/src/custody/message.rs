@@ -100,13 +100,19 @@ pub enum CustodyMessage {
     /// Requests to count an opening: see [`super::openings`].
     #[n(14)]
     CountAsk(#[n(0)] CountRequest),
+    /// Requests the sender's set secrets of an edition: see [`crate::masks`].
+    #[n(15)]
+    SecretsAsk(#[n(0)] SecretsOf, #[n(1)] HybridPublic),
+    /// Set secrets, sealed to the one-time key of a `SecretsAsk`.
+    #[n(16)]
+    Secrets(#[n(0)] SecretsOf, #[n(1)] ByteVec),
 }
 
 impl CustodyMessage {
     /// Returns the lowest level of nodes that can read the message.
     pub fn lowest_level(&self) -> Level {
         match self {
-            Self::CountAsk(_) => Level(4),
+            Self::CountAsk(_) | Self::SecretsAsk(..) | Self::Secrets(..) => Level(4),
             Self::GatewayAsk(..) | Self::SeedAsk(_) => Level(3),
             Self::Copies(_) | Self::Kept(_) | Self::ReceiptSeen(_) => Level(2),
             Self::Hello(_)
@@ -477,6 +483,17 @@ impl Signable for LeaseRequest {
     fn signer(&self) -> PrincipalId {
         self.lessee
     }
+}
+
+/// Identifies an edition of set secrets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct SecretsOf {
+    #[n(0)]
+    pub tenant: TenantId,
+    #[n(1)]
+    pub root: RootId,
+    #[n(2)]
+    pub edition: BlobHash,
 }
 
 /// A node's request to count an opening for which a machine uses approvals.

@@ -13,6 +13,7 @@ mod contributions;
 pub mod enrolment;
 pub mod gateway;
 pub mod grant;
+mod mask;
 pub mod memory;
 pub mod message;
 pub mod openings;

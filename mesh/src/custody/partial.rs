@@ -11,10 +11,11 @@
 //! A node that can use the key of a hardware term decides in the same way. Its caller asks the token after the decision,
 //! and adds the answer to the grant ([`PartialGrant::with_value`]).
 
-use keymesh_custody::hardware::{HardwareTerms, StoredCapsule, TermKey};
+use keymesh_custody::hardware::{StoredCapsule, TermKey};
+use keymesh_custody::mask::Layers;
 use keymesh_custody::{DecodeError, Ristretto, VerifiedCapsule};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::body::{CustodyClass, Generation};
+use keymesh_wire::body::{CustodyClass, EnvelopeRef, Generation};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, NodeId, RootId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
@@ -27,6 +28,7 @@ use keymesh_wire::time::{Millis, Now, WallTime};
 
 use super::grant::{Condition, GrantRequest, grant};
 pub use super::grant::{PartialDecision, PartialGrant};
+use super::mask::MaskRequest;
 use super::message::{LeaseRequest, Prerequisites, Refusal, RefusalCode};
 use super::work::Work;
 use crate::mutant::{self, Mutant};
@@ -170,14 +172,15 @@ fn quorum(
     let root = permitted.keyring.root_of(&permitted.version.sealed_to(permitted.keyring_id));
     let root = root.unwrap_or(permitted.keyring.root);
     let subject = permitted.version.ciphertext;
-    let ((capsule, terms), _) = stored_version(view, &permitted, root, request.key)?;
+    let (Layers { capsule, hardware, mask }, _) = stored_version(view, &permitted, root, request.key)?;
     grant(
         view,
         permitted.tenant,
         GrantRequest {
             root,
             work: Work::Partial(capsule),
-            terms: Some(terms),
+            terms: Some(hardware),
+            mask: MaskRequest::of(mask, permitted.version.envelope),
             subject,
             purpose: PartialPurpose::Release,
             request: request.request,
@@ -222,14 +225,16 @@ fn lease(
     let root = generation.root.unwrap_or(keyring.root);
     let generation = &generation.generation;
     let (subject, purpose) = (generation.capsule, generation_purpose(generation));
-    let (capsule, terms) = stored_capsule(view, tenant, request.keyring, root, &subject, purpose)?;
+    let Layers { capsule, hardware, mask } =
+        stored_capsule(view, tenant, request.keyring, root, (&subject, generation.envelope()), purpose)?;
     grant(
         view,
         tenant,
         GrantRequest {
             root,
             work: Work::Partial(capsule),
-            terms: Some(terms),
+            terms: Some(hardware),
+            mask: MaskRequest::of(mask, generation.envelope()),
             subject,
             purpose: PartialPurpose::Lease,
             request: request.request,
@@ -257,7 +262,7 @@ pub fn hardware_keys(tenant: &TenantView, root: &RootId) -> Result<Vec<TermKey>,
     hardware_of(tenant, root).iter().map(|served| TermKey::from_bytes(&served.term.key)).collect()
 }
 
-/// Returns the committees' part of the capsule with this hash: see [`stored_capsule`].
+/// Returns the committees' part of the capsule with this hash, which has no mask: see [`stored_capsule`].
 pub fn verified_capsule(
     view: &View,
     tenant: &TenantView,
@@ -266,19 +271,19 @@ pub fn verified_capsule(
     hash: &BlobHash,
     purpose: CapsulePurpose,
 ) -> Result<VerifiedCapsule<Ristretto>, Refusal> {
-    stored_capsule(view, tenant, keyring, root, hash, purpose).map(|(capsule, _)| capsule)
+    stored_capsule(view, tenant, keyring, root, (hash, None), purpose).map(|layers| layers.capsule)
 }
 
-/// Returns the capsule with this hash and its hardware terms, verified for exactly this purpose against the roots of this
+/// Returns the capsule with this hash and envelope, verified for exactly this purpose against the roots of this
 /// replica.
 pub fn stored_capsule(
     view: &View,
     tenant: &TenantView,
     keyring: KeyringId,
     root: RootId,
-    hash: &BlobHash,
+    (hash, envelope): (&BlobHash, Option<EnvelopeRef>),
     purpose: CapsulePurpose,
-) -> Result<(VerifiedCapsule<Ristretto>, HardwareTerms), Refusal> {
+) -> Result<Layers, Refusal> {
     let not_ready = |what: &str| refusal(RefusalCode::NotReady, what);
     let publics = tenant.roots.get(&root).ok_or_else(|| not_ready("the root is not live"))?;
     let bytes = tenant.blobs.get(hash).ok_or_else(|| not_ready("the capsule has not arrived yet"))?;
@@ -288,7 +293,7 @@ pub fn stored_capsule(
     let capsule = StoredCapsule::from_bytes(&bytes, !terms.is_empty())
         .map_err(|error| refusal(RefusalCode::Refused, format!("the capsule is malformed: {error}")))?;
     capsule
-        .verify(&label.bytes(), publics, &terms)
+        .verify_layers(&[label.bytes()], envelope.as_ref().map(|envelope| envelope.hash.as_bytes()), publics, &terms)
         .map_err(|error| refusal(RefusalCode::Refused, format!("the capsule is invalid for this purpose: {error}")))
 }
 
@@ -298,10 +303,11 @@ pub(super) fn stored_version(
     permitted: &Permitted<'_>,
     root: RootId,
     key: KeyId,
-) -> Result<((VerifiedCapsule<Ristretto>, HardwareTerms), CapsulePurpose), Refusal> {
+) -> Result<(Layers, CapsulePurpose), Refusal> {
     let (tenant, keyring, version) = (permitted.tenant, permitted.keyring_id, &permitted.version);
     let open = |purpose: CapsulePurpose| {
-        let capsule = stored_capsule(view, tenant, keyring, root, &version.ciphertext, purpose.clone());
+        let capsule =
+            stored_capsule(view, tenant, keyring, root, (&version.ciphertext, version.envelope), purpose.clone());
         capsule.map(|capsule| (capsule, purpose))
     };
     let [usual, secret] = CapsulePurpose::of_version(key, version.version);

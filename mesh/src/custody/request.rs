@@ -57,6 +57,8 @@ impl CustodyRequest {
             | CustodyMessage::TipsAsk(..)
             | CustodyMessage::Tips(..)
             | CustodyMessage::Repair(_)
+            | CustodyMessage::SecretsAsk(..)
+            | CustodyMessage::Secrets(..)
             | CustodyMessage::Copies(_)
             | CustodyMessage::Kept(_)
             | CustodyMessage::ReceiptSeen(_) => None,

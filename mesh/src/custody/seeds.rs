@@ -78,6 +78,7 @@ fn decide(view: &View, request: &Verified<SeedRequest>, now: Now) -> Result<Part
             root: request.root,
             work: Work::Derive(inputs.collect()),
             terms: None,
+            mask: None,
             subject: subject(request),
             purpose: PartialPurpose::Seeds,
             request: request.request,

@@ -26,6 +26,8 @@ pub enum Slot {
     },
     /// A recipient's one-time key for a new epoch, named by the proposal of the change.
     Key(StatementId),
+    /// The set secrets whose public keys are in this offer.
+    Sets(StatementId),
 }
 
 impl Slot {
@@ -38,11 +40,11 @@ impl Slot {
         })
     }
 
-    /// Returns the root and committee of the share in this slot, or None for a one-time key.
+    /// Returns the root and committee of the share in this slot, or None for other secrets.
     pub fn share(&self) -> Option<(RootId, u8)> {
         match self {
             Self::Made { root, committee, .. } | Self::Epoch { root, committee, .. } => Some((*root, *committee)),
-            Self::Key(_) => None,
+            Self::Key(_) | Self::Sets(_) => None,
         }
     }
 
@@ -50,7 +52,7 @@ impl Slot {
     pub fn epoch(&self) -> u32 {
         match self {
             Self::Epoch { epoch, .. } => *epoch,
-            Self::Made { .. } | Self::Key(_) => 0,
+            Self::Made { .. } | Self::Key(_) | Self::Sets(_) => 0,
         }
     }
 }
@@ -61,6 +63,7 @@ impl fmt::Display for Slot {
             Self::Made { root, committee, attempt } => write!(f, "{root}-{committee}-{attempt}"),
             Self::Epoch { root, committee, epoch } => write!(f, "{root}-{committee}-e{epoch}"),
             Self::Key(change) => write!(f, "{change}-key"),
+            Self::Sets(offer) => write!(f, "{offer}-sets"),
         }
     }
 }
@@ -79,7 +82,7 @@ impl FromStr for Slot {
             let last = parts.next()?;
             let before = parts.next()?;
             let Some(root) = parts.next() else {
-                return (last == "key").then(|| before.parse().ok().map(Self::Key))?;
+                return before.parse().ok().map(if last == "sets" { Self::Sets } else { Self::Key });
             };
             let (root, committee) = (root.parse().ok()?, before.parse().ok()?);
             Some(match last.strip_prefix('e') {
@@ -104,6 +107,7 @@ mod tests {
             Slot::Made { root, committee: 0, attempt: 12 },
             Slot::Epoch { root, committee: 3, epoch: 4 },
             Slot::Key(StatementId::from_bytes([9; 32])),
+            Slot::Sets(StatementId::from_bytes([9; 32])),
         ];
         for slot in slots {
             assert_eq!(slot.to_string().parse(), Ok(slot));

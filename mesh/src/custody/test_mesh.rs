@@ -168,7 +168,7 @@ impl TestMesh {
                 name: "volumes".into(),
                 root: root.into(),
                 class: CustodyClass::Leased {
-                    generation: Generation { number: 1, public: generation, capsule: hash(&capsule) },
+                    generation: Generation { number: 1, public: generation, capsule: hash(&capsule), hybrid: None },
                     lease: LEASE,
                 },
             }),
@@ -197,6 +197,7 @@ impl TestMesh {
                     ciphertext: hash(&sealed),
                     opened: None,
                     origin: None,
+                    envelope: None,
                 },
             }),
         );
@@ -240,7 +241,7 @@ impl TestMesh {
         let exposed = secret.expose_secret().expose_secret();
         let capsule = StoredCapsule::seal(&label.bytes(), &publics, &terms, exposed, &mut rng).expect("within limits");
         let capsule = capsule.to_bytes();
-        let generation = Generation { number: 1, public, capsule: hash(&capsule) };
+        let generation = Generation { number: 1, public, capsule: hash(&capsule), hybrid: None };
         let namespace = fixture.tenant.tenant_now().keyrings[&fixture.keyring].namespace;
         let class = CustodyClass::Leased { generation, lease: LEASE };
         let new = NewKeyring { nonce: nonce("safe"), namespace, name: "safe".into(), root, class };

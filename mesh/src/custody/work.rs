@@ -13,7 +13,7 @@ use keymesh_custody::{Capsule, KeyShare, Ristretto, RootPublic, VerifiedCapsule,
 use keymesh_wire::body::Contribution;
 use keymesh_wire::gateway::{GatewayAnswers, SignedShare};
 use keymesh_wire::label::PartialBinding;
-use keymesh_wire::sealing::recipient::RecipientKey;
+use keymesh_wire::sealing::recipient::Seal;
 use keymesh_wire::sign::Identity;
 use minicbor::bytes::ByteVec;
 use rand_core::CryptoRng;
@@ -73,7 +73,7 @@ impl Work {
     pub(super) fn use_share(
         &self,
         share: &KeyShare<Ristretto>,
-        recipient: &RecipientKey,
+        recipient: &impl Seal,
         binding: &PartialBinding,
         identity: &Identity,
         rng: &mut impl CryptoRng,
@@ -104,7 +104,7 @@ impl Work {
     pub(super) fn seal_value(
         &self,
         value: &TermValue,
-        recipient: &RecipientKey,
+        recipient: &impl Seal,
         binding: &PartialBinding,
         identity: &Identity,
         rng: &mut impl CryptoRng,

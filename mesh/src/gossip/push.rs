@@ -432,7 +432,13 @@ impl Gossip {
     ) {
         let (document, id) = (statement.document(), statement.id());
         let named = named_blob(statement);
-        if named.is_some_and(|hash| !step.inventory.has_blob(&document, &hash)) {
+        // Envelopes are not pushed with each statement that names them.
+        if statement
+            .body()
+            .into_iter()
+            .flat_map(Body::ciphertexts)
+            .any(|hash| !step.inventory.has_blob(&document, &hash))
+        {
             self.bare.insert(document);
             self.bare_at = self.bare_at.min(step.now.plus(self.limits.announce_delay));
         }

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_custody::hardware::StoredCapsule;
-use keymesh_wire::body::{Body, Generation, GenerationRef, NewGeneration};
+use keymesh_opening::{Authors, Recipient};
+use keymesh_wire::body::{Body, GenerationRef, MaskScope, NewGeneration};
 use keymesh_wire::ids::{BlobHash, TenantId};
 use keymesh_wire::label::CapsuleLabel;
 use keymesh_wire::suite::Suite;
@@ -125,20 +125,26 @@ fn copy(node: &mut LocalNode, (tenant, generation): LeaseTarget, lease: &Lease, 
         keyring: generation.keyring,
         purpose: generation_purpose(&known.generation),
     };
-    let secret = lease.secret.expose_secret().expose_secret();
-    let Ok(capsule) = StoredCapsule::seal(&label.bytes(), publics, &terms, secret, &mut cx.rng) else { return };
-    let capsule = capsule.to_bytes();
-    let hash = BlobHash::of(&capsule);
+    // The copy of a hybrid generation waits for an edition of the new root, because it would otherwise expose the keys.
+    let is_hybrid = known.generation.hybrid.is_some();
+    let sets = view.tenant().masks.keys_for(&keyring.root, MaskScope::Leased).filter(|_| is_hybrid);
+    if is_hybrid && sets.is_none() {
+        return;
+    }
+    let (to, secret) = (Recipient { committees: publics, terms: &terms, sets }, lease.secret.expose_secret());
+    let Ok(sealed) = Authors::default().capsule(to, &label.bytes(), secret, cx.now.wall, &mut cx.rng) else { return };
     let copy = NewGeneration {
         keyring: generation.keyring,
-        generation: Generation { capsule: hash, ..known.generation.clone() },
+        generation: sealed.generation(known.generation.number, known.generation.public, known.generation.hybrid_key()),
         root: Some(keyring.root),
     };
     let document = tenant.into();
     if node.author(document, &Body::CopyGeneration(copy), cx).is_some() {
         // Only ciphertexts that a statement names are stored.
         node.refold_now();
-        let actions = node.keep_blob(document, hash, capsule.into(), None, cx);
-        node.carry_out(actions, cx);
+        for blob in sealed.into_blobs() {
+            let actions = node.keep_blob(document, BlobHash::of(&blob), blob.into(), None, cx);
+            node.carry_out(actions, cx);
+        }
     }
 }

@@ -11,6 +11,9 @@
 //! If the root has hardware terms, the lease also needs a value from a node next to each token. The lessee compares it with
 //! the capsule's commitment as soon as it arrives.
 //!
+//! If the values of a mask do not open it, the lessee waits for more answers. It accuses nothing, because it cannot tell a false
+//! envelope from false values.
+//!
 //! The lessee checks that the opened secret belongs to the published public half, and publishes a statement if it does
 //! not. It also publishes a proof against each custodian whose signed partial is invalid
 //! ([`crate::accusation`]).
@@ -18,17 +21,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 
-use keymesh_custody::hardware::{HardwareTerms, TermValue};
-use keymesh_custody::{CombineError, Ristretto, RootPublic, VerifiedCapsule};
+use keymesh_custody::hardware::TermValue;
+use keymesh_custody::mask::Layers;
+use keymesh_custody::{CombineError, Ristretto, RootPublic};
 use keymesh_opening::{Part, Request, SignedPartial, Target};
 use keymesh_wire::body::{CustodyClass, Generation, GenerationRef};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{NodeId, RequestId, RootId, TenantId};
 use keymesh_wire::label::PartialPurpose;
-use keymesh_wire::sealing::SealingSecret;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::sealing::recipient::OneTimeKeys;
-use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::{BootTime, Millis, Now};
 use rand_core::CryptoRng;
@@ -38,7 +40,7 @@ use crate::custody::partial::{generation_purpose, stored_capsule};
 use crate::local_node::Culprit;
 use crate::state::authority::Rule;
 use crate::state::tenant::ServedTerm;
-use crate::view::{Lease, LeaseTarget, Sharing, View, newest_sufficient};
+use crate::view::{GenerationSecret, Lease, LeaseTarget, Sharing, View, newest_sufficient};
 
 /// Time after which an unanswered request is dropped and replaced by a new one.
 pub const ASK_TIMEOUT: Millis = Millis(800);
@@ -64,9 +66,8 @@ pub struct PendingLeaseRequest {
     lease: Millis,
     keys: OneTimeKeys,
     asked: Now,
-    capsule: VerifiedCapsule<Ristretto>,
+    layers: Layers,
     sharings: Vec<Vec<Sharing>>,
-    hardware: HardwareTerms,
     terms: Vec<NeededTerm>,
     parts: BTreeMap<Origin, SignedPartial>,
     /// The values of hardware terms by index, with the nodes that sent them.
@@ -108,8 +109,8 @@ impl PendingLeaseRequest {
             return None;
         }
         let purpose = generation_purpose(generation);
-        let (capsule, hardware) =
-            stored_capsule(view, held, wanted.keyring, root, &generation.capsule, purpose).ok()?;
+        let capsule = (&generation.capsule, generation.envelope());
+        let layers = stored_capsule(view, held, wanted.keyring, root, capsule, purpose).ok()?;
         let needed =
             |served: &ServedTerm| NeededTerm { name: served.term.name.clone(), nodes: state.servers_of(served) };
         Some(Self {
@@ -120,9 +121,8 @@ impl PendingLeaseRequest {
             lease: *lease,
             keys: if state.has(Rule::HYBRID_ANSWERS) { OneTimeKeys::hybrid(rng) } else { OneTimeKeys::classical(rng) },
             asked: now,
-            capsule,
+            layers,
             sharings: held.sharings.get(&root)?.clone(),
-            hardware,
             terms: state.roots.get(&root)?.hardware.iter().map(needed).collect(),
             parts: BTreeMap::new(),
             values: BTreeMap::new(),
@@ -257,7 +257,7 @@ impl PendingLeaseRequest {
     }
 
     fn capsule<'t>(&'t self, terms: &'t [&'t str]) -> Target<'t> {
-        Target { capsule: &self.capsule, hardware: &self.hardware, committees: self.sharings.len(), terms }
+        Target { layers: &self.layers, committees: self.sharings.len(), terms }
     }
 
     fn try_open(&mut self) -> Progress {
@@ -281,18 +281,14 @@ impl PendingLeaseRequest {
         let payload = match payload {
             Ok(payload) => payload,
             // Report them now. Once there are enough other parts, the false ones may never be checked again.
-            Err(CombineError::NotEnough { .. }) => {
+            Err(CombineError::NotEnough { .. } | CombineError::Masked) => {
                 self.parts.retain(|origin, _| !named.contains(origin));
                 self.culprits.extend(named.iter().map(|(committee, _, node)| (*committee, *node)));
                 return Progress::Waiting(culprits);
             }
             Err(error) => return without_secret(&error),
         };
-        let Ok(bytes) = <&[u8; 32]>::try_from(payload.as_slice()) else { return Progress::FalseGeneration };
-        let secret = SealingSecret::from_secret(Secret32::build(|out| out.copy_from_slice(bytes)));
-        if *secret.public().as_bytes() != self.generation.public {
-            return Progress::FalseGeneration;
-        }
+        let Some(secret) = GenerationSecret::of(&self.generation, &payload) else { return Progress::FalseGeneration };
         let is_honest = |node: &NodeId| !culprits.iter().any(|culprit| culprit.custodian == *node);
         let mut custodians: Vec<NodeId> = origins.iter().map(|(.., node)| *node).filter(is_honest).collect();
         let others = self.values.values().map(|(node, _)| *node).filter(|node| !custodians.contains(node));
@@ -314,9 +310,10 @@ impl PendingLeaseRequest {
 fn without_secret(error: &CombineError) -> Progress {
     match error {
         CombineError::CapsuleUnsound { .. } => Progress::FalseGeneration,
-        CombineError::OtherRoots | CombineError::MissingTerm { .. } | CombineError::NotEnough { .. } => {
-            Progress::Refused
-        }
+        CombineError::OtherRoots
+        | CombineError::MissingTerm { .. }
+        | CombineError::Masked
+        | CombineError::NotEnough { .. } => Progress::Refused,
     }
 }
 
@@ -326,7 +323,7 @@ pub fn has_false_capsule(view: &View, tenant: &TenantId, wanted: &GenerationRef)
     let Some(keyring) = held.tenant().keyrings.get(&wanted.keyring) else { return false };
     let (Some(known), Some(root)) = (keyring.generation(wanted), keyring.root_of(wanted)) else { return false };
     let (hash, purpose) = (&known.generation.capsule, generation_purpose(&known.generation));
-    let capsule = stored_capsule(view, held, wanted.keyring, root, hash, purpose);
+    let capsule = stored_capsule(view, held, wanted.keyring, root, (hash, known.generation.envelope()), purpose);
     capsule.is_err_and(|refusal| refusal.code == RefusalCode::Refused)
 }
 

@@ -24,16 +24,24 @@ pub struct Culprit {
     pub term: Option<String>,
     /// The proof for other nodes, or None if the custodian did not sign.
     pub proof: Option<Box<CustodianAccusation>>,
+    /// True if only its values of a mask differ, which the generation's author can cause, too.
+    pub is_in_doubt: bool,
 }
 
 impl Culprit {
     /// Names the custodian of an answer that cannot be used.
     pub fn new(custodian: NodeId, Invalid { fault, proof }: Invalid) -> Self {
+        let is_in_doubt = fault == Fault::MaskValues;
         let term = match fault {
             Fault::HardwareTerm { name } => Some(name),
-            Fault::NotForUs | Fault::Expired | Fault::Malformed(_) | Fault::OtherCommittee | Fault::Proof(_) => None,
+            Fault::NotForUs
+            | Fault::Expired
+            | Fault::Malformed(_)
+            | Fault::OtherCommittee
+            | Fault::Proof(_)
+            | Fault::MaskValues => None,
         };
-        Self { custodian, term, proof }
+        Self { custodian, term, proof, is_in_doubt }
     }
 }
 
@@ -87,7 +95,12 @@ impl LocalNode {
 
     /// Warns operators about custodians with false partials, and publishes the proofs that this node has.
     pub(crate) fn name_culprits(&mut self, tenant: TenantId, culprits: Vec<Culprit>, cx: &mut Context<'_>) {
-        for Culprit { custodian, term, proof } in culprits {
+        for Culprit { custodian, term, proof, is_in_doubt } in culprits {
+            if is_in_doubt {
+                let what = format!("the answer of {custodian} for a lease was not used: {}", Fault::MaskValues);
+                self.warn_about(custodian, what, cx);
+                continue;
+            }
             let accusing = |text| Warning::accusing(custodian, Misconduct::FalsePartial, text);
             let warning = match (proof.map(|proof| self.accuse(tenant, *proof, cx)), term) {
                 (None, Some(term)) => {

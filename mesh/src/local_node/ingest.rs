@@ -54,6 +54,7 @@ impl LocalNode {
         self.check_ciphertexts(&statements, &blobs)?;
         self.check_key_changes(&statements)?;
         self.check_seals(&statements)?;
+        self.check_envelopes(&statements, &blobs, cx.now.wall)?;
         self.check_quotas(&statements)?;
         self.check_assignments(&statements)?;
         self.check_nesting(&statements)?;
@@ -160,8 +161,10 @@ impl LocalNode {
         statements: &[CheckedStatement],
         blobs: &BTreeMap<BlobHash, Arc<[u8]>>,
     ) -> Result<(), WireError> {
-        for statement in statements {
-            let Some(named) = statement.body().and_then(|body| body.references().ciphertext) else { continue };
+        let named = |statement| CheckedStatement::body(statement).into_iter().flat_map(Body::ciphertexts);
+        for (statement, named) in
+            statements.iter().flat_map(|statement| named(statement).map(move |hash| (statement, hash)))
+        {
             let document = statement.document();
             let known =
                 !self.document_store.holds(&document) || self.document_store.contains(&document, &statement.id());

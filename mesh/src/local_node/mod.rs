@@ -9,6 +9,7 @@ mod assignments;
 mod config;
 mod document_store;
 mod enrolment;
+mod envelopes;
 mod fence;
 mod hardware;
 mod header_copies;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
@@ -34,7 +35,7 @@ use crate::gossip::{Action, Gossip, GossipLimits, is_comparison};
 use crate::rate_limit::RateLimit;
 use crate::state::{Document, TenantState};
 use crate::step::{Channel, Context, Effect, Write};
-use crate::view::HeldShare;
+use crate::view::{HeldShare, SetSecrets};
 use crate::warning::{Misconduct, Warning};
 
 use fence::Fences;
@@ -62,6 +63,7 @@ pub(crate) struct LocalNode {
     pub(crate) gossip: Gossip,
     /// Shares of roots, of all epochs that are in use.
     pub(crate) shares: BTreeMap<Slot, Arc<HeldShare>>,
+    pub(crate) set_secrets: BTreeMap<RootId, SetSecrets>,
     pub(crate) fences: Fences,
     /// Removed nodes that still vote on the mesh's blocks.
     pub(crate) former: BTreeMap<NodeId, NodeCard>,
@@ -85,6 +87,7 @@ impl LocalNode {
             uploads: PartialUploads::default(),
             gossip: Gossip::new(me, GossipLimits::default()),
             shares: BTreeMap::new(),
+            set_secrets: BTreeMap::new(),
             fences: Fences::default(),
             former: BTreeMap::new(),
             views: Views::new(me, &config),

@@ -14,7 +14,7 @@ use crate::custody::slot::Slot;
 use crate::state::DocumentState;
 use crate::state::halts::Halt;
 use crate::step::{Context, Effect};
-use crate::view::{ByTenant, HeldShare, HeldShares, Lease, LeaseTarget, PolicyCache, TenantView, View};
+use crate::view::{ByTenant, HeldShare, HeldShares, Lease, LeaseTarget, PolicyCache, SetSecrets, TenantView, View};
 
 /// The published view, and the parts of the next one.
 #[derive(Debug)]
@@ -77,10 +77,12 @@ impl Views {
         state: &Arc<DocumentState>,
         above: Option<Level>,
         blobs: Ciphertexts,
+        set_secrets: SetSecrets,
         made: impl Fn(EpochRef, &[u8]) -> Option<RootPublic<Ristretto>>,
     ) {
         let before = self.tenants.get(&tenant).map(|view| &**view);
-        if let Some(view) = TenantView::rebuild(state, above, blobs, &mut self.policies, before, made) {
+        if let Some(mut view) = TenantView::rebuild(state, above, blobs, &mut self.policies, before, made) {
+            view.set_secrets = set_secrets;
             self.tenants.insert(tenant, Arc::new(view));
         }
     }

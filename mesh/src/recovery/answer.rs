@@ -11,7 +11,7 @@ use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 
 use super::request::{VerifiedSharing, read_capsule};
-use super::{HolderRequest, HolderTask, RequestError, VerifiedCall};
+use super::{HolderRequest, HolderTask, RequestError, SetAnswer, VerifiedCall};
 use crate::state::Document;
 
 /// A holder's answer to a request.
@@ -23,6 +23,9 @@ pub struct HolderAnswer {
     pub holder: u8,
     /// One part for each committee, or only the proofs of false deals.
     pub parts: Vec<AnswerPart>,
+    /// The answer to the request's task for set secrets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sets: Option<SetAnswer>,
 }
 
 /// A part of an answer.
@@ -115,7 +118,7 @@ impl HolderRequest {
         }
         let (request, holder) = (self.hash(), index.get());
         if !false_deals.is_empty() {
-            return Ok(HolderAnswer { request, holder, parts: false_deals });
+            return Ok(HolderAnswer { request, holder, parts: false_deals, sets: None });
         }
         let parts = match &self.task {
             HolderTask::Drill { capsule, .. } => {
@@ -129,7 +132,7 @@ impl HolderRequest {
             }
             HolderTask::Recover { .. } => self.deals(&sharings, &shares, calls, rng)?,
         };
-        Ok(HolderAnswer { request, holder, parts })
+        Ok(HolderAnswer { request, holder, parts, sets: None })
     }
 
     /// Deals a holder's shares to the new custodians.
@@ -213,7 +216,10 @@ impl HolderRequest {
                         partial.index().get() == answer.holder
                             && partial.verify(&sharing.public, &capsule, &binding(request)).is_ok()
                     };
-                    if theirs.len() == sharings.len() && theirs.iter().zip(&sharings).all(is_right) {
+                    if theirs.len() == sharings.len()
+                        && theirs.iter().zip(&sharings).all(is_right)
+                        && self.meets_challenge(answer)
+                    {
                         if result.passed.insert(answer.holder) {
                             partials.extend(theirs);
                         }

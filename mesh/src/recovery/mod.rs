@@ -17,6 +17,7 @@
 mod answer;
 mod call;
 mod request;
+mod set_secrets;
 
 use keymesh_custody::epochs::{Change, ChangeError, Deal, EpochKey, VerifiedDeal, deal};
 use keymesh_custody::{CommitteeError, DecodeError, Ristretto, RootPublic, Threshold};
@@ -34,6 +35,7 @@ use crate::step::Context;
 pub use answer::{AnswerError, AnswerPart, DrillResult, HolderAnswer, WrongAnswer, dealers};
 pub use call::{CallError, RecoveryCall, VerifiedCall};
 pub use request::{CommitteeDeals, HolderRequest, HolderTask, NotDealt, RequestError, choose_deals};
+pub use set_secrets::{SetAnswer, SetRecovery, SetTask};
 
 /// An error in the keys or the threshold of a set of holders.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

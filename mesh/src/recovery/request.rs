@@ -10,12 +10,14 @@ use keymesh_wire::ids::{BlobHash, MeshId, StatementId, TenantId};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 
-use super::{CallError, HolderSetError, RecoveryCall, holder_change, valid_deals};
+use super::{CallError, HolderSetError, RecoveryCall, SetTask, holder_change, valid_deals};
 use crate::state::tenant::RecoverySet;
 use crate::state::{Document, TenantState};
 
-/// The version of requests that this software writes and reads.
-const VERSION: u8 = 1;
+/// The version of requests without set secrets.
+const FIRST_VERSION: u8 = 1;
+/// The version of requests with set secrets, which earlier programs would answer only in part.
+pub(super) const VERSION: u8 = 2;
 /// Length of the random content of a drill's capsule.
 const CONTENT: usize = 32;
 
@@ -34,6 +36,9 @@ pub struct HolderRequest {
     /// The deals of each of the root's committees to these holders.
     pub committees: Vec<CommitteeDeals>,
     pub task: HolderTask,
+    /// The same task for the secrets that protect keys against quantum computers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sets: Option<SetTask>,
 }
 
 /// The deals of one committee from which the holders' shares follow.
@@ -85,7 +90,7 @@ pub struct NotDealt {
 /// The reason why a request cannot be answered or evaluated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    #[error("it has version {0}, and this program reads version {VERSION}; use the program that created it")]
+    #[error("it has version {0}, and this program reads versions up to {VERSION}; use the program that created it")]
     Version(u8),
     #[error("the request is damaged: {0}")]
     Decode(#[from] DecodeError),
@@ -103,6 +108,9 @@ pub enum RequestError {
     /// The call is for other committees, holders or deals than the request.
     #[error("the new custodians ask for other shares than those that the request describes")]
     OtherCall,
+    /// An admin could otherwise send all set secrets to one custodian.
+    #[error("too few of the new custodians signed the list of the set secrets that each of them gets")]
+    UnsignedPlan,
 }
 
 /// Chooses the deals of a committee from which the holders' shares are to follow: exactly as many as are needed, and only
@@ -191,7 +199,8 @@ impl HolderRequest {
             |capsule| HolderTask::Drill { capsule, content: BlobHash::of(&content), false_deals: false_deals.clone() };
         let request = Self::new(mesh, tenant, set, committees, drill(Vec::new()));
         let capsule = seal(&request.drill_label(), &request.publics()?, &content, rng)?;
-        Ok(Self { task: drill(capsule.to_bytes()), ..request })
+        let request = Self { task: drill(capsule.to_bytes()), ..request };
+        Ok(if tenant.masks.scope.is_some() { request.with_challenges(rng) } else { request })
     }
 
     /// Creates a request to the holders of a set.
@@ -203,7 +212,7 @@ impl HolderRequest {
         task: HolderTask,
     ) -> Self {
         Self {
-            version: VERSION,
+            version: FIRST_VERSION,
             mesh,
             tenant: tenant.tenant,
             name: tenant.name.clone(),
@@ -211,6 +220,7 @@ impl HolderRequest {
             holders: named.holders.clone(),
             committees,
             task,
+            sets: None,
         }
     }
 
@@ -221,7 +231,7 @@ impl HolderRequest {
 
     /// Verifies the deals in the request.
     pub(super) fn sharings(&self) -> Result<Vec<VerifiedSharing>, RequestError> {
-        if self.version != VERSION {
+        if !(FIRST_VERSION..=VERSION).contains(&self.version) {
             return Err(RequestError::Version(self.version));
         }
         let of = (self.mesh, self.tenant);

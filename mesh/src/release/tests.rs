@@ -245,8 +245,14 @@ fn unknown_denied_and_forbidden_agents_get_no_key() {
 fn the_newest_version_is_released_unless_another_is_requested() {
     let mut fixture = TestMesh::new();
     let (first, again) = (version("disk").version, version("again").version);
-    let new =
-        WrappedVersion { version: again, generation: 1, ciphertext: fixture.blobs[1].0, opened: None, origin: None };
+    let new = WrappedVersion {
+        version: again,
+        generation: 1,
+        ciphertext: fixture.blobs[1].0,
+        opened: None,
+        origin: None,
+        envelope: None,
+    };
     let added = NewVersion { key: fixture.key, keyring: fixture.keyring, version: new };
     fixture.tenant.sign("ann", &Body::AddVersion(added));
     let view = leased(&fixture);
@@ -322,6 +328,7 @@ fn a_version_whose_author_lost_authority_is_not_released() {
         ciphertext: fixture.blobs[1].0,
         opened: None,
         origin: None,
+        envelope: None,
     };
     let added = NewVersion { key: fixture.key, keyring: fixture.keyring, version: new };
     fixture.tenant.sign_after("bob", &before, &Body::AddVersion(added));

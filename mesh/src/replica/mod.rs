@@ -31,6 +31,7 @@ use crate::gossip::{self, Digests, Inventory, Message};
 use crate::keygen::KeyGeneration;
 use crate::leases::{Attestations, GenerationCopies, Leases};
 use crate::local_node::LocalNode;
+use crate::masks::Editions;
 use crate::mutant::{self, Mutant};
 use crate::repair::{Repairs, missing_shares};
 use crate::resharing::Resharing;
@@ -60,6 +61,7 @@ pub struct Replica {
     keygen: KeyGeneration,
     resharing: Resharing,
     repairs: Repairs,
+    editions: Editions,
     leases: Leases,
     attestations: Attestations,
     generation_copies: GenerationCopies,
@@ -173,6 +175,7 @@ impl Replica {
             self.keygen.next_wake(),
             self.resharing.next_wake(),
             self.repairs.next_wake(),
+            self.editions.next_wake(),
             self.leases.next_wake(&self.node),
             self.attestations.next_wake(),
             self.generation_copies.next_wake(),

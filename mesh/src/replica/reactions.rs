@@ -95,6 +95,8 @@ impl Replica {
         if above.is_none() && !node.is_fenced(&tenant.tenant) {
             self.witness.witness(node, id, tenant, cx);
             self.keygen.make_roots(node, tenant, cx);
+            // This comes first, so that a custodian adopts no edition after it has committed to another committee.
+            self.editions.act(node, tenant, cx);
             self.resharing.make_epochs(node, id, tenant, cx);
             deal_to_holders(node, id, tenant, cx);
             self.blocks.make_block(node, id, cx);
@@ -110,7 +112,8 @@ impl Replica {
         }
         let blobs = node.document_store.blobs_of(&id);
         let made = |sharing, public: &[u8]| self.resharing.public_half(sharing, public);
-        node.views.update_tenant(tenant.tenant, state, above, blobs, made);
+        let secrets = tenant.masks.roots.keys().filter_map(|root| node.set_secrets.get(root)).flat_map(Clone::clone);
+        node.views.update_tenant(tenant.tenant, state, above, blobs, secrets.collect(), made);
         self.leases.on_change(node, tenant.tenant, cx);
         self.repairs.start(node, tenant, cx);
     }
@@ -133,6 +136,8 @@ impl Replica {
                 let frame = RepairFrame { envelopes, keys: Vec::new() };
                 self.repairs.receive(node, from, RecipientKeys::LongTerm, &frame, cx);
             }
+            CustodyMessage::SecretsAsk(of, key) => self.editions.answer(node, from, of, &key, cx),
+            CustodyMessage::Secrets(of, sealed) => self.editions.receive(node, from, of, &sealed, cx),
             CustodyMessage::Hello(_)
             | CustodyMessage::LeaseAsk(..)
             | CustodyMessage::QuorumAsk(..)
@@ -158,6 +163,7 @@ impl Replica {
         self.blocks.tick(node, cx);
         self.resharing.refresh_old(node, cx);
         self.repairs.tick(node, cx);
+        self.editions.tick(node, cx.now.boot);
         self.erasures.tick(node, cx);
         self.witness.tick(node, cx.now.boot);
         self.leases.end(node, cx.now);

@@ -27,6 +27,7 @@ use crate::keygen::KeyGeneration;
 use crate::leases::{Attestations, GenerationCopies, Leases};
 use crate::local_node::LocalNode;
 use crate::local_node::ReplicaConfig;
+use crate::masks::{self, Editions};
 use crate::repair::Repairs;
 use crate::resharing::Resharing;
 use crate::state::Document;
@@ -146,6 +147,7 @@ impl Replica {
                     let key = EpochSecret::from_exposed(bytes).map_err(malformed)?;
                     keys.insert(change, Arc::new(key));
                 }
+                Slot::Sets(offer) => masks::restore(&mut node, offer, bytes).map_err(malformed)?,
                 Slot::Made { .. } | Slot::Epoch { .. } => {
                     let share = KeyShare::from_exposed(bytes).map_err(malformed)?;
                     node.shares.insert(place, Arc::new(HeldShare { share, epoch: place.epoch() }));
@@ -157,6 +159,7 @@ impl Replica {
             keygen: KeyGeneration::default(),
             resharing: Resharing::new(keys, now.boot),
             repairs: Repairs::default(),
+            editions: Editions::default(),
             leases: Leases::new(now.boot),
             attestations: Attestations::default(),
             generation_copies: GenerationCopies::new(now.boot),

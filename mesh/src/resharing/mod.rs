@@ -312,7 +312,11 @@ impl Resharing {
                     }
                 }
             }
-            if node.shares.contains_key(&slot) && !committee.holders.contains(&node.me) {
+            // Former custodians are needed until their successors have the set secrets, too.
+            if node.shares.contains_key(&slot)
+                && !committee.holders.contains(&node.me)
+                && !tenant.awaits_set_secrets(&root, &node.me)
+            {
                 self.publish(node, id, sharing, EpochMessage::Hold, cx);
             }
         }

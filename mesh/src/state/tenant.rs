@@ -33,6 +33,7 @@ mod histories;
 mod indexes;
 mod keys;
 mod lifts;
+mod masks;
 mod quotas;
 mod recovery_sets;
 mod replaced_roots;
@@ -54,6 +55,7 @@ use keymesh_wire::body::{CustodyClass, EvidenceKind, KeyState, Placement, Role, 
 use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, Nonce, PrincipalId, RootId, StatementId, TenantId,
 };
+use keymesh_wire::masks::Masks;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
@@ -85,6 +87,7 @@ pub use generations::{GenerationState, RotationDue, UnusableGeneration};
 pub use header_copies::{HeaderCopies, StoredHeader};
 pub use histories::{Histories, History};
 pub use keys::{DESTROY_DELAY, Key, KeyVersion};
+pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
 pub use recovery_sets::{DealtSharing, Drill, RecoverySet, Unrecoverable};
 pub use replaced_roots::RootUsage;
@@ -247,6 +250,9 @@ pub struct TenantState {
     /// All sets of recovery holders that the admins ever named, by the statement that named them.
     #[serde(skip_serializing_if = "is_default")]
     pub recovery_sets: BTreeMap<StatementId, RecoverySet>,
+    /// The protection of keys against later quantum computers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub masks: Masks,
     /// Pending proposals.
     pub pending: Vec<Pending>,
     /// Statements whose authors have lost the right to make them.
@@ -445,12 +451,12 @@ impl TenantState {
         self.indexes.has_ciphertext(hash) || self.wanted_capsules().any(|capsule| capsule == *hash)
     }
 
-    /// Returns the capsules of the generations that a node may still have to open.
+    /// Returns the capsules of the generations that a node may still have to open, and their envelopes.
     pub fn wanted_capsules(&self) -> impl Iterator<Item = BlobHash> {
         let needed = self.needed_generations();
         let generations = self.keyrings.values().flat_map(|keyring| &keyring.generations);
         let generations = generations.filter(move |generation| needed.contains(&generation.id));
-        generations.map(|generation| generation.generation.capsule)
+        generations.flat_map(|generation| generation.generation.ciphertexts())
     }
 
     /// Returns the destroyed keys in memory, ordered by the time when their ciphertexts are to be erased.

@@ -36,7 +36,9 @@ use serde::{Deserialize, Serialize};
 use crate::audit::{AuditKind, AuditRecord, Outcome};
 use crate::body::{EpochRef, HardwareTerm, InstanceFacts, NodeCard, Scope, VerifiedBackup};
 use crate::codec::{base64, base64_list};
-use crate::ids::{DocumentId, KeyId, KeyringId, MeshId, NodeId, RequestId, RootId, StatementId, TenantId, VersionId};
+use crate::ids::{
+    BlobHash, DocumentId, KeyId, KeyringId, MeshId, NodeId, RequestId, RootId, StatementId, TenantId, VersionId,
+};
 use crate::request::Receipt;
 use crate::right::{AccessStatus, AccessTerms};
 use crate::suite::Level;
@@ -291,6 +293,9 @@ pub struct QuorumReleased {
     /// The root's hardware terms in order. Their values are among the partials, as those of further committees.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hardware: Vec<HardwareTerm>,
+    /// The hash of the capsule's envelope, if it has a mask. The capsule's label covers it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub envelope: Option<BlobHash>,
     pub partials: Vec<SealedPartial>,
 }
 

@@ -11,6 +11,7 @@ mod client;
 mod epoch;
 mod instance;
 mod key;
+mod mask;
 mod recovery;
 mod root;
 
@@ -46,6 +47,7 @@ pub use key::{
     CustodyClass, Generation, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewGeneration, NewKey, NewKeyring,
     NewVersion, WrappedVersion, key_id, keyring_id,
 };
+pub use mask::{EnvelopeRef, HybridGeneration, MaskScope, RecoveryShares, SetMessage, SetStatement};
 pub use recovery::{DenialWaiver, DrillPassed, Holder, HolderDeal, HolderSet, HolderSharing, RecoveryDeal};
 pub use root::{CommitteeSpec, HardwareRef, HardwareTerm, RootAttestation, RootReplacement, RootRetirement, RootSpec};
 
@@ -295,6 +297,16 @@ pub enum Body {
     /// half of the admins have endorsed it, and never ends, because the provider may keep what it has read.
     #[n(90)]
     AcceptProvider(#[n(0)] String),
+    /// Proposes that new keys in these keyrings are protected against later quantum computers. Takes effect when more than
+    /// half of the admins have endorsed it, and never ends. Of several, the widest counts.
+    #[n(91)]
+    UseMasks(#[n(0)] MaskScope),
+    /// A custodian's statement about the set secrets of a root.
+    #[n(92)]
+    SetSecrets(#[n(0)] SetStatement),
+    /// A recovery holder's shares of set secrets, for one new custodian.
+    #[n(93)]
+    SendSetShares(#[n(0)] RecoveryShares),
 }
 
 /// A person who signs statements.

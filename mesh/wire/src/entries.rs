@@ -30,6 +30,7 @@ use crate::body::{
 };
 use crate::codec::{base64, base64_list, base64_option};
 use crate::ids::{BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, PrincipalId, RootId, StatementId, TenantId};
+use crate::masks::Masks;
 use crate::receipt::DetectedFork;
 use crate::suite::Level;
 use crate::time::WallTime;
@@ -84,6 +85,9 @@ pub struct TenantOverview {
     /// The level whose rules apply to the tenant, once a block has raised it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
+    /// The protection against later quantum computers, if the tenant uses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub masks: Option<Masks>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

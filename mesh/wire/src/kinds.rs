@@ -7,8 +7,8 @@ mod properties;
 mod rights;
 
 use crate::body::{
-    BlockMessage, Body, CustodyClass, DenialWaiver, EpochMessage, EvidenceKind, KeyState, NewKey, NewVersion, Role,
-    Scope,
+    BlockMessage, Body, CustodyClass, DenialWaiver, EnvelopeRef, EpochMessage, EvidenceKind, KeyState, NewKey,
+    NewKeyring, NewVersion, Role, Scope,
 };
 use crate::ids::{BlobHash, PrincipalId, StatementId};
 use crate::suite::Level;
@@ -109,6 +109,9 @@ impl Body {
             Self::WaiveDenials(_)     => ("waive-denials",        4, Majority, WhenFinal, Pivotal, Description),
             Self::CopyHeader(signed)  => ("copy-header",          4, Single,   AtOnce,    Free,    Header(&signed.change)),
             Self::AcceptProvider(_)   => ("accept-provider",      4, Majority, WhenFinal, Pivotal, Root),
+            Self::UseMasks(_)         => ("use-masks",            4, Majority, WhenFinal, Pivotal, Rules),
+            Self::SetSecrets(_)       => ("set-secrets",          4, Single,   AtOnce,    Chained, Root),
+            Self::SendSetShares(_)    => ("send-set-shares",      4, Single,   AtOnce,    Free,    Root),
 
             Self::AdoptLevel(_)       => ("adopt-level",          4, Majority, WhenFinal, Pivotal, Rules),
         };
@@ -216,6 +219,9 @@ impl Body {
             Self::WaiveDenials(_)      => (suspended, ends,  no,  Admin, Always),
             Self::CopyHeader(_)        => (never,     stays, no,  Node, Always),
             Self::AcceptProvider(_)    => (suspended, ends,  yes, TenantAdmin, Always),
+            Self::UseMasks(_)          => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::SetSecrets(_)        => (suspended, ends,  no,  Custodian, Always),
+            Self::SendSetShares(_)     => (suspended, ends,  no,  TenantAdmin, Always),
 
             Self::AdoptLevel(_)        => (suspended, ends,  no,  Admin, Always),
         };
@@ -241,6 +247,8 @@ impl Body {
                 None => Level(1),
             },
             Self::Approve(approval) if approval.request.is_some() => Level(3),
+            _ if self.envelope().is_some() => Level(4),
+            Self::NameHolders(set) if set.holders.iter().any(|holder| holder.hybrid.is_some()) => Level(4),
             Self::CreateKey(NewKey { version, .. }) | Self::AddVersion(NewVersion { version, .. })
                 if version.origin.is_some() =>
             {
@@ -266,6 +274,23 @@ impl Body {
             _ => Level(1),
         };
         self.properties().level.max(of_values)
+    }
+
+    /// Returns the envelope that the statement's ciphertext needs. Other statements can name it, too.
+    pub fn envelope(&self) -> Option<EnvelopeRef> {
+        match self {
+            Self::CreateKey(NewKey { version, .. }) | Self::AddVersion(NewVersion { version, .. }) => version.envelope,
+            Self::OpenGeneration(new) | Self::CopyGeneration(new) => new.generation.envelope(),
+            Self::CreateKeyring(NewKeyring { class: CustodyClass::Leased { generation, .. }, .. }) => {
+                generation.envelope()
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the statement's ciphertext and its envelope.
+    pub fn ciphertexts(&self) -> impl Iterator<Item = BlobHash> + use<> {
+        self.references().ciphertext.into_iter().chain(self.envelope().map(|envelope| envelope.hash))
     }
 
     /// Returns the name of the kind, for display and logs.
@@ -383,6 +408,8 @@ impl Body {
             Self::PassDrill(passed) => needs(vec![passed.set]),
             Self::DealForRecovery(new) => needs(vec![new.sharing.root.into()]),
             Self::ReplaceRoot(new) => needs(vec![new.root.into(), new.by.into()]),
+            Self::SetSecrets(statement) => needs(vec![statement.root.into()]),
+            Self::SendSetShares(shares) => needs(vec![shares.change]),
             Self::RetireRoot(new) => needs(vec![new.root.into()]),
             Self::Sharing(message) => {
                 let root = message.sharing.root.into();
@@ -452,6 +479,7 @@ impl Body {
             | Self::AddClient(_)
             | Self::RevokeClient(_)
             | Self::AcceptProvider(_)
+            | Self::UseMasks(_)
             | Self::AdoptLevel(_) => References::default(),
         }
     }

@@ -25,6 +25,7 @@ pub mod invite;
 pub mod kinds;
 pub mod label;
 pub mod limits;
+pub mod masks;
 pub mod membership;
 pub mod moment;
 pub mod name;

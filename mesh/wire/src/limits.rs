@@ -34,6 +34,8 @@ pub const PARTIAL_BYTES: usize = 512;
 pub const CAPSULE_HEAD_BYTES: usize = 128;
 /// Committees of one root.
 pub const COMMITTEES: usize = 8;
+/// Sets of custodians that share a secret, in one edition.
+pub const SETS: usize = 56;
 /// Hardware terms of one root.
 pub const HARDWARE_TERMS: usize = 4;
 /// The public key of a hardware term.

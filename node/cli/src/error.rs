@@ -9,6 +9,7 @@ use std::time::Duration;
 use keymesh_client::client::is_refusal;
 use keymesh_client::error::ClientError;
 use keymesh_custody::CapsuleError;
+use keymesh_mesh::masks::SealingError;
 use keymesh_server::config::ConfigError;
 use keymesh_server::disk::DiskError;
 use keymesh_server::keyfile::KeyFileError;
@@ -300,6 +301,15 @@ convert! {
     DiskError => Disk "{}";
     CapsuleError => Seal "cannot seal to the root: {}";
     SealError => Seal "cannot seal to the keyring's generation: {}";
+}
+
+impl From<SealingError> for CliError {
+    fn from(error: SealingError) -> Self {
+        match error {
+            SealingError::Capsule(error) => error.into(),
+            SealingError::Key(error) => error.into(),
+        }
+    }
 }
 
 impl From<KeyFileError> for CliError {

@@ -29,7 +29,7 @@ pub fn person(name: &str) -> Person {
 /// Returns a version of a key.
 pub fn version(number: u8) -> WrappedVersion {
     let (version, ciphertext) = (VersionId::from_bytes([number; 16]), BlobHash::from_bytes([number; 32]));
-    WrappedVersion { version, generation: 0, ciphertext, opened: None, origin: None }
+    WrappedVersion { version, generation: 0, ciphertext, opened: None, origin: None, envelope: None }
 }
 
 /// Creates a key, whose id follows from the first letter of its name.

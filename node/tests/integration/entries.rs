@@ -198,6 +198,7 @@ fn make_keys(tenant: &mut Tenant, keyring: KeyringId, keys: u32) {
                 ciphertext: BlobHash::from_bytes(Sha256::digest(&blob).into()),
                 opened: None,
                 origin: None,
+                envelope: None,
             };
             let new = NewKey { nonce: Nonce::from_bytes(bytes), keyring, name: format!("volume-{number}"), version };
             let body = Body::CreateKey(new);

@@ -78,6 +78,8 @@ impl ByzantineNode {
             | CustodyMessage::Tips(..)
             | CustodyMessage::ReceiptSeen(_)
             | CustodyMessage::Repair(_)
+            | CustodyMessage::SecretsAsk(..)
+            | CustodyMessage::Secrets(..)
             | CustodyMessage::Copies(_)
             | CustodyMessage::Kept(_) => return true,
         };

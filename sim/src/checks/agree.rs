@@ -134,7 +134,8 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
     let everybody = |_: &NodeId| true;
     let current = state.keyrings.iter().filter_map(|(id, keyring)| Some((*id, keyring.current(everybody)?.id)));
     differ(found, "current generations", &facts.current, &current.collect());
-    let due = state.keys.keys().filter(|key| state.due(key, everybody).is_some());
+    // The oracle knows no editions. The thief in `crate::masks` checks the protection instead.
+    let due = state.keys.keys().filter(|key| state.due(key, everybody).is_some_and(|due| due.is_exposed()));
     differ(found, "keys due", &facts.due, &due.copied().collect());
     differ(found, "names", &existing(facts), &names(state));
     let bound = state.enrolments.iter().flat_map(|(instance, enrolment)| {

@@ -172,5 +172,8 @@ fn custodian_statements<'s>(log: &'s StatementLog, author: &NodeId) -> impl Iter
 }
 
 fn is_custodian_statement(body: &Body) -> bool {
-    matches!(body, Body::AttestRoot(_) | Body::VoteEnrolment(_) | Body::Witness(_) | Body::Sharing(_))
+    matches!(
+        body,
+        Body::AttestRoot(_) | Body::VoteEnrolment(_) | Body::Witness(_) | Body::Sharing(_) | Body::SetSecrets(_)
+    )
 }

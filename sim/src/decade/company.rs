@@ -186,7 +186,8 @@ impl Company {
         for _ in 0..count {
             let (nonce, blob) = (nonce(&mut self.cluster.rng), self.random::<128>().to_vec());
             let (version, ciphertext) = (VersionId::from_bytes(self.random()), BlobHash::of(&blob));
-            let version = WrappedVersion { version, generation: 0, ciphertext, opened: None, origin: None };
+            let version =
+                WrappedVersion { version, generation: 0, ciphertext, opened: None, origin: None, envelope: None };
             keys.push(key_id(&self.tenant, &self.admins[0].identity.principal(), &nonce));
             bodies.push(Body::CreateKey(NewKey { nonce, keyring, name: format!("disk-{}", self.hex()), version }));
             blobs.push(blob);

@@ -58,6 +58,7 @@ fn needs(body: &Body) -> Needs {
         | Body::RetireRoot(_)
         | Body::WaiveDenials(_)
         | Body::AcceptProvider(_)
+        | Body::UseMasks(_)
         | Body::AdoptLevel(_) => Needs::Majority,
         Body::AdmitNode(_)
         | Body::RemoveNode(_)

@@ -282,14 +282,14 @@ impl Run {
         let tenancy = &self.tenants[tenant];
         let Some(root) = tenancy.root else { return };
         let maker = Creator { signer: &tenancy.admins[admin], mesh: self.mesh, tenant: tenancy.id, root };
-        let (body, blob) = maker.version(&view, known.keyring, known.key, &data, &mut self.world.rng);
+        let (body, blobs) = maker.version(&view, known.keyring, known.key, &data, &mut self.world.rng);
         if let Body::AddVersion(new) = &body {
             self.world.monitor.model.planted(known.key, new.version.version, &data);
         }
         // A node may store and release it although its reply was lost.
         let known = self.tenants[tenant].keys.iter_mut().find(|other| other.key == known.key);
         known.into_iter().for_each(|known| known.data.push(data));
-        self.submit_as(tenant, node, admin, &body, vec![blob], FollowUp::Nothing);
+        self.submit_as(tenant, node, admin, &body, blobs, FollowUp::Nothing);
     }
 
     fn key_state(&mut self, tenant: usize, node: usize) {

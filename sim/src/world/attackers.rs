@@ -3,7 +3,6 @@
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::label::VersionLabel;
-use keymesh_wire::sealing;
 use keymesh_wire::suite::Suite;
 
 use super::*;
@@ -98,7 +97,8 @@ impl World {
             key,
             version: wrapped.version,
         };
-        sealing::open_with(&lease.secret, &label.bytes(), &[], &held.blobs.get(&wrapped.ciphertext)?).ok()
+        let envelope = wrapped.envelope.map(|envelope| envelope.hash);
+        lease.secret.open(&label.bytes(), &held.blobs.get(&wrapped.ciphertext)?, envelope, &held.blobs).ok()
     }
 }
 

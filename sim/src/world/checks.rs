@@ -160,7 +160,7 @@ impl World {
                             Ok(Slot::Epoch { root: of, committee, epoch: held }) => {
                                 (of, committee, held) == (*root, number, epoch)
                             }
-                            Ok(Slot::Key(_)) | Err(_) => false,
+                            Ok(Slot::Key(_) | Slot::Sets(_)) | Err(_) => false,
                         };
                         let places = spec.members.iter().filter_map(|member| self.index_of(member));
                         let honest = places.filter(|place| !self.is_byzantine(*place));

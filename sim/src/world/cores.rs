@@ -229,7 +229,7 @@ impl World {
     fn leases_seen(&mut self, node: usize, view: &View) {
         let before = self.nodes[node].view().cloned();
         for ((tenant, generation), lease) in &view.leases {
-            self.canaries.plant("a generation's secret", lease.secret.expose_secret().expose_secret());
+            self.canaries.plant("a generation's secret", lease.secret.expose_secret());
             let old = before.as_ref().and_then(|view| view.leases.get(&(*tenant, *generation)));
             if old.is_none_or(|old| old.expires < lease.expires) {
                 let expires = lease.expires;

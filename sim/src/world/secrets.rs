@@ -1,11 +1,15 @@
 //! Plants the secrets of a run and searches for them (I1, I10).
 
+use keymesh_custody::mask::SetValues;
 use keymesh_mesh::replica::Write;
 
 use keymesh_mesh::custody::slot::Slot;
 
 use super::*;
 use crate::people::Creation;
+
+/// The name of all planted set secrets, each of which several custodians have.
+const SET_SECRET: &str = "a set secret";
 
 impl World {
     /// Plants a data key, which must then appear only at agents to which it is released.
@@ -29,7 +33,7 @@ impl World {
     /// Plants the secrets of a created object.
     pub fn plant_creation<I>(&mut self, creation: &Creation<I>) {
         if let Some(secret) = &creation.secret {
-            self.canaries.plant("a generation's secret", secret.expose_secret().expose_secret());
+            self.canaries.plant("a generation's secret", secret.expose_secret());
         }
     }
 
@@ -54,6 +58,12 @@ impl World {
             Write::Statement { bytes, .. } => self.search(node, "writes", bytes),
             Write::Blob { bytes, .. } => self.search(node, "writes", bytes),
             Write::Audit(record) => self.search(node, "records", &record.to_payload()),
+            Write::Share { slot, share } if matches!(slot.parse(), Ok(Slot::Sets(_))) => {
+                let Some((secrets, _)) = SetValues::split(share.expose_secret()) else {
+                    return self.violation(format!("n{} writes malformed set secrets", node + 1));
+                };
+                secrets.iter().for_each(|(_, secret)| self.canaries.plant(SET_SECRET, secret));
+            }
             Write::Share { slot, share } => {
                 let share = share.expose_secret();
                 let Some(scalar) = secret_in(slot, share) else {
@@ -169,7 +179,10 @@ impl World {
             }
             for (slot, share) in &stored.shares {
                 let found = self.canaries.find(share.expose_secret());
-                let own = format!("n{}'s share in {slot}", place + 1);
+                let own = match slot.parse() {
+                    Ok(Slot::Sets(_)) => SET_SECRET.to_owned(),
+                    _ => format!("n{}'s share in {slot}", place + 1),
+                };
                 if found.as_ref().is_none_or(|found| found.what != own) {
                     wrong.push(format!("I1: n{}'s slot {slot} contains {found:?}", place + 1));
                 }
@@ -193,5 +206,7 @@ fn secret_in<'a>(slot: &str, exposed: &'a [u8]) -> Option<&'a [u8; 32]> {
     match slot.parse().ok()? {
         Slot::Key(_) => exposed.get(..exposed.len().checked_sub(2 * 34)?)?.last_chunk(),
         Slot::Made { .. } | Slot::Epoch { .. } => exposed.last_chunk(),
+        // The first secret follows the numbers of the sets.
+        Slot::Sets(_) => exposed.get(8..)?.first_chunk(),
     }
 }

@@ -17,6 +17,7 @@ mod liars;
 mod liars_blocks;
 mod liars_epochs;
 mod liars_random;
+mod masks;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod placement;

@@ -77,7 +77,7 @@ pub fn placement(node: &str) -> Placement {
 /// Returns a key version that is derived from a word.
 pub fn version(word: &str) -> WrappedVersion {
     let version = VersionId::from_bytes(*nonce(word).as_bytes());
-    WrappedVersion { version, generation: 0, ciphertext: blob(word), opened: None, origin: None }
+    WrappedVersion { version, generation: 0, ciphertext: blob(word), opened: None, origin: None, envelope: None }
 }
 
 /// Returns facts about an instance.

@@ -28,6 +28,7 @@ pub mod lying_custodian;
 pub mod old_keys;
 pub mod packages;
 pub mod planned;
+pub mod post_quantum;
 pub mod provider_only;
 pub mod recovery;
 pub mod replace_root;
@@ -116,6 +117,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<old_keys::OldKeys>(),
     Scenario::of::<lost_custodians::LostCustodians>(),
     Scenario::of::<recovery::Recovery>(),
+    Scenario::of::<post_quantum::PostQuantum>(),
     Scenario::of::<half_a_year::HalfAYear>(),
     Scenario::of::<turnover::Turnover>(),
     Scenario::of::<replace_root::ReplaceRoot>(),

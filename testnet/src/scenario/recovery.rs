@@ -15,7 +15,7 @@ use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh, say_refused};
 use crate::epochs::EpochTimeline;
 use crate::error::{TestnetError, promised};
-use crate::report::Step;
+use crate::report::{Observed, Step};
 use crate::setup::Tenant;
 use crate::testnet::{CaseSelection, TIMEOUT, Testnet};
 use crate::topology::{FOUR_CLOUDS, Place};
@@ -72,8 +72,8 @@ const SAMPLE: usize = 3;
 /// State that the steps share.
 #[derive(Debug)]
 pub struct Recovery {
-    mesh: ScenarioMesh,
-    key: String,
+    pub(super) mesh: ScenarioMesh,
+    pub(super) key: String,
     /// The tenants of the cases.
     tenants: Vec<Tenant>,
 }
@@ -95,7 +95,7 @@ impl ScenarioSteps for Recovery {
 
 impl Recovery {
     /// Returns the nodes that are not destroyed.
-    fn left(&self) -> Vec<usize> {
+    pub(super) fn left(&self) -> Vec<usize> {
         let net = &self.mesh.net;
         net.all().into_iter().filter(|node| !FORMER.contains(&net.nodes[*node].place.name)).collect()
     }
@@ -108,8 +108,20 @@ impl Recovery {
         if self.mesh.net.extent == CaseSelection::Sample { &CASES[..SAMPLE] } else { &CASES }
     }
 
+    /// Creates the keys and cards of the recovery holders.
+    pub(super) fn create_holders(&self, report: &mut Observed) -> Result<(), TestnetError> {
+        let folder = self.folder();
+        fs::create_dir_all(&folder).map_err(TestnetError::io("create", &folder))?;
+        for name in HOLDERS {
+            let key = text(&folder.join(format!("{name}.holder-key")));
+            let made = self.mesh.net.cli().json(["holder", "new", name, "--out", &key])?;
+            report.say(format!("{name}: {}", made.text("/fingerprint")?));
+        }
+        Ok(())
+    }
+
     /// Names the recovery holders of a tenant, and waits until the custodians have dealt to them.
-    fn name_holders(&self, tenant: &Tenant) -> Result<(), TestnetError> {
+    pub(super) fn name_holders(&self, tenant: &Tenant) -> Result<(), TestnetError> {
         let net = &self.mesh.net;
         let cards = HOLDERS.map(|name| text(&self.folder().join(format!("{name}.holder"))));
         let mut line = vec!["root", "holders", "--threshold", "2"];
@@ -199,7 +211,7 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-const MESH: Step<Recovery> = Step {
+pub(super) const MESH: Step<Recovery> = Step {
     name: "mesh",
     title: "Seven nodes in four clouds, three of them custodians, and an instance with a key",
     run: |scenario, report| {
@@ -220,13 +232,7 @@ const HOLDERS_NAMED: Step<Recovery> = Step {
     name: "holders",
     title: "Three recovery holders get shares from the custodians of every tenant",
     run: |scenario, report| {
-        let folder = scenario.folder();
-        fs::create_dir_all(&folder).map_err(TestnetError::io("create", &folder))?;
-        for name in HOLDERS {
-            let key = text(&folder.join(format!("{name}.holder-key")));
-            let made = scenario.mesh.net.cli().json(["holder", "new", name, "--out", &key])?;
-            report.say(format!("{name}: {}", made.text("/fingerprint")?));
-        }
+        scenario.create_holders(report)?;
         scenario.name_holders(scenario.mesh.tenant()?)?;
         let mut zones: Vec<&str> = scenario.mesh.net.nodes.iter().map(|node| node.place.zone).collect();
         zones.sort_unstable();
@@ -242,7 +248,7 @@ const HOLDERS_NAMED: Step<Recovery> = Step {
     },
 };
 
-const DRILL: Step<Recovery> = Step {
+pub(super) const DRILL: Step<Recovery> = Step {
     name: "drill",
     title: "One holder is not enough for a drill, two pass it, and nothing of it is left",
     run: |scenario, report| {
@@ -266,7 +272,7 @@ const DRILL: Step<Recovery> = Step {
     },
 };
 
-const DESTROYED: Step<Recovery> = Step {
+pub(super) const DESTROYED: Step<Recovery> = Step {
     name: "destroyed",
     title: "All custodians are lost with their disks, so no key can be released",
     run: |scenario, report| {
@@ -282,7 +288,7 @@ const DESTROYED: Step<Recovery> = Step {
     },
 };
 
-const RECOVERED: Step<Recovery> = Step {
+pub(super) const RECOVERED: Step<Recovery> = Step {
     name: "recovered",
     title: "Two holders give the root to three other nodes, and the instance gets its key again",
     run: |scenario, report| {

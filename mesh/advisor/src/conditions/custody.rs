@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::providers_that_open_alone;
-use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_mesh::state::tenant::{EditionDelay, Root, RootCommittee};
 use keymesh_wire::ids::{NodeId, RootId};
 use keymesh_wire::printable::count;
 
@@ -127,6 +127,20 @@ pub(super) fn one_provider(state: &TenantState, _: &Surroundings) -> Option<Stri
         false => format!("{provider}, which the admins did not accept"),
     };
     some_of(providers.into_iter().map(describe).collect())
+}
+
+/// Custodians have not taken over set secrets, or not created those of their own edition.
+pub(super) fn missing_set_secrets(state: &TenantState, around: &Surroundings) -> Option<String> {
+    let of_root = |root: &Root| {
+        let mut awaited = state.custodians_without_used_secrets(root);
+        match state.edition_delay(&root.id) {
+            Some(EditionDelay::HolderCards) => return Some("the recovery holders need new cards".to_owned()),
+            Some(EditionDelay::Custodians(more)) => awaited.extend(more),
+            None => {}
+        }
+        (!awaited.is_empty()).then(|| format!("waiting for {}", around.name_all(&awaited)))
+    };
+    some_of(state.live_roots().filter(|root| !root.retired).filter_map(of_root).collect())
 }
 
 /// Describes how many custodians can contribute, and names the nodes that do not answer.

@@ -243,6 +243,10 @@ pub static CONDITIONS: &[Condition] = &[
             "name recovery holders: `keymesh root holders ann.holder bob.holder carl.holder --threshold 2 --tenant \
              TENANT`",
         ),
+    Condition::new("missing-set-secrets", Warning, Check::Tenant(custody::missing_set_secrets))
+        .says("custodians lack secrets for the protection against quantum computers, so it is weaker, or fewer of them can fail")
+        .remedy("see what they wait for: `keymesh tenant post-quantum --tenant TENANT`")
+        .after(10),
     Condition::new("expiring-console-certificate", Warning, Check::Node(node::console_certificate))
         .says("the certificate of its web console ends within 14 days")
         .remedy("replace the file, then restart the node")

@@ -46,6 +46,9 @@ impl Details {
         let specs =
             committees.map(|(place, now): (u8, _)| if place == sharing.committee { &change.spec } else { &now.spec });
         self.lone_providers(specs, tenant);
+        if let Some(weakening) = root.and_then(|root| tenant.weakening(root, sharing.committee, &change.spec)) {
+            self.change("custodians_that_a_quantum_computer_needs", Some(weakening.before), Some(weakening.after));
+        }
         if let Some(recovery) = &change.recovery {
             let set = tenant.recovery_sets.get(&recovery.set);
             let holders = set.map(|set| holder_names(&set.holders)).unwrap_or_default();

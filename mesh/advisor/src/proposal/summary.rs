@@ -2,7 +2,7 @@
 
 use keymesh_mesh::evidence;
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, CommitteeSpec, EditOp, Forgetting, Named, Scope, Subject, Verdict};
+use keymesh_wire::body::{Body, CommitteeSpec, EditOp, Forgetting, MaskScope, Named, Scope, Subject, Verdict};
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::statement::CheckedStatement;
@@ -60,6 +60,7 @@ pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String 
         Body::AcceptProvider(provider) => {
             format!("accept that provider {} could open roots alone, and decrypt every key under them", exact(provider))
         }
+        Body::UseMasks(scope) => format!("protect new keys in {} against later quantum computers", mask_scope(*scope)),
         Body::NameHolders(new) => {
             let (threshold, names) = (new.threshold, holder_names(new));
             let each = list_words(&names);
@@ -235,8 +236,19 @@ pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String 
         | Body::Resubmitted(_)
         | Body::DealToHolders(_)
         | Body::DealForRecovery(_)
+        | Body::SetSecrets(_)
+        | Body::SendSetShares(_)
         | Body::ServeHardware(_)
         | Body::CopyGeneration(_)
         | Body::SetAttributes(_) => body.kind().to_owned(),
     }
+}
+
+/// Names the keyrings whose new keys get masks.
+pub fn mask_scope(scope: MaskScope) -> String {
+    match scope {
+        MaskScope::Leased => "leased keyrings",
+        MaskScope::All => "all keyrings",
+    }
+    .to_owned()
 }

@@ -15,6 +15,7 @@ mod epochs;
 mod golden;
 mod hardware;
 mod malformed;
+mod mask;
 mod opening;
 mod p256;
 mod seats;

@@ -32,7 +32,7 @@ use crate::view::View;
 /// Time that custodians have to contribute.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Larger than any sealed partial. Prevents custodians from making the response larger than agents accept.
-const MAX_SEALED: usize = 1024 + hybrid::ENCAPSULATED;
+const MAX_SEALED: usize = 1024 + hybrid::ENCAPSULATED + 32 * keymesh_custody::mask::plan::MAX_SETS;
 /// Larger than the answer to any item of a gateway's request.
 const MAX_ITEM: usize = 512;
 
@@ -434,6 +434,7 @@ fn prepare(view: &View, wanted: &Wanted, without: &[NodeId]) -> Option<(QuorumRe
         capsule,
         committees: Vec::new(),
         hardware: hardware.iter().map(|served| served.term.clone()).collect(),
+        envelope: wrapped.envelope.filter(|_| wanted.needed == Needed::Capsule).map(|envelope| envelope.hash),
         partials: Vec::new(),
     };
     Some((answer, committees.chain(terms).collect()))

@@ -146,7 +146,7 @@ fn missing_and_unneeded_generations_cannot_be_leased() {
     let mut fixture = TestMesh::new();
     let open = NewGeneration {
         keyring: fixture.keyring,
-        generation: Generation { number: 2, public: recipient(), capsule: fixture.blobs[0].0 },
+        generation: Generation { number: 2, public: recipient(), capsule: fixture.blobs[0].0, hybrid: None },
         root: None,
     };
     let view = fixture.node("n3").view().clone();

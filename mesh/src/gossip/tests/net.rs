@@ -253,6 +253,7 @@ impl Net {
             ciphertext,
             opened: None,
             origin: None,
+            envelope: None,
         };
         let (key, keyring) = (KeyId::from_bytes([2; 32]), KeyringId::from_bytes([3; 32]));
         let body = Body::AddVersion(NewVersion { key, keyring, version });

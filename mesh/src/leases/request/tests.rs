@@ -3,7 +3,7 @@
 use keymesh_wire::body::{Body, Contribution, NewKeyring, Placement};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::label::PartialBinding;
-use keymesh_wire::sealing::{self, SealingPublic, hybrid};
+use keymesh_wire::sealing::{self, SealingPublic, SealingSecret, hybrid};
 use keymesh_wire::suite::Suite;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
@@ -134,9 +134,13 @@ fn a_lease_opens_with_a_threshold_of_custodians_and_runs_from_the_request_on_bot
     let (lease, culprits) = opened(asking.receive(who("n5"), &part(&fixture, "n5", &asked)));
     assert_eq!((lease.expires, lease.until), (NOW.boot.plus(LEASE), NOW.wall.plus(LEASE)));
     assert_eq!((lease.custodians, culprits), (sorted(&["n1", "n5"]), vec![]));
-    assert_eq!((lease.generation, *lease.secret.public().as_bytes()), (1, asking.generation.public));
+    assert_eq!(
+        (lease.generation, GenerationSecret::of(&asking.generation, lease.secret.expose_secret()).is_some()),
+        (1, true)
+    );
     let before = |span: u64| Now { boot: NOW.boot.plus(Millis(span)), wall: NOW.wall.plus(Millis(span)) };
-    let lease = Lease { secret: SealingSecret::random(&mut rng()), custodians: vec![], ..lease };
+    let lease =
+        Lease { secret: GenerationSecret::Classical(SealingSecret::random(&mut rng())), custodians: vec![], ..lease };
     assert!(!lease.is_over(before(LEASE.0 - 1)));
     assert!(lease.is_over(Now { boot: lease.expires, ..NOW }), "by the boot clock alone");
     assert!(lease.is_over(Now { wall: lease.until, ..NOW }), "by the wall clock alone");
@@ -179,7 +183,7 @@ fn signed_garbage_is_a_proof() {
     let honest = part(&fixture, "n3", &asked);
     let mine = PartialBinding { request: asked.request, recipient: asked.recipient, ..binding(&fixture, "n3") };
     let mine = PartialBinding { expires: honest.expires, ..mine };
-    let (recipient, head) = (recipient_of(&asking), asking.capsule.head().to_bytes());
+    let (recipient, head) = (recipient_of(&asking), asking.layers.capsule.head().to_bytes());
     let sealed = Contribution::seal(&recipient, &mine, &head, b"garbage", &identity("n3"), &mut rng());
     assert_eq!(named(asking.receive(who("n3"), &PartialReply { sealed, ..honest })), [(who("n3"), true)]);
 }

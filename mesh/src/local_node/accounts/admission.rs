@@ -1,6 +1,6 @@
 //! Holds clients to the limits of tenants: their statements, and those that this node signs for machines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keymesh_wire::body::{Body, EnrolmentVote};
@@ -14,6 +14,7 @@ use super::limits::{Excess, Limit, LimitStatus, TenantLimits, Users, may_use_res
 use super::totals::{OBJECT, Used, day_of, launcher, size_of_right, stand_in};
 use super::{Usage, name};
 use crate::cold_store::SMALL_CIPHERTEXT;
+use crate::gossip::Inventory as _;
 use crate::local_node::LocalNode;
 use crate::local_node::fence::name_of;
 use crate::state::Document;
@@ -78,7 +79,7 @@ impl LocalNode {
         blobs: &BTreeMap<BlobHash, Arc<[u8]>>,
         now: WallTime,
     ) -> Result<Request, WireError> {
-        let mut request = self.request(now);
+        let (mut request, mut counted) = (self.request(now), BTreeSet::new());
         for statement in statements {
             let (document, body) = (statement.document(), statement.body());
             let graph = self.document_store.document(&document).map(Document::graph);
@@ -92,8 +93,10 @@ impl LocalNode {
                 }
                 body => body,
             };
-            let ciphertext =
-                body.and_then(|body| blobs.get(&body.references().ciphertext?)).map_or(0, |blob| blob.len());
+            // An envelope counts once, for the first statement that names it.
+            let named = body.into_iter().flat_map(Body::ciphertexts);
+            let named = named.filter(|hash| !self.document_store.has_blob(&document, hash) && counted.insert(*hash));
+            let ciphertext = named.filter_map(|hash| blobs.get(&hash)).map(|blob| blob.len()).sum();
             let (payer, cost) = (statement.author(), cost(statement, ciphertext));
             let may_use_reserve = purpose.is_some_and(may_use_reserve);
             self.add_item(&mut request, Item { document, payer, cost, may_use_reserve })?;

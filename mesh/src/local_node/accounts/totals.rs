@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use keymesh_wire::body::KeyState;
+use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::statement::CheckedStatement;
@@ -131,7 +131,7 @@ impl Totals {
     pub(super) fn add(&mut self, document: &Document, statement: &CheckedStatement, today: Day) {
         self.update_day(document, today);
         self.charge(statement.author(), Limit::Daily, Usage { statements: 1, bytes: statement.bytes().len() });
-        let named = statement.body().and_then(|body| body.references().ciphertext);
+        let named = statement.body().into_iter().flat_map(Body::ciphertexts);
         self.of_day.extend(named.map(|hash| (hash, statement.author())));
     }
 
@@ -174,7 +174,7 @@ impl Totals {
         for index in &graph.frame()[counted..] {
             let statement = &graph.entries()[*index].statement;
             self.charge(statement.author(), Limit::Rights, size_of_right(statement));
-            if let Some(hash) = statement.body().and_then(|body| body.references().ciphertext) {
+            for hash in statement.body().into_iter().flat_map(Body::ciphertexts) {
                 self.charge_ciphertext(hash, (statement.author(), Limit::Rights), size_of(&hash));
             }
         }
@@ -187,7 +187,7 @@ impl Totals {
                 let author = version.author.unwrap_or(STRANGERS);
                 self.count_object(author, is_new);
                 let attributes = key.attributes.filter(|_| place == 0);
-                for hash in attributes.into_iter().chain([version.wrapped.ciphertext]).filter(|_| is_new) {
+                for hash in attributes.into_iter().chain(version.wrapped.ciphertexts()).filter(|_| is_new) {
                     self.charge_ciphertext(hash, (author, Limit::Objects), size_of(&hash));
                 }
             }

@@ -56,6 +56,7 @@ impl TenantState {
             Body::TrustEvidence(root) => self.evidence_roots.values().any(|(_, known)| *known == root.certificate),
             Body::AddClient(new) => self.client(&new.keyring, &new.name).is_some_and(|client| client.new == *new),
             Body::Resume(scope) => !self.halts.keys().any(|halted| self.covers(scope, halted)),
+            Body::UseMasks(scope) => self.masks.covers(*scope),
             _ => return None,
         })
     }

@@ -13,7 +13,8 @@
 //!   tainted, not accused by a node that may lease today, and not superseded by another such generation. If both sides
 //!   of a partition open one, both remain usable, and the one whose statement has the lowest id is current.
 //! - A key is due for rotation if its newest version is sealed to a tainted or accused generation, or to a root that
-//!   another one replaced, or if its author may no longer create versions there. Its versions can be opened as before.
+//!   another one replaced, or if its author may no longer create versions there. It is also due if a new version would
+//!   be protected better against quantum computers. Its versions can be opened as before.
 //!
 //! A lessee that accuses falsely only makes keys due. Taking its right to lease away makes its accusations ineffective.
 //! The members of the mesh are listed in another document, so callers pass them in where they matter.
@@ -73,6 +74,15 @@ pub struct RotationDue {
     pub accused_by: BTreeSet<NodeId>,
     /// The root that the version is sealed to, if another one replaced it.
     pub replaced_root: Option<RootId>,
+    /// The number of custodians whose secrets a later quantum computer needs for it, if a new version would need more.
+    pub weak_protection: Option<u8>,
+}
+
+impl RotationDue {
+    /// Returns true if there is a reason that does not depend on a quantum computer.
+    pub fn is_exposed(&self) -> bool {
+        !self.expelled.is_empty() || !self.accused_by.is_empty() || self.replaced_root.is_some()
+    }
 }
 
 /// A reason why a version may not be sealed to a generation.
@@ -168,9 +178,10 @@ impl TenantState {
             expelled: readers.into_iter().chain(self.expelled_author(key.keyring, newest)).collect(),
             accused_by: generation.map(|generation| generation.accused_by.clone()).unwrap_or_default(),
             replaced_root: Some(root).filter(|root| *root != keyring.root),
+            weak_protection: Some(self.protection_of(key.keyring, &newest.wrapped))
+                .filter(|protection| *protection < self.best_protection(keyring)),
         };
-        let is_due = !due.expelled.is_empty() || !due.accused_by.is_empty() || due.replaced_root.is_some();
-        is_due.then_some(due)
+        (due.is_exposed() || due.weak_protection.is_some()).then_some(due)
     }
 
     /// Returns the author of a version if it may no longer create versions in the keyring. The gateways of its clients do

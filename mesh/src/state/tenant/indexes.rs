@@ -20,7 +20,7 @@ type NameHash = [u8; 8];
 /// The indexes of a tenant's state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
-    /// Number of versions and attributes of live keys that use each ciphertext.
+    /// Number of versions and attributes of live keys that use each ciphertext or envelope.
     pub(super) ciphertexts: OrdMap<BlobHash, u32>,
     /// Number of keys whose attributes used each ciphertext before.
     pub(super) obsolete: OrdMap<BlobHash, u32>,
@@ -149,7 +149,7 @@ impl Indexes {
             self.erasures.insert((after, id));
         }
         for version in live_versions(key) {
-            *self.ciphertexts.entry(version.ciphertext).or_default() += 1;
+            version.ciphertexts().for_each(|hash| *self.ciphertexts.entry(hash).or_default() += 1);
             *self.sealed.entry(version.sealed_to(key.keyring)).or_default() += 1;
         }
         for hash in key.kept_attributes().filter(|_| key.state < KeyState::Destroyed) {
@@ -178,7 +178,7 @@ impl Indexes {
             self.erasures.remove(&(after, id));
         }
         for version in live_versions(key) {
-            take_one(&mut self.ciphertexts, &version.ciphertext);
+            version.ciphertexts().for_each(|hash| take_one(&mut self.ciphertexts, &hash));
             take_one(&mut self.sealed, &version.sealed_to(key.keyring));
         }
         for hash in key.kept_attributes().filter(|_| key.state < KeyState::Destroyed) {

@@ -103,7 +103,8 @@ impl Key {
         })
     }
 
-    /// Returns all ciphertexts of the key: those of its versions, and of its present and earlier attributes.
+    /// Returns all ciphertexts of the key: those of its versions, and of its present and earlier attributes. Envelopes do
+    /// not count, because keys share them.
     pub fn ciphertexts(&self) -> impl Iterator<Item = BlobHash> {
         self.versions.iter().map(|version| version.wrapped.ciphertext).chain(self.all_attributes())
     }

@@ -86,13 +86,14 @@ impl TenantState {
     /// Returns the roots in use that nobody could give to new custodians, even with a backup.
     pub fn unrecoverable_roots(&self) -> BTreeMap<RootId, Unrecoverable> {
         let reason = |root: &Root| {
-            let mut sets = self.recovery_sets.values().filter(|set| set.holders.root == root.id).peekable();
+            let mut sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == root.id).peekable();
             if sets.peek().is_none() {
                 return Some(Unrecoverable::NoHolders);
             }
             let committees = || (0u8..).zip(&root.committees).map(|(committee, _)| committee);
-            let is_usable = |set: &RecoverySet| {
+            let is_usable = |(id, set): (&StatementId, &RecoverySet)| {
                 committees().all(|committee| set.dealt_by(committee).any(DealtSharing::is_complete))
+                    && self.editions_without_backup(&root.id, id).next().is_none()
             };
             (!sets.any(is_usable)).then_some(Unrecoverable::NotDealt)
         };
@@ -102,10 +103,14 @@ impl TenantState {
 
     /// Returns the newest set of recovery holders of each live root that has any. Leaves out replaced roots.
     pub fn newest_recovery_sets(&self) -> impl Iterator<Item = &RecoverySet> {
-        self.live_roots().filter(|root| root.replaced_by.is_none()).filter_map(|root| {
-            let sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == root.id);
-            sets.max_by_key(|(id, set)| (set.named, **id)).map(|(_, set)| set)
-        })
+        let roots = self.live_roots().filter(|root| root.replaced_by.is_none());
+        roots.filter_map(|root| Some(self.newest_recovery_set(&root.id)?.1))
+    }
+
+    /// Returns the newest set of recovery holders of a root, with the statement that named it.
+    pub fn newest_recovery_set(&self, root: &RootId) -> Option<(&StatementId, &RecoverySet)> {
+        let sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == *root);
+        sets.max_by_key(|(id, set)| (set.named, **id))
     }
 
     /// Folds the sets of recovery holders from the statements in effect. `sharings` contains those that were dealt.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use keymesh_wire::body::{Body, EpochRef, Subject, TenantGenesis};
 use keymesh_wire::ids::{MeshId, NodeId, Nonce, StatementId, TenantId};
+use keymesh_wire::masks::Masks;
 use keymesh_wire::time::WallTime;
 
 use super::accusations::{ValidAccusation, accusations};
@@ -113,6 +114,7 @@ impl TenantState {
             lost: BTreeSet::new(),
             recoveries: BTreeSet::new(),
             recovery_sets: BTreeMap::new(),
+            masks: Masks::default(),
             pending: Vec::new(),
             quarantined: Vec::new(),
             block: 0,
@@ -388,6 +390,7 @@ impl TenantState {
         let logs = EpochLog::in_tenant(graph, self);
         let sharings = self.fold_roots(graph, &valid, &logs, &authority.succession(), &wanted);
         self.fold_recovery_sets(graph, &valid, &sharings);
+        self.fold_masks(graph, authority, &valid, &logs);
         fold_cache.rejected_accusations.clear();
         self.fold_accusations(&accused, &sharings, &mut fold_cache.accusations, &mut fold_cache.rejected_accusations);
         self.fold_containers(graph, authority, &valid);

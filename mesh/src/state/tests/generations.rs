@@ -13,7 +13,7 @@ fn everybody(_: &NodeId) -> bool {
 }
 
 fn half(word: &str, number: u32) -> Generation {
-    Generation { number, public: *blob(word).as_bytes(), capsule: blob(word) }
+    Generation { number, public: *blob(word).as_bytes(), capsule: blob(word), hybrid: None }
 }
 
 /// Creates a leased keyring `volumes` and returns its first generation.

@@ -84,7 +84,8 @@ impl Flood {
 
     fn open_generation(&mut self, number: usize) -> GenerationRef {
         let (keyring, word) = (self.first.keyring, blob(&number.to_string()));
-        let generation = Generation { number: number as u32 + 2, public: *word.as_bytes(), capsule: word };
+        let generation =
+            Generation { number: number as u32 + 2, public: *word.as_bytes(), capsule: word, hybrid: None };
         let number = generation.number;
         let opened = self.sign("dan", &Body::OpenGeneration(NewGeneration { keyring, generation, root: None }));
         GenerationRef { keyring, number, opened: Some(opened) }

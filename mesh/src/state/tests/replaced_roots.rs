@@ -30,7 +30,7 @@ struct Tenant {
 }
 
 fn generation(capsule: &str) -> Generation {
-    Generation { number: 1, public: [7; 32], capsule: blob(capsule) }
+    Generation { number: 1, public: [7; 32], capsule: blob(capsule), hybrid: None }
 }
 
 impl Tenant {

@@ -63,7 +63,8 @@ fn only_admins_of_a_keyring_can_open_generations() {
     let first = leased(&mut builder, "ann", namespace);
     builder.sign("ann", &grant("eve", Role::NamespaceAdmin, Scope::Namespace(namespace)));
     for (author, may) in [("mallory", false), ("n1", false), ("eve", true), ("bob", true)] {
-        let generation = Generation { number: 2, public: *blob(author).as_bytes(), capsule: blob(author) };
+        let generation =
+            Generation { number: 2, public: *blob(author).as_bytes(), capsule: blob(author), hybrid: None };
         let opened = Body::OpenGeneration(NewGeneration { keyring: first.keyring, generation, root: None });
         let opened = builder.sign(author, &opened);
         assert_eq!(counts(&builder, opened), may, "{author}");

@@ -2,7 +2,7 @@
 
 use super::{
     AccusationError, Body, CommitteeSpec, Credential, CustodyClass, EditOp, EpochMessage, EpochRef, EpochStatement,
-    Forgetting, HardwareTerm, HolderSet, NewClient, Person, Subject,
+    Forgetting, Generation, HardwareTerm, HolderSet, HybridGeneration, NewClient, Person, SetMessage, Subject,
 };
 use crate::quorum::ImpossibleCommittee;
 use crate::receipt::ForkError;
@@ -80,6 +80,8 @@ impl Body {
             }
             Self::PlaceNode(placed) => place(&placed.zone, &placed.provider),
             Self::AcceptProvider(provider) => name(provider),
+            Self::SetSecrets(statement) => set_message(&statement.act),
+            Self::SendSetShares(shares) => text("shares", &shares.sealed, limits::DEAL_BYTES),
             Self::ProposeRoot(spec) => {
                 if spec.committees.is_empty() || spec.committees.len() > limits::COMMITTEES {
                     return Err(BodyError::List { field: "committees", limit: limits::COMMITTEES });
@@ -122,7 +124,7 @@ impl Body {
                         if lease.0 < limits::LEASE_MIN_MS || lease.0 > limits::LEASE_MAX_MS {
                             return Err(BodyError::Range { field: "lease", range: "1 second to 1 day" });
                         }
-                        Ok(())
+                        hybrid_id(generation)
                     }
                     CustodyClass::Quorum => Ok(()),
                 }
@@ -130,6 +132,7 @@ impl Body {
             Self::OpenGeneration(new) if new.generation.number < 2 => {
                 Err(BodyError::Range { field: "further generation", range: "above 1" })
             }
+            Self::OpenGeneration(new) | Self::CopyGeneration(new) => hybrid_id(&new.generation),
             Self::CreateKey(key) => name(&key.name),
             Self::SetPolicy(policy) => text("policy", &policy.text, limits::POLICY_BYTES),
             Self::TrustEvidence(root) if root.kind == super::EvidenceKind::TdxQuote => {
@@ -210,7 +213,6 @@ impl Body {
             | Self::RevokeGrant(_)
             | Self::AttestGeneration(_)
             | Self::AccuseGeneration(_)
-            | Self::OpenGeneration(_)
             | Self::AddVersion(_)
             | Self::SetKeyState(_)
             | Self::DistrustEvidence(_)
@@ -227,7 +229,7 @@ impl Body {
             | Self::Resubmitted(_)
             | Self::ServeHardware(_)
             | Self::ReplaceRoot(_)
-            | Self::CopyGeneration(_)
+            | Self::UseMasks(_)
             | Self::RetireRoot(_)
             | Self::SetAttributes(_)
             | Self::WaiveDenials(_)
@@ -260,6 +262,30 @@ fn hardware(terms: &[HardwareTerm]) -> Result<(), BodyError> {
             _ => Err(BodyError::Range { field: "hardware key", range: "a compressed point of 33 bytes" }),
         }
     })
+}
+
+fn hybrid_id(generation: &Generation) -> Result<(), BodyError> {
+    match &generation.hybrid {
+        Some(hybrid) if HybridGeneration::id_of(&hybrid.key) != generation.public => {
+            Err(BodyError::Range { field: "public key", range: "the id of the hybrid key" })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn set_message(message: &SetMessage) -> Result<(), BodyError> {
+    match message {
+        SetMessage::Offer { epochs, .. } if epochs.len() > limits::COMMITTEES => {
+            Err(BodyError::List { field: "epochs", limit: limits::COMMITTEES })
+        }
+        SetMessage::Offer { keys, .. } => list("keys of sets", keys, limits::SETS),
+        SetMessage::Hold { offers, .. } => list("offers", offers, limits::SETS),
+        SetMessage::BackUp { set, .. } if usize::from(*set) >= limits::SETS => {
+            Err(BodyError::Range { field: "set", range: "0 to 55" })
+        }
+        SetMessage::BackUp { shares, .. } => text("shares", shares, limits::DEAL_BYTES),
+        SetMessage::Adopt { .. } | SetMessage::ConfirmBackups { .. } | SetMessage::AwaitShares { .. } => Ok(()),
+    }
 }
 
 fn holders(set: &HolderSet) -> Result<(), BodyError> {

@@ -4,10 +4,12 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::{EnvelopeRef, HybridGeneration};
 use crate::ids::{
     BlobHash, DocumentId, KeyId, KeyringId, NamespaceId, Nonce, PrincipalId, RootId, StatementId, VersionId,
 };
 use crate::open::open_list;
+use crate::sealing::hybrid::HybridPublic;
 use crate::time::Millis;
 
 /// The way in which a keyring's keys are protected, which cannot be changed later.
@@ -35,13 +37,33 @@ pub struct Generation {
     /// Counted from 1.
     #[n(0)]
     pub number: u32,
-    /// The X25519 public half.
+    /// The X25519 public half, or the id of the hybrid one.
     #[n(1)]
     #[cbor(with = "minicbor::bytes")]
     pub public: [u8; 32],
     /// The capsule that contains the secret half.
     #[n(2)]
     pub capsule: BlobHash,
+    /// Absent for an X25519 key pair, whose capsule has no mask.
+    #[n(3)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hybrid: Option<HybridGeneration>,
+}
+
+impl Generation {
+    pub fn hybrid_key(&self) -> Option<&HybridPublic> {
+        self.hybrid.as_ref().map(|hybrid| &hybrid.key)
+    }
+
+    /// Returns the envelope of its capsule.
+    pub fn envelope(&self) -> Option<EnvelopeRef> {
+        self.hybrid.as_ref().map(|hybrid| hybrid.envelope)
+    }
+
+    /// Returns its capsule and the capsule's envelope.
+    pub fn ciphertexts(&self) -> impl Iterator<Item = BlobHash> + use<> {
+        [self.capsule].into_iter().chain(self.envelope().map(|envelope| envelope.hash))
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -138,6 +160,10 @@ pub struct WrappedVersion {
     #[n(4)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<KeyOrigin>,
+    /// The envelope of the capsule's mask, or the one to a hybrid generation; absent for a version without this protection.
+    #[n(5)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub envelope: Option<EnvelopeRef>,
 }
 
 open_list! {
@@ -148,6 +174,11 @@ open_list! {
 }
 
 impl WrappedVersion {
+    /// Returns its ciphertext and its envelope.
+    pub fn ciphertexts(&self) -> impl Iterator<Item = BlobHash> + use<> {
+        [self.ciphertext].into_iter().chain(self.envelope.map(|envelope| envelope.hash))
+    }
+
     /// Returns the generation that the version is sealed to. A quorum keyring has one for each root, with the number 0.
     pub fn sealed_to(&self, keyring: KeyringId) -> GenerationRef {
         GenerationRef { keyring, number: self.generation, opened: self.opened }

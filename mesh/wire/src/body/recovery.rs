@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::EpochRef;
 use crate::ids::{PrincipalId, RootId, StatementId};
+use crate::sealing::hybrid::HybridPublic;
 
 /// A set of recovery holders for one root.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -37,6 +38,17 @@ pub struct Holder {
     #[cbor(with = "minicbor::bytes")]
     #[serde(with = "crate::codec::base64")]
     pub key: Vec<u8>,
+    /// The key to which shares of set secrets are sealed; absent if the holder's card has none.
+    #[n(3)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hybrid: Option<HybridPublic>,
+}
+
+impl HolderSet {
+    /// Returns the hybrid keys of the holders, if all have one.
+    pub fn hybrid_keys(&self) -> Option<Vec<&HybridPublic>> {
+        self.holders.iter().map(|holder| holder.hybrid.as_ref()).collect()
+    }
 }
 
 /// A custodian's deal of its share to the holders of a set.

@@ -101,7 +101,7 @@ pub enum Object<'b> {
     Instances,
     /// The emergency stops of releases.
     Halts,
-    /// The level of the document.
+    /// The level of the document, and which keys get masks.
     Rules,
     /// The clients of gateways.
     Client,

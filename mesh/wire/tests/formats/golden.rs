@@ -145,6 +145,30 @@ fn statements_about_later_generations_match_the_golden_files() {
 }
 
 #[test]
+fn statements_with_masks_match_the_golden_files_and_need_level_4() {
+    use keymesh_wire::body::{EnvelopeRef, HybridGeneration};
+    assert_matches_golden("set-messages-v1", &codec::encode(&set_messages()));
+    let (key, envelope) = (hybrid_key(), EnvelopeRef { hash: BlobHash::from_bytes([0x8a; 32]), edition: 4 });
+    let protect = |mut body: Body| {
+        match &mut body {
+            Body::CreateKey(new) => new.version.envelope = Some(envelope),
+            Body::NameHolders(set) => set.holders[0].hybrid = Some(key.clone()),
+            Body::OpenGeneration(new) => {
+                new.generation.hybrid = Some(HybridGeneration { key: key.clone(), envelope });
+                assert!(Body::OpenGeneration(new.clone()).check().is_err(), "its public half is another key's");
+                new.generation.public = HybridGeneration::id_of(&key);
+                assert!(keymesh_wire::sealing::SealingPublic::from_bytes(new.generation.public).is_err());
+            }
+            _ => return None,
+        }
+        Some(body)
+    };
+    let protected: Vec<Body> = bodies().into_iter().filter_map(protect).collect();
+    assert!(protected.len() == 3 && protected.iter().all(|body| body.level() == Level(4) && body.check().is_ok()));
+    assert_matches_golden("bodies-with-masks-v1", &codec::encode(&protected));
+}
+
+#[test]
 fn only_registrations_that_name_a_key_for_attributes_need_level_4() {
     let plain = bodies().into_iter().find_map(|body| match body {
         Body::AddClient(new) => Some(new),
@@ -303,7 +327,7 @@ fn ids_of_keyrings_and_keys_match_the_golden_file() {
 fn every_golden_file_is_checked_by_a_test() {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let files = std::fs::read_dir(directory).expect("the directory exists").count();
-    assert_eq!(files, KINDS + 83);
+    assert_eq!(files, KINDS + 88);
 }
 
 fn hybrid_secret() -> HybridSecret {

@@ -9,6 +9,7 @@ use keymesh_wire::ids::*;
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialBinding, PartialPurpose, VersionLabel};
 use keymesh_wire::receipt::{Fork, NewHistory, SignedReceipt};
 use keymesh_wire::request::{EnrolmentRequest, QuorumRequest, Receipt, SessionProof};
+use keymesh_wire::sealing::hybrid::{HybridPublic, HybridSecret};
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
@@ -59,7 +60,7 @@ pub fn key() -> KeyId {
 
 fn version() -> WrappedVersion {
     let (version, ciphertext) = (VersionId::from_bytes([0x33; 16]), BlobHash::from_bytes([0x34; 32]));
-    WrappedVersion { version, generation: 1, ciphertext, opened: None, origin: None }
+    WrappedVersion { version, generation: 1, ciphertext, opened: None, origin: None, envelope: None }
 }
 
 /// A node's card.
@@ -104,7 +105,8 @@ fn facts() -> InstanceFacts {
 /// Returns one body of every kind, starting with those that create a document.
 pub fn bodies() -> Vec<Body> {
     let people = vec![person(1, "ann"), person(2, "bob"), person(3, "cem")];
-    let generation = Generation { number: 1, public: [0x35; 32], capsule: BlobHash::from_bytes([0x36; 32]) };
+    let generation =
+        Generation { number: 1, public: [0x35; 32], capsule: BlobHash::from_bytes([0x36; 32]), hybrid: None };
     let reference = GenerationRef { keyring: keyring(), number: 1, opened: None };
     let mut bodies = vec![
         Body::MeshGenesis(MeshGenesis {
@@ -196,7 +198,8 @@ pub fn bodies() -> Vec<Body> {
         Body::Rename(Renaming { object: Named::Key(key()), name: "root-volume".into() }),
     ];
     bodies.extend(sharing_bodies());
-    let generation = Generation { number: 2, public: [0x30; 32], capsule: BlobHash::from_bytes([0x31; 32]) };
+    let generation =
+        Generation { number: 2, public: [0x30; 32], capsule: BlobHash::from_bytes([0x31; 32]), hybrid: None };
     bodies.push(Body::OpenGeneration(NewGeneration { keyring: keyring(), generation, root: None }));
     bodies.push(Body::AccuseCustodian(accusation()));
     let block = statement_id(0x70);
@@ -257,7 +260,8 @@ pub fn bodies() -> Vec<Body> {
     bodies.push(Body::ConfirmErasure(vec![key(), KeyId::from_bytes([0x78; 32])]));
     let (root, by) = (RootId::from_bytes([0x25; 32]), RootId::from_bytes([0x7a; 32]));
     bodies.push(Body::ReplaceRoot(RootReplacement { root, by }));
-    let generation = Generation { number: 1, public: [0x35; 32], capsule: BlobHash::from_bytes([0x7b; 32]) };
+    let generation =
+        Generation { number: 1, public: [0x35; 32], capsule: BlobHash::from_bytes([0x7b; 32]), hybrid: None };
     bodies.push(Body::CopyGeneration(NewGeneration { keyring: keyring(), generation, root: Some(by) }));
     bodies.push(Body::RetireRoot(RootRetirement { root, ends_versions: true }));
     bodies.extend(recovery_bodies());
@@ -269,6 +273,13 @@ pub fn bodies() -> Vec<Body> {
     let change = HeaderChange { key: key(), volume: volume.principal(), agent: who(6), time: TIME, ciphertext };
     bodies.push(Body::CopyHeader(SignedHeaderChange::sign(change, &volume)));
     bodies.push(Body::AcceptProvider("aws".into()));
+    let (root, change) = (RootId::from_bytes([0x25; 32]), statement_id(0x7b));
+    let [act, ..] = set_messages();
+    bodies.extend([
+        Body::UseMasks(MaskScope::All),
+        Body::SetSecrets(SetStatement { root, act }),
+        Body::SendSetShares(RecoveryShares { root, change, holder: 2, custodian: who(11), sealed: vec![0x83; 40] }),
+    ]);
     bodies
 }
 
@@ -343,6 +354,9 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::WaiveDenials(_)
         | Body::CopyHeader(_)
         | Body::AcceptProvider(_)
+        | Body::UseMasks(_)
+        | Body::SetSecrets(_)
+        | Body::SendSetShares(_)
         | Body::AdoptLevel(_) => true,
         Body::Block(word) => match word.act {
             BlockMessage::Propose { .. }
@@ -369,7 +383,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 86;
+pub const KINDS: usize = 89;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;
@@ -427,7 +441,8 @@ fn sharing_bodies() -> Vec<Body> {
 /// Returns one body of every kind that concerns recovery holders.
 fn recovery_bodies() -> [Body; 4] {
     let sharing = EpochRef { root: RootId::from_bytes([0x25; 32]), committee: 0, epoch: 3 };
-    let holder = |name: &str, byte: u8| Holder { name: name.into(), sealing: [byte; 32], key: vec![byte; 107] };
+    let holder =
+        |name: &str, byte: u8| Holder { name: name.into(), sealing: [byte; 32], key: vec![byte; 107], hybrid: None };
     let holders = vec![holder("ann", 0x78), holder("bob", 0x79), holder("carl", 0x7a)];
     let (set, deal) = (statement_id(0x7b), vec![0x7c; 90]);
     [
@@ -435,6 +450,23 @@ fn recovery_bodies() -> [Body; 4] {
         Body::DealToHolders(HolderDeal { set, sharing, deal: deal.clone() }),
         Body::PassDrill(DrillPassed { set, holders: vec![1, 3], deals: vec![statement_id(0x7e), statement_id(0x7f)] }),
         Body::DealForRecovery(RecoveryDeal { sharing, call: statement_id(0x62), deal }),
+    ]
+}
+
+pub fn hybrid_key() -> HybridPublic {
+    HybridSecret::from_secret(Secret32::from_array(&mut [0x84; 32])).public().clone()
+}
+
+/// Returns every step in the life of an edition.
+pub fn set_messages() -> [SetMessage; 6] {
+    let (holders, edition) = (statement_id(0x85), BlobHash::from_bytes([0x86; 32]));
+    [
+        SetMessage::Hold { offers: vec![statement_id(0x87), statement_id(0x88)], sets: 0b101 },
+        SetMessage::Offer { epochs: vec![3], keys: vec![hybrid_key()] },
+        SetMessage::Adopt { edition },
+        SetMessage::BackUp { holders, edition, set: 2, shares: vec![0x89; 40] },
+        SetMessage::ConfirmBackups { holders, edition, sets: 0b101 },
+        SetMessage::AwaitShares { change: holders, plan: edition, key: hybrid_key() },
     ]
 }
 

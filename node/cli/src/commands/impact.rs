@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::audit::AuditRecord;
-use keymesh_wire::body::{Body, KeyState, Subject};
+use keymesh_wire::body::{Body, KeyState, MaskScope, Subject};
 use keymesh_wire::entries::{ClaimEntry, InstanceEntry};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
@@ -64,6 +64,13 @@ fn permanent_effect(proposal: &Body) -> Option<&'static str> {
         Body::RetireRoot(_) => {
             Some("The custodians will erase the root as soon as nothing needs it. Nothing restores it.")
         }
+        Body::UseMasks(MaskScope::Leased) => {
+            Some("New generations of leased keyrings will also need secrets of the custodians. This cannot be undone.")
+        }
+        Body::UseMasks(MaskScope::All) => Some(
+            "Agents and gateways of earlier versions will not get new keys of quorum keyrings, also not at boot. Update all of \
+             them first, including each initramfs. This cannot be undone.",
+        ),
         Body::NameHolders(_) => {
             Some("Enough of the named holders together can open everything under the root. Nothing can revoke this.")
         }

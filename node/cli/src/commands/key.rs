@@ -18,7 +18,7 @@ use keymesh_wire::body::{
     Body, CustodyClass, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewKey, NewVersion, WrappedVersion, key_id,
 };
 use keymesh_wire::entries::KeyQuery;
-use keymesh_wire::ids::{KeyId, KeyringId, Nonce, StatementId, VersionId};
+use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, Nonce, StatementId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
@@ -314,14 +314,16 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
 
 /// Seals a new version and adds its ciphertext to the change set.
 pub fn wrap<G: BaseState>(
+    env: &Env,
     changes: &mut ChangeSet<G>,
     place: (KeyringId, Option<GenerationRef>),
     key: KeyId,
     material: &Material,
 ) -> Result<WrappedVersion, CliError> {
     let version = VersionId::from_bytes(keymesh_client::system::random_bytes());
-    let rng = &mut keymesh_client::system::randomness();
-    let ciphertext = sealing::version(changes.held.tenant(), place, key, version, material, rng)?;
+    let sealed = sealing::version(&env.authors, changes.held.tenant(), place, (key, version), material)?;
+    let (ciphertext, envelope) = (BlobHash::of(&sealed.ciphertext), sealed.named_envelope());
+    changes.add_ciphertext(sealed);
     let generation = place.1.map_or(0, |generation| generation.number);
     let opened = match place.1 {
         Some(generation) => generation.opened,
@@ -331,7 +333,7 @@ pub fn wrap<G: BaseState>(
     // Earlier versions reject statements that name the origin.
     let is_named = matches!(material, Material::Imported(_)) && changes.held.tenant().is_at_level_3();
     let origin = is_named.then_some(KeyOrigin::Imported);
-    Ok(WrappedVersion { version, generation, ciphertext: changes.blob(ciphertext), opened, origin })
+    Ok(WrappedVersion { version, generation, ciphertext, opened, origin, envelope })
 }
 
 /// Adds a statement that creates a key with its first version.
@@ -344,7 +346,7 @@ pub fn add_new<G: BaseState>(
 ) -> Result<(KeyId, VersionId), CliError> {
     let nonce = Nonce::from_bytes(keymesh_client::system::random_bytes());
     let id = key_id(&changes.document(), &changes.signer.principal(), &nonce);
-    let version = wrap(changes, (keyring, generation), id, material)?;
+    let version = wrap(env, changes, (keyring, generation), id, material)?;
     let version_id = version.version;
     changes.add(env, &Body::CreateKey(NewKey { nonce, keyring, name, version }))?;
     Ok((id, version_id))
@@ -401,7 +403,7 @@ fn rotate(env: &Env, text: &str, material: &Material, caution: Caution) -> Resul
     }
     of_clients::check_rotation(&mut changes.held, &id)?;
     let (mut changes, Recipient { generation, .. }) = generation::ready(env, changes, &keyring.to_string(), caution)?;
-    let version = wrap(&mut changes, (keyring, generation), id, material)?;
+    let version = wrap(env, &mut changes, (keyring, generation), id, material)?;
     let version_id = version.version;
     let time = after_all_versions(env, changes.held.tenant(), &id);
     changes.add_at(time, &Body::AddVersion(NewVersion { key: id, keyring, version }))?;

@@ -5,7 +5,7 @@ mod rotate;
 
 use clap::{Args, Subcommand, ValueEnum};
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Body, CustodyClass, Generation, GenerationRef, NewKeyring, keyring_id};
+use keymesh_wire::body::{Body, CustodyClass, GenerationRef, NewKeyring, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce, RootId};
 use keymesh_wire::limits;
 use keymesh_wire::time::Millis;
@@ -176,9 +176,8 @@ fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
     let id = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
     let class = match create.class {
         Class::Leased => {
-            let rng = &mut keymesh_client::system::randomness();
-            let (public, capsule) = sealing::generation(tenant, root, id, 1, rng)?;
-            let generation = Generation { number: 1, public, capsule: changes.blob(capsule) };
+            let (generation, capsule) = sealing::generation(&env.authors, tenant, root, id, 1)?;
+            changes.add_ciphertext(capsule);
             CustodyClass::Leased { generation, lease: create.lease.unwrap_or(DEFAULT_LEASE) }
         }
         Class::Quorum => CustodyClass::Quorum,

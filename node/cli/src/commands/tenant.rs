@@ -1,5 +1,6 @@
 //! `keymesh tenant`: creates tenants, places them on nodes, describes them, and reports who could open their keys.
 
+mod post_quantum;
 pub mod team;
 pub mod trust_basis;
 
@@ -87,6 +88,18 @@ rules.")]
         #[command(flatten)]
         consent: Consent,
     },
+    /// Show how keys are protected against later quantum computers, or propose to protect them
+    #[command(after_help = "\
+Examples:
+  keymesh tenant post-quantum
+  keymesh tenant post-quantum --protect all --as ann.key
+
+A thief who copies a node's disk or a backup today could open its keys with a quantum computer later. For protected keys, the
+thief also needs the secrets of several custodians. More than half of the admins have to agree, and all custodians have to
+run. Existing keys need a new version: keymesh key rotate --due
+
+Exits with 1 while the custodians' secrets are incomplete.")]
+    PostQuantum(post_quantum::PostQuantum),
     /// Explain who could open what: nodes, providers, zones and admins
     #[command(after_help = "\
 Examples:
@@ -215,6 +228,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
         Command::Describe { fields } => describe(env, &fields),
         Command::Set { endorsements } => set(env, endorsements),
         Command::Upgrade { name, consent } => upgrade::tenant(env, name.as_deref(), consent),
+        Command::PostQuantum(command) => post_quantum::run(env, &command),
         Command::TrustReport { name, all } => {
             let read = connect::tenant_document(env, name.as_deref(), NodeSelection::All)?;
             let (document, tenant) = (&read.held.document, read.held.tenant());
@@ -254,6 +268,11 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
             };
             let roots = changes.held.tenant().roots.values();
             let kept = roots.filter(|root| root.committees.iter().any(|c| c.spec.members.contains(&node))).count();
+            let has_last_secret = changes.held.tenant().has_last_set_secret(&node).then(|| {
+                "WARNING: the present custodians have not taken over all its set secrets. Keep its disk until `keymesh \
+                 tenant post-quantum` waits for no one, or protected keys can be lost"
+                    .to_owned()
+            });
             changes.add(env, &Body::DisplaceNode(node))?;
             let sent = changes.send(env, NodeSelection::All)?;
             let displaced = Displaced { node, shares: kept };
@@ -264,7 +283,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
                 )
             });
             let what = format!("proposed to displace {}", names.name(&node));
-            Ok(sent.outcome(what).facts(displaced).lines(warning).output())
+            Ok(sent.outcome(what).facts(displaced).lines(warning).lines(has_last_secret).output())
         }
     }
 }

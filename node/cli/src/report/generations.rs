@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::tenant::{GenerationState, Keyring};
+use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::body::{CustodyClass, GenerationRef};
 use keymesh_wire::ids::NodeId;
 
@@ -43,6 +43,14 @@ pub fn readiness(keyring: &Keyring, members: &Members) -> Option<Readiness> {
     let current = keyring.current(|node| members.has(node)).map(|generation| Readiness::Current(generation.id));
     let awaited = || keyring.awaited(|node| members.has(node)).map(|generation| Readiness::Awaited(generation.id));
     Some(current.or_else(awaited).unwrap_or(Readiness::None))
+}
+
+/// Like [`readiness`], but without generations that are protected worse against quantum computers than a new one.
+pub fn best_readiness(tenant: &TenantState, keyring: &Keyring, members: &Members) -> Option<Readiness> {
+    let mut strong = keyring.clone();
+    let best = tenant.best_protection(keyring);
+    strong.generations.retain(|generation| tenant.protection_of_generation(keyring, generation) >= best);
+    readiness(&strong, members)
 }
 
 /// Returns the state of a generation in a word or two, also for JSON.

@@ -10,6 +10,7 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::generations::Members;
+use super::post_quantum::loot;
 use crate::text::Render;
 use crate::text::ids::short;
 use crate::text::names::{Names, joined, key_path, keyring_path};
@@ -123,6 +124,9 @@ pub struct DueReport {
     /// The root of its newest version, if another one replaced it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_root: Option<RootId>,
+    /// The number of custodians whose secrets a quantum computer needs for it, if a new version would need more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weak_protection: Option<u8>,
 }
 
 impl DueReport {
@@ -133,6 +137,7 @@ impl DueReport {
             expelled: names.sorted(&due.expelled),
             accused_by: names.sorted(&due.accused_by),
             replaced_root: due.replaced_root,
+            weak_protection: due.weak_protection,
         }
     }
 }
@@ -292,6 +297,7 @@ impl DueReport {
             reasons.push(format!("{} reported a false public key", list_words(&self.accused_by)));
         }
         reasons.extend(self.replaced_root.map(|root| format!("{}, to which it is sealed, was replaced", short(&root))));
+        reasons.extend(self.weak_protection.map(|needed| format!("a quantum computer opens it with {}", loot(needed))));
         format!("rotate-due: {}", reasons.join("; "))
     }
 }
@@ -331,6 +337,7 @@ mod tests {
                 expelled: words(&["n4"]),
                 accused_by: Vec::new(),
                 replaced_root: None,
+                weak_protection: None,
             }),
             rotate_by: None,
             expires: None,

@@ -25,6 +25,7 @@ pub mod nodes;
 pub mod outcome;
 pub mod pending;
 pub mod plan;
+pub mod post_quantum;
 pub mod proposal;
 pub mod recovery_sets;
 pub mod removed_nodes;

@@ -15,12 +15,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_mesh::masks::Sealed;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Admin, Root};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, MaskScope};
 use keymesh_wire::entries::Stage;
-use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
+use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::sign::Signer;
 use keymesh_wire::statement::CheckedStatement;
@@ -193,11 +194,14 @@ impl<G: BaseState> ChangeSet<G> {
         self.held.id()
     }
 
-    /// Adds a ciphertext that a statement will name, and returns its hash.
-    pub fn blob(&mut self, bytes: Vec<u8>) -> BlobHash {
-        let hash = BlobHash::of(&bytes);
-        self.blobs.push(bytes);
-        hash
+    /// Adds a ciphertext that a statement names, and its envelope.
+    pub fn add_ciphertext(&mut self, sealed: Sealed) {
+        for blob in sealed.into_blobs() {
+            // Many versions have the same envelope.
+            if !self.blobs.contains(&blob) {
+                self.blobs.push(blob);
+            }
+        }
     }
 
     /// Signs a statement on top of everything seen and signed so far. If an equal proposal is pending, endorses that one
@@ -268,7 +272,9 @@ impl<G: BaseState> ChangeSet<G> {
             set.changes.iter().filter_map(Change::statement).any(|made| set.held.is_agreed(made))
         });
         let absent: BTreeSet<NodeId> = delivery.failed.iter().filter_map(|(door, _)| door.node).collect();
-        self.wait_while(env, GENERATION_TIMEOUT, |set| set.new_roots().any(|root| is_in_progress(root, &absent)));
+        self.wait_while(env, GENERATION_TIMEOUT, |set| {
+            set.new_roots().any(|root| is_in_progress(set.held.tenant(), root, &absent))
+        });
         let serving = match self.held.whole_document() {
             Some(document) => document.state().serving_nodes(),
             None => self.held.tenant().nodes.keys().copied().collect(),
@@ -418,8 +424,9 @@ impl BaseState for FetchedDocument {
 }
 
 /// Returns true if the custodians of a root are about to create it. That needs all of them.
-fn is_in_progress(root: &Root, absent: &BTreeSet<NodeId>) -> bool {
-    root.committees.iter().any(|committee| committee.public.is_none())
+fn is_in_progress(tenant: &TenantState, root: &Root, absent: &BTreeSet<NodeId>) -> bool {
+    (root.committees.iter().any(|committee| committee.public.is_none())
+        || tenant.masks.is_awaited(&root.id, MaskScope::Leased))
         && !absent.iter().any(|node| root.has_custodian(node))
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_mesh::masks::Authors;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::ids::{MeshId, NodeId, TenantId};
 use keymesh_wire::sign::Signer;
@@ -72,6 +73,8 @@ pub struct Env {
     pub context_path: PathBuf,
     /// The current addresses of nodes, as far as this command has learned them.
     pub addresses: AddressCache,
+    /// The envelopes of the keys that this command creates.
+    pub authors: Authors,
     /// The context as read at the start, to detect what this command has changed.
     loaded: Context,
     flags: Flags,
@@ -109,6 +112,7 @@ impl Env {
             context,
             context_path,
             addresses: AddressCache::default(),
+            authors: Authors::default(),
             flags,
             silent: Mutex::default(),
             signer: OnceLock::new(),
@@ -279,6 +283,7 @@ mod tests {
             context,
             context_path: PathBuf::new(),
             addresses: AddressCache::default(),
+            authors: Authors::default(),
             flags,
             silent: Mutex::default(),
             signer: OnceLock::new(),

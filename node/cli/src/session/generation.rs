@@ -9,15 +9,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Body, CustodyClass, Generation, GenerationRef, NewGeneration};
+use keymesh_wire::body::{Body, CustodyClass, GenerationRef, MaskScope, NewGeneration};
 use keymesh_wire::ids::{KeyringId, RootId};
+use keymesh_wire::masks::SetKeys;
+use keymesh_wire::sealing::hybrid::HybridPublic;
 
 use super::change_set::{BaseState, ChangeSet};
 use super::env::Env;
 use super::partial_tenant::PartialTenant;
 use super::{names, sealing};
 use crate::error::{CliError, ErrorKind};
-use crate::report::generations::{Members, Readiness, readiness};
+use crate::report::generations::{Members, Readiness, best_readiness, readiness};
 use crate::text::names::keyring_path;
 use crate::text::output::count;
 
@@ -45,7 +47,8 @@ pub fn await_attested<G: BaseState>(
     loop {
         let waits = |changes: &ChangeSet<G>| {
             let known = keyrings.iter().filter_map(|id| changes.held.tenant().keyrings.get(id));
-            known.filter(|ring| matches!(readiness(ring, members), Some(Readiness::Awaited(_)))).count()
+            let best = known.map(|ring| best_readiness(changes.held.tenant(), ring, members));
+            best.filter(|readiness| matches!(readiness, Some(Readiness::Awaited(_)))).count()
         };
         let waiting = waits(&changes);
         if waiting == 0 || Instant::now() >= until {
@@ -80,6 +83,10 @@ pub struct Recipient {
     /// The root that another one replaced. It decides whether versions name theirs.
     first_root: Option<RootId>,
     publics: Vec<Vec<u8>>,
+    /// The hybrid key of the generation.
+    hybrid: Option<HybridPublic>,
+    /// The keys for the mask in a quorum keyring.
+    sets: Option<SetKeys>,
 }
 
 impl Recipient {
@@ -102,7 +109,9 @@ impl Recipient {
                 committees.chain(terms).collect::<Option<_>>()?
             }
         };
-        Some(Self { keyring: id, generation, root: known.root, first_root: known.first_root, publics })
+        let hybrid = generation.and_then(|id| known.generation(&id)?.generation.hybrid_key().cloned());
+        let sets = tenant.masks.keys_for(&known.root, MaskScope::All).filter(|_| generation.is_none()).cloned();
+        Some(Self { keyring: id, generation, root: known.root, first_root: known.first_root, publics, hybrid, sets })
     }
 }
 
@@ -142,7 +151,28 @@ pub fn ready(
     let what = format!("the recipient of new versions in keyring {path}");
     let recipient = changes.held.decide(&what, |tenant| Recipient::of(tenant, named, &members, caution))?;
     let recipient = recipient.ok_or_else(|| CliError::no_root(&changes.held.tenant().name))?;
+    warn_if_exposed(env, changes.held.tenant(), &recipient, &path);
     Ok((changes, recipient))
+}
+
+/// Warns if a new version is protected worse against quantum computers than the admins decided.
+fn warn_if_exposed(env: &Env, tenant: &TenantState, recipient: &Recipient, path: &str) {
+    let Some(keyring) = tenant.keyrings.get(&recipient.keyring) else { return };
+    let best = tenant.best_protection(keyring);
+    let generation = recipient.generation.and_then(|id| keyring.generation(&id));
+    if generation.is_some_and(|generation| tenant.protection_of_generation(keyring, generation) < best) {
+        env.progress(format!(
+            "warning: this version is not fully protected against quantum computers, because its generation is older than \
+             the protection; run `keymesh key rotate --due --keyring {path}` before you use it"
+        ));
+    } else if best == 0
+        && tenant.masks.covers(keyring.mask_scope())
+        && !tenant.masks.is_awaited(&keyring.root, keyring.mask_scope())
+    {
+        env.progress(
+            "warning: this version is not protected against quantum computers yet; `keymesh tenant post-quantum` shows why",
+        );
+    }
 }
 
 /// Adds a statement that opens a new generation of a keyring.
@@ -157,10 +187,9 @@ pub fn open<G: BaseState>(
         return Err(CliError::usage("a quorum keyring has no generations; each version is a separate capsule"));
     };
     let number = known.next_number();
-    let rng = &mut keymesh_client::system::randomness();
-    let (public, capsule) = sealing::generation(tenant, known.root, keyring, number, rng)?;
+    let (generation, capsule) = sealing::generation(&env.authors, tenant, known.root, keyring, number)?;
     let root = known.named_root();
-    let generation = Generation { number, public, capsule: changes.blob(capsule) };
+    changes.add_ciphertext(capsule);
     let opened = Some(changes.add(env, &Body::OpenGeneration(NewGeneration { keyring, generation, root }))?);
     Ok(GenerationRef { keyring, number, opened })
 }

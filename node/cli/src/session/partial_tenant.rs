@@ -11,7 +11,7 @@ use keymesh_client::query::query;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, Keyring};
 use keymesh_server::entries::{self, overview, revocations};
-use keymesh_wire::body::{CustodyClass, NewKeyring, keyring_id};
+use keymesh_wire::body::{CustodyClass, MaskScope, NewKeyring, keyring_id};
 use keymesh_wire::entries::{
     InstanceEntry, InstanceQuery, KeyEntry, KeyQuery, KeyringUsage, PAGE_ENTRIES, Page, RevocationEntry,
     RevocationQuery, TenantOverview, Usage,
@@ -249,7 +249,8 @@ impl PartialTenant {
             let root = tenant.roots.get(&root).filter(|_| is_meant(tenant))?;
             let committees: Vec<_> = root.committees.iter().map(|committee| committee.public.clone()).collect();
             let terms: Vec<_> = root.hardware.iter().map(|served| served.term.key.clone()).collect();
-            Some((committees, terms))
+            let sets = [MaskScope::Leased, MaskScope::All].map(|scope| tenant.masks.keys_for(&root.id, scope).cloned());
+            Some((committees, terms, sets))
         };
         self.decide(&format!("the public half of root {root}"), publics).map(drop)
     }

@@ -4,16 +4,16 @@
 //! the ids for which it was generated, and only its ciphertext is returned. The root keys come from the tenant's own
 //! folded document.
 
-use keymesh_custody::hardware::{StoredCapsule, TermKey};
+use keymesh_client::system::{randomness, wall};
+use keymesh_custody::hardware::TermKey;
 use keymesh_custody::{Ristretto, RootPublic};
+use keymesh_mesh::masks::{Authors, Recipient, Sealed, SealingError};
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{CustodyClass, GenerationRef};
+use keymesh_wire::body::{CustodyClass, Generation, GenerationRef, MaskScope};
 use keymesh_wire::ids::{KeyId, KeyringId, RootId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
-use keymesh_wire::sealing::{SealingPublic, SealingSecret, seal_to};
 use keymesh_wire::secret::{Secret32, Secret64, SecretBytes};
 use keymesh_wire::suite::Suite;
-use rand_core::CryptoRng;
 
 use crate::error::{CliError, ErrorKind};
 use crate::text::names::keyring_path;
@@ -54,71 +54,66 @@ fn publics(tenant: &TenantState, root: &RootId) -> Result<(Vec<RootPublic<Ristre
     Ok((committees?, terms?))
 }
 
-fn capsule(
+/// Calls `seal` with the keys of a root. They include those of its sets if capsules in this scope get masks.
+fn to_root<T>(
     tenant: &TenantState,
     root: RootId,
-    keyring: KeyringId,
-    purpose: CapsulePurpose,
-    payload: &[u8],
-    rng: &mut impl CryptoRng,
-) -> Result<Vec<u8>, CliError> {
-    let label = CapsuleLabel { suite: Suite::V1, mesh: tenant.mesh, tenant: tenant.tenant, root, keyring, purpose };
+    scope: MaskScope,
+    seal: impl FnOnce(Recipient<'_>) -> Result<T, SealingError>,
+) -> Result<T, CliError> {
     let (committees, terms) = publics(tenant, &root)?;
-    Ok(StoredCapsule::seal(&label.bytes(), &committees, &terms, payload, rng)?.to_bytes())
+    if tenant.masks.is_awaited(&root, scope) {
+        let what = format!("root {root} accepts no keys until they are protected against quantum computers");
+        return Err(CliError::new(ErrorKind::Seal, what).hint("see what it waits for: keymesh tenant post-quantum"));
+    }
+    Ok(seal(Recipient { committees: &committees, terms: &terms, sets: tenant.masks.keys_for(&root, scope) })?)
 }
 
-/// Generates a new generation. Returns its public key, and a capsule with the secret key.
+fn label(tenant: &TenantState, root: RootId, keyring: KeyringId, purpose: CapsulePurpose) -> Vec<u8> {
+    CapsuleLabel { suite: Suite::V1, mesh: tenant.mesh, tenant: tenant.tenant, root, keyring, purpose }.bytes()
+}
+
+/// Generates a new generation. Also returns the capsule with its secret key.
 pub fn generation(
+    authors: &Authors,
     tenant: &TenantState,
     root: RootId,
     keyring: KeyringId,
     number: u32,
-    rng: &mut impl CryptoRng,
-) -> Result<([u8; 32], Vec<u8>), CliError> {
-    let pair = SealingSecret::random(rng);
-    let public = *pair.public().as_bytes();
-    let secret = pair.expose_secret().expose_secret();
-    let purpose = CapsulePurpose::Generation { number, public };
-    Ok((public, capsule(tenant, root, keyring, purpose, secret, rng)?))
+) -> Result<(Generation, Sealed), CliError> {
+    let label = |public| label(tenant, root, keyring, CapsulePurpose::Generation { number, public });
+    let seal = |to: Recipient<'_>| authors.generation(to, number, label, wall(), &mut randomness());
+    to_root(tenant, root, MaskScope::Leased, seal).map(|(generation, capsule, _)| (generation, capsule))
 }
 
-/// Seals a new version of a key: to `generation` in a leased keyring, to the root in a quorum keyring. Returns the
-/// ciphertext.
+/// Seals a new version of a key: to `generation` in a leased keyring, to the root in a quorum keyring.
 pub fn version(
+    authors: &Authors,
     tenant: &TenantState,
-    (keyring, generation): (KeyringId, Option<GenerationRef>),
-    key: KeyId,
-    version: VersionId,
+    place: (KeyringId, Option<GenerationRef>),
+    (key, version): (KeyId, VersionId),
     material: &Material,
-    rng: &mut impl CryptoRng,
-) -> Result<Vec<u8>, CliError> {
-    let place = (keyring, generation);
+) -> Result<Sealed, CliError> {
+    let seal = |secret: &[u8]| seal_version(authors, tenant, place, key, version, secret);
     match material {
-        Material::Imported(secret) | Material::Text(secret) => {
-            seal_version(tenant, place, key, version, secret.expose_secret(), rng)
-        }
-        Material::Generated(KeyBytes::Short) => {
-            let secret = Secret32::random(rng);
-            seal_version(tenant, place, key, version, secret.expose_secret(), rng)
-        }
-        Material::Generated(KeyBytes::Long) => {
-            let secret = Secret64::random(rng);
-            seal_version(tenant, place, key, version, secret.expose_secret(), rng)
-        }
+        Material::Imported(secret) | Material::Text(secret) => seal(secret.expose_secret()),
+        Material::Generated(KeyBytes::Short) => seal(Secret32::random(&mut randomness()).expose_secret()),
+        Material::Generated(KeyBytes::Long) => seal(Secret64::random(&mut randomness()).expose_secret()),
     }
 }
 
 fn seal_version(
+    authors: &Authors,
     tenant: &TenantState,
     (keyring, generation): (KeyringId, Option<GenerationRef>),
     key: KeyId,
     version: VersionId,
     secret: &[u8],
-    rng: &mut impl CryptoRng,
-) -> Result<Vec<u8>, CliError> {
+) -> Result<Sealed, CliError> {
     let known = tenant.keyrings.get(&keyring).ok_or_else(|| {
         CliError::not_found("keyring", keyring, format!("tenant {}", tenant.name)).hint("see `keymesh keyring list`")
     })?;
+    let rng = &mut randomness();
     match &known.class {
         CustodyClass::Leased { .. } => {
             let chosen = generation.and_then(|generation| known.generation(&generation));
@@ -132,12 +127,11 @@ fn seal_version(
                 key,
                 version,
             };
-            let public = SealingPublic::from_bytes(chosen.generation.public)?;
-            Ok(seal_to(&public, &label.bytes(), &[], secret, rng))
+            Ok(authors.version(&chosen.generation, &label.bytes(), secret, wall(), rng)?)
         }
         CustodyClass::Quorum => {
-            let purpose = CapsulePurpose::Version { key, version };
-            capsule(tenant, known.root, keyring, purpose, secret, rng)
+            let label = label(tenant, known.root, keyring, CapsulePurpose::Version { key, version });
+            to_root(tenant, known.root, MaskScope::All, |to| authors.capsule(to, &label, secret, wall(), rng))
         }
     }
 }
@@ -155,11 +149,9 @@ pub fn no_generation(keyring: &str) -> CliError {
 #[cfg(test)]
 mod tests {
     use keymesh_mesh::state::Document;
-    use keymesh_wire::body::{
-        Body, Generation, NewKeyring, NewNamespace, Person, Placement, TenantGenesis, keyring_id,
-    };
+    use keymesh_wire::body::{Body, NewKeyring, NewNamespace, Person, Placement, TenantGenesis, keyring_id};
     use keymesh_wire::ids::{BlobHash, MeshId, NodeId, Nonce};
-    use keymesh_wire::sealing::open_with;
+    use keymesh_wire::sealing::{SealingSecret, open_with};
     use keymesh_wire::sign::Identity;
     use keymesh_wire::statement::CheckedStatement;
     use keymesh_wire::time::{Millis, WallTime};
@@ -210,8 +202,12 @@ mod tests {
     fn a_leased_version_opens_only_with_its_generation_and_for_its_own_key() {
         let rng = &mut keymesh_client::system::randomness();
         let pair = SealingSecret::random(rng);
-        let generation =
-            Generation { number: 1, public: *pair.public().as_bytes(), capsule: BlobHash::from_bytes([6; 32]) };
+        let generation = Generation {
+            number: 1,
+            public: *pair.public().as_bytes(),
+            capsule: BlobHash::from_bytes([6; 32]),
+            hybrid: None,
+        };
         let (document, keyring) = tenant(CustodyClass::Leased { generation, lease: Millis::seconds(60) });
         let state = document.tenant().expect("a tenant");
         let (key, id) = (KeyId::from_bytes([7; 32]), VersionId::from_bytes([8; 16]));
@@ -219,10 +215,12 @@ mod tests {
         let [short, long] = [KeyBytes::Short, KeyBytes::Long].map(Material::Generated);
         for (material, len) in [(short, 32), (long, 64), (imported, 64)] {
             let first = GenerationRef { keyring, number: 1, opened: None };
-            let sealed = version(state, (keyring, Some(first)), key, id, &material, rng).expect("sealed");
+            let sealed = version(&Authors::default(), state, (keyring, Some(first)), (key, id), &material)
+                .expect("sealed")
+                .ciphertext;
             let unknown = GenerationRef { number: 2, ..first };
             for none in [None, Some(unknown)] {
-                let refused = version(state, (keyring, none), key, id, &material, rng);
+                let refused = version(&Authors::default(), state, (keyring, none), (key, id), &material);
                 assert_eq!(refused.expect_err("no generation"), no_generation("payments/volumes"));
             }
             let label = |key| VersionLabel {
@@ -242,11 +240,11 @@ mod tests {
 
     #[test]
     fn nothing_is_sealed_to_a_root_that_is_not_live() {
-        let rng = &mut keymesh_client::system::randomness();
         let (document, keyring) = tenant(CustodyClass::Quorum);
         let state = document.tenant().expect("a tenant");
         let (key, id) = (KeyId::from_bytes([7; 32]), VersionId::from_bytes([8; 16]));
-        let refused = version(state, (keyring, None), key, id, &Material::Generated(KeyBytes::Short), rng);
+        let refused =
+            version(&Authors::default(), state, (keyring, None), (key, id), &Material::Generated(KeyBytes::Short));
         assert_eq!(refused.expect_err("not live"), CliError::no_root("acme"));
     }
 }

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keymesh_client::system::{random_bytes, random_fraction, randomness, wall};
-use keymesh_custody::hardware::StoredCapsule;
+use keymesh_opening::Recipient;
 use keymesh_wire::body::{Body, KeyOrigin, KeyState, KeyStateChange, NewAttributes, NewVersion, WrappedVersion};
-use keymesh_wire::ids::{KeyId, StatementId, VersionId};
+use keymesh_wire::ids::{BlobHash, KeyId, StatementId, VersionId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::{Millis, WallTime};
@@ -222,13 +222,17 @@ impl Objects {
         let label = self.requests.label(&wanted, purpose);
         let rng = &mut randomness();
         let value = value.bytes().expose_secret();
-        let sealed = StoredCapsule::seal(&label, &root.committees, &root.terms, value, rng);
+        let to = Recipient { committees: &root.committees, terms: &root.terms, sets: root.sets.as_ref() };
+        let sealed = self.custodians.authors.capsule(to, &label, value, wall(), rng);
         let sealed = sealed.map_err(|error| ServiceError::Invalid(format!("value: {error}")))?;
         let opened = keyring.named_root().map(StatementId::from);
-        let ciphertext = changes.ciphertext(sealed.to_bytes());
+        let (ciphertext, envelope) = (BlobHash::of(&sealed.ciphertext), sealed.named_envelope());
+        for blob in sealed.into_blobs() {
+            changes.ciphertext(blob);
+        }
         // The client decides when another version is needed.
         let origin = Some(KeyOrigin::Imported);
-        Ok(WrappedVersion { version, generation: 0, ciphertext, opened, origin })
+        Ok(WrappedVersion { version, generation: 0, ciphertext, opened, origin, envelope })
     }
 }
 

@@ -13,13 +13,16 @@ use keymesh_client::client::Session;
 use keymesh_client::committee_proof::EndorsedCommittees;
 use keymesh_client::custodian_answers::{RootQuorums, agreed, agreed_by};
 use keymesh_client::error::ClientError;
+use keymesh_client::system::wall;
 use keymesh_custody::hardware::TermKey;
 use keymesh_custody::seats::SeatPlan;
 use keymesh_custody::{Ristretto, RootPublic};
-use keymesh_wire::body::{CommitteeSpec, CustodyClass, HardwareTerm};
+use keymesh_opening::Authors;
+use keymesh_wire::body::{CommitteeSpec, CustodyClass, HardwareTerm, MaskScope};
 use keymesh_wire::entries::{CustodyProof, KeyringEntry, RootEntry, TenantOverview};
 use keymesh_wire::ids::{DocumentId, KeyringId, NodeId, RootId, TenantId};
 use keymesh_wire::label::CapsulePurpose;
+use keymesh_wire::masks::SetKeys;
 use tokio::sync::Mutex;
 
 use super::connections::{Answers, Connections};
@@ -45,6 +48,8 @@ pub struct Root {
     pub terms: Vec<TermKey>,
     /// The seats from which its custodians compute Tang keys; `None` if the root has none.
     pub seats: Option<SeatPlan>,
+    /// The keys for the masks of new versions, if these get one.
+    pub sets: Option<SetKeys>,
 }
 
 /// A keyring that this gateway may use.
@@ -104,6 +109,8 @@ pub struct Custodians {
     known: std::sync::Mutex<Option<(Instant, Arc<Custody>)>>,
     /// Held while they are read.
     reading: Mutex<()>,
+    /// The envelopes for the roots' sets.
+    pub authors: Authors,
 }
 
 /// What a node shows first.
@@ -115,7 +122,14 @@ struct First {
 
 impl Custodians {
     pub fn new(connections: Connections, tenant: TenantId, pin: Option<RootPin>) -> Self {
-        Self { connections, tenant, pin, known: Default::default(), reading: Mutex::default() }
+        Self {
+            connections,
+            tenant,
+            pin,
+            known: Default::default(),
+            reading: Mutex::default(),
+            authors: Authors::default(),
+        }
     }
 
     /// Returns the custodians that were read last.
@@ -135,6 +149,7 @@ impl Custodians {
     /// # Errors
     /// As [`Custodians::all`].
     pub async fn refresh(&self) -> Result<Arc<Custody>, ServiceError> {
+        self.authors.forget_old(wall());
         self.younger_than(MAX_AGE).await
     }
 
@@ -302,7 +317,9 @@ impl Candidates {
         let mut custody = Custody::default();
         for (id, quorums) in &self.quorums {
             let shown = answers.shown.iter().filter_map(|(node, overview)| {
-                Some((*node, RootFacts::of(overview.roots.iter().find(|root| root.root == *id && root.live)?)?))
+                let root = overview.roots.iter().find(|root| root.root == *id && root.live)?;
+                let sets = overview.masks.as_ref().and_then(|masks| masks.keys_for(id, MaskScope::All));
+                Some((*node, RootFacts::of(root, sets.cloned())?))
             });
             let agreed = agreed(shown.collect(), |nodes| quorums.can_open(nodes));
             if let Some(root) = agreed.and_then(|facts| facts.into_root(*id, self.seats.get(id).copied())) {
@@ -351,6 +368,7 @@ struct RootFacts {
     specs: Vec<CommitteeSpec>,
     terms: Vec<HardwareTerm>,
     committees: PublicKeys,
+    sets: Option<SetKeys>,
 }
 
 /// Public keys that are equal if they seal to the same root, whatever their epochs.
@@ -364,15 +382,22 @@ impl PartialEq for PublicKeys {
 }
 
 impl RootFacts {
-    fn of(root: &RootEntry) -> Option<Self> {
+    fn of(root: &RootEntry, sets: Option<SetKeys>) -> Option<Self> {
         let publics: Vec<Vec<u8>> = root.committees.iter().map(|committee| committee.public.clone()).collect();
         let committees = PublicKeys(decode_committees(&publics).ok()?);
-        Some(Self { specs: specs(root), terms: root.hardware.clone(), committees })
+        Some(Self { specs: specs(root), terms: root.hardware.clone(), committees, sets })
     }
 
     fn into_root(self, id: RootId, seats: Option<SeatPlan>) -> Option<Root> {
         let terms: Option<Vec<TermKey>> = self.terms.iter().map(|term| TermKey::from_bytes(&term.key).ok()).collect();
-        Some(Root { id, quorums: RootQuorums::new(self.specs)?, committees: self.committees.0, terms: terms?, seats })
+        Some(Root {
+            id,
+            quorums: RootQuorums::new(self.specs)?,
+            committees: self.committees.0,
+            terms: terms?,
+            seats,
+            sets: self.sets,
+        })
     }
 }
 
@@ -387,7 +412,8 @@ mod tests {
             let committee = CommitteeSpec { members: vec![node], threshold: 1, faults: 0 };
             let id = RootId::from_bytes([2; 32]);
             let quorums = RootQuorums::new(vec![committee]).expect("sound");
-            let root = Arc::new(Root { id, quorums, committees: Vec::new(), terms: Vec::new(), seats: None });
+            let root =
+                Arc::new(Root { id, quorums, committees: Vec::new(), terms: Vec::new(), seats: None, sets: None });
             let keyring = |byte: &u8| {
                 let keyring = Keyring {
                     id: KeyringId::from_bytes([*byte; 32]),

@@ -193,6 +193,7 @@ mod tests {
                 ciphertext: BlobHash::from_bytes([0; 32]),
                 opened: None,
                 origin: None,
+                envelope: None,
             },
             time: WallTime(time),
             height: 0,

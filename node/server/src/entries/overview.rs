@@ -12,13 +12,15 @@ use keymesh_wire::entries::{
     PolicyEntry, ProposalEntry, RootEntry, TenantOverview,
 };
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::masks::Masks;
 
 /// Maximum size of an overview that is returned, in bytes.
 pub const MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// Estimates the size of a tenant's overview as JSON.
 pub fn bytes(state: &TenantState) -> usize {
-    let keyring = |ring: &Keyring| 1000 + 1000 * ring.generations.len();
+    let generation = |state: &GenerationState| if state.generation.hybrid.is_some() { 3000 } else { 1000 };
+    let keyring = |ring: &Keyring| 1000 + ring.generations.iter().map(generation).sum::<usize>();
     let policies = state.policies.values().flatten().map(|head| 300 + head.text.len());
     let evidence = state.evidence_roots.values().map(|(_, der)| 200 + der.len() * 4 / 3);
     state.keyrings.values().map(keyring).chain(policies).chain(evidence).sum::<usize>() + 300 * state.namespaces.len()
@@ -109,6 +111,7 @@ pub fn of(state: &TenantState) -> TenantOverview {
             .collect(),
         is_final: state.block > 0,
         level: state.level,
+        masks: Some(state.masks.clone()).filter(|masks| *masks != Masks::default()),
     }
 }
 
@@ -170,6 +173,7 @@ pub fn state(frame: TenantOverview, keys: impl IntoIterator<Item = (KeyId, Key)>
     let mut state = TenantState::empty(frame.tenant, frame.mesh, frame.name, frame.endorsements);
     state.block = u32::from(frame.is_final);
     state.level = frame.level;
+    state.masks = frame.masks.unwrap_or_default();
     state.admins = frame.admins.into_iter().map(admin).collect();
     state.nodes = frame.nodes.into_iter().map(|placement| (placement.node, placement)).collect();
     state.roots = frame.roots.into_iter().map(|root| (root.root, root_state(root))).collect();

@@ -83,6 +83,7 @@ fn with_keys(document: &mut Document, keys: u8) -> KeyringId {
             ciphertext: BlobHash::from_bytes([number; 32]),
             opened: None,
             origin: None,
+            envelope: None,
         };
         let new = NewKey { nonce: Nonce::from_bytes([number; 16]), keyring, name: format!("key{number}"), version };
         say(document, 1, &Body::CreateKey(new));

@@ -106,10 +106,11 @@ fn kind(me: &NodeId, write: &Write) -> Option<Kind> {
         Write::Share { slot: name, .. } => match slot(name)? {
             Slot::Key(_) => Some(Kind::KeySlot),
             Slot::Epoch { .. } => Some(Kind::ShareSlot),
-            Slot::Made { .. } => None,
+            Slot::Made { .. } | Slot::Sets(_) => None,
         },
         Write::EraseShare { slot: name } => match slot(name)? {
             Slot::Key(_) => Some(Kind::KeyErased),
+            Slot::Sets(_) => None,
             Slot::Epoch { .. } | Slot::Made { .. } => Some(Kind::OldShareErased),
         },
         Write::Statement { bytes, .. } => {

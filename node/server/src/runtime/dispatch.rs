@@ -104,6 +104,8 @@ pub async fn custody(node: &Arc<Node>, from: NodeId, message: CustodyMessage) {
         CustodyMessage::Ceremony(_)
         | CustodyMessage::TipsAsk(..)
         | CustodyMessage::Tips(..)
+        | CustodyMessage::SecretsAsk(..)
+        | CustodyMessage::Secrets(..)
         | CustodyMessage::Repair(_) => node.input(Input::Custody { from, message }).await,
         CustodyMessage::Answer(answer) => custodian::deliver(node, from, answer).await,
         CustodyMessage::LeaseAsk(..)

@@ -145,7 +145,7 @@ impl Tenant {
         };
         let exposed = secret.expose_secret().expose_secret();
         let capsule = keymesh_custody::seal(&label.bytes(), &publics, exposed, &mut rng()).expect("sealed").to_bytes();
-        let generation = Generation { number: 1, public, capsule: hash(&capsule) };
+        let generation = Generation { number: 1, public, capsule: hash(&capsule), hybrid: None };
         let class = CustodyClass::Leased { generation, lease };
         let new = NewKeyring { nonce, namespace, name: format!("ring{}", self.number), root, class };
         self.say(&Body::CreateKeyring(new), &admin(), vec![capsule]);
@@ -159,7 +159,14 @@ impl Tenant {
             VersionLabel { suite: Suite::V1, mesh: mesh_id(), tenant: self.id, keyring, generation: 1, key, version };
         let to = SealingPublic::from_bytes(public).expect("a key");
         let sealed = seal_to(&to, &label.bytes(), &[], &data_key, &mut rng());
-        let version = WrappedVersion { version, generation: 1, ciphertext: hash(&sealed), opened: None, origin: None };
+        let version = WrappedVersion {
+            version,
+            generation: 1,
+            ciphertext: hash(&sealed),
+            opened: None,
+            origin: None,
+            envelope: None,
+        };
         let new = NewKey { nonce, keyring, name: "volume".into(), version };
         self.say(&Body::CreateKey(new), &admin(), vec![sealed]);
         Made { key, data_key }
@@ -185,7 +192,14 @@ impl Tenant {
         };
         let capsule =
             keymesh_custody::seal(&label.bytes(), &publics, &data_key, &mut rng()).expect("sealed").to_bytes();
-        let version = WrappedVersion { version, generation: 0, ciphertext: hash(&capsule), opened: None, origin: None };
+        let version = WrappedVersion {
+            version,
+            generation: 0,
+            ciphertext: hash(&capsule),
+            opened: None,
+            origin: None,
+            envelope: None,
+        };
         let new = NewKey { nonce, keyring, name: "volume".into(), version };
         self.say(&Body::CreateKey(new), &admin(), vec![capsule]);
         Made { key, data_key }

@@ -132,7 +132,10 @@ impl<'s> Rights<'s> {
                 (if tenant { self.is_at_level_3() } else { self.is_at_level_4() }) && self.is_admin(from, &who)
             }
             Body::WaiveDenials(_) => self.is_at_level_4() && self.is_admin(from, &who),
-            Body::AcceptProvider(_) => tenant && self.is_at_level_4() && self.is_admin(from, &who),
+            Body::AcceptProvider(_) | Body::UseMasks(_) | Body::SendSetShares(_) => {
+                tenant && self.is_at_level_4() && self.is_admin(from, &who)
+            }
+            Body::SetSecrets(_) => tenant && self.is_at_level_4() && self.is_custodian(from, &who),
             Body::CopyHeader(_) => tenant && self.is_at_level_4() && self.placed(from).contains_key(&who),
             Body::VerifyBackup(_) | Body::Restore(_) => self.is_at_level_3() && self.is_admin(from, &who),
             Body::SetExpiry(expiry) => tenant && self.is_at_level_3() && may_in(&expiry.keyring, Role::KeyMaker),

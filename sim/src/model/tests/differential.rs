@@ -431,7 +431,8 @@ impl Writer {
         let root = self.some(view, |s| matches!(s.body(), Some(Body::ProposeRoot(_))).then(|| RootId::from(s.id())))?;
         let named = self.some(view, |s| matches!(s.body(), Some(Body::NameHolders(_))).then(|| s.id()));
         let (Some(set), choice) = (named, self.pick(4)) else {
-            let holder = |name: &str, byte| Holder { name: name.into(), sealing: [byte; 32], key: vec![byte] };
+            let holder =
+                |name: &str, byte| Holder { name: name.into(), sealing: [byte; 32], key: vec![byte], hybrid: None };
             let holders = vec![holder("dan", 1), holder("eve", 2)];
             return Some(Body::NameHolders(HolderSet { root, threshold: 2, holders }));
         };
@@ -463,7 +464,8 @@ impl Writer {
             2 => Some(Body::RetireRoot(RootRetirement { root, ends_versions: self.pick(2) == 0 })),
             choice => {
                 let (keyring, number) = (self.some(view, keyring)?, 1 + self.pick(2) as u32);
-                let generation = Generation { number, public: [9; 32], capsule: BlobHash::from_bytes([5; 32]) };
+                let generation =
+                    Generation { number, public: [9; 32], capsule: BlobHash::from_bytes([5; 32]), hybrid: None };
                 let new = NewGeneration { keyring, generation, root: Some(root) };
                 Some(if choice == 3 { Body::OpenGeneration(new) } else { Body::CopyGeneration(new) })
             }
@@ -603,7 +605,14 @@ impl Writer {
 
     fn version(&mut self) -> WrappedVersion {
         let version = VersionId::from_bytes([self.pick(4) as u8; 16]);
-        WrappedVersion { version, generation: 1, ciphertext: BlobHash::from_bytes([2; 32]), opened: None, origin: None }
+        WrappedVersion {
+            version,
+            generation: 1,
+            ciphertext: BlobHash::from_bytes([2; 32]),
+            opened: None,
+            origin: None,
+            envelope: None,
+        }
     }
 }
 

@@ -215,6 +215,7 @@ impl Pen {
             ciphertext: BlobHash::from_bytes([2; 32]),
             opened: None,
             origin: None,
+            envelope: None,
         };
         let key = NewKey { nonce: nonce("key"), keyring: ring, name: "k".into(), version };
         let mut last = self.say("ann", &[last], &Body::CreateKey(key));
@@ -244,7 +245,7 @@ impl Pen {
 }
 
 fn leased() -> CustodyClass {
-    let generation = Generation { number: 1, public: [9; 32], capsule: BlobHash::from_bytes([4; 32]) };
+    let generation = Generation { number: 1, public: [9; 32], capsule: BlobHash::from_bytes([4; 32]), hybrid: None };
     CustodyClass::Leased { generation, lease: Millis::seconds(10) }
 }
 

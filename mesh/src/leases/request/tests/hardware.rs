@@ -61,12 +61,15 @@ fn a_node_that_sends_a_false_value_is_reported_with_the_term() {
     let PartialReply { committee, expires, .. } = honest;
     let mine = PartialBinding { request: asked.request, recipient: asked.recipient, ..binding(&fixture, "n4") };
     let mine = PartialBinding { committee, expires, ..mine };
-    let (recipient, head) = (recipient_of(&asking), asking.capsule.head().to_bytes());
+    let (recipient, head) = (recipient_of(&asking), asking.layers.capsule.head().to_bytes());
     let sealed = Contribution::seal(&recipient, &mine, &head, &[7; 32], &identity("n4"), &mut rng());
     let Progress::Waiting(culprits) = asking.receive(who("n4"), &PartialReply { sealed, ..honest.clone() }) else {
         panic!("it opens nothing");
     };
-    assert_eq!(culprits, [Culprit { custodian: who("n4"), term: Some("hsm".to_owned()), proof: None }]);
+    assert_eq!(
+        culprits,
+        [Culprit { custodian: who("n4"), term: Some("hsm".to_owned()), proof: None, is_in_doubt: false }]
+    );
     assert_eq!(named(asking.receive(who("n4"), &honest)), [], "it is ignored from now on");
     assert!(asking.waiting.is_empty());
 }

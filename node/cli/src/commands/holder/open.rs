@@ -50,6 +50,7 @@ pub fn run(env: &Env, open: &Open) -> Result<Output, CliError> {
     };
     let secret = read_secret(open.holder.as_deref())?;
     let answer = request.answer(secret.share_seed().expose_secret(), &calls, &mut randomness());
+    let answer = answer.and_then(|answer| request.answer_for_sets(answer, &secret.hybrid(), &calls, &mut randomness()));
     let answer = answer.map_err(|error| CliError::content(path, "a request that this key can answer", error))?;
     let holder = names::new_name(&holder_name(&request.holders, answer.holder))?;
     let out = open.out.clone().unwrap_or_else(|| answer_path(path, &holder));

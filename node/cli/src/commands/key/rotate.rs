@@ -1,7 +1,9 @@
 //! `keymesh key rotate --due` and `--older-than`: adds a version to many keys.
 //!
-//! A key is due if an expelled node or admin could read it, if another root replaced that of its newest version, or if it
-//! has reached its maximum age. The tenant's document alone determines that. The command can therefore be interrupted and
+//! A key is due if an expelled node or admin could read it, if another root replaced that of its newest version, if it
+//! has reached its maximum age, or if a new version would be protected better against quantum computers.
+//!
+//! The tenant's document alone determines that. The command can therefore be interrupted and
 //! repeated at any point: keys that already have a new version are not due any more. Old versions remain and are released by
 //! their ids. In the terms of NIST SP 800-57 they are deactivated: they decrypt existing data but encrypt nothing new.
 //!
@@ -148,7 +150,7 @@ fn outlived(key: &Key, age: Millis, now: WallTime) -> Option<WallTime> {
 
 /// Returns the readiness of a keyring for new versions; `None` for a quorum keyring, which is always ready.
 fn readiness(tenant: &TenantState, keyring: &KeyringId, members: &Members) -> Option<Readiness> {
-    tenant.keyrings.get(keyring).and_then(|known| generations::readiness(known, members))
+    tenant.keyrings.get(keyring).and_then(|known| generations::best_readiness(tenant, known, members))
 }
 
 /// Rotates the selected keys, or shows what would be done.
@@ -190,7 +192,7 @@ pub fn rotate(env: &Env, mut changes: ChangeSet, which: &Which, bytes: KeyBytes)
             break plan;
         }
         for (keyring, generation, id) in batch {
-            let version = key::wrap(&mut changes, (keyring, generation), id, &material)?;
+            let version = key::wrap(env, &mut changes, (keyring, generation), id, &material)?;
             let time = key::after_all_versions(env, changes.held.tenant(), &id);
             rotated.push(NewKeyVersion { key: id, version: version.version, generation: version.generation });
             changes.add_at(time, &Body::AddVersion(NewVersion { key: id, keyring, version }))?;
@@ -472,6 +474,7 @@ mod tests {
             expelled: vec!["n2".into()],
             accused_by: Vec::new(),
             replaced_root: None,
+            weak_protection: None,
         };
         let keyring = |action| PlannedKeyring {
             keyring: KEYRING,

@@ -339,7 +339,8 @@ fn made_up_keyring(state: &mut TenantState, path: &str, class: Option<&str>) -> 
     let class = match class {
         Some("quorum") => CustodyClass::Quorum,
         _ => {
-            let generation = Generation { number: 1, public: [0; 32], capsule: BlobHash::from_bytes([0; 32]) };
+            let generation =
+                Generation { number: 1, public: [0; 32], capsule: BlobHash::from_bytes([0; 32]), hybrid: None };
             CustodyClass::Leased { generation, lease: Millis::seconds(60) }
         }
     };

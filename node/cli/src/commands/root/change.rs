@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::RootCommittee;
+use keymesh_mesh::state::tenant::{Root, RootCommittee, Weakening};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::time::Millis;
@@ -20,6 +20,7 @@ use crate::error::{CliError, ErrorKind};
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::layout::{self, Committee};
 use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::post_quantum::loot;
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::confirm::Consent;
@@ -91,7 +92,7 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
     layout::check(&specs, &committees, &tenant.accepted_providers)?;
-    let warnings = crate::commands::root::warnings(&committees);
+    let mut warnings = crate::commands::root::warnings(&committees);
     let phrase = committees[usize::from(sharing.committee)].phrase();
     let committee = &root.committees[usize::from(sharing.committee)];
     let is_moving = epochs_in_progress(&changes.held.document, tenant, root.id, &names, env.now())
@@ -102,10 +103,24 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
         wait(env, which.wait, current, None)?;
         return Ok(unchanged(current, &phrase, &warnings).output());
     }
+    if let Some(weakening) = weakening(tenant, root, sharing.committee, &spec) {
+        reshare.consent.ask(env, || vec![format!("WARNING: {weakening}.")])?;
+        warnings.push(weakening);
+    }
     let id = changes.add(env, &Body::ReshareRoot(Reshare { sharing, spec: spec.clone(), recovery: None }))?;
     let sent = changes.send(env, NodeSelection::All)?.report();
     let completed = wait(env, which.wait, sharing, Some(&spec))?;
     Ok(outcome(sent, id, sharing, Some((&phrase, &warnings)), completed.as_ref()).output())
+}
+
+/// Describes how a new committee would lower the protection of existing keys against quantum computers.
+pub fn weakening(tenant: &TenantState, root: &Root, committee: u8, new: &CommitteeSpec) -> Option<String> {
+    let Weakening { before, after } = tenant.weakening(root, committee, new)?;
+    Some(format!(
+        "a later quantum computer then opens existing keys with {}, instead of {before}; only new versions heal this \
+         (`keymesh key rotate --due`)",
+        loot(after)
+    ))
 }
 
 /// Returns the outcome of `keymesh root reshare` to the present custodians, for example because other admins ran the same
@@ -207,7 +222,11 @@ pub(super) fn wait(
                 CliError::new(ErrorKind::Overtaken, what).hint("run the same command again to request the next epoch")
             );
         }
-        if let Some(committee) = made.filter(|c| c.epoch > sharing.epoch || c.holders.len() == c.spec.members.len()) {
+        let complete = made.filter(|c| c.epoch > sharing.epoch || c.holders.len() == c.spec.members.len());
+        let changed = tenant.roots.get(&sharing.root).filter(|_| wanted.is_some());
+        let mut lacking = changed.map(|root| tenant.custodians_without_used_secrets(root)).unwrap_or_default();
+        lacking.retain(|node| wanted.is_some_and(|wanted| wanted.members.contains(node)));
+        if let Some(committee) = complete.filter(|_| lacking.is_empty()) {
             return Ok(Some(CompletedEpoch {
                 epoch: committee.epoch,
                 waited_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -216,6 +235,12 @@ pub(super) fn wait(
         }
         let names = principal_names(env, tenant);
         let (now, why) = match made {
+            Some(_) if complete.is_some() => {
+                let lacking = list_words(&names.list(&lacking));
+                let why = "The secrets come from the former custodians, which must keep running until then, or from recovery \
+                           holders who have shares of them";
+                (format!("{lacking} cannot open the keys that are protected against quantum computers"), why.to_owned())
+            }
             Some(committee) => {
                 let members = committee.spec.members.iter();
                 let missing = list_words(&names.list(members.filter(|member| !committee.holders.contains(*member))));

@@ -96,6 +96,10 @@ pub fn new_request(
     let deals = (0u8..).take(committees).map(|place| choose_deals(document, tenant.mesh, set, place, may_use));
     let deals = deals.collect::<Result<Vec<_>, _>>();
     let deals = deals.map_err(|error| CliError::usage(error).hint("try again once its custodians are running"))?;
+    if tenant.editions_without_backup(&set.1.holders.root, set.0).next().is_some() {
+        return Err(CliError::usage("these holders lack shares for keys that are protected against quantum computers")
+            .hint("custodians give them only to the newest holders; see `keymesh tenant post-quantum`"));
+    }
     let request = HolderRequest::drill(tenant.mesh, tenant, set, deals, false_deals, &mut randomness());
     request.map_err(CliError::usage)
 }
@@ -234,7 +238,7 @@ mod tests {
     use crate::text::golden::assert_matches;
 
     fn holders() -> HolderSet {
-        let holder = |name: &str| Holder { name: name.into(), sealing: [1; 32], key: Vec::new() };
+        let holder = |name: &str| Holder { name: name.into(), sealing: [1; 32], key: Vec::new(), hybrid: None };
         HolderSet {
             root: RootId::from_bytes([2; 32]),
             threshold: 2,

@@ -6,6 +6,7 @@ use clap::Args;
 use keymesh_client::holder::HolderCard;
 use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::{MemberIndex, Ristretto};
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, Holder, HolderSet};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::limits;
@@ -13,6 +14,7 @@ use serde_json::json;
 
 use crate::error::CliError;
 use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::post_quantum::NEW_CARDS;
 use crate::session::change_set::ChangeSet;
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
@@ -42,7 +44,7 @@ pub struct NameHolders {
 
 /// Proposes recovery holders.
 pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, CliError> {
-    let holders = holders(&new.cards)?;
+    let mut holders = holders(&new.cards)?;
     if holders.len() < 2 {
         return Err(CliError::usage("name at least two recovery holders, because no one may open the root alone"));
     }
@@ -58,6 +60,15 @@ pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, CliError> {
         Some(text) => root_lookup::by_id(tenant, text, &names)?,
         None => root_lookup::only(tenant, &names)?,
     };
+    if !tenant.has(Rule::MASKS) {
+        // Nodes of earlier versions reject these keys.
+        holders.iter_mut().for_each(|holder| holder.hybrid = None);
+    }
+    if let Some(old) = holders.iter().find(|holder| holder.hybrid.is_none() && tenant.masks.scope.is_some()) {
+        let what =
+            format!("with this card, {} could not restore keys that are protected against quantum computers", old.name);
+        return Err(CliError::usage(what).hint(NEW_CARDS));
+    }
     let set = HolderSet { root: root.id, threshold: new.threshold, holders };
     if !tenant.recovery_sets.values().any(|known| known.holders == set) {
         new.consent.ask(env, || {
@@ -96,7 +107,7 @@ fn holders(paths: &[PathBuf]) -> Result<Vec<Holder>, CliError> {
     let holder = |(index, (card, path)): (MemberIndex, (HolderCard, &Path))| -> Result<Holder, CliError> {
         let key = public_key::<Ristretto>(&card.shares, index)
             .map_err(|error| CliError::content(path, "the card of a recovery holder", error))?;
-        Ok(Holder { name: card.name, sealing: card.sealing, key: key.to_bytes() })
+        Ok(Holder { name: card.name, sealing: card.sealing, key: key.to_bytes(), hybrid: card.hybrid })
     };
     (1..).filter_map(MemberIndex::new).zip(cards).map(holder).collect()
 }

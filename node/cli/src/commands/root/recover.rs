@@ -13,11 +13,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_mesh::masks::recovery::custodian_with_other_secrets;
 use keymesh_mesh::recovery::{HolderRequest, HolderTask, NotDealt, RecoveryCall, choose_deals, dealers};
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_server::entries::custody::custody_proof;
-use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, HolderSet, HolderSharing, RecoveryDeal, Reshare};
+use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, HolderSet, HolderSharing, Reshare};
 use keymesh_wire::ids::{NodeId, RootId, StatementId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
@@ -112,6 +113,13 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
 
     let mut changes = ChangeSet::on_tenant(env)?;
     let (proposals, warnings) = proposals(env, recover, &changes.held.document, &set, &places)?;
+    let reshares: Vec<&Reshare> = proposals.iter().map(|proposal| &proposal.reshare).collect();
+    ensure_same_secrets(env, &changes.held.document, changes.held.tenant(), &reshares)?;
+    let losses = losses(changes.held.tenant(), &holders.root, &set, &reshares);
+    if !losses.is_empty() && proposals.iter().any(|one| one.in_effect.is_none()) {
+        recover.consent.ask(env, || losses.iter().map(|loss| format!("WARNING: {loss}.")).collect())?;
+    }
+    let warnings = [warnings, losses].concat();
     let open: Vec<Reshare> =
         proposals.into_iter().filter(|one| one.in_effect.is_none()).map(|one| one.reshare).collect();
     let mut sent = SentReport::default();
@@ -124,6 +132,7 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     let mut request = None;
     if sent.is_effective() {
         let Some(calls) = await_calls(env, recover, &set, &places)? else {
+            await_present_custodians(env, recover, &holders.root, &places)?;
             return Ok(recovered(&holders, set).output());
         };
         save(&recover.request, &calls)?;
@@ -186,6 +195,49 @@ fn proposals(
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
     layout::check(&specs, &committees, &tenant.accepted_providers)?;
     Ok((proposals, warnings(&committees)))
+}
+
+/// Returns what these recoveries cost the keys that are protected against quantum computers.
+fn losses(tenant: &TenantState, root: &RootId, set: &StatementId, reshares: &[&Reshare]) -> Vec<String> {
+    let weakening = |new: &&Reshare| change::weakening(tenant, &tenant.roots[root], new.sharing.committee, &new.spec);
+    let incomplete = tenant.editions_without_backup(root, set).next().map(|_| {
+        "these holders lack shares for keys that are protected against quantum computers, so these keys would not open; \
+         use the newest holders if you can"
+            .to_owned()
+    });
+    incomplete.into_iter().chain(reshares.iter().filter_map(weakening)).collect()
+}
+
+/// Returns an error if a new custodian got other set secrets in an unfinished recovery. It would then have too many.
+fn ensure_same_secrets(
+    env: &Env,
+    document: &Document,
+    tenant: &TenantState,
+    reshares: &[&Reshare],
+) -> Result<(), CliError> {
+    match reshares.iter().find_map(|reshare| custodian_with_other_secrets(document, reshare)) {
+        None => Ok(()),
+        Some(node) => {
+            let name = principal_names(env, tenant).name(&node);
+            Err(CliError::usage(format!("{name} got other set secrets in an earlier attempt to recover this root"))
+                .hint("repeat that attempt, or name another node instead"))
+        }
+    }
+}
+
+/// Waits until the custodians of an earlier recovery can open all keys.
+fn await_present_custodians(env: &Env, recover: &Recover, root: &RootId, places: &[u8]) -> Result<(), CliError> {
+    let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
+    let Some(root) = held.tenant().roots.get(root) else { return Ok(()) };
+    if held.tenant().custodians_without_used_secrets(root).is_empty() {
+        return Ok(());
+    }
+    for place in places {
+        let committee = &root.committees[usize::from(*place)];
+        let sharing = EpochRef { root: root.id, committee: *place, epoch: committee.epoch };
+        change::wait(env, Some(recover.wait), sharing, Some(&committee.spec))?;
+    }
+    Ok(())
 }
 
 /// Finds a recovery that is in effect.
@@ -261,8 +313,9 @@ fn holder_request(
         committees.push(choose_deals(document, tenant.mesh, set, place, may_use).map_err(not_dealt)?);
         calls.push(call);
     }
+    let verified: Vec<_> = calls.iter().filter_map(|call| call.verify(tenant.tenant).ok()).collect();
     let task = HolderTask::Recover { proof: custody_proof(document), calls };
-    Ok(Some(HolderRequest::new(tenant.mesh, tenant, set, committees, task)))
+    Ok(HolderRequest::new(tenant.mesh, tenant, set, committees, task).with_set_secrets(document, &verified))
 }
 
 /// Saves a request, unless the file has it already: holders may have answered that one. Replaces only a request for the
@@ -298,20 +351,23 @@ fn submit(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     }
     let (mut answers, mut deals) = (Vec::new(), Vec::new());
     for answer in read_answers(&recover.answers)? {
-        let verified = request.verify_deals(&answer, &calls);
+        let verified = request.verify_deals(&answer, &calls).and_then(|deals| {
+            let shares = request.set_shares(&answer, &calls)?.into_iter().map(Body::SendSetShares);
+            Ok(shares.chain(deals.into_iter().map(Body::DealForRecovery)).collect::<Vec<Body>>())
+        });
         answers.push(AnswerReport::of(&request.holders, answer.holder, verified.as_ref().err().copied()));
         deals.extend(verified.unwrap_or_default());
     }
-    let is_known = |deal: &RecoveryDeal| {
+    let is_known = |deal: &Body| {
         let mut bodies = changes.held.document.graph().entries().iter().filter_map(|entry| entry.statement.body());
-        bodies.any(|body| matches!(body, Body::DealForRecovery(known) if known == deal))
+        bodies.any(|body| body == deal)
     };
     deals.retain(|deal| !is_known(deal));
     let mut sent = SentReport::default();
     let mut dealt = dealers(&changes.held.document, &calls);
     if !deals.is_empty() {
         for deal in deals {
-            changes.add(env, &Body::DealForRecovery(deal))?;
+            changes.add(env, &deal)?;
         }
         let submitted = changes.send(env, NodeSelection::All)?;
         dealt = dealers(&submitted.held.document, &calls);

@@ -21,6 +21,7 @@ use serde::Serialize;
 use super::accused::Accused;
 use super::fault_tolerance;
 use super::halts::KnownHalt;
+use super::post_quantum::QuantumReport;
 use crate::text::Render;
 use crate::text::names::Names;
 use crate::text::output::{count, indent, list_words, printable};
@@ -57,6 +58,8 @@ pub struct TrustReport {
     pub accepted_providers: Vec<AcceptedProvider>,
     pub roots: Vec<RootTrust>,
     pub keyrings: Vec<KeyringReaders>,
+    #[serde(skip_serializing_if = "QuantumReport::is_empty")]
+    pub post_quantum: QuantumReport,
     /// Active emergency stops of key releases.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub halts: Vec<KnownHalt>,
@@ -78,6 +81,7 @@ impl TrustReport {
                 .map(|root| RootTrust::of(document, root, tenant, names, now))
                 .collect(),
             keyrings: keyrings::readers(tenant, names),
+            post_quantum: QuantumReport::of(tenant, names),
             halts: active.map(|(scope, halt)| KnownHalt::of_tenant(tenant, scope, halt, names)).collect(),
         }
     }
@@ -103,6 +107,7 @@ impl TrustReport {
             sections.push("No root: the tenant has no keys, so there is nothing to open.".to_owned());
         }
         sections.push(keyrings::describe(&self.keyrings));
+        sections.push(self.post_quantum.details(view));
         sections.push(LIMITS.to_owned());
         sections.join("\n\n")
     }
@@ -162,6 +167,7 @@ impl TrustReport {
         lines.push(String::new());
         lines.push(format!("To decide who gets keys: {}", self.people.decide_who_gets_keys.admins()));
         lines.push(format!("To change admins and roots: {}", self.people.change_admins.admins()));
+        lines.extend(self.post_quantum.summary().into_iter().filter(|line| !line.starts_with("WARNING")));
         if !self.keyrings.is_empty() {
             let mut table = Table::new(["KEYRING", "CLASS", "NODES THAT CAN READ ALL ITS KEYS"]);
             for keyring in self.keyrings.iter().take(MAX_KEYRINGS) {
@@ -225,6 +231,7 @@ mod tests {
                 NOW,
             )],
             keyrings: vec![keyring("payments/disks", Some(Millis::seconds(60))), keyring("payments/vault", None)],
+            post_quantum: QuantumReport::default(),
             halts: Vec::new(),
         };
         assert_matches("trust-report", &report);

@@ -52,7 +52,7 @@ fn three_of_five() -> TenantState {
         erase_after,
     };
     state.roots.insert(root, live);
-    let generation = Generation { number: 1, public: [1; 32], capsule: BlobHash::from_bytes([1; 32]) };
+    let generation = Generation { number: 1, public: [1; 32], capsule: BlobHash::from_bytes([1; 32]), hybrid: None };
     let keyring = Keyring {
         namespace: NamespaceId::from_bytes([8; 32]),
         names: BTreeSet::new(),

@@ -1,0 +1,150 @@
+//! What the editions of set secrets mean for keys and custodians. `fold` derives the editions from statements.
+
+mod fold;
+
+use std::collections::BTreeSet;
+
+use keymesh_custody::mask::plan;
+use keymesh_wire::body::{CommitteeSpec, CustodyClass, MaskScope, WrappedVersion};
+use keymesh_wire::ids::{KeyringId, NodeId, RootId, StatementId};
+use keymesh_wire::masks::Edition;
+
+use super::{GenerationState, Keyring, Root, TenantState};
+
+/// The reason why the present custodians of a root have no edition of their own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EditionDelay {
+    /// These custodians have not taken their next step.
+    Custodians(BTreeSet<NodeId>),
+    /// The cards of the recovery holders have no hybrid keys, so a disaster would destroy keys with masks.
+    HolderCards,
+}
+
+/// The number of custodians whose secrets a quantum computer needs for existing keys, before and after a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Weakening {
+    pub before: u8,
+    pub after: u8,
+}
+
+impl Keyring {
+    /// Returns the narrowest decision of the admins with which its keys get masks.
+    pub fn mask_scope(&self) -> MaskScope {
+        match self.class {
+            CustodyClass::Leased { .. } => MaskScope::Leased,
+            CustodyClass::Quorum => MaskScope::All,
+        }
+    }
+}
+
+impl Root {
+    /// Returns the present members of all its committees.
+    pub fn custodians(&self) -> BTreeSet<NodeId> {
+        self.committees.iter().flat_map(|committee| &committee.spec.members).copied().collect()
+    }
+}
+
+impl TenantState {
+    /// Returns the number of custodians whose secrets a later quantum computer needs for a version. With 0, any copy of a
+    /// node's disk is enough.
+    pub fn protection_of(&self, keyring: KeyringId, version: &WrappedVersion) -> u8 {
+        let (Some(known), Some(envelope)) = (self.keyrings.get(&keyring), version.envelope) else { return 0 };
+        let sealed_to = version.sealed_to(keyring);
+        match known.generation(&self.to_lease(&sealed_to)) {
+            Some(generation) => self.protection_of_generation(known, generation),
+            None => known.root_of(&sealed_to).map_or(0, |root| self.masks.protection(&root, envelope.edition)),
+        }
+    }
+
+    /// Like [`TenantState::protection_of`], for the versions that are sealed to a generation.
+    pub fn protection_of_generation(&self, keyring: &Keyring, generation: &GenerationState) -> u8 {
+        let root = generation.root.unwrap_or(keyring.root);
+        generation.generation.envelope().map_or(0, |envelope| self.masks.protection(&root, envelope.edition))
+    }
+
+    /// Like [`TenantState::protection_of`], for a new generation or a new version in a quorum keyring.
+    pub fn best_protection(&self, keyring: &Keyring) -> u8 {
+        let keys = self.masks.keys_for(&keyring.root, keyring.mask_scope());
+        keys.map_or(0, |keys| self.masks.protection(&keyring.root, keys.number))
+    }
+
+    /// Returns what the edition of a root's present custodians waits for, if they are creating one.
+    pub fn edition_delay(&self, root: &RootId) -> Option<EditionDelay> {
+        let masks = self.masks.roots.get(root)?;
+        let present = || masks.next.iter().chain(&masks.editions).filter(|edition| edition.epochs == masks.epochs);
+        let edition = present().next_back().filter(|_| present().all(|edition| edition.adopted.is_none()))?;
+        if self.newest_recovery_set(root).is_some_and(|(_, set)| set.holders.hybrid_keys().is_none()) {
+            return Some(EditionDelay::HolderCards);
+        }
+        let silent = edition.dealers.iter().filter(|dealer| dealer.offer.is_none()).map(|dealer| dealer.node);
+        let lacking = edition.undecided.iter().filter(|node| edition.unconfirmed(node) != 0).copied();
+        let steps = [silent.collect(), lacking.collect(), edition.undecided.clone()];
+        steps.into_iter().find(|nodes: &BTreeSet<NodeId>| !nodes.is_empty()).map(EditionDelay::Custodians)
+    }
+
+    /// Returns the present custodians that have not confirmed all their secrets of a root's editions.
+    pub fn custodians_without_set_secrets(&self, root: &Root) -> BTreeSet<NodeId> {
+        let lacks = |node: &NodeId| self.masks.editions(&root.id).iter().any(|edition| edition.unconfirmed(node) != 0);
+        root.custodians().into_iter().filter(lacks).collect()
+    }
+
+    /// Like [`TenantState::custodians_without_set_secrets`], but only for the editions that keys can already depend on.
+    pub fn custodians_without_used_secrets(&self, root: &Root) -> BTreeSet<NodeId> {
+        let used = || self.masks.editions(&root.id).iter().filter(|edition| edition.adopted.is_some());
+        root.custodians().into_iter().filter(|node| used().any(|edition| edition.unconfirmed(node) != 0)).collect()
+    }
+
+    /// Returns true if a former custodian has a secret that no present custodian has taken over.
+    pub fn has_last_set_secret(&self, node: &NodeId) -> bool {
+        self.live_roots().filter(|root| !root.retired && !root.has_custodian(node)).any(|root| {
+            self.masks.editions(&root.id).iter().any(|edition| {
+                let present = edition.held.iter().filter(|(holder, _)| root.has_custodian(holder));
+                let taken = plan::union(present.map(|(_, sets)| sets));
+                edition.held.get(node).is_some_and(|sets| sets & !taken != 0)
+            })
+        })
+    }
+
+    /// Returns true if a custodian has not confirmed secrets that another node of the tenant can still give it.
+    pub fn awaits_set_secrets(&self, root: &RootId, custodian: &NodeId) -> bool {
+        self.masks.editions(root).iter().any(|edition| {
+            let missing = edition.unconfirmed(custodian);
+            let mut others =
+                edition.held.iter().filter(|(node, _)| self.nodes.contains_key(node) && !self.lost.contains(node));
+            others.any(|(_, held)| held & missing != 0)
+        })
+    }
+
+    /// Returns the editions with keys that these recovery holders could not restore.
+    pub fn editions_without_backup(&self, root: &RootId, holders: &StatementId) -> impl Iterator<Item = &Edition> {
+        let editions = self.masks.editions(root).iter().filter(|edition| edition.adopted.is_some());
+        editions.filter(move |edition| !edition.backed_up.contains(holders))
+    }
+
+    /// Returns how much a change of one committee would lower the protection of the root's keys, for the edition that it
+    /// leaves weakest.
+    pub fn weakening(&self, root: &Root, committee: u8, new: &CommitteeSpec) -> Option<Weakening> {
+        let old = &root.committees.get(usize::from(committee))?.spec;
+        let changed = self.masks.editions(&root.id).iter().filter(|edition| edition.adopted.is_some()).map(|edition| {
+            let mut after = edition.clone();
+            fold::hand_over(&mut after, committee.into(), old, new);
+            Weakening { before: edition.needed, after: fold::needed(&after) }
+        });
+        changed.filter(|change| change.after < change.before).min_by_key(|change| change.after)
+    }
+
+    /// Returns the sets of each member of `new` if one of a root's committees changed to it, for each edition.
+    pub fn sets_after<'s>(
+        &'s self,
+        root: &'s Root,
+        committee: u8,
+        new: &'s CommitteeSpec,
+    ) -> impl Iterator<Item = (&'s Edition, Vec<u64>)> {
+        self.masks.editions(&root.id).iter().filter_map(move |edition| {
+            let old = &root.committees.get(usize::from(committee))?.spec;
+            let mut known = edition.committees.get(usize::from(committee))?.clone();
+            plan::hand_over(&mut known, &old.members, &new.members, new.threshold.into());
+            Some((edition, new.members.iter().filter_map(|member| known.get(member)).copied().collect()))
+        })
+    }
+}

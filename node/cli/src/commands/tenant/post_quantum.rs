@@ -1,0 +1,96 @@
+//! `keymesh tenant post-quantum`: shows the protection against later quantum computers, or proposes it.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::{Body, MaskScope};
+use serde_json::json;
+
+use crate::commands::impact;
+use crate::error::CliError;
+use crate::report::post_quantum::{NEW_CARDS, QuantumReport, RootProtection};
+use crate::session::change_set::ChangeSet;
+use crate::session::confirm::Consent;
+use crate::session::connect::{self, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::text::output::Output;
+use crate::text::view::Detail;
+
+/// Time that the command waits for the custodians' secrets.
+const SECRETS_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Args)]
+pub struct PostQuantum {
+    /// Propose to protect the new keys in these keyrings
+    #[arg(long, value_name = "KEYRINGS")]
+    protect: Option<Keyrings>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Keyrings {
+    /// Leased keyrings; agents need no update
+    Leased,
+    /// Quorum keyrings, too; update all agents and gateways first
+    All,
+}
+
+pub fn run(env: &Env, command: &PostQuantum) -> Result<Output, CliError> {
+    let scope = match command.protect {
+        None => return Ok(Output::of(&report(env)?, Detail::Summary)),
+        Some(Keyrings::Leased) => MaskScope::Leased,
+        Some(Keyrings::All) => MaskScope::All,
+    };
+    let mut changes = ChangeSet::on_tenant(env)?;
+    let (tenant, body) = (changes.held.tenant(), Body::UseMasks(scope));
+    if !tenant.is_in_use(&body) {
+        return Err(CliError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name))
+            .hint(format!("first run: keymesh tenant upgrade {}", tenant.name)));
+    }
+    if tenant.masks.scope > Some(scope) {
+        return Err(CliError::usage("new keys in all keyrings are protected already, and this cannot be undone"));
+    }
+    ensure_hybrid_holders(tenant)?;
+    if !tenant.masks.covers(scope) {
+        command.consent.ask(env, || impact::of_permanent(env, &changes, &body))?;
+    }
+    changes.add(env, &body)?;
+    let sent = changes.send(env, NodeSelection::All)?;
+    let outcome = sent.outcome(format!("the protection against quantum computers {} turned on", sent.report().verb()));
+    if !sent.held.tenant().masks.covers(scope) {
+        return Ok(outcome.facts(json!({"protects": null})).output());
+    }
+    let until = Instant::now() + SECRETS_TIMEOUT;
+    loop {
+        let report = report(env)?;
+        let is_ready = report.roots.iter().all(RootProtection::is_ready);
+        if is_ready || Instant::now() >= until {
+            return Ok(outcome.lines(report.summary()).facts(&report).bad_if(!is_ready).output());
+        }
+        thread::sleep(Duration::from_millis(200));
+    }
+}
+
+fn report(env: &Env) -> Result<QuantumReport, CliError> {
+    let read = connect::tenant_document(env, None, NodeSelection::All)?;
+    let tenant = read.held.tenant();
+    Ok(QuantumReport::of(tenant, &principal_names(env, tenant)))
+}
+
+/// Returns an error if recovery holders could not restore protected keys.
+fn ensure_hybrid_holders(tenant: &TenantState) -> Result<(), CliError> {
+    match tenant.newest_recovery_sets().find(|set| set.holders.hybrid_keys().is_none()) {
+        None => Ok(()),
+        Some(set) => {
+            let root = set.holders.root;
+            let what = format!(
+                "the recovery holders of {root} could not restore protected keys, because they were named with older cards"
+            );
+            Err(CliError::usage(what).hint(NEW_CARDS))
+        }
+    }
+}
