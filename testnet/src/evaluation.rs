@@ -151,7 +151,7 @@ Decide what waits, and see why a machine got no key:
   keymesh approve {db}
   keymesh why {batch}
 
-Create a key; encrypt a volume, as the machine web:
+Create a key; encrypt a volume, as the machine {web}:
   keymesh key create payments/vault/reports
   keymesh-agent --config instances/web/agent.toml volume format --file web.img --size 32M --key {DISK_KEY}
 
@@ -164,7 +164,7 @@ Stop the node {node}, see that the volume still opens, and start the node again 
   keymesh-agent --config instances/web/agent.toml volume unlock --file web.img --test
   keymesh run --config {node}/node.toml
 
-See who got which key, and revoke the machine web:
+See who got which key, and revoke that machine:
   keymesh who
   keymesh revoke {web} --reason \"end of the evaluation\"
 

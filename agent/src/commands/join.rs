@@ -32,6 +32,8 @@ use super::volume::{format, opening};
 /// The version of the file that this program reads.
 const VERSION: u32 = 1;
 const MAX_BYTES: usize = 128 * 1024;
+/// The name of the agent's key, next to a new configuration.
+const KEY_FILE: &str = "agent.key";
 
 /// The options of `keymesh-agent join`.
 #[derive(Debug, Args)]
@@ -154,8 +156,13 @@ impl JoinFile {
     }
 
     /// Returns a configuration without keys. It keeps the flags that later commands need, too.
-    fn configuration(&self, common: &Common) -> io::Result<String> {
-        let identity = common.identity.as_deref().map_or_else(|| Ok("agent.key".into()), std::path::absolute)?;
+    fn configuration(&self, common: &Common, config: &Path) -> io::Result<String> {
+        let identity = match &common.identity {
+            Some(given) => std::path::absolute(given)?,
+            // A relative path would find the key in the working directory, which may belong to another machine.
+            None if Path::new(KEY_FILE).exists() => std::path::absolute(config.with_file_name(KEY_FILE))?,
+            None => KEY_FILE.into(),
+        };
         let optional = [("zone", common.zone.clone()), ("metadata", common.metadata.map(|at| at.to_string()))];
         let optional =
             optional.iter().filter_map(|(name, value)| Some(format!("{name} = {}\n", json!(value.as_ref()?))));
@@ -178,7 +185,7 @@ fn configure(common: &Common, config: &Path, file: &JoinFile) -> Result<(), Fail
     };
     let before = match config.exists() {
         true => text::read(config, MAX_BYTES).map_err(config::ConfigError::File)?,
-        false => file.configuration(common).map_err(failed)?,
+        false => file.configuration(common, config).map_err(failed)?,
     };
     let known = Config::parse(config, &before)?;
     if (known.mesh, known.tenant) != (Some(file.mesh), Some(file.tenant)) {

@@ -44,7 +44,7 @@ Examples:
   keymesh client add payments/app web --drop-old                 # only the newest secret stays valid
 
 The command creates the keyring and the client's keys if they do not exist. A new secret is shown only once. The policy of
-the keyring must permit the gateways, for example with context.client == \"web\".")]
+the keyring must permit the gateways, for example with: context has client && context.client == \"web\".")]
     Add(add::Add),
     /// List clients, with certificates and registrations that end within 30 days
     #[command(after_help = "\

@@ -140,8 +140,10 @@ fn find(tenant: &TenantState, refusals: &[AuditRecord], text: &str) -> Result<St
         return Ok(id);
     }
     crate::session::names::instance(text).map_err(|_| {
-        CliError::not_found("machine", text, format!("tenant {}", tenant.name))
-            .hint("see `keymesh machine list`; `keymesh why` alone shows the last refusal, also of an unknown machine")
+        CliError::not_found("machine", text, format!("tenant {}", tenant.name)).hint(
+            "the start of an id needs six characters; see `keymesh machine list`. `keymesh why` alone shows the last \
+             refusal, also of an unknown machine",
+        )
     })
 }
 

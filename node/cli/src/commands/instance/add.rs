@@ -73,6 +73,9 @@ pub struct Add {
 
 /// Runs the command.
 pub fn run(env: &mut Env, add: &Add) -> Result<Output, CliError> {
+    if add.valid.0 == 0 {
+        return Err(CliError::usage("with --valid 0, the ticket would expire at once").hint("pass a time such as 1h"));
+    }
     let mut changes = ChangeSet::on_tenant(env)?;
     let launcher = add.launcher_key.as_deref().map_or_else(|| env.signer(), signer::load)?;
     let instance = instance(changes.held.tenant(), &add.name)?;

@@ -542,7 +542,8 @@ fn by_state(
         }
         RefusalReason::OnlyForClients => {
             let add = "register a client of this gateway: keymesh client add --help".to_owned();
-            Answer::new("only-for-clients", refused.to_string(), [add])
+            let audit = "if it has one, see why its requests are refused: keymesh audit --client NAME".to_owned();
+            Answer::new("only-for-clients", refused.to_string(), [add, audit])
         }
         RefusalReason::NotBound => {
             let why =
