@@ -660,7 +660,7 @@ impl Anomaly {
     /// Returns a description for approvers.
     pub fn describe(self) -> &'static str {
         match self {
-            Self::FirstTime => "it has never received this key before",
+            Self::FirstTime => "this node has no record that it received this key before",
             Self::OnlyImage => "no other machine was started from its image",
             Self::OnlyZone => "no other machine is in its zone",
             Self::OnlyLaunch => "its launcher has started no other machine",

@@ -213,6 +213,10 @@ impl AddedClient {
                 "NOTE: no policy applies to {path} yet, so custodians refuse the gateways; permit them with `keymesh policy \
                  set {path}`"
             ));
+        } else {
+            lines.push(format!(
+                "The policy of {path} must permit the gateways; `keymesh audit --client NAME` shows refusals"
+            ));
         }
         match (&self.configuration, &self.configuration_file) {
             (Some(text), _) => lines.push(format!("\n{}:\n\n{text}", self.instructions)),
