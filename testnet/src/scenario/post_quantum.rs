@@ -40,7 +40,8 @@ impl PostQuantum {
             let tenant = mesh.tenant()?;
             let cli = mesh.net.cli_as(tenant.admins[0]).with(["--tenant", &tenant.id]);
             let answer = cli.run(["tenant", "post-quantum"])?;
-            Ok(if answer.succeeded() { Ok(()) } else { Err(answer.printed().value.to_string()) })
+            let report = answer.printed().value;
+            Ok(if answer.succeeded() && report["protects"] == "all" { Ok(()) } else { Err(report.to_string()) })
         })?;
         self.keys.push((mesh.keyring(&format!("{name}-quorum"), None)?.1, "quorum"));
         self.keys.push((mesh.keyring(&format!("{name}-leased"), Some(5))?.1, "leased"));
@@ -69,7 +70,8 @@ const PROTECTED: Step<PostQuantum> = Step {
     name: "protected",
     title: "The admins turn the protection on, and renew the earlier keys",
     run: |scenario, report| {
-        scenario.recovery.mesh.run_as_admin(&["tenant", "post-quantum", "--protect", "all"])?;
+        let mesh = &scenario.recovery.mesh;
+        mesh.net.run_endorsed(mesh.tenant()?, &["tenant", "post-quantum", "--protect", "all"])?;
         scenario.add_keys("new")?;
         let mesh = &scenario.recovery.mesh;
         let before = mesh.run_as_admin(&["tenant", "post-quantum"])?.value;
@@ -91,7 +93,7 @@ const RESHARED: Step<PostQuantum> = Step {
     run: |scenario, _| {
         for (epoch, name, to) in [(1, "away", "2 of aws-2 gcp-2 azure-1"), (2, "back", "2 of aws-1 gcp-1 azure-1")] {
             let mesh = &scenario.recovery.mesh;
-            mesh.run_as_admin(&["root", "reshare", "--to", to])?;
+            mesh.net.run_endorsed(mesh.tenant()?, &["root", "reshare", "--to", to])?;
             mesh.net.wait_epoch(mesh.tenant()?, &mesh.net.all(), epoch, None, TIMEOUT)?;
             scenario.add_keys(name)?;
             scenario.release_all(&scenario.recovery.mesh.net.all())?;
