@@ -145,6 +145,9 @@ fn several_people_run_a_mesh_for_half_a_year() {
 #[test]
 fn retired_machines_stay_revoked_with_and_without_archives() {
     assert_succeeds("turnover");
+}
+
+#[test]
 fn protected_keys_survive_reshares_and_a_disaster() {
     assert_succeeds("post-quantum");
 }

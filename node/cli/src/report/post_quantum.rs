@@ -78,11 +78,13 @@ impl QuantumReport {
                 if keyring.class == CustodyClass::Quorum { custodians } else { format!("{custodians} or a lessee") };
             Some(KeyringProtection { keyring: id, path: keyring_path(tenant, &id), today, versions })
         };
+        let mut keyrings: Vec<KeyringProtection> = versions.into_iter().filter_map(keyring).collect();
+        keyrings.sort_by(|one, other| one.path.cmp(&other.path));
         let roots = tenant.live_roots().filter(|root| root.replaced_by.is_none() && tenant.masks.scope.is_some());
         Self {
             protects: tenant.masks.scope,
             roots: roots.map(|root| RootProtection::of(tenant, root, names)).collect(),
-            keyrings: versions.into_iter().filter_map(keyring).collect(),
+            keyrings,
             due,
         }
     }
