@@ -50,10 +50,10 @@ impl TenantState {
     pub fn protection_of(&self, keyring: KeyringId, version: &WrappedVersion) -> u8 {
         let (Some(known), Some(envelope)) = (self.keyrings.get(&keyring), version.envelope) else { return 0 };
         let sealed_to = version.sealed_to(keyring);
-        match known.generation(&self.to_lease(&sealed_to)) {
-            Some(generation) => self.protection_of_generation(known, generation),
-            None => known.root_of(&sealed_to).map_or(0, |root| self.masks.protection(&root, envelope.edition)),
-        }
+        // A copy under a new root does not remove the original from the disks.
+        let generations = [sealed_to, self.to_lease(&sealed_to)].into_iter().filter_map(|id| known.generation(&id));
+        let leased = generations.map(|generation| self.protection_of_generation(known, generation)).min();
+        leased.or_else(|| Some(self.masks.protection(&known.root_of(&sealed_to)?, envelope.edition))).unwrap_or(0)
     }
 
     /// Like [`TenantState::protection_of`], for the versions that are sealed to a generation.

@@ -46,7 +46,7 @@ pub struct RootProtection {
 pub struct KeyringProtection {
     pub keyring: KeyringId,
     pub path: String,
-    /// Who can open its keys without a quantum computer.
+    /// Who can open its weakest version without a quantum computer.
     pub today: String,
     /// The number of versions, by the number of custodians whose secrets a quantum computer needs for them.
     pub versions: BTreeMap<u8, usize>,
@@ -63,17 +63,22 @@ pub fn loot(custodians: u8) -> String {
 impl QuantumReport {
     pub fn of(tenant: &TenantState, names: &Names) -> Self {
         let mut versions: BTreeMap<KeyringId, BTreeMap<u8, usize>> = BTreeMap::new();
-        let mut due = 0;
+        let (mut due, mut roots_of) = (0, BTreeMap::<KeyringId, BTreeSet<RootId>>::new());
         for (id, key) in tenant.keys.iter().filter(|(_, key)| key.state < KeyState::Destroyed) {
             for version in &key.versions {
                 let protection = tenant.protection_of(key.keyring, &version.wrapped);
                 *versions.entry(key.keyring).or_default().entry(protection).or_default() += 1;
+                let sealed_to = version.wrapped.sealed_to(key.keyring);
+                let root = tenant.keyrings.get(&key.keyring).and_then(|keyring| keyring.root_of(&sealed_to));
+                roots_of.entry(key.keyring).or_default().extend(root);
             }
             due += usize::from(tenant.due(id, |_| true).is_some_and(|due| due.weak_protection.is_some()));
         }
         let keyring = |(id, versions): (KeyringId, BTreeMap<u8, usize>)| {
             let keyring = tenant.keyrings.get(&id)?;
-            let custodians = count(threshold(tenant.roots.get(&keyring.root)?), "custodian");
+            // Older versions can be sealed to a replaced root.
+            let roots = roots_of.get(&id)?.iter().chain([&keyring.root]).filter_map(|root| tenant.roots.get(root));
+            let custodians = count(roots.map(threshold).min()?, "custodian");
             let today =
                 if keyring.class == CustodyClass::Quorum { custodians } else { format!("{custodians} or a lessee") };
             Some(KeyringProtection { keyring: id, path: keyring_path(tenant, &id), today, versions })

@@ -117,8 +117,7 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
 pub fn weakening(tenant: &TenantState, root: &Root, committee: u8, new: &CommitteeSpec) -> Option<String> {
     let Weakening { before, after } = tenant.weakening(root, committee, new)?;
     Some(format!(
-        "a later quantum computer then opens existing keys with {}, instead of {before}; only new versions heal this \
-         (`keymesh key rotate --due`)",
+        "a later quantum computer then opens existing keys with {}, instead of {before}, and this cannot be undone",
         loot(after)
     ))
 }
