@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
-use keymesh_wire::body::{Body, Credential, NewClient};
+use keymesh_wire::body::{Body, ClientProtocol, Credential, NewClient};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
@@ -96,6 +96,12 @@ impl TenantState {
         let mut credentials = clients.flat_map(|client| &client.new.credentials);
         key.attributes.is_some()
             || credentials.any(|known| matches!(known, Credential::AccessKey { secret, .. } if secret == id))
+    }
+
+    /// Returns true if a client of Tang uses a key. That protocol needs P-256, which no mask protects.
+    pub fn is_for_tang(&self, keyring: &KeyringId, key: &KeyId) -> bool {
+        let mut clients = self.clients.get(keyring).into_iter().flat_map(BTreeMap::values);
+        clients.any(|client| client.new.protocol == ClientProtocol::Tang && client.new.keys.contains(key))
     }
 
     /// Folds the clients.

@@ -164,8 +164,8 @@ impl Keyring {
 
 impl TenantState {
     /// Returns the reasons why a key is due for rotation, if it is. `is_member` tells who belongs to the mesh.
-    pub fn due(&self, key: &KeyId, is_member: impl Fn(&NodeId) -> bool) -> Option<RotationDue> {
-        let key: &Key = self.keys.get(key).filter(|key| key.state < KeyState::Deactivated)?;
+    pub fn due(&self, id: &KeyId, is_member: impl Fn(&NodeId) -> bool) -> Option<RotationDue> {
+        let key: &Key = self.keys.get(id).filter(|key| key.state < KeyState::Deactivated)?;
         let keyring = self.keyrings.get(&key.keyring)?;
         let newest = key.newest()?;
         let sealed_to = newest.wrapped.sealed_to(key.keyring);
@@ -178,8 +178,9 @@ impl TenantState {
             expelled: readers.into_iter().chain(self.expelled_author(key.keyring, newest)).collect(),
             accused_by: generation.map(|generation| generation.accused_by.clone()).unwrap_or_default(),
             replaced_root: Some(root).filter(|root| *root != keyring.root),
-            weak_protection: Some(self.protection_of(key.keyring, &newest.wrapped))
-                .filter(|protection| *protection < self.best_protection(keyring)),
+            weak_protection: Some(self.protection_of(key.keyring, &newest.wrapped)).filter(|protection| {
+                *protection < self.best_protection(keyring) && !self.is_for_tang(&key.keyring, id)
+            }),
         };
         (due.is_exposed() || due.weak_protection.is_some()).then_some(due)
     }

@@ -66,7 +66,10 @@ impl QuantumReport {
         let (mut due, mut roots_of) = (0, BTreeMap::<KeyringId, BTreeSet<RootId>>::new());
         for (id, key) in tenant.keys.iter().filter(|(_, key)| key.state < KeyState::Destroyed) {
             for version in &key.versions {
-                let protection = tenant.protection_of(key.keyring, &version.wrapped);
+                let protection = match tenant.is_for_tang(&key.keyring, id) {
+                    true => 0,
+                    false => tenant.protection_of(key.keyring, &version.wrapped),
+                };
                 *versions.entry(key.keyring).or_default().entry(protection).or_default() += 1;
                 let sealed_to = version.wrapped.sealed_to(key.keyring);
                 let root = tenant.keyrings.get(&key.keyring).and_then(|keyring| keyring.root_of(&sealed_to));
