@@ -27,7 +27,7 @@ fn an_overview_shows_all_rights_and_limits_that_wait_for_a_block() {
         let is_in_overview = matches!(
             body.properties().object,
             Object::Roles | Object::Quota | Object::Policy | Object::Evidence | Object::Client | Object::Halts
-        );
+        ) || matches!(body, keymesh_wire::body::Body::UseMasks(_));
         assert_eq!(tenant().shows(&body).is_some(), is_in_overview && body.waits_for_block(), "{}", body.kind());
     }
 }
