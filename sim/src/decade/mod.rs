@@ -63,9 +63,15 @@ pub fn run(arguments: &Arguments, weigh: Weigh, out: &mut impl Write) -> io::Res
             written = writeln!(out, "{line}").and_then(|()| out.flush());
         }
     };
-    let outcome = Company::found(arguments.seed).and_then(|mut company| match arguments.objects {
-        Some(parts) => objects(&mut company, usize::from(parts.max(1)), weigh, &mut print),
-        None => years(&mut company, arguments, weigh, &mut print),
+    let outcome = Company::found(arguments.seed).and_then(|mut company| {
+        match arguments.objects {
+            Some(parts) => objects(&mut company, usize::from(parts.max(1)), weigh, &mut print)?,
+            None => years(&mut company, arguments, weigh, &mut print)?,
+        }
+        match company.cluster.false_warnings {
+            0 => Ok(()),
+            count => Err(format!("nodes warned {count} times that an honest peer exceeded its rate limit")),
+        }
     });
     if let Err(failure) = &outcome {
         print(format!("failed: {failure}"));
