@@ -73,13 +73,18 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: Fewer than half of the nodes serve agents; start the others, or read their /healthz
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-node-does-not-answer
       - alertname: KeymeshNodeDown
         eval_time: 24m
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh, instance: n2 }
-            exp_annotations: { summary: "n2 does not answer; start it, or replace it" }
+            exp_annotations:
+              summary: "n2 does not answer; start it, or replace it"
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-node-does-not-answer
           - exp_labels: { severity: warning, job: keymesh, instance: n3 }
-            exp_annotations: { summary: "n3 does not answer; start it, or replace it" }
+            exp_annotations:
+              summary: "n3 does not answer; start it, or replace it"
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-node-does-not-answer
     promql_expr_test:
       # At no time is there no alert about n2.
       - expr: min_over_time((count(ALERTS{alertstate="firing",instance="n2"}) or vector(0))[45m:1m])
@@ -105,18 +110,21 @@ tests:
           - exp_labels: { severity: critical, code: too-few-custodians }
             exp_annotations:
               summary: Machines get no keys, or only until leases end (too-few-custodians); run keymesh status
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#no-machine-gets-a-key
       - alertname: KeymeshNextFailure
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, code: old-backup }
             exp_annotations:
               summary: A failure or a date could soon stop machines or destroy keys (old-backup); run keymesh status
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshWeakness
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: info, code: one-admin }
             exp_annotations:
               summary: A weakness should be removed in the next months (one-admin); run keymesh status
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
 
   - name: all nodes are down
     interval: 1m
@@ -129,6 +137,7 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: Fewer than half of the nodes serve agents; start the others, or read their /healthz
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-node-does-not-answer
 
   - name: Prometheus knows no nodes
     interval: 1m
@@ -139,7 +148,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: { severity: critical, job: keymesh }
-            exp_annotations: { summary: Prometheus has no nodes to watch; check the job `keymesh` }
+            exp_annotations:
+              summary: Prometheus has no nodes to watch; check the job `keymesh`
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#monitoring-has-gaps
 
   - name: problems of one node
     interval: 1m
@@ -160,40 +171,51 @@ tests:
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh, instance: n1 }
-            exp_annotations: { summary: "n1 is limited; its /healthz says why, and what to do" }
+            exp_annotations:
+              summary: "n1 is limited; its /healthz says why, and what to do"
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-node-is-unhealthy
       - alertname: KeymeshAuditLogChanged
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: critical, job: keymesh, instance: n1 }
             exp_annotations:
               summary: Another program changed the audit log of n1, which therefore releases no keys
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#the-audit-log-was-changed
       - alertname: KeymeshSharesMissing
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh, instance: n1 }
-            exp_annotations: { summary: n1 lacks shares of root keys (2); see keymesh root repair }
+            exp_annotations:
+              summary: n1 lacks shares of root keys (2); see keymesh root repair
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-share-is-missing
       - alertname: KeymeshDiskFillsUp
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh, instance: n1 }
             exp_annotations:
               summary: The disk of n1 will be full within four days, and no keys will be released then
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#the-disk-is-full
       - alertname: KeymeshAuditNotForwarded
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh, instance: n1 }
-            exp_annotations: { summary: A collector does not accept the audit records of n1 }
+            exp_annotations:
+              summary: A collector does not accept the audit records of n1
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#monitoring-has-gaps
       - alertname: KeymeshConsoleCertificateEnds
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh, instance: n1 }
-            exp_annotations: { summary: The certificate of the web console of n1 expires in 1d 0h 0m 0s }
+            exp_annotations:
+              summary: The certificate of the web console of n1 expires in 1d 0h 0m 0s
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshSlowReleases
         eval_time: 2h
         exp_alerts:
           - exp_labels: { severity: warning, instance: n1 }
             exp_annotations:
               summary: One release in a hundred takes more than 50 ms at n1; check its disk and load
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#releases-are-slow
 
   - name: what admins and operators have to do
     interval: 5m
@@ -222,58 +244,77 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: No backup of the last week was verified; create one and run keymesh backup verify
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshDrillOld
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: info }
             exp_annotations:
               summary: Recovery holders passed no drill in the last half year; see keymesh root drill
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshVersionsDiffer
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: info }
-            exp_annotations: { summary: Nodes run different versions; finish the upgrade }
+            exp_annotations:
+              summary: Nodes run different versions; finish the upgrade
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshReleasesHalted
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: critical }
-            exp_annotations: { summary: "Admins or operators halted key releases (tenants: 1); see keymesh halt status" }
+            exp_annotations:
+              summary: "Admins or operators halted key releases (tenants: 1); see keymesh halt status"
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#releases-are-halted
       - alertname: KeymeshCertificatesEnd
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "Certificates that verify new machines have expired or expire within 30 days (1); see keymesh evidence list"
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshClientsEnd
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: Clients of gateways stop working within 30 days (2); see keymesh client list }
+            exp_annotations:
+              summary: Clients of gateways stop working within 30 days (2); see keymesh client list
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshKeysExpire
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: Keys or keyrings expire within 30 days (3); see keymesh report keys }
+            exp_annotations:
+              summary: Keys or keyrings expire within 30 days (3); see keymesh report keys
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshKeysTooOld
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: Keys reach their maximum age (5); run keymesh key rotate --due }
+            exp_annotations:
+              summary: Keys reach their maximum age (5); run keymesh key rotate --due
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshKeysOfReplacedRoots
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: A replaced root protected keys that are in use (6); run keymesh key rotate --due }
+            exp_annotations:
+              summary: A replaced root protected keys that are in use (6); run keymesh key rotate --due
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshGenerationsToCopy
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: Leased keys still need a replaced root; see keymesh root replace --status }
+            exp_annotations:
+              summary: Leased keys still need a replaced root; see keymesh root replace --status
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshProposalsWait
         eval_time: 26h
         exp_alerts:
           - exp_labels: { severity: info }
-            exp_annotations: { summary: Proposals have waited for endorsements for a day (8); see keymesh pending }
+            exp_annotations:
+              summary: Proposals have waited for endorsements for a day (8); see keymesh pending
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-change-has-no-effect
 
   - name: problems of gateways
     interval: 1m
@@ -301,35 +342,48 @@ tests:
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh-gateway, instance: g2 }
-            exp_annotations: { summary: The gateway g2 does not answer; its clients need another one }
+            exp_annotations:
+              summary: The gateway g2 does not answer; its clients need another one
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alertname: KeymeshGatewayNotServed
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: critical, job: keymesh-gateway, instance: g1, state: serving }
-            exp_annotations: { summary: Custodians do not serve the gateway g1; its /healthz says why }
+            exp_annotations:
+              summary: Custodians do not serve the gateway g1; its /healthz says why
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alertname: KeymeshGatewayClientsOld
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh-gateway, instance: g1 }
-            exp_annotations: { summary: The gateway g1 does not learn of new and revoked clients }
+            exp_annotations:
+              summary: The gateway g1 does not learn of new and revoked clients
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alertname: KeymeshGatewayRequestsFail
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: warning, instance: g1 }
             exp_annotations:
               summary: More than 5 % of the requests to g1 fail; its log and the audit log say why
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alertname: KeymeshGatewayWritesFail
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: warning, instance: g1 }
-            exp_annotations: { summary: Most writes through g1 fail; its log says why }
+            exp_annotations:
+              summary: Most writes through g1 fail; its log says why
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alertname: KeymeshGatewayClientEnds
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh-gateway, instance: g1, client: db, keyring: ring_00 }
-            exp_annotations: { summary: The client db stops working in 1d 0h 0m 0s; renew its registration }
+            exp_annotations:
+              summary: The client db stops working in 1d 0h 0m 0s; renew its registration
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
       - alertname: KeymeshGatewayCertificateEnds
         eval_time: 160m
         exp_alerts:
           - exp_labels: { severity: warning, job: keymesh-gateway, instance: g1, protocol: kmip, listener: "0" }
-            exp_annotations: { summary: The kmip certificate of g1 expires in 1d 0h 0m 0s }
+            exp_annotations:
+              summary: The kmip certificate of g1 expires in 1d 0h 0m 0s
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
