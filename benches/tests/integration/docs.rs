@@ -117,3 +117,76 @@ fn pages_in_comments_exist() {
     }
     assert!(missing.is_empty(), "comments mention pages that do not exist:\n{}", missing.join("\n"));
 }
+
+fn troubleshooting() -> PathBuf {
+    root().join("docs/troubleshooting.md")
+}
+
+/// Returns the texts in backticks in the first column of the table below a heading of the page for troubleshooting.
+fn first_column(heading: &str) -> BTreeSet<String> {
+    let page = read(&troubleshooting());
+    let section = page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section exists");
+    let cells = section.lines().filter_map(|row| row.strip_prefix("| ")?.split(" | ").next());
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
+}
+
+#[test]
+fn every_error_code_has_a_remedy() {
+    let source = read(&root().join("mesh/wire/src/error.rs"));
+    let (_, rest) = source.split_once("pub enum Code {\n").expect("the codes");
+    let variants = rest.lines().take_while(|line| *line != "}").map(str::trim).filter(|line| !line.starts_with("//"));
+    let codes: BTreeSet<String> = variants.filter_map(|line| line.strip_suffix(',')).map(str::to_owned).collect();
+    assert_eq!(first_column("Error codes"), codes, "update the table in docs/troubleshooting.md");
+}
+
+#[test]
+fn every_alert_links_to_the_section_that_names_it() {
+    const RUNBOOK: &str = "runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#";
+    let page = read(&troubleshooting());
+    let rules = read(&root().join("monitoring/keymesh.rules.yml"));
+    let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
+    assert!(alerts.len() > 20, "{alerts:?}");
+    for rule in alerts {
+        let alert = rule.lines().next().expect("a name");
+        let section = page.split("\n## ").find(|section| section.contains(&format!("`{alert}`")));
+        let section = section.unwrap_or_else(|| panic!("docs/troubleshooting.md does not name {alert}"));
+        let heading = section.lines().next().expect("a heading");
+        let link = format!("{RUNBOOK}{}\n", heading.to_lowercase().replace(' ', "-"));
+        assert!(rule.contains(&link), "{alert} needs the annotation {link}");
+    }
+}
+
+/// Warnings are free text. So this test finds outdated quotes, and files that warn without being quoted, but not a
+/// further warning in a quoted file. A test of `keymesh-advisor` checks the table of conditions.
+#[test]
+fn warnings_of_nodes_are_quoted() {
+    const WARNS: [&str; 6] = [".warn(", ".warn_while(", ".warn_about(", "::Warn(", "::WarnWhile(", "Warning::"];
+    /// These files only forward the texts of others.
+    const FORWARDERS: [&str; 6] = [
+        "mesh/src/local_node/mod.rs",
+        "node/server/src/node/relay.rs",
+        "node/server/src/node/warnings.rs",
+        "node/server/src/runtime/core.rs",
+        "node/server/src/runtime/health.rs",
+        "node/server/src/runtime/open.rs",
+    ];
+    let quotes = first_column("Warnings of nodes");
+    let mut outdated = quotes.clone();
+    let mut unquoted = Vec::new();
+    let directories = ["mesh/src", "mesh/wire/src", "node/server/src"];
+    for source in directories.iter().flat_map(|directory| files(&root().join(directory), "rs")) {
+        let name = source.strip_prefix(root()).expect("a path in the repository").display().to_string();
+        if name.contains("test") {
+            continue;
+        }
+        // Joins the lines of long strings.
+        let text = read(&source).split_whitespace().collect::<Vec<_>>().join(" ").replace("\\ ", "");
+        outdated.retain(|quote| !text.contains(quote.as_str()));
+        let warns = WARNS.iter().any(|call| text.contains(*call)) && !FORWARDERS.contains(&name.as_str());
+        if warns && !quotes.iter().any(|quote| text.contains(quote.as_str())) {
+            unquoted.push(name);
+        }
+    }
+    assert!(outdated.is_empty(), "docs/troubleshooting.md quotes warnings that do not exist: {outdated:?}");
+    assert!(unquoted.is_empty(), "add the warnings of these files to docs/troubleshooting.md: {unquoted:?}");
+}

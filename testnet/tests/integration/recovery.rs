@@ -1,4 +1,5 @@
 //! Runs the commands for each case in `docs/recovery.md` exactly as written, on a mesh that has lost what the case says.
+//! The commands that replace a node are in `docs/operations.md`.
 
 use crate::manual;
 
@@ -17,9 +18,12 @@ crash() {
 }
 "#;
 
+/// The section of `docs/operations.md` for the loss of one node.
+const REPLACE_A_NODE: &str = "Replace a node";
+
 /// Returns the blocks of commands for a case.
 fn case(heading: &str) -> Vec<String> {
-    let page = manual::read("recovery.md");
+    let page = manual::read(if heading == REPLACE_A_NODE { "operations.md" } else { "recovery.md" });
     manual::commands(&page, heading).iter().map(|block| block.replace("/var/lib/keymesh/node", "$machine")).collect()
 }
 
@@ -48,7 +52,7 @@ fn every_case_is_tested() {
     let page = manual::read("recovery.md");
     let cases = page.split("\n## ").skip(1).filter(|section| section.contains("```sh\n"));
     let cases: Vec<&str> = cases.filter_map(|section| section.lines().next()).collect();
-    assert_eq!(cases, ["One disk", "One node", "Several custodians", "All nodes", "Recover a root", "Prepare"]);
+    assert_eq!(cases, ["One disk", "Several custodians", "All nodes", "Recover a root", "Prepare"]);
 }
 
 #[test]
@@ -65,7 +69,7 @@ fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
         &[
             mesh,
             after("crash n5; rm -r n5/data; machine=n5", "One disk"),
-            after("crash n5; rm -r n5; machine=n6", "One node"),
+            after("crash n5; rm -r n5; machine=n6", REPLACE_A_NODE),
             // These changes wait for a block, after which n6 votes instead of n5.
             "keymesh mesh voters --auto; keymesh tenant set --endorsements 1".to_owned(),
             after("crash n4 n5; rm -r n4 n5", "Several custodians").replace("n5", "n6"),
