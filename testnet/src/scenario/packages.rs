@@ -12,7 +12,7 @@ use crate::report::{Observed, Step};
 use crate::testnet::Testnet;
 use crate::topology::{Place, THREE_NODES};
 
-/// The section of `docs/operations.md` with the commands.
+/// The section of `docs/planning.md` with the commands.
 const SECTION: &str = "A first mesh";
 
 /// The line in the manual that differs on each machine.
@@ -55,7 +55,7 @@ impl ScenarioSteps for Packages {
 
 /// Runs a block of the section on a machine, and reports what it prints.
 fn follow(machine: &mut Machine, block: usize, report: &mut Observed) -> Result<(), TestnetError> {
-    let page = manual::read("operations.md");
+    let page = manual::read("planning.md");
     let blocks = manual::commands(&page, SECTION);
     promised!(blocks.len() == 4, "the section `{SECTION}` has {} blocks, but this scenario runs 4", blocks.len());
     let own = THREE_NODES.iter().zip(addresses()).find(|(_, address)| *address == machine.address);
