@@ -5,6 +5,10 @@
 //! responds. [`keys`] gets a key: for leased keyrings from a lessee, for quorum keyrings from the custodians' partials
 //! ([`quorum`]). [`enrol`] binds the instance to its agent's key with evidence from [`metadata`]. [`volume`] passes
 //! keys to `cryptsetup`, and [`prompts`] answers passphrase prompts at boot.
+//!
+//! [`access`] acts on open volumes when their access ends, and [`keyring`] gives keys to services. [`device`] and
+//! [`space`] check a disk before it is formatted, and [`machine_key`] whether this machine may use the agent's key.
+//! Each command is a file in `agent/src/commands/`, and `agent/boot/` has the files for the initramfs.
 
 pub mod access;
 pub mod address_cache;

@@ -6,6 +6,9 @@
 //! - `check` decides whether a new version of the system works. If it fails, the machine restarts, and the boot loader
 //!   returns to the earlier version after three attempts.
 //! - `update` installs a new version from an attached disk.
+//!
+//! In `appliance/image/`, `mkosi.conf` lists the image's content and `mkosi.repart/` its partitions. The first start
+//! adds those in `mkosi.extra/usr/lib/repart.d/`. `appliance/confidential/` has the image for confidential machines.
 
 mod boot_loader;
 mod check;

@@ -1,4 +1,6 @@
 //! `keymesh-benches`: measures a real mesh on this machine.
+//!
+//! A new measurement needs a file next to this one, a command here, and its result in `docs/measurements.md`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -12,6 +12,10 @@
 //! - [`policy`] evaluates the rules that admins signed, and [`evidence`] verifies what machines claim about themselves.
 //! - [`custody`] decides whether a custodian uses its share for a request. [`keygen`], [`resharing`], [`repair`],
 //!   [`masks`] and [`leases`] are the protocols between custodians and other nodes.
+//! - [`agreement`] counts the votes on epochs and blocks, [`accusation`] proves a custodian dishonest, and [`recovery`]
+//!   replaces lost custodians.
+//! - [`archive`] keeps the past out of memory, [`relay`] connects custodians through common peers, and
+//!   [`record_copies`] stores audit records on other nodes.
 //!
 //! Comments call the invariants of keymesh I1 to I10. `docs/architecture.md` lists them.
 

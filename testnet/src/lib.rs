@@ -3,6 +3,16 @@
 //! All code here acts like a user: it starts the programs, runs their commands and reads their output. There are three
 //! exceptions: faults (a partition between zones, a killed or paused process), searches (in a process's memory or a
 //! disk's files) and thefts (of whole nodes). Simulations with a clock and a seed are in `keymesh-sim`.
+//!
+//! | question | place |
+//! |---|---|
+//! | Which scenarios do `keymesh-testnet list` and `run NAME` know? | [`scenario`] |
+//! | What does the mesh of `keymesh-testnet up` contain? | [`evaluation`] |
+//! | How are machines booted? | [`guest`] |
+//! | How are planned meshes tested? | [`planned`], with the answers in `testnet/plans/` |
+//! | How do scenarios use gateways? | [`clients`], [`protocols`]; real clients in `testnet/clients/run.sh` |
+//! | How is the web console tested in a browser? | `testnet/browser/run.sh` |
+//! | Where are the commands of the manual run? | `testnet/tests/integration/manual.rs` |
 
 pub mod binaries;
 pub mod clients;

@@ -85,20 +85,15 @@ fn links_and_paths_in_the_manual_exist() {
 }
 
 #[test]
-fn the_table_of_decisions_lists_each_with_its_title() {
-    let directory = root().join("docs/adr");
-    let table = read(&directory.join("README.md"));
-    let number = |page: &PathBuf| page.file_name()?.to_str()?.split('-').next()?.parse::<u32>().ok();
-    let decisions: Vec<(u32, PathBuf)> =
-        files(&directory, "md").into_iter().filter_map(|page| Some((number(&page)?, page))).collect();
-    assert!(decisions.len() > 50);
-    for (number, page) in decisions {
-        let text = read(&page);
-        let title = text.lines().next().and_then(|heading| heading.strip_prefix(&format!("# {number}. ")));
-        let title = title.unwrap_or_else(|| panic!("{} does not begin with `# {number}. TITLE`", page.display()));
-        let file = page.file_name().and_then(|name| name.to_str()).expect("a name");
-        let row = format!("| {number} | [{title}]({file}) |");
-        assert!(table.contains(&row), "docs/adr/README.md lacks the row: {row}");
+fn each_decision_is_one_paragraph_that_says_when_to_reconsider_it() {
+    let page = read(&root().join("docs/decisions.md"));
+    let decisions: Vec<&str> = page.split("\n#").filter_map(|section| section.strip_prefix("## ")).collect();
+    assert!(decisions.len() > 20, "docs/decisions.md has only {} headings with `###`", decisions.len());
+    for decision in decisions {
+        let (title, text) = decision.split_once('\n').unwrap_or((decision, ""));
+        assert!(!text.trim().contains("\n\n"), "the decision `{title}` has more than one paragraph");
+        let has_condition = text.replace('\n', " ").contains("**Reconsider if** ");
+        assert!(has_condition, "the decision `{title}` lacks a sentence that begins with `**Reconsider if**`");
     }
 }
 

@@ -4,6 +4,16 @@
 //!
 //! No decision of a node depends on this crate. Its answers about releases come from the functions with which nodes
 //! decide, so that they cannot contradict them.
+//!
+//! | question | module |
+//! |---|---|
+//! | What do `keymesh status`, `/healthz`, metrics, alerts and the console report? | [`conditions`] |
+//! | Which nodes does a new mesh need, and which failures does it survive? | [`planner`] |
+//! | What would a policy change, and why is a request refused? | [`policy`], [`outlook`] |
+//! | Who would have got a key in the past? | [`history`] |
+//! | What does a proposal change? | [`proposal`] |
+//! | What depends on too few admins? | [`trust_basis`] |
+//! | How are concurrent edits of texts merged? | [`materialise`] |
 
 pub mod conditions;
 pub mod expiry;

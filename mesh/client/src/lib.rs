@@ -4,6 +4,9 @@
 //! [`keyfile`]. The other modules are what this needs, and what agent and command line must do in the same way:
 //! [`passphrase_input`] reads passphrases, and [`tpm`] seals a launch ticket to a machine and opens it there.
 //!
+//! [`committee_proof`] determines who the custodians are, and [`custodian_answers`] whether enough of them agree.
+//! [`holder`] has the keys of recovery holders, and [`recovery`] the passphrases that open volumes without the mesh.
+//!
 //! This crate has no async runtime and depends only on `keymesh-wire`, so that the agent stays small.
 
 pub mod atomic_file;

@@ -3,6 +3,8 @@
 //! Nothing is stored, neither on disk nor in the TPM. Both keys are derived from the seed that every TPM 2.0 has for
 //! its endorsement keys, so they are the same each time. A secret that is sealed to one TPM cannot be opened by
 //! another.
+//!
+//! The programs are used instead of a library, so that the agent links no C code for the TPM.
 
 use data_encoding::HEXLOWER;
 use keymesh_wire::body::EvidenceKind;

@@ -1,4 +1,4 @@
-//! Encryption under a secret point, with a commitment to the key (ADR 9).
+//! Encryption under a secret point, with a commitment to the key.
 //!
 //! Guarantees: one secret input and one context determine one key and one public commitment to it. AES-GCM does not
 //! commit to its key. The commitment is therefore stored next to the ciphertext and compared, in constant time, before

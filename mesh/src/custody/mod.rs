@@ -3,6 +3,16 @@
 //!
 //! Every custodian evaluates a request against its own replica before it contributes (I5), and records it before it
 //! answers (I7). It seals its contribution to the one-time key of the authorised recipient.
+//!
+//! | question | module |
+//! |---|---|
+//! | In which order does a custodian decide, record, compute and respond? | [`answering`] |
+//! | What does it check? | [`partial`], [`enrolment`], [`gateway`], `client_rates` |
+//! | What does it compute? | [`grant`], `work`; for Tang, [`seats`] and [`seeds`] |
+//! | What does it remember, and answer to a repeated request? | [`memory`], `contributions` |
+//! | How are cloned machines detected? | [`receipts`], [`agent_histories`] |
+//! | How many openings does an approval permit? | [`openings`] |
+//! | Which custodians does a node query, and when has it enough? | [`collect`] |
 
 pub mod agent_histories;
 pub mod answering;

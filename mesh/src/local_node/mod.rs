@@ -2,6 +2,9 @@
 //!
 //! A protocol changes the state of the mesh only by signing a statement with [`LocalNode::author`]. Its own fields are
 //! in its own type, and [`crate::replica::Replica`] calls it.
+//!
+//! `accounts` limits what authors and tenants store, and `key_changes` refuses changes of keys before they are stored.
+//! `incoming` receives the document of a tenant that newly placed this node, and `header_copies` publishes for agents.
 
 mod accounts;
 mod accuse;

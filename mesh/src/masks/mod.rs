@@ -6,6 +6,8 @@
 //!
 //! A node's next step follows from the tenant's state ([`keymesh_wire::masks`]) and the secrets on its disk, so a restart
 //! resumes where it was. It accepts a secret from any source if the published key of the set follows from it.
+//!
+//! An edition needs all custodians and therefore no agreement protocol, so a defect in it cannot block a reshare.
 
 pub mod backups;
 pub mod recovery;

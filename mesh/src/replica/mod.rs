@@ -10,6 +10,9 @@
 //! [`Input`], [`Write`] and [`Effect`] list everything that the core reacts to and does. `Replica::handle` passes an
 //! input to its protocol. `Replica::converge` then folds the changed documents and lets each protocol react, until
 //! nothing changes any more.
+//!
+//! `reactions` has what the core does without a request, `blocks` this node's votes, and `erasure` the end of destroyed
+//! keys.
 
 mod blocks;
 mod erasure;

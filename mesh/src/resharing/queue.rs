@@ -1,4 +1,7 @@
 //! The queue of refreshes and reshares, which spreads them over time.
+//!
+//! If a thousand roots changed at once, ballots would time out and cause more work, and releases would slow down. So a
+//! node starts changes at a fixed pace, oldest proposal first, but joins at once what another custodian has started.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! One replicated document: its statements, their fold, and the digest by which two nodes compare.
+//!
+//! `loading` reads a document when the node starts, and `archiving` moves its past out of memory.
 
 mod archiving;
 mod loading;

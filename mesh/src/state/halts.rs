@@ -5,6 +5,9 @@
 //!
 //! Nodes end a halt by their own clocks. The time of its block limits it, so that a later date does not prolong it. An
 //! earlier date does not let one admin support a halt that has ended: the block with the second halt must be in time, too.
+//!
+//! The second halt is a statement of its own and no endorsement, so that it counts at once on both sides of a
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,9 @@
 //! determines which statements their authors had the right to make ([`authority`]), then builds the state from the
 //! valid ones ([`mesh`], [`tenant`]). Among concurrent statements, the restrictive one wins (I4). No clock is involved.
 //! New statements cause only the affected objects to be folded again ([`document::Fold`]).
+//!
+//! [`layout`] checks that no provider could open a root alone, and [`halts`] has the emergency stops. [`departures`]
+//! says how long a removed node is needed, and `restored` when a restored tenant releases keys again.
 
 mod admins;
 pub mod assembly;

@@ -10,6 +10,17 @@
 //! - Votes of more than (n+f)/2 custodians fix an enrolment. They belong to the root whose keys the instance receives,
 //!   and any two such sets share an honest member (I9).
 //! - A revocation is effective once n−t+1+f custodians of one required committee have witnessed it (I6).
+//!
+//! | question | module |
+//! |---|---|
+//! | What is folded again when a statement arrives? | `statement_index`, `update` |
+//! | How is an object found that left memory? | `retired` |
+//! | What may the holder of a role read? | `visibility` |
+//! | Which instance belongs to which key? | `enrolments` |
+//! | When does a key expire, and which keys are too old? | `expiries`, `ages` |
+//! | What do gateways and agents store? | `clients`, `attributes`, `header_copies` |
+//! | What must a lessee know? | `restrictions` |
+//! | What else belongs to a root? | `masks`, `recovery_sets`, `replaced_roots` |
 
 mod accusations;
 mod ages;

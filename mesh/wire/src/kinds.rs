@@ -1,7 +1,24 @@
 //! The kinds of statements. The core and the command line derive from two tables how they treat each kind: what it is
 //! ([`Body::properties`]), and who may sign it ([`Body::rights`]).
 //!
-//! "Add a statement kind" in `docs/architecture.md` lists the other files that a new kind needs.
+//! # Add a statement kind
+//!
+//! Start with the first two steps. The compiler then names the other places, except those marked "by hand".
+//!
+//! 1. Add a variant with a new number to [`Body`], and limits for its content to `mesh/wire/src/body/check.rs`.
+//! 2. Add a row to each table here. If a release has the level in [`crate::suite`], raise that first, because released
+//!    nodes reject unknown kinds of their own level.
+//! 3. Give it an effect in `mesh/src/state/tenant/update.rs`, and by hand in `fold.rs` there and in
+//!    `mesh/src/state/tenant.rs`. Skip a new field in JSON while it is empty, because nodes compare this JSON.
+//! 4. By hand, in the same directory: list a new map of single objects in `archiving.rs`. If `keymesh tenant check`
+//!    examines the kind, add it to `decisions.rs`; a test finds missing kinds.
+//! 5. Describe it for `keymesh pending` in `mesh/advisor/src/proposal.rs` and `node/cli/src/report/proposal.rs`. By
+//!    hand, write the command that signs it.
+//! 6. For tests, add a sample to `mesh/wire/tests/formats/samples.rs`, a generator to `sim/src/workload/` with its line
+//!    in `sim/src/kinds.rs`, and the rules to the oracle in `sim/src/model/`.
+//!
+//! The document's level decides when statements of a new kind count. A new rule for earlier kinds gets a name and a
+//! level in `mesh/src/state/authority/levels.rs`.
 
 mod properties;
 mod rights;

@@ -3,6 +3,11 @@
 //! The agent depends only on this crate and on the threshold cryptography, so this crate must not depend on a runtime,
 //! a network stack or the replicated state. It reads neither a clock nor the network nor the operating system's
 //! randomness.
+//!
+//! - [`body`] has the content of statements, and [`kinds`] says who may sign each.
+//! - [`sealing`] encrypts to public keys, and [`quorum`] says how many custodians are enough.
+//! - [`error`] and [`limits`] list all error codes and size limits.
+//! - [`ids`], [`name`], [`duration`], [`moment`], [`hash`] and [`text`] parse what users type or save.
 
 pub mod addresses;
 pub mod api;

@@ -263,6 +263,9 @@ pub fn open_secret_with(secret: &SealingSecret, info: &[u8], aad: &[u8], sealed:
 
 /// The sending end of an HPKE context, which seals many messages under one encapsulated key and numbers them
 /// implicitly.
+///
+/// All releases of a connection share one context, which saves two scalar multiplications for each. So they cannot be
+/// pipelined or multiplexed.
 pub struct SessionSealer {
     context: AeadCtxS<AesGcm256, HkdfSha256, Dhkem>,
 }

@@ -7,6 +7,15 @@
 //! - Every command has `--help` with an example, prints text or with `--json` one value with stable keys, and exits
 //!   with a documented status.
 //!
+//! Each of these modules uses only those before it:
+//!
+//! - `text` formats names, ids, times and tables.
+//! - `report` has what commands print; `node/cli/tests/golden/` has examples.
+//! - `session` reads from nodes and signs changes.
+//! - `commands` has a file for each noun.
+//!
+//! `error` has the exit statuses, `help` the order of `--help`, and `backup` the content of backups.
+//!
 //! Not here: the meaning of statements (`keymesh_mesh`), the connection to a node (`keymesh_client::client`), and the
 //! node itself.
 

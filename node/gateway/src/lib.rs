@@ -3,6 +3,13 @@
 //! It runs on an enrolled machine near its clients. Custodians seal their answers to one-time keys of this process, so no
 //! node sees a key, and no node parses a foreign protocol. Each protocol is a directory next to this file. It uses keys
 //! only through [`service::KeyService`], which the mesh implements, and in tests the process itself.
+//!
+//! [`config`] and [`gateway`] decide what starts. [`tls`] and [`authority`] provide certificates, [`cipher`] encrypts
+//! clients' data, and [`monitoring`] reports health and metrics.
+//!
+//! To add a protocol, write its directory, add its table to the configuration, and start it in `Listeners::open`. For
+//! `keymesh client add`, add it to `ClientProtocol` in `keymesh-wire` and to
+//! `node/cli/src/commands/client/protocols.rs`. The compiler then names the other places.
 
 pub mod authority;
 pub mod cipher;

@@ -1,4 +1,15 @@
 //! A keymesh node: disk, transport, and the protocols that its clients use.
+//!
+//! | question | module |
+//! |---|---|
+//! | Which protocols do clients speak, and where is the web console? | [`doors`] |
+//! | Where are their requests served, whatever the protocol? | [`ops`]; parts of large tenants in [`entries`] |
+//! | Where does the node answer as a custodian? | [`custodian`]; with a key in an HSM, [`hardware`] |
+//! | What does a running node remember? | [`node`] |
+//! | What does it do without a request? | [`runtime`] |
+//! | How does it reach other nodes? | [`transport`]; replacing it changes nothing in the core |
+//! | What is on disk, and how is the node's key encrypted? | [`disk`], [`node_key`] |
+//! | How do audit records reach collectors? | [`forward`] |
 
 pub mod clock;
 pub mod config;

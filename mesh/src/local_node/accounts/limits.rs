@@ -1,4 +1,4 @@
-//! The limits for what tenants contain, and who may use which part of them (ADR 0059).
+//! The limits for what tenants contain, and who may use which part of them.
 //!
 //! Only clients are held to them exactly. Peers send what another node has accepted, so their limits are wider, and do not
 //! apply to statements that others build on (I3). Denials and repairs can use a reserve (I4).

@@ -26,6 +26,15 @@
 //! A proposal takes effect when enough distinct admins support it. Each endorsement is evaluated by its own ancestors.
 //! An endorser who had seen a denial does not protect a proposal whose author had not seen it.
 //!
+//! | question | module |
+//! |---|---|
+//! | Who may sign a statement, and what else must be true? | `rights`, `conditions` |
+//! | What does a role permit, and what does a denial void? | `roles`, `denials` |
+//! | Which rules apply only from some level on? | `levels` |
+//! | Which blocks does a node follow after a start or a restore? | `remembered_chain`, `restores` |
+//! | How do agents learn the members of the mesh? | `rosters` |
+//! | Which root replaced which? | `succession` |
+//!
 //! # Blocks
 //!
 //! An author chooses the parents of a statement, so an old admin key would keep its old rights indefinitely. The

@@ -101,6 +101,8 @@ pub struct NewGeneration {
 }
 
 /// Identifies a generation of a keyring.
+///
+/// The number alone does not, because both sides of a partition can open a generation with the same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize, Deserialize)]
 pub struct GenerationRef {
     #[n(0)]
@@ -169,7 +171,8 @@ pub struct WrappedVersion {
 open_list! {
     /// The origin of key material that the command line did not generate.
     KeyOrigin, others "origin";
-    /// A user imported it, and decides when another version is needed.
+    /// A user imported it, and decides when another version is needed. No fingerprint is stored, because readers of the
+    /// document could test guesses with it.
     0 Imported "imported";
 }
 

@@ -1,5 +1,9 @@
 //! Everything between a command and the nodes: flags and context, connections, fetched documents, and change sets that
 //! are signed here.
+//!
+//! [`signer`] loads the user's key, [`confirm`] asks before a change that is hard to undo, and [`spread`] waits until
+//! the nodes have it. [`custodian_quorum`] reads parts of large tenants. [`key_material`], [`holder_exchange`] and
+//! [`denial_journal`] handle the files for imports, recovery holders and restores.
 
 pub mod address_cache;
 pub mod audit_log;

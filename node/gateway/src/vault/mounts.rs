@@ -1,4 +1,4 @@
-//! Finds the mount in a path, and the object that a mount's secret belongs to (ADR 57).
+//! Finds the mount in a path, and the object that a mount's secret belongs to.
 //!
 //! Mounts need no setup. A mount ends before the first segment that names an area of an engine, so `team/a/data/db` is the
 //! secret `db` in the mount `team/a`. The name of an object is the path without the area. So `team/data/a/db` is the same

@@ -1,4 +1,4 @@
-//! Refuses requests that name a namespace (ADR 57). keymesh has none, so two namespaces would share their secrets.
+//! Refuses requests that name a namespace. keymesh has none, so two namespaces would share their secrets.
 //!
 //! Earlier releases ignored the header. Their clients can still use their data, because an upgrade must not stop a server
 //! that needs its key. But they cannot change it, because it may belong to another namespace.

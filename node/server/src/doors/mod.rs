@@ -3,6 +3,8 @@
 //!
 //! A door only translates requests. [`crate::ops`] decides about them, and [`keymesh_listener`] accepts the
 //! connections.
+//!
+//! A new door implements [`keymesh_listener::Protocol`]. Protocols of other products belong in the gateway instead.
 
 pub mod console;
 pub mod native;

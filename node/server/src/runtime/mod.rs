@@ -3,6 +3,9 @@
 //! One thread steps the core and writes its batches ([`core`]). The runtime's workers decide about releases on the view
 //! that the core publishes ([`crate::ops`]), serve other nodes as a custodian ([`crate::custodian`]) and route messages
 //! ([`dispatch`]). This is the thin half of a node: `keymesh-mesh` makes the decisions.
+//!
+//! [`recover`] starts from a damaged store, and [`join`] finds the mesh from behind a firewall. [`health`] and
+//! [`lifetimes`] check the node and its keys.
 
 pub mod addresses;
 pub mod core;

@@ -18,6 +18,7 @@ use crate::state::authority::{Authority, Rule, Viewpoint};
 use crate::state::graph::Index;
 
 /// How long a signature counts under a pending restore or declaration of lost nodes, measured by the times of blocks.
+/// Without a limit, a forgotten signature would help the thief of another admin's key.
 const RECENT: Millis = Millis::seconds(7 * 24 * 3600);
 
 impl Authority<'_> {

@@ -2,6 +2,8 @@
 //!
 //! Only enough voters to decide prevent it. Otherwise, one stolen node could block the recovery. The mesh may have replaced
 //! nodes since the backup, so nodes that answer are asked for newer voters, too.
+//!
+//! Nodes do not check this themselves, because statements cannot show that a node still answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{iter, slice};

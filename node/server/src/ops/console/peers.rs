@@ -2,6 +2,10 @@
 //!
 //! Guarantees: a node answers only nodes of the same tenant, with what the visitor may see according to its own state,
 //! and after it has recorded the query. Each node whose answer is missing is named, with the reason.
+//!
+//! Queries use the transport, because requests to HTTPS doors would miss nodes behind a firewall. The answering node
+//! cannot verify that the visitor exists. This gives the sender no new right, because nodes may read all records of
+//! their tenants.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
