@@ -85,7 +85,7 @@ impl Authors {
         rng: &mut impl CryptoRng,
     ) -> Result<Sealed, SealingError> {
         let Some(sets) = to.sets else {
-            let capsule = StoredCapsule::seal(label, to.committees, to.terms, payload, rng)?;
+            let capsule = wipe_deep_stack_after(|| StoredCapsule::seal(label, to.committees, to.terms, payload, rng))?;
             return Ok(Sealed { ciphertext: capsule.to_bytes(), envelope: None });
         };
         let author = self.author(sets.edition.as_bytes(), &sets.keys, now, rng)?;

@@ -18,7 +18,7 @@ use keymesh_wire::gateway::{GatewayRequest, GatewayTask};
 use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::label::PartialPurpose;
 use keymesh_wire::sealing::recipient::Open;
-use keymesh_wire::secret::{SecretBytes, wipe_stack_after};
+use keymesh_wire::secret::{SecretBytes, wipe_deep_stack_after};
 use keymesh_wire::time::WallTime;
 use zeroize::Zeroizing;
 
@@ -107,7 +107,7 @@ impl Reply {
         let inner = hardware.open(opened.payload, value).map_err(Unusable::because)?;
         let Some(mask) = mask else { return Ok(secret(inner)) };
         let values: Vec<_> = self.parts.iter().map(|part| &part.values).collect();
-        let unmasked = wipe_stack_after(|| mask.unmask(&inner, &values)).ok_or_else(|| Unusable {
+        let unmasked = wipe_deep_stack_after(|| mask.unmask(&inner, &values)).ok_or_else(|| Unusable {
             suspects: self.parts.iter().map(ItemAnswers::custodian).collect(),
             ..Unusable::because(CombineError::Masked)
         })?;
@@ -156,7 +156,7 @@ impl Reply {
             }
         }
         let offers: Vec<_> = partials.iter().map(|(_, partial, binding)| BoundPartial { partial, binding }).collect();
-        match wipe_stack_after(|| combine(capsule, &self.publics, &offers)) {
+        match wipe_deep_stack_after(|| combine(capsule, &self.publics, &offers)) {
             Ok(opened) => Ok(Some(opened)),
             Err(CombineError::CapsuleUnsound { .. }) => Ok(None),
             Err(error) => Err(unusable.with(&error, |offer| partials.get(offer).map(|(part, ..)| *part))),
@@ -175,7 +175,7 @@ impl Reply {
             }
         }
         let offers: Vec<_> = partials.iter().map(|(_, partial, binding)| (partial, binding.as_slice())).collect();
-        wipe_stack_after(|| combine_derived(&self.publics[committee], input, &offers))
+        wipe_deep_stack_after(|| combine_derived(&self.publics[committee], input, &offers))
             .map(|derived| derived.value)
             .map_err(|error| unusable.with(&error, |offer| partials.get(offer).map(|(part, ..)| *part)))
     }

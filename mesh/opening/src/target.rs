@@ -6,7 +6,7 @@ use keymesh_custody::{BoundPartial, CombineError, DecodeError, Partial, PartialE
 use keymesh_wire::body::{Contribution, CustodianAccusation};
 use keymesh_wire::label::PartialBinding;
 use keymesh_wire::sealing::recipient::Open;
-use keymesh_wire::secret::wipe_stack_after;
+use keymesh_wire::secret::wipe_deep_stack_after;
 use zeroize::Zeroizing;
 
 use crate::{Request, SealedAnswer, mask_values};
@@ -136,7 +136,7 @@ impl Target<'_> {
     ) -> (Result<Opened, CombineError>, Vec<(usize, Invalid)>) {
         let offers: Vec<_> =
             parts.iter().map(|part| BoundPartial { partial: &part.partial, binding: &part.bound }).collect();
-        let combined = wipe_stack_after(|| combine(&self.layers.capsule, publics, &offers));
+        let combined = wipe_deep_stack_after(|| combine(&self.layers.capsule, publics, &offers));
         let culprits = match &combined {
             Ok(opened) => &opened.culprits,
             Err(error) => error.culprits(),
@@ -149,7 +149,7 @@ impl Target<'_> {
         let inner = combined.and_then(|opened| self.layers.hardware.open(opened.payload, value));
         let (Some(mask), Ok(masked)) = (&self.layers.mask, &inner) else { return (inner, invalid) };
         let values: Vec<&SetValues> = parts.iter().map(|part| &part.values).collect();
-        let Some(mut unmasked) = wipe_stack_after(|| mask.unmask(masked, &values)) else {
+        let Some(mut unmasked) = wipe_deep_stack_after(|| mask.unmask(masked, &values)) else {
             return (Err(CombineError::Masked), invalid);
         };
         unmasked.differing.retain(|place| invalid.iter().all(|(known, _)| known != place));

@@ -209,7 +209,8 @@ pub fn wipe_stack_after<T>(work: impl FnOnce() -> T) -> T {
     wipe_words_after::<1024, T>(work)
 }
 
-/// Like [`wipe_stack_after`], but wipes 128 KiB, because ML-KEM expands its keys on the stack.
+/// Like [`wipe_stack_after`], but wipes 128 KiB, because ML-KEM expands its keys on the stack, and opening a capsule
+/// takes more than 8 KiB unless it is optimised.
 pub fn wipe_deep_stack_after<T>(work: impl FnOnce() -> T) -> T {
     wipe_words_after::<{ 16 * 1024 }, T>(work)
 }

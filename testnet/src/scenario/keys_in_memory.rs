@@ -168,7 +168,7 @@ const AGENT: Step<KeysInMemory> = Step {
 
 const GATEWAY: Step<KeysInMemory> = Step {
     name: "gateway",
-    title: "A gateway keeps no whole key or secret after it has answered its clients",
+    title: "A gateway keeps no key or secret after it has answered its clients",
     run: |scenario, report| {
         let site = ClientSite::start(&scenario.mesh.net, scenario.mesh.tenant()?)?;
         site.wait_answering(&scenario.mesh.net)?;
@@ -181,10 +181,9 @@ const GATEWAY: Step<KeysInMemory> = Step {
             .needles
             .extend(forms("a key of KMIP", &key).into_iter().chain(forms("a secret of Vault", password.as_bytes())));
         let pid = site.gateways[0].pid().ok_or_else(|| TestnetError::Unexpected("the gateway does not run".into()))?;
-        // A gateway can keep a part of a key, as `docs/threat-model.md` says.
-        let whole: Vec<Needle> = scenario.needles.iter().filter(|form| !form.name.ends_with("half")).cloned().collect();
         // It may still be closing the last connection.
-        let is_clean = || Ok(expect_clean("the gateway", pid, &whole, report).map_err(|error| error.to_string()));
+        let is_clean =
+            || Ok(expect_clean("the gateway", pid, &scenario.needles, report).map_err(|error| error.to_string()));
         scenario.mesh.net.wait("a gateway without keys", CLOSING, is_clean).map(drop)
     },
 };
