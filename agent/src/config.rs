@@ -14,6 +14,9 @@
 //! metadata = "169.254.169.254:80"           # this is the default
 //! receipts = true                           # this is the default; set false for disks that are reset at each start
 //! header_copies = true                      # this is the default; set false to keep headers out of the mesh
+//! confidential = "tdx"                      # only on confidential machines: tdx, snp or azure
+//! chip_certificate = "vcek.pem"             # for AMD's processors, if the host supplies none
+//! tsm = "/sys/kernel/config/tsm/report"     # this is the default
 //!
 //! [keys]                                    # paths that can replace ids on the command line
 //! "payments/volumes/web-1" = "key_<64 hex digits>"
@@ -32,6 +35,7 @@ use keymesh_wire::spelling::nearest;
 use keymesh_wire::text::{self, TextFileError};
 use serde::Deserialize;
 
+use crate::confidential::{Confidential, REPORTS, Technology};
 use crate::metadata;
 use crate::node_pool::MAX_ADDRESSES;
 
@@ -69,6 +73,8 @@ pub struct Config {
     pub without_receipts: bool,
     /// Keeps commands from storing copies of headers in the mesh, unless that is their purpose.
     pub without_header_copies: bool,
+    /// Set on a confidential machine, whose processor confirms each request.
+    pub confidential: Option<Confidential>,
     /// Key ids by path.
     pub keys: BTreeMap<String, KeyId>,
 }
@@ -112,6 +118,9 @@ struct Raw {
     metadata: Option<String>,
     receipts: Option<bool>,
     header_copies: Option<bool>,
+    confidential: Option<Technology>,
+    chip_certificate: Option<PathBuf>,
+    tsm: Option<PathBuf>,
     #[serde(default)]
     keys: BTreeMap<String, String>,
 }
@@ -266,12 +275,15 @@ impl Config {
             Ok(id) => Ok((path, id)),
             Err(error) => Err(form(format!("keys.\"{path}\": {error}"))),
         };
+        let folder = path.parent().unwrap_or(Path::new(""));
+        let confidential = confidential(folder, raw.confidential, raw.tsm, raw.chip_certificate).map_err(form)?;
         Ok(Self {
+            confidential,
             mesh: raw.mesh,
             tenant: raw.tenant,
             nodes,
             names,
-            identity: raw.identity.as_ref().map(|identity| path.parent().unwrap_or(Path::new("")).join(identity)),
+            identity: raw.identity.as_ref().map(|identity| folder.join(identity)),
             identity_as_written: raw.identity,
             zone: raw.zone,
             metadata: metadata.map_err(|error| form(format!("metadata: {error}")))?,
@@ -308,6 +320,26 @@ impl Config {
 
 fn has_folder(path: &Path) -> bool {
     path.parent().is_some_and(|folder| folder.as_os_str().is_empty() || folder.is_dir())
+}
+
+/// Reads the fields `confidential`, `tsm` and `chip_certificate` of a configuration file in `folder`.
+///
+/// # Errors
+/// The problem.
+pub fn confidential(
+    folder: &Path,
+    technology: Option<Technology>,
+    tsm: Option<PathBuf>,
+    certificate: Option<PathBuf>,
+) -> Result<Option<Confidential>, String> {
+    if technology.is_none() && (tsm.is_some() || certificate.is_some()) {
+        return Err("`tsm` and `chip_certificate` need `confidential`; set it to tdx, snp or azure".to_owned());
+    }
+    Ok(technology.map(|technology| Confidential {
+        technology,
+        reports: folder.join(tsm.unwrap_or_else(|| REPORTS.into())),
+        certificate: certificate.map(|file| folder.join(file)),
+    }))
 }
 
 /// Parses the nodes in a configuration file. Returns those given by address, and those given by host name.
@@ -393,6 +425,17 @@ mod tests {
         assert_eq!(config.nodes[1].address.to_string(), "[::1]:7443");
         assert_eq!(config.metadata.expect("an address").to_string(), "127.0.0.1:8080");
         assert_eq!(config.identity.as_deref(), Some(Path::new("/k")));
+    }
+
+    #[test]
+    fn a_confidential_machine_names_its_technology() {
+        let config = parse("version = 1\nconfidential = \"snp\"\nchip_certificate = \"vcek.pem\"\n");
+        let (reports, certificate) = (REPORTS.into(), Some("vcek.pem".into()));
+        let expected = Confidential { technology: Technology::Snp, reports, certificate };
+        assert_eq!(config.expect("a configuration").confidential, Some(expected));
+        let error = parse("version = 1\nconfidential = \"sgx\"\n").expect_err("a refusal");
+        assert!(["line 2", "`tdx`", "`snp`", "`azure`"].iter().all(|part| error.contains(part)), "{error}");
+        assert!(parse("version = 1\ntsm = \"/t\"\n").expect_err("a refusal").contains("need `confidential`"));
     }
 
     #[test]

@@ -115,7 +115,7 @@ pub fn read(kind: Option<EvidenceKind>, bytes: &[u8]) -> Result<Piece, EvidenceF
             message_of(text).or_else(decoded).ok_or(EvidenceFileError::NotAttested)?
         }
         EvidenceKind::AwsNitroTpm | EvidenceKind::TdxQuote => text::decode_armour(bytes.to_vec()),
-        EvidenceKind::JoinToken | EvidenceKind::TpmQuote | EvidenceKind::Other(_) => {
+        EvidenceKind::JoinToken | EvidenceKind::TpmQuote | EvidenceKind::SnpReport | EvidenceKind::Other(_) => {
             return Err(EvidenceFileError::NoFile);
         }
     };

@@ -32,6 +32,7 @@ pub const GUESSES: Guesses = Guesses {
 const EXAMPLES: &[(&str, &[&str])] = &[
     ("join", &["db-1.join --disk /dev/disk/by-id/virtio-data", "db-1.join    # only enrol, for example for a service"]),
     ("identity new", &[""]),
+    ("identity keep", &["/dev/disk/by-partlabel/keymesh-key"]),
     ("identity show", &[""]),
     ("identity tpm", &["> rack-8.tpm"]),
     (
@@ -39,7 +40,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "--ticket launch.ticket",
             "--ticket launch.ticket --join rack-7    # without a cloud",
-            "--ticket-from-metadata --evidence tdx    # a confidential machine",
+            "--ticket-from-metadata    # on Google Cloud",
         ],
     ),
     ("key get", &["db-1 --out-fd 1 | program-that-reads-a-key", "payments/disks/db-1 --to-keyring db"]),

@@ -8,12 +8,14 @@
 //!
 //! [`access`] acts on open volumes when their access ends, and [`keyring`] gives keys to services. [`device`] and
 //! [`space`] check a disk before it is formatted, and [`machine_key`] whether this machine may use the agent's key.
+//! [`confidential`] gets the quotes that the processor of a confidential machine adds to each request.
 //! Each command is a file in `agent/src/commands/`, and `agent/boot/` has the files for the initramfs.
 
 pub mod access;
 pub mod address_cache;
 mod attempts;
 mod backoff;
+pub mod confidential;
 pub mod config;
 pub mod device;
 pub mod enrol;

@@ -13,6 +13,7 @@ use keymesh_client::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 
+use crate::confidential::{Confidential, LocalProcessor};
 use crate::metadata::{self, Metadata};
 use crate::node_pool::{NodePool, NodePoolError};
 use crate::prompts::clone_check;
@@ -33,14 +34,22 @@ pub struct MachineKey {
 }
 
 impl MachineKey {
-    /// Reads the key file. `metadata` is the address of the cloud's metadata service, if it is not the usual one.
+    /// Reads the key file. `metadata` is the address of the cloud's metadata service, if it is not the usual one. On a
+    /// `confidential` machine, the key adds a quote to each session and each request to custodians.
     ///
     /// # Errors
     /// [`KeyFileError`].
     #[allow(clippy::disallowed_methods)] // This is the module that the reason in `clippy.toml` names.
-    pub fn load(file: &Path, metadata: Option<SocketAddr>) -> Result<Self, KeyFileError> {
-        let identity = Arc::new(keyfile::load(file, KeyKind::Agent)?);
-        Ok(Self { file: file.to_owned(), metadata: metadata.unwrap_or(metadata::DEFAULT), identity })
+    pub fn load(
+        file: &Path,
+        metadata: Option<SocketAddr>,
+        confidential: Option<&Confidential>,
+    ) -> Result<Self, KeyFileError> {
+        let (mut identity, metadata) = (keyfile::load(file, KeyKind::Agent)?, metadata.unwrap_or(metadata::DEFAULT));
+        if let Some(settings) = confidential.cloned() {
+            identity = identity.with_processor(Arc::new(LocalProcessor { settings, metadata }));
+        }
+        Ok(Self { file: file.to_owned(), metadata, identity: Arc::new(identity) })
     }
 
     /// Returns the key for requests that return no data keys: enrolments and renewals.
@@ -129,7 +138,7 @@ mod tests {
         let file = folder.path().join("agent.key");
         keyfile::create(&file, KeyKind::Agent, &identity(5)).expect("a key file");
         // This cloud reports instance `i-0bbb`.
-        let key = MachineKey::load(&file, Some(service("eu-west-1a"))).expect("a key");
+        let key = MachineKey::load(&file, Some(service("eu-west-1a")), None).expect("a key");
         let request = || key.for_requests(&pool, tenant());
         assert!(request().is_ok(), "without a record, nothing is known about the key");
         clone_check::record_instance(&file, "aws:1:i-0aaa").expect("recorded");
@@ -145,7 +154,7 @@ mod tests {
         NODE_WAS_REACHED.store(false, Ordering::Relaxed);
         let late = service_if("eu-west-1a", || NODE_WAS_REACHED.load(Ordering::Relaxed));
         clone_check::record_instance(&file, "aws:1:i-0aaa").expect("recorded");
-        let key = MachineKey::load(&file, Some(late)).expect("a key");
+        let key = MachineKey::load(&file, Some(late), None).expect("a key");
         assert!(matches!(key.for_requests(&pool, tenant()), Err(CheckError::Copy(_))));
     }
 }

@@ -33,6 +33,7 @@ use keymesh_wire::api::{Accuse, Accused, AuditRef, QuorumRelease, QuorumReleased
 use keymesh_wire::body::CustodianAccusation;
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
+use keymesh_wire::evidence::Challenge;
 use keymesh_wire::hash;
 use keymesh_wire::ids::{BlobHash, KeyId, MeshId, NodeId, TenantId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
@@ -40,7 +41,7 @@ use keymesh_wire::limits;
 use keymesh_wire::request::{QuorumRequest, Receipt};
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::secret::SecretBytes;
-use keymesh_wire::sign::Identity;
+use keymesh_wire::sign::{Identity, Signer as _, SigningError};
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::WallTime;
 use rand_core::CryptoRng;
@@ -201,6 +202,8 @@ pub struct BlindReleaseRequest {
     mesh: MeshId,
     signed: Verified<QuorumRequest>,
     recipient: OneTimeKeys,
+    /// The quote of a confidential machine.
+    quote: Result<Option<Vec<u8>>, SigningError>,
 }
 
 /// A key to request.
@@ -233,7 +236,8 @@ impl BlindReleaseRequest {
             recipient: recipient.recipient(),
             receipt: wanted.receipt.clone(),
         };
-        Self { mesh: wanted.mesh, signed: Verified::sign(request, identity), recipient }
+        let signed = Verified::sign(request, identity);
+        Self { mesh: wanted.mesh, quote: identity.quote(&Challenge::of_request(&signed)), signed, recipient }
     }
 
     pub fn request(&self) -> &QuorumRequest {
@@ -254,7 +258,8 @@ impl BlindReleaseRequest {
     /// [`ClientError`].
     pub fn send_without(&self, client: &mut Client, without: &[NodeId]) -> Result<QuorumReleased, ClientError> {
         let (request, without) = (self.signed.bytes().to_vec(), without.to_vec());
-        client.post_to_custodians("/v1/quorum-release", &QuorumRelease { request, without }, &self.recipient)
+        let quote = self.quote.clone().map_err(|source| ClientError::NoQuote { address: client.address(), source })?;
+        client.post_to_custodians("/v1/quorum-release", &QuorumRelease { request, without, quote }, &self.recipient)
     }
 
     /// Queries one node and opens its response. A node returns as soon as it has enough partials. If some of them are

@@ -10,6 +10,7 @@
 //! node fetches nothing and requests no lease for such a client.
 
 mod counting;
+mod quote;
 mod refused;
 
 use std::borrow::Cow;
@@ -34,6 +35,7 @@ use crate::state::tenant::{Key, Keyring, Opening, TenantState, launcher_scope};
 use crate::view::{BoundAgent, KeyTarget, Lease, TenantView, View, class_name, releasable};
 
 pub use counting::{CountedApprovals, opening_id};
+pub use quote::{QuoteStatus, ShownQuote, ValidQuote};
 pub use refused::RefusalReason;
 
 /// The reason why a lessee does not release a key of a quorum keyring to an authorised agent.
@@ -80,7 +82,7 @@ pub struct ReleaseRequest {
     pub client: Option<String>,
 }
 
-/// Facts about a request that only this node's own records show.
+/// Facts about a request that this node has established itself, mostly from its own records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestHistory {
     /// True if the agent sent a receipt that continues the known history of its volume.
@@ -95,6 +97,8 @@ pub struct RequestHistory {
     pub counted: Vec<StatementId>,
     /// Approvals that other openings have used up.
     pub used_up: Vec<StatementId>,
+    /// The result of verifying the quote that came with the request or its session.
+    pub quote: QuoteStatus,
 }
 
 impl ReleaseRequest {
@@ -481,7 +485,13 @@ fn evaluate_request<'v>(
     let evaluated = state.keys.get_next(&request.key).or_else(|| state.keys.get_min().map(|(id, key)| (id, key)));
     let target = evaluated.and_then(|(id, _)| tenant.target(id));
     let shown = approvals_and_receipt(state, request, &facts.launched_by, assumed, record);
-    let verdict = target.map(|target| evaluate_policies(tenant, request, agent, &target, shown, record.time));
+    let machine = request.remembered.quote.machine(agent)?;
+    let verdict = target.map(|target| {
+        let evaluate = |machine: &BoundAgent| evaluate_policies(tenant, request, machine, &target, shown, record.time);
+        let verdict = evaluate(&machine);
+        let may_keep = !verdict.allowed && assumed == Assume::KeyInUse;
+        may_keep.then(|| quote::before_extension(&machine)).flatten().map_or(verdict, |before| evaluate(&before))
+    });
 
     let key: &Key = known.as_deref().ok_or(RefusalReason::NoKey)?;
     let keyring = state.keyrings.get(&key.keyring).ok_or(RefusalReason::NoKeyring)?;
@@ -503,7 +513,7 @@ fn evaluate_request<'v>(
     let verdict = verdict.ok_or(RefusalReason::Unprepared)?;
     record.policies.clone_from(&verdict.decided_by);
     if !verdict.allowed {
-        return Err(RefusalReason::Policy(verdict.reason).into());
+        return Err(RefusalReason::Policy(quote::with_changes(verdict.reason, facts, &machine.claim.facts)).into());
     }
     Ok(Permitted { tenant, keyring_id: key.keyring, keyring, version, demand: verdict.demand })
 }

@@ -431,7 +431,7 @@ impl World {
 impl BlindRelease {
     /// Returns the message that forwards the request with its hybrid key.
     pub(crate) fn message(&self) -> CustodyMessage {
-        CustodyMessage::QuorumAsk(self.signed.bytes().to_vec(), self.recipient.hybrid_key().cloned())
+        CustodyMessage::QuorumAsk(self.signed.bytes().to_vec(), self.recipient.hybrid_key().cloned(), None)
     }
 
     /// Opens a node's answer. Also returns the agent's findings about the custodians.

@@ -427,9 +427,9 @@ impl ByzantineNode {
                 self.alter(&mut envelope);
                 Some(CustodyMessage::EnrolAsk(envelope))
             }
-            CustodyMessage::QuorumAsk(mut envelope, key) if self.does(Attack::AltersRequests) => {
+            CustodyMessage::QuorumAsk(mut envelope, key, quote) if self.does(Attack::AltersRequests) => {
                 self.alter(&mut envelope);
-                Some(CustodyMessage::QuorumAsk(envelope, key))
+                Some(CustodyMessage::QuorumAsk(envelope, key, quote))
             }
             // Names statements that do not exist, so that a restarted custodian waits for them.
             CustodyMessage::Tips(tenant, nonce, _) if self.does(Attack::AltersRequests) => {

@@ -120,13 +120,13 @@ impl World {
     pub fn request_blind_release(&mut self, node: usize, question: &BlindRelease, without: &[NodeId]) -> Handle {
         self.plant_question(question);
         let key = self.key_to_forward(node, question.tenant, &question.recipient);
-        self.request_partials(node, CustodyRequest::Quorum(question.signed.clone(), key), without)
+        self.request_partials(node, CustodyRequest::Quorum(question.signed.clone(), key, None), without)
     }
 
     /// Lets a gateway use a key for one of its clients through a node. The gateway excludes the custodians `without`.
     pub fn use_for_client(&mut self, node: usize, question: &ClientRequest, without: &[NodeId]) -> Handle {
         let key = self.key_to_forward(node, question.signed.tenant, &question.recipient);
-        self.request_partials(node, CustodyRequest::Gateway(question.signed.clone(), key), without)
+        self.request_partials(node, CustodyRequest::Gateway(question.signed.clone(), key, None), without)
     }
 
     fn key_to_forward(&self, node: usize, tenant: TenantId, keys: &OneTimeKeys) -> Option<HybridPublic> {
@@ -138,8 +138,9 @@ impl World {
     fn request_partials(&mut self, node: usize, request: CustodyRequest, without: &[NodeId]) -> Handle {
         let handle = self.gather(node, request.id());
         if !self.nodes[node].is_paused() {
-            let memory = self.nodes[node].running.as_ref().map(|running| running.memory.clone());
-            if let Some(asked) = memory.and_then(|memory| request.as_release(&memory)) {
+            let (running, now) = (self.nodes[node].running.as_ref(), self.nodes[node].now(self.at()).wall);
+            let asked = running.and_then(|running| request.as_release(&running.memory, running.view.as_ref()?, now));
+            if let Some(asked) = asked {
                 self.count_first(node, asked, AfterCount::Forward { handle, request, without: without.to_vec() });
             }
         }
@@ -156,11 +157,11 @@ impl World {
         without: &[NodeId],
     ) {
         let (tenant, message) = match &request {
-            CustodyRequest::Quorum(asked, key) => {
-                (asked.tenant, CustodyMessage::QuorumAsk(asked.bytes().to_vec(), key.clone()))
+            CustodyRequest::Quorum(asked, key, _) => {
+                (asked.tenant, CustodyMessage::QuorumAsk(asked.bytes().to_vec(), key.clone(), None))
             }
-            CustodyRequest::Gateway(asked, key) => {
-                (asked.tenant, CustodyMessage::GatewayAsk(asked.bytes().to_vec(), key.clone()))
+            CustodyRequest::Gateway(asked, key, _) => {
+                (asked.tenant, CustodyMessage::GatewayAsk(asked.bytes().to_vec(), key.clone(), None))
             }
             CustodyRequest::Lease(..)
             | CustodyRequest::Seeds(_)
@@ -182,10 +183,10 @@ impl World {
             Some(Duration::from_millis(self.network.round_trip(node, place)))
         };
         let (collector, receipt) = match &request {
-            CustodyRequest::Gateway(asked, _) => {
+            CustodyRequest::Gateway(asked, ..) => {
                 (PartialCollector::for_gateway(&view, asked, record.version, without, round_trip), None)
             }
-            CustodyRequest::Quorum(asked, _) => (
+            CustodyRequest::Quorum(asked, ..) => (
                 PartialCollector::start(&view, asked, record.version, without, round_trip),
                 VerifiedReceipt::of(asked).map(Box::new),
             ),

@@ -199,7 +199,7 @@ impl World {
         if let CustodyRequest::Count(request) = &*asked.request {
             return self.respond(node, asked.clone(), count(&memory, &view, &from, request, now));
         }
-        if let Some(release) = asked.request.as_release(&memory) {
+        if let Some(release) = asked.request.as_release(&memory, &view, now.wall) {
             return self.count_first(node, release, AfterCount::Serve(asked));
         }
         if let Some(decided) = self.decide(node, &asked.request, RequestHistory::default()) {
@@ -225,11 +225,11 @@ impl World {
         let (memory, view) = (&running.memory, running.view.as_ref()?);
         match request {
             CustodyRequest::Lease(request, hybrid) => Some(Decided::lease(memory, view, request, hybrid.as_ref(), now)),
-            CustodyRequest::Gateway(request, hybrid) => {
+            CustodyRequest::Gateway(request, hybrid, _) => {
                 Some(Decided::gateway(memory, view, request, hybrid.as_ref(), remembered, now))
             }
             CustodyRequest::Seeds(request) => Some(Decided::seeds(memory, view, request, now)),
-            CustodyRequest::Quorum(request, hybrid) => {
+            CustodyRequest::Quorum(request, hybrid, _) => {
                 let QuorumRequest { agent, tenant, key, .. } = **request;
                 let (decided, fork) = Decided::quorum(memory, view, request, hybrid.as_ref(), remembered, now);
                 self.report_fork(node, tenant, fork);
@@ -336,11 +336,11 @@ impl World {
                 let LeaseRequest { request, issued, lessee, tenant, keyring, .. } = **asked;
                 self.observe(Observation::Leased { node, request, issued, lessee, tenant, keyring, now, shares });
             }
-            CustodyRequest::Quorum(asked, _) => {
+            CustodyRequest::Quorum(asked, ..) => {
                 let QuorumRequest { request, issued, agent, tenant, key, .. } = **asked;
                 self.observe(Observation::Contributed { node, request, issued, agent, tenant, key, now, shares });
             }
-            CustodyRequest::Gateway(asked, _) => {
+            CustodyRequest::Gateway(asked, ..) => {
                 self.observe(Observation::UsedForClient { node, request: asked, now, shares });
             }
             CustodyRequest::Seeds(_) | CustodyRequest::Count(_) | CustodyRequest::Enrolment(_) => {}

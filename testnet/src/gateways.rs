@@ -60,6 +60,14 @@ impl GatewayMachine {
         Ok([Self::new(one.0, first, of_first), Self::new(two.0, second, of_second)])
     }
 
+    /// Prepares a gateway on a machine that is enrolled already.
+    ///
+    /// # Errors
+    /// [`TestnetError::Io`] if there are no free ports.
+    pub fn on(name: &'static str, instance: Instance) -> Result<Self, TestnetError> {
+        Ok(Self::new(name, instance, &local_addresses::<5>()?))
+    }
+
     fn new(name: &'static str, instance: Instance, ports: &[SocketAddr]) -> Self {
         let &[kmip, vault, tang, xks, monitoring] = ports else { unreachable!("each gateway has five addresses") };
         let addresses = GatewayAddresses { kmip, vault, tang, xks, monitoring };

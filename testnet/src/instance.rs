@@ -33,6 +33,9 @@ pub const SUBSCRIPTION: &str = "8d10da13-8125-4ba9-a717-bf7490507b3d";
 /// The file in an instance's directory that Google's metadata service returns as the attribute `keymesh-ticket`.
 pub const TICKET_ATTRIBUTE: &str = "keymesh-ticket";
 
+/// The file in an instance's directory with what Azure's metadata service returns about its processor.
+pub const CHIP_FILE: &str = "chip";
+
 /// The parameters of a new instance.
 #[derive(Debug, Clone, Copy)]
 pub struct Launch<'a> {
@@ -292,7 +295,8 @@ impl Machine {
         };
         if let Some(cloud) = self.cloud {
             command.arg("--cloud").arg(place(Some(cloud)).0).arg("--authority").arg(&net.dir);
-            command.arg("--ticket").arg(net.dir.join("instances").join(self.name).join(TICKET_ATTRIBUTE));
+            let dir = net.dir.join("instances").join(self.name);
+            command.arg("--ticket").arg(dir.join(TICKET_ATTRIBUTE)).arg("--chip").arg(dir.join(CHIP_FILE));
         }
         for (flag, value) in [
             ("--account", place(self.cloud).1),

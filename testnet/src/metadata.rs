@@ -32,7 +32,7 @@ use keymesh_wire::time::WallTime;
 use tokio::sync::oneshot;
 
 pub use authority::{AZURE_FILE, Authority, GOOGLE_FILE, KEYS_FILE, NITRO_TPM_FILE, SPIFFE_FILE};
-pub use clouds::{Cloud, serve_cloud};
+pub use clouds::{Cloud, CloudFiles, serve_cloud};
 pub use signer::{CERTIFICATE_FILE, SIGNER_FILE, Signer, SignerError, make_signer, sign_document};
 pub use tsm::{registers_of, serve_quotes};
 

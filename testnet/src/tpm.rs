@@ -58,7 +58,30 @@ impl Tpm {
     /// Extends a register with a measurement, as firmware does for the software that it starts.
     pub fn measure(&self, register: u8, digest: [u8; 32]) -> Result<(), TestnetError> {
         let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-        let answer = self.tool("tpm2_pcrextend").run([format!("{register}:sha256={digest}")])?;
+        self.run("tpm2_pcrextend", &[&format!("{register}:sha256={digest}")])
+    }
+
+    /// Creates an attestation key where Azure's paravisor has it, and stores what `report` returns for its modulus. Uses
+    /// `dir` for files.
+    pub fn act_as_paravisor(&self, dir: &Path, report: impl FnOnce(&[u8]) -> Vec<u8>) -> Result<(), TestnetError> {
+        let [key, public, stored] = ["ak.context", "ak.pub", "report"].map(|name| dir.join(name).display().to_string());
+        let attributes = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|restricted|sign";
+        self.run("tpm2_createprimary", &["-Q", "-G", "rsa2048:rsassa-sha256:null", "-a", attributes, "-c", &key])?;
+        self.run("tpm2_evictcontrol", &["-Q", "-c", &key, "0x81000003"])?;
+        self.flush()?;
+        self.run("tpm2_readpublic", &["-Q", "-c", "0x81000003", "-o", &public])?;
+        let public = fs::read(&public).map_err(TestnetError::io("read", &public))?;
+        let report = report(&public[public.len().saturating_sub(256)..]);
+        fs::write(&stored, &report).map_err(TestnetError::io("write", &stored))?;
+        self.run(
+            "tpm2_nvdefine",
+            &["-Q", "-s", &report.len().to_string(), "-a", "ownerread|ownerwrite", "0x01400001"],
+        )?;
+        self.run("tpm2_nvwrite", &["-Q", "-C", "o", "-i", &stored, "0x01400001"])
+    }
+
+    fn run(&self, program: &str, arguments: &[&str]) -> Result<(), TestnetError> {
+        let answer = self.tool(program).run(arguments)?;
         if answer.succeeded() { Ok(()) } else { Err(answer.failed()) }
     }
 

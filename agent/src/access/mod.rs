@@ -124,8 +124,8 @@ impl RemoteMesh {
 
     /// Reads the agent's key each time, because an agent can enrol again with another key.
     fn key(&self) -> Result<MachineKey, String> {
-        let metadata = self.settings.config.borrow().metadata;
-        MachineKey::load(&self.settings.identity(), metadata).map_err(|error| error.to_string())
+        let (file, config) = (self.settings.identity(), self.settings.config.borrow());
+        MachineKey::load(&file, config.metadata, config.confidential.as_ref()).map_err(|error| error.to_string())
     }
 
     /// Returns the addresses that are known without a query.

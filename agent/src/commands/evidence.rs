@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use keymesh_agent::confidential::LocalProcessor;
 use keymesh_agent::evidence::{join, read};
-use keymesh_agent::metadata::{self, nitro_tpm, tdx, tpm, with_intermediates};
+use keymesh_agent::metadata::{self, nitro_tpm, tpm, with_intermediates};
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, KIND_NAMES, Piece, kind_named};
 use keymesh_wire::name::{self, NameError};
@@ -20,7 +21,7 @@ use super::settings::{METADATA_WAIT, Settings};
 /// Options that choose the evidence of an enrolment.
 #[derive(Debug, Default, Args)]
 pub struct EvidenceArgs {
-    /// Show this kind of evidence: aws, gcp, azure, nitro-tpm, tpm, tdx or spiffe. Also accepts a file, or KIND=FILE. Repeat
+    /// Show this kind of evidence: aws, gcp, azure, nitro-tpm, tpm or spiffe. Also accepts a file, or KIND=FILE. Repeat
     /// it to show several; if none of them identifies the instance, the agent also queries the metadata service
     /// [default: what the cloud offers]
     #[arg(long, value_name = "KIND|FILE")]
@@ -31,9 +32,6 @@ pub struct EvidenceArgs {
     /// Use this certificate of the issuer of Azure's signing certificate, if the agent cannot download it
     #[arg(long, value_name = "FILE")]
     pub intermediate: Vec<PathBuf>,
-    /// Get TDX quotes from this directory of configfs [default: /sys/kernel/config/tsm/report]
-    #[arg(long, value_name = "DIR")]
-    pub tsm: Option<PathBuf>,
     /// Print what a provider has to sign for this enrolment, and exit: the audience of a token, or a nonce
     #[arg(long, value_name = "audience|nonce", num_args = 0..=1, default_missing_value = "audience")]
     pub print_challenge: Option<ChallengeForm>,
@@ -95,10 +93,9 @@ pub(super) fn collect(
             (kind, Some(path)) => from_file(kind, path)?,
             (Some(EvidenceKind::AwsNitroTpm), None) => nitro_tpm::evidence(challenge)?,
             (Some(EvidenceKind::TpmQuote), None) => tpm::evidence(challenge)?,
-            (Some(EvidenceKind::TdxQuote), None) => {
-                let reports = shown.tsm.as_deref().unwrap_or(Path::new(tdx::REPORTS));
-                tdx::evidence(reports, challenge).map_err(Failure::other)?
-            }
+            // The configuration decides about it.
+            (Some(kind), None) if kind.is_confidential() && settings.config.confidential.is_some() => continue,
+            (Some(kind), None) if kind.is_confidential() => return Err(not_confidential()),
             (Some(kind), None) if metadata::issues_evidence(kind) => {
                 settings.identity_evidence(Some(kind), challenge, until)?
             }
@@ -112,6 +109,13 @@ pub(super) fn collect(
         };
         pieces.push(piece);
     }
+    if pieces.iter().any(|piece| piece.kind.is_confidential()) {
+        return Err(not_confidential());
+    }
+    if let Some(confidential) = settings.config.confidential.clone() {
+        let processor = LocalProcessor { settings: confidential, metadata: settings.metadata_address() };
+        pieces.push(processor.evidence(challenge).map_err(Failure::other)?);
+    }
     let identifies_instance =
         |piece: &Piece| piece.kind == EvidenceKind::JoinToken || metadata::issues_evidence(piece.kind);
     if !pieces.iter().any(identifies_instance) {
@@ -124,6 +128,12 @@ pub(super) fn collect(
         }
     }
     Ok(pieces)
+}
+
+fn not_confidential() -> Failure {
+    let text = "a confidential machine needs a new quote for each request; instead of passing one with --evidence, set \
+                `confidential` to \"tdx\", \"snp\" or \"azure\" in the configuration";
+    Failure::new(Status::Usage, text)
 }
 
 fn from_file(kind: Option<EvidenceKind>, path: &Path) -> Result<Piece, Failure> {

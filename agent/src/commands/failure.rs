@@ -72,6 +72,11 @@ impl From<ConfigError> for Failure {
 
 impl From<NodePoolError> for Failure {
     fn from(error: NodePoolError) -> Self {
+        if let NodePoolError::Exhausted { failures, .. } = &error
+            && let Some(local) = failures.iter().find(|failure| matches!(failure, ClientError::NoQuote { .. }))
+        {
+            return Self::other(local);
+        }
         let status = match &error {
             NodePoolError::NoAddresses => Status::Usage,
             NodePoolError::Refused { .. } => Status::Refused,

@@ -1,11 +1,12 @@
 //! The agent's identity: its key, and the instance that is bound to it.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use data_encoding::{BASE64, HEXLOWER};
+use keymesh_agent::confidential::kept_key;
 use keymesh_agent::config;
 use keymesh_agent::enrol::{self, Evidence};
 use keymesh_agent::prompts::clone_check;
@@ -32,6 +33,12 @@ const MIN_WAIT: Duration = Duration::from_secs(5);
 pub enum IdentityCommand {
     /// Create a key file; never overwrites one
     New,
+    /// Write the key file from a partition without a file system, which gets a key first if it is empty
+    Keep {
+        /// Keep the key on this partition, which the host of a confidential machine may read
+        #[arg(value_name = "PARTITION")]
+        partition: PathBuf,
+    },
     /// Show the public key
     Show,
     /// Show the public keys of this machine's TPM, for `keymesh ticket issue --tpm`
@@ -41,6 +48,7 @@ pub enum IdentityCommand {
 pub fn run(common: &Common, command: IdentityCommand) -> CommandResult {
     match command {
         IdentityCommand::New => new(common),
+        IdentityCommand::Keep { partition } => keep(common, &partition),
         IdentityCommand::Show => show(common),
         IdentityCommand::Tpm => tpm(),
     }
@@ -48,7 +56,36 @@ pub fn run(common: &Common, command: IdentityCommand) -> CommandResult {
 
 /// Creates the agent's key.
 pub fn new(common: &Common) -> CommandResult {
+    create(Settings::read(common)?, &Identity::generate(&mut system::randomness()))
+}
+
+/// Gives the key file and a partition the same key: that of the one which has a key, or a new one.
+fn keep(common: &Common, partition: &Path) -> CommandResult {
     let mut settings = Settings::read(common)?;
+    let (kept, path) = (kept_key::read(partition).map_err(Failure::other)?, settings.identity_path());
+    let store = |identity: &Identity| kept_key::write(partition, identity).map_err(Failure::other);
+    if !path.exists() {
+        let is_new = kept.is_none();
+        let identity = kept.unwrap_or_else(|| Identity::generate(&mut system::randomness()));
+        is_new.then(|| store(&identity)).transpose()?;
+        return create(settings, &identity);
+    }
+    let key = settings.machine_key()?;
+    let identity = key.without_check();
+    match kept {
+        None => store(identity)?,
+        Some(kept) if kept.principal() == identity.principal() => {}
+        Some(_) => {
+            let (path, partition) = (path.display(), partition.display());
+            let text =
+                format!("{path} has another key than {partition}; move the file away to use the partition's key");
+            return Err(Failure::new(Status::Refused, text));
+        }
+    }
+    Ok(report(&path, identity, settings.warnings))
+}
+
+fn create(mut settings: Settings, identity: &Identity) -> CommandResult {
     let path = settings.identity_path();
     if settings.config.identity.is_none() {
         let folder = Path::new(config::IDENTITY).parent().unwrap_or(Path::new("/"));
@@ -59,9 +96,8 @@ pub fn new(common: &Common) -> CommandResult {
             ))
         })?;
     }
-    let identity = Identity::generate(&mut system::randomness());
-    keyfile::create(&path, KeyKind::Agent, &identity)?;
-    Ok(report(&path, &identity, settings.warnings))
+    keyfile::create(&path, KeyKind::Agent, identity)?;
+    Ok(report(&path, identity, settings.warnings))
 }
 
 /// Shows the agent's public key.
@@ -117,9 +153,6 @@ pub fn enrol_with(
     let mesh = settings.mesh()?;
     let until = Instant::now() + settings.wait.unwrap_or(enrol::WAIT);
     let mut pieces = evidence::collect(&settings, wanted, &challenge, until)?;
-    if pieces.iter().any(|piece| piece.kind == EvidenceKind::TdxQuote) {
-        settings.key_in_memory()?;
-    }
     if let Some(sealed) = &ticket.sealed {
         ticket.bearer = Some(tpm::open(sealed)?.to_vec());
         if !pieces.iter().any(|piece| piece.kind == EvidenceKind::TpmQuote) {

@@ -58,6 +58,7 @@ impl Settings {
             metadata: common.metadata.or(file.metadata),
             without_receipts: file.without_receipts,
             without_header_copies: file.without_header_copies,
+            confidential: file.confidential,
             keys: file.keys,
         };
         let wait = common.wait.map(|span| Duration::from_millis(span.0));
@@ -80,7 +81,7 @@ impl Settings {
     }
 
     pub(super) fn machine_key(&mut self) -> Result<MachineKey, Failure> {
-        Ok(MachineKey::load(&self.identity_path(), self.config.metadata)?)
+        Ok(MachineKey::load(&self.identity_path(), self.config.metadata, self.config.confidential.as_ref())?)
     }
 
     /// Adds a warning to the report unless it is already there.
@@ -112,22 +113,14 @@ impl Settings {
         ask_until(until, || metadata::ticket(self.metadata_address(), METADATA_WAIT))
     }
 
-    /// Returns the directory of the agent's key if it is in memory, as a confidential machine needs it. The host of a
-    /// machine can copy a key from its disk, and use it elsewhere.
-    pub(super) fn key_in_memory(&mut self) -> Result<PathBuf, Failure> {
-        let file = self.identity_path();
-        let real = file.canonicalize().ok().filter(|real| space::is_in_memory(real));
-        let Some(folder) = real.as_deref().and_then(Path::parent) else {
-            let text = format!(
-                "the agent's key {} is on a disk, where the cloud can copy it; set identity = \"/run/keymesh/agent.key\" in \
-                 the configuration, and create a new key there",
-                file.display()
-            );
-            return Err(Failure::new(Status::Refused, text));
-        };
-        let swap = "this machine has swap, through which the agent's key can reach a disk; turn it off, or encrypt it";
+    /// Returns a directory in memory, where the host of a confidential machine can change nothing.
+    pub(super) fn folder_in_memory(&mut self) -> Result<PathBuf, Failure> {
+        let swap = "this machine has swap, through which keys can reach a disk; turn it off, or encrypt it";
         self.warn(space::has_swap().then(|| swap.to_owned()));
-        Ok(folder.to_owned())
+        let of_key = self.identity_path().canonicalize().ok().and_then(|file| Some(file.parent()?.to_owned()));
+        let mut folders = of_key.into_iter().chain(["/run", "/dev/shm"].map(PathBuf::from));
+        let none = "neither the directory of the agent's key nor /run nor /dev/shm is in memory; mount a tmpfs there";
+        folders.find(|folder| space::is_in_memory(folder)).ok_or_else(|| Failure::other(none))
     }
 
     /// Returns the zone whose nodes are tried first, if one is configured.

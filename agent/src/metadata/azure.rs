@@ -5,14 +5,16 @@
 //! download need not be trusted, because custodians check the whole chain.
 
 use std::io;
-use std::net::ToSocketAddrs as _;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
+use data_encoding::BASE64URL_NOPAD;
 use keymesh_client::deadline_stream::DeadlineStream;
 use keymesh_client::http::{self, HttpError};
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
-use keymesh_wire::limits;
+use keymesh_wire::{certificates, limits};
+use serde_json::{Value, json};
 
 use super::cloud::{Ask, Cloud, MetadataError};
 use crate::evidence;
@@ -64,6 +66,37 @@ impl Cloud for Azure {
 fn about(ask: &Ask, what: &'static str, field: &str) -> Result<String, MetadataError> {
     let path = format!("/metadata/instance/compute/{field}?{VERSION}&format=text");
     ask.text(what, "GET", &path, &[("Metadata", "true")], 4 * limits::NAME_BYTES)
+}
+
+/// Returns AMD's certificate for the chip of this confidential machine.
+///
+/// # Errors
+/// [`MetadataError`].
+pub fn amd_certificate(address: SocketAddr, within: Duration) -> Result<Vec<u8>, MetadataError> {
+    let (what, ask) = ("certificate of the processor", Ask { address, within, token: String::new() });
+    let path = "/metadata/THIM/amd/certification";
+    let answer = ask.text(what, "GET", path, &[("Metadata", "true")], limits::EVIDENCE_BYTES)?;
+    let certificate = field(&answer, "vcekCert").and_then(|text| certificates::read(text.as_bytes()).ok());
+    certificate.and_then(|found| found.into_iter().next()).ok_or(MetadataError::Form { address, what })
+}
+
+/// Lets the host turn a report of Intel TDX into a quote, which others can verify.
+///
+/// # Errors
+/// [`MetadataError`].
+pub fn tdx_quote(address: SocketAddr, within: Duration, report: &[u8]) -> Result<Vec<u8>, MetadataError> {
+    let (what, ask) = ("TDX quote", Ask { address, within, token: String::new() });
+    let (body, host) = (json!({ "report": BASE64URL_NOPAD.encode(report) }).to_string(), address.to_string());
+    let fields = &[("Content-Type", "application/json")];
+    let request =
+        http::Request { method: "POST", path: "/acc/tdquote", host: &host, fields, body: Some(body.as_bytes()) };
+    let quote = field(&ask.send(what, &request, limits::EVIDENCE_BYTES)?, "quote");
+    let quote = quote.and_then(|text| BASE64URL_NOPAD.decode(text.trim_end_matches('=').as_bytes()).ok());
+    quote.ok_or(MetadataError::Form { address, what })
+}
+
+fn field(json: &str, name: &str) -> Option<String> {
+    serde_json::from_str::<Value>(json).ok()?[name].as_str().map(str::to_owned)
 }
 
 /// Adds the certificates between a signed message and its root: the given ones, or those downloaded from the URLs in

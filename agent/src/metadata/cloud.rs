@@ -45,15 +45,23 @@ impl Ask {
         fields: &[(&str, &str)],
         limit: usize,
     ) -> Result<String, MetadataError> {
+        // A PUT without a body must announce its length.
+        let body: Option<&[u8]> = (method == "PUT").then_some(b"");
+        self.send(what, &http::Request { method, path, host: &self.address.to_string(), fields, body }, limit)
+    }
+
+    /// Like [`Ask::text`], for any request.
+    pub(super) fn send(
+        &self,
+        what: &'static str,
+        request: &http::Request<'_>,
+        limit: usize,
+    ) -> Result<String, MetadataError> {
         let address = self.address;
         let fail = |source| MetadataError::Http { address, what, source };
         let mut stream =
             DeadlineStream::connect(address, Instant::now() + self.within).map_err(|error| fail(error.into()))?;
-        let host = address.to_string();
-        // A PUT without a body must announce its length.
-        let body: Option<&[u8]> = (method == "PUT").then_some(b"");
-        let answer = http::exchange(&mut stream, &http::Request { method, path, host: &host, fields, body }, limit);
-        let answer = answer.map_err(fail)?;
+        let answer = http::exchange(&mut stream, request, limit).map_err(fail)?;
         if answer.status != 200 {
             return Err(MetadataError::Status { address, what, status: answer.status });
         }

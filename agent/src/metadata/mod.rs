@@ -12,7 +12,6 @@ mod azure;
 mod cloud;
 mod gcp;
 pub mod nitro_tpm;
-pub mod tdx;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::thread;
@@ -22,7 +21,7 @@ use keymesh_client::http::HttpError;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 
-pub use azure::with_intermediates;
+pub use azure::{amd_certificate, tdx_quote, with_intermediates};
 pub use cloud::MetadataError;
 use cloud::{Ask, Cloud};
 #[doc(hidden)]

@@ -132,7 +132,8 @@ impl Mesh {
         let here = |error: &dyn ToString| Delay::Here(error.to_string());
         let config = Config::read_if_there(&self.config).map_err(|error| here(&error))?;
         let path = self.identity.clone().unwrap_or_else(|| config.identity_file().0.to_owned());
-        let key = MachineKey::load(&path, config.metadata).map_err(|error| here(&error))?;
+        let key =
+            MachineKey::load(&path, config.metadata, config.confidential.as_ref()).map_err(|error| here(&error))?;
         Ok((config, path, key))
     }
 }

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keymesh_mesh::custody::openings::OpeningCounts;
-use keymesh_mesh::release::{Assume, RefusalReason, ReleaseRequest, RequestHistory, refusal, required_approvals};
+use keymesh_mesh::release::{
+    Assume, QuoteStatus, RefusalReason, ReleaseRequest, RequestHistory, refusal, required_approvals,
+};
 use keymesh_mesh::state::tenant::{ApprovalDecision, Opening};
 use keymesh_mesh::view::TenantView;
 use keymesh_wire::audit::AuditRecord;
@@ -182,6 +184,7 @@ impl HypotheticalRequest<'_> {
                 attempt: None,
                 counted: counted.to_vec(),
                 used_up: Vec::new(),
+                quote: QuoteStatus::Assumed,
             },
             client: self.client.map(str::to_owned),
         };

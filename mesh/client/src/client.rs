@@ -19,6 +19,7 @@ use keymesh_wire::api::{
 };
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
+use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId, RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::membership::{MEMBERSHIP_BYTES, Members, RosterPin};
@@ -316,11 +317,13 @@ impl Client {
         };
         let address = self.address;
         let proof = Verified::sign_by(proof, signer).map_err(|source| ClientError::Unsigned { address, source })?;
-        Ok(Opening { recipient, proof })
+        let quote = signer.quote(&Challenge::of_request(&proof));
+        let quote = quote.map_err(|source| ClientError::NoQuote { address, source })?;
+        Ok(Opening { recipient, proof, quote })
     }
 
     fn finish_session(self, opening: Opening, opened: SessionOpened) -> Result<Session, ClientError> {
-        let Opening { recipient, proof } = opening;
+        let Opening { recipient, proof, quote: _ } = opening;
         let encapsulated: [u8; ENCAPSULATED] = opened
             .encapsulated
             .try_into()
@@ -468,11 +471,12 @@ struct Opening {
     /// The one-time key to which the node seals released keys.
     recipient: SealingSecret,
     proof: Verified<SessionProof>,
+    quote: Option<Vec<u8>>,
 }
 
 impl Opening {
     fn request(&self) -> SessionOpen {
-        SessionOpen { proof: self.proof.bytes().to_vec() }
+        SessionOpen { proof: self.proof.bytes().to_vec(), quote: self.quote.clone() }
     }
 }
 

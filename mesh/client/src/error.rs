@@ -69,6 +69,9 @@ pub enum ClientError {
     /// The signer could not sign the session's proof.
     #[error("{address}: cannot open a session: {source}")]
     Unsigned { address: SocketAddr, source: SigningError },
+    /// The processor of this confidential machine made no quote for the request.
+    #[error("{source}")]
+    NoQuote { address: SocketAddr, source: SigningError },
     /// The connection failed before, or the node closed it.
     #[error("{address}: the connection is closed; connect again")]
     Closed { address: SocketAddr },
@@ -103,6 +106,7 @@ impl ClientError {
             | Self::Malformed { address, .. }
             | Self::Useless { address, .. }
             | Self::Unsigned { address, .. }
+            | Self::NoQuote { address, .. }
             | Self::Sealed { address }
             | Self::Closed { address } => *address,
         }
@@ -141,6 +145,7 @@ impl ClientError {
             | Self::Malformed { .. }
             | Self::Useless { .. }
             | Self::Unsigned { .. }
+            | Self::NoQuote { .. }
             | Self::Sealed { .. }
             | Self::Closed { .. } => None,
         }
@@ -154,6 +159,7 @@ impl ClientError {
             Self::UnknownCode { retryable, .. } => *retryable,
             Self::Unsigned { .. } => false,
             Self::Connect { .. }
+            | Self::NoQuote { .. }
             | Self::Timeout { .. }
             | Self::Transport { .. }
             | Self::Tls { .. }
@@ -187,6 +193,7 @@ impl ClientError {
             | Self::Membership { .. }
             | Self::TooLarge { .. }
             | Self::Unsigned { .. }
+            | Self::NoQuote { .. }
             | Self::Malformed { .. } => false,
         }
     }

@@ -23,6 +23,10 @@ const ATTESTING: &str = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|r
 /// The registers in a quote. Custodians select those that identify the booted software.
 const REGISTERS: &str = "sha256:0,1,2,3,4,5,6,7,8,9,10,11,12,13,14";
 
+/// The places in the TPM where Azure's paravisor stores its report and its attestation key.
+const PARAVISOR_REPORT: &str = "0x01400001";
+const PARAVISOR_KEY: &str = "0x81000003";
+
 /// Maximum number of quotes until the registers do not change in between.
 const ATTEMPTS: u32 = 5;
 
@@ -87,8 +91,31 @@ pub fn open(sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, ProgramError> {
 pub fn evidence(challenge: &Challenge) -> Result<Piece, ProgramError> {
     let tools = Programs::new(PACKAGE)?;
     let key = make_attestation(&tools)?;
-    let nonce = HEXLOWER.encode(challenge.text().as_bytes());
-    let what = ["-Q", "-c", "ak", "-l", REGISTERS, "-q", &nonce, "-m", "quote", "-s", "signature"];
+    let [quote, signature, registers] = quote(&tools, "ak", challenge.text().as_bytes())?;
+    clear(&tools)?;
+    Ok(Piece::new(EvidenceKind::TpmQuote, [key, quote, signature, registers]))
+}
+
+/// Returns the report that Azure's paravisor has stored in the TPM of a confidential machine.
+///
+/// # Errors
+/// [`ProgramError`].
+pub fn paravisor_report() -> Result<Vec<u8>, ProgramError> {
+    Programs::new(PACKAGE)?.run("tpm2_nvread", &["-C", "o", PARAVISOR_REPORT], &[])
+}
+
+/// Returns a quote for `challenge` by the key that the paravisor's report names, its signature, and the registers.
+///
+/// # Errors
+/// [`ProgramError`].
+pub fn paravisor_quote(challenge: &Challenge) -> Result<[Vec<u8>; 3], ProgramError> {
+    quote(&Programs::new(PACKAGE)?, PARAVISOR_KEY, &challenge.report_hash())
+}
+
+/// Returns a quote by `key`, its signature, and the values of its registers.
+fn quote(tools: &Programs, key: &str, nonce: &[u8]) -> Result<[Vec<u8>; 3], ProgramError> {
+    let nonce = HEXLOWER.encode(nonce);
+    let what = ["-Q", "-c", key, "-l", REGISTERS, "-q", &nonce, "-m", "quote", "-s", "signature"];
     for _ in 0..ATTEMPTS {
         tools.run("tpm2_quote", &what, &[])?;
         // `tpm2_quote` can write the plain register values only since version 5.2.
@@ -97,8 +124,7 @@ pub fn evidence(challenge: &Challenge) -> Result<Piece, ProgramError> {
         // A quote ends with the digest of its registers. They may have changed in between, because systemd measures
         // each phase of a boot.
         if quote.ends_with(Sha256::digest(&registers).as_slice()) {
-            clear(&tools)?;
-            return Ok(Piece::new(EvidenceKind::TpmQuote, [key, quote, tools.read("signature")?, registers]));
+            return Ok([quote, tools.read("signature")?, registers]);
         }
     }
     Err(failed("tpm2_quote", "the TPM's registers keep changing, or it has no SHA-256 registers".to_owned()))

@@ -8,7 +8,8 @@
 //!
 //! Policies use the facts of the first enrolment. A custodian never replaces them automatically, because a thief of the
 //! machine has its key, too. It refuses changed facts and records an alarm. The machine enrols with a new key after an
-//! admin has revoked the old one.
+//! admin has revoked the old one. The measurements of a confidential machine may change, because each of its requests
+//! proves them again.
 //!
 //! The facts also name the scope in which the launcher has its role, because the machine gets no keys outside of it. It
 //! stays as it was at the enrolment.
@@ -245,6 +246,9 @@ fn has_changed(bound: &InstanceFacts, shown: &InstanceFacts) -> bool {
         let mut further = FurtherFacts { launcher_scope: None, ..further_of(facts) };
         // systemd extends register 11 in each phase of a boot. Its other contents are also part of register 4.
         further.measured.retain(|register| !register.starts_with("pcr11:"));
+        if facts.confidential_kind().is_some() {
+            further.measured.clear();
+        }
         InstanceFacts { launched_by: String::new(), further: Some(further), ..facts.clone() }
     };
     !is_same_instance(&lasting(bound), &lasting(shown))
@@ -453,5 +457,16 @@ mod tests {
         let mut later = InstanceFacts { pending: WallTime(2), launched_by: "other".to_owned(), ..old.clone() };
         later.further.as_mut().expect("further facts").measured.push("pcr11:dd".to_owned());
         assert!(!has_changed(&old, &later), "a restart, and a later phase of the boot");
+
+        let confidential = |facts: &InstanceFacts, measured: &str| {
+            let (attested_by, measured) = (vec![EvidenceKind::TdxQuote], vec![measured.to_owned()]);
+            InstanceFacts {
+                further: Some(FurtherFacts { attested_by, measured, ..FurtherFacts::default() }),
+                ..facts.clone()
+            }
+        };
+        let bound = confidential(&old, "mrtd:aa");
+        assert!(!has_changed(&bound, &confidential(&old, "mrtd:bb")), "each request proves its measurements");
+        assert!(has_changed(&bound, &without) && has_changed(&bound, &confidential(&new, "mrtd:aa")));
     }
 }

@@ -38,14 +38,15 @@ pub enum CustodyMessage {
         Vec<u8>,
         #[n(1)] Option<HybridPublic>,
     ),
-    /// Forwards an agent's quorum request: the envelope of a [`keymesh_wire::request::QuorumRequest`], and its
-    /// hybrid one-time key.
+    /// Forwards an agent's quorum request: the envelope of a [`keymesh_wire::request::QuorumRequest`], its hybrid
+    /// one-time key, and the quote of a confidential machine.
     #[n(3)]
     QuorumAsk(
         #[n(0)]
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
         #[n(1)] Option<HybridPublic>,
+        #[n(2)] Option<ByteVec>,
     ),
     /// Forwards an enrolment: the envelope of a [`keymesh_wire::request::EnrolmentRequest`].
     #[n(4)]
@@ -81,14 +82,15 @@ pub enum CustodyMessage {
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
     ),
-    /// Forwards a gateway's request: the envelope of a [`keymesh_wire::gateway::GatewayRequest`], and its hybrid
-    /// one-time key.
+    /// Forwards a gateway's request: the envelope of a [`keymesh_wire::gateway::GatewayRequest`], its hybrid
+    /// one-time key, and the quote of a confidential machine.
     #[n(12)]
     GatewayAsk(
         #[n(0)]
         #[cbor(with = "minicbor::bytes")]
         Vec<u8>,
         #[n(1)] Option<HybridPublic>,
+        #[n(2)] Option<ByteVec>,
     ),
     /// Requests the seeds of the sender's seat: the envelope of a [`SeedRequest`].
     #[n(13)]

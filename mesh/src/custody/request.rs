@@ -10,13 +10,16 @@ use keymesh_wire::request::{EnrolmentRequest, QuorumRequest};
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::sealing::recipient::request_id;
 use keymesh_wire::suite::Suite;
+use keymesh_wire::time::WallTime;
+use minicbor::bytes::ByteVec;
 
 use super::memory::CustodianMemory;
 use super::message::{CountRequest, CustodyMessage, LeaseRequest, SeedRequest};
 use super::{gateway, partial};
-use crate::release::ReleaseRequest;
+use crate::release::{QuoteStatus, ReleaseRequest, ShownQuote};
 use crate::state::TenantState;
 use crate::state::authority::Rule;
+use crate::view::View;
 
 /// A request to a custodian. Signatures are valid. Hybrid one-time keys are not yet compared with their requests.
 #[derive(Debug)]
@@ -24,9 +27,9 @@ pub enum CustodyRequest {
     /// A node requests a lease.
     Lease(Verified<LeaseRequest>, Option<HybridPublic>),
     /// An agent requests a blind release.
-    Quorum(Verified<QuorumRequest>, Option<HybridPublic>),
+    Quorum(Verified<QuorumRequest>, Option<HybridPublic>, Option<ShownQuote>),
     /// A gateway uses a key for one of its clients.
-    Gateway(Verified<GatewayRequest>, Option<HybridPublic>),
+    Gateway(Verified<GatewayRequest>, Option<HybridPublic>, Option<ShownQuote>),
     /// A custodian requests the seeds of its seat.
     Seeds(Verified<SeedRequest>),
     /// A node lets this custodian count an opening. Not signed, because only the answer to this node matters.
@@ -44,8 +47,16 @@ impl CustodyRequest {
                 let asked = verified(envelope).filter(|asked: &Verified<LeaseRequest>| asked.lessee == *from);
                 Some(Self::Lease(asked?, key.clone()))
             }
-            CustodyMessage::QuorumAsk(envelope, key) => Some(Self::Quorum(verified(envelope)?, key.clone())),
-            CustodyMessage::GatewayAsk(envelope, key) => Some(Self::Gateway(verified(envelope)?, key.clone())),
+            CustodyMessage::QuorumAsk(envelope, key, quote) => {
+                let asked: Verified<QuorumRequest> = verified(envelope)?;
+                let quote = ShownQuote::of(&asked, asked.tenant, quote.as_ref().map(|quote| quote.as_slice())).ok()?;
+                Some(Self::Quorum(asked, key.clone(), quote))
+            }
+            CustodyMessage::GatewayAsk(envelope, key, quote) => {
+                let asked: Verified<GatewayRequest> = verified(envelope)?;
+                let quote = ShownQuote::of(&asked, asked.tenant, quote.as_ref().map(|quote| quote.as_slice())).ok()?;
+                Some(Self::Gateway(asked, key.clone(), quote))
+            }
             CustodyMessage::SeedAsk(envelope) => {
                 verified(envelope).filter(|asked: &Verified<SeedRequest>| asked.custodian == *from).map(Self::Seeds)
             }
@@ -65,23 +76,26 @@ impl CustodyRequest {
         }
     }
 
-    /// Returns the request for a key that this is, with what the node remembers of it. Only these can need approvals.
-    pub fn as_release(&self, memory: &CustodianMemory) -> Option<ReleaseRequest> {
-        match self {
-            Self::Quorum(request, _) => {
-                Some(partial::as_release(request, memory.history(VerifiedReceipt::of(request).as_ref())))
+    /// Returns the request for a key that this is, with what the node remembers of it, after verifying its quote. Only these
+    /// can need approvals.
+    pub fn as_release(&self, memory: &CustodianMemory, view: &View, now: WallTime) -> Option<ReleaseRequest> {
+        let (mut release, quote) = match self {
+            Self::Quorum(request, _, quote) => {
+                (partial::as_release(request, memory.history(VerifiedReceipt::of(request).as_ref())), quote)
             }
-            Self::Gateway(request, _) => Some(gateway::as_release(request, memory.history(None))),
-            Self::Lease(..) | Self::Seeds(_) | Self::Count(_) | Self::Enrolment(_) => None,
-        }
+            Self::Gateway(request, _, quote) => (gateway::as_release(request, memory.history(None)), quote),
+            Self::Lease(..) | Self::Seeds(_) | Self::Count(_) | Self::Enrolment(_) => return None,
+        };
+        release.remembered.quote = QuoteStatus::of(quote.clone(), view, now);
+        Some(release)
     }
 
     /// Returns the request's id, which the response repeats.
     pub fn id(&self) -> RequestId {
         match self {
             Self::Lease(request, _) => request.request,
-            Self::Quorum(request, _) => request.request,
-            Self::Gateway(request, _) => request.request,
+            Self::Quorum(request, ..) => request.request,
+            Self::Gateway(request, ..) => request.request,
             Self::Seeds(request) => request.request,
             Self::Count(request) => request.request,
             Self::Enrolment(request) => request.request,
@@ -108,6 +122,12 @@ pub fn key_to_forward(
         return Err(WireError::new(Code::Malformed, what));
     }
     Ok(key.filter(|_| tenant.has(Rule::HYBRID_ANSWERS)))
+}
+
+/// Returns the quote with which a node forwards a request. There is none while the tenant can have nodes of earlier
+/// versions, which could not read the message. Such a tenant has no confidential machines.
+pub fn quote_to_forward(tenant: &TenantState, given: Option<Vec<u8>>) -> Option<ByteVec> {
+    given.filter(|_| tenant.has(Rule::QUOTES_ARE_FORWARDED)).map(ByteVec::from)
 }
 
 fn verified<T: Signable>(envelope: &[u8]) -> Option<Verified<T>> {

@@ -3,7 +3,10 @@
 //! `webpki`, the library that checks server certificates for TLS, builds and checks the path. Revocation lists are not
 //! downloaded, because custodians decide only from data that they hold.
 
-use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use rustls_pki_types::{
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
+};
+use webpki::aws_lc_rs::RSA_PSS_2048_8192_SHA384_LEGACY_KEY as PSS;
 use webpki::{CertRevocationList, EndEntityCert, KeyUsage, RevocationOptionsBuilder, anchor_from_trusted_cert};
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
@@ -44,7 +47,7 @@ pub(super) fn unrevoked_signer<'c>(
     let certificate = EndEntityCert::try_from(signer).map_err(EvidenceError::Chain)?;
     certificate
         .verify_for_usage(
-            webpki::ALL_VERIFICATION_ALGS,
+            &[webpki::ALL_VERIFICATION_ALGS, &[&PssWithTrailer]].concat(),
             &anchors,
             intermediates,
             moment,
@@ -66,13 +69,17 @@ pub(super) fn read_roots(file: &[u8]) -> Result<Vec<Vec<u8>>, CertificateError> 
         if body.issuer != body.subject {
             return Err(CertificateError::NotRoot { issuer: clip(&body.issuer.to_string()) });
         }
-        let is_authority = matches!(body.get::<BasicConstraints>(), Ok(Some((_, constraints))) if constraints.ca);
-        let is_usable = anchor_from_trusted_cert(&CertificateDer::from(root.as_slice())).is_ok();
-        if !is_authority || !is_usable {
-            return Err(CertificateError::NoAuthority);
-        }
+        expect_authority(root)?;
     }
     Ok(roots)
+}
+
+/// Fails unless a certificate can issue others.
+pub(super) fn expect_authority(der: &[u8]) -> Result<(), CertificateError> {
+    let body = Certificate::from_der(der)?.tbs_certificate;
+    let is_authority = matches!(body.get::<BasicConstraints>(), Ok(Some((_, constraints))) if constraints.ca);
+    let is_usable = anchor_from_trusted_cert(&CertificateDer::from(der)).is_ok();
+    if is_authority && is_usable { Ok(()) } else { Err(CertificateError::NoAuthority) }
 }
 
 /// Describes a pinned root for display.
@@ -83,4 +90,28 @@ pub(super) fn describe(root: &[u8]) -> Result<Trusted, CertificateError> {
     let certificate = Certificate::from_der(root)?;
     let subject = certificate.tbs_certificate.subject.to_string();
     Ok(Trusted { subject, validity: Some(validity(&certificate)), ends: false, edition: None })
+}
+
+/// RSA-PSS with SHA-384 as AMD's earlier certificates name it: with the trailer field, which DER leaves out.
+#[derive(Debug)]
+struct PssWithTrailer;
+
+impl SignatureVerificationAlgorithm for PssWithTrailer {
+    fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
+        PSS.verify_signature(key, message, signature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        PSS.public_key_alg_id()
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        // One line each for the algorithm, the hash, the mask function, and the salt's length with the trailer.
+        AlgorithmIdentifier::from_slice(
+            b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a\x30\x39\
+              \xa0\x0f\x30\x0d\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x02\x05\x00\
+              \xa1\x1c\x30\x1a\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x08\x30\x0d\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x02\x05\x00\
+              \xa2\x03\x02\x01\x30\xa3\x03\x02\x01\x01",
+        )
+    }
 }

@@ -6,6 +6,7 @@ use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 
 use super::ber::BerError;
+use super::snp::SnpError;
 use super::tdx::TdxError;
 
 /// A reason to reject evidence. Each is the fault of the machine that presents it, and permanent for these bytes and
@@ -128,7 +129,7 @@ pub enum EvidenceError {
         now: WallTime,
     },
     /// The evidence was made for another agent, tenant or launch ticket.
-    #[error("it was made for `{found}`, which is not this enrolment")]
+    #[error("it was made for `{found}`, which is not this enrolment or request")]
     OtherEnrolment {
         /// The challenge in the evidence, cut after 80 characters.
         found: String,
@@ -147,6 +148,14 @@ pub enum EvidenceError {
     MissingRegister { number: i128 },
     #[error(transparent)]
     Tdx(#[from] TdxError),
+    #[error(transparent)]
+    Snp(#[from] SnpError),
+    /// The report of the processor does not cover the paravisor's claims.
+    #[error("the processor's report does not name the TPM that made the quote")]
+    OtherClaims,
+    /// The evidence contains reports of both Intel and AMD.
+    #[error("the evidence comes from two kinds of processors")]
+    TwoProcessors,
     /// This version does not know this kind of evidence.
     #[error("evidence of kind {0} is not known here")]
     UnknownKind(EvidenceKind),
@@ -214,6 +223,9 @@ impl EvidenceError {
             | Self::OtherTpm
             | Self::NoQuote
             | Self::Tdx(_)
+            | Self::Snp(_)
+            | Self::OtherClaims
+            | Self::TwoProcessors
             | Self::NoInstance
             | Self::TwoIdentities { .. }
             | Self::OtherInstance { .. } => false,

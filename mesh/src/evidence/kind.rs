@@ -14,7 +14,8 @@ pub(super) trait Kind: Sync {
     /// Returns the identifier of this kind in messages.
     fn kind(&self) -> EvidenceKind;
 
-    /// Verifies the parts and returns what they prove to a tenant that trusts these roots.
+    /// Verifies the parts and returns what they prove to a tenant that trusts these roots, which
+    /// [`Kind::in_use`] has selected.
     ///
     /// # Errors
     /// [`EvidenceError`] if they prove nothing.

@@ -5,7 +5,7 @@ use keymesh_wire::time::WallTime;
 
 use super::certificate::{CertificateError, has_same_signer};
 use super::kind::{Kind, Trusted};
-use super::{aws, azure, gcp, join, nitro_tpm, recognise, spiffe, tdx, tpm};
+use super::{aws, azure, gcp, join, nitro_tpm, recognise, snp, spiffe, tdx, tpm};
 
 /// All kinds of evidence.
 pub(super) const KINDS: &[&dyn Kind] = &[
@@ -17,6 +17,7 @@ pub(super) const KINDS: &[&dyn Kind] = &[
     &spiffe::JwtSvid,
     &tpm::Quote,
     &tdx::TdxQuote,
+    &snp::SnpReport,
 ];
 
 pub(super) fn find(kind: EvidenceKind) -> Option<&'static dyn Kind> {

@@ -8,13 +8,15 @@
 //! not this module.
 //!
 //! An instance can present several pieces of evidence. All must be valid, exactly one must identify the instance, and
-//! none may refer to another one.
+//! none may refer to another one. On a confidential machine, only the measurements that its processor vouches for become
+//! facts, because its host runs any other TPM.
 //!
 //! To add a kind of evidence, create a file here that implements [`Kind`](kind::Kind), and add a line to [`KINDS`](kinds::KINDS).
 
 mod aws;
 mod azure;
 mod ber;
+mod binding;
 mod certificate;
 mod chain;
 mod document;
@@ -31,6 +33,7 @@ mod kinds;
 mod nitro_tpm;
 mod provider;
 mod recognise;
+pub mod snp;
 mod spiffe;
 pub mod tdx;
 mod tpm;
@@ -41,6 +44,7 @@ pub(crate) mod fixture;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use keymesh_wire::body::{EvidenceKind, FurtherFacts};
 use keymesh_wire::evidence::{PARTS, PIECES, Piece};
@@ -50,6 +54,7 @@ use minicbor::{Decode, Encode};
 
 pub use aws::{DOCUMENT_LIMIT, verify};
 pub use ber::BerError;
+pub use binding::PARAVISOR;
 pub use certificate::{
     CERTIFICATE_LIMIT, CertificateError, Fingerprint, MAX_KEY_BITS, MIN_KEY_BITS, PinnedCertificate,
 };
@@ -89,7 +94,7 @@ pub enum Evidence {
 /// The roots that a tenant trusts, by kind of evidence, each in the form that its kind reads. Without roots, all
 /// evidence is refused.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EvidenceRoots(BTreeMap<EvidenceKind, Vec<Vec<u8>>>);
+pub struct EvidenceRoots(Arc<BTreeMap<EvidenceKind, Vec<Vec<u8>>>>);
 
 impl EvidenceRoots {
     /// Returns the trusted roots for one kind.
@@ -103,7 +108,7 @@ impl FromIterator<(EvidenceKind, Vec<u8>)> for EvidenceRoots {
         let mut by_kind: BTreeMap<EvidenceKind, Vec<Vec<u8>>> = BTreeMap::new();
         roots.into_iter().for_each(|(kind, root)| by_kind.entry(kind).or_default().push(root));
         let in_use = |(kind, roots)| Some((kind, kinds::find(kind)?.in_use(roots)));
-        Self(by_kind.into_iter().filter_map(in_use).collect())
+        Self(Arc::new(by_kind.into_iter().filter_map(in_use).collect()))
     }
 }
 
@@ -136,9 +141,11 @@ fn verify_pieces(
         if proofs.iter().any(|(kind, _)| *kind == piece.kind) {
             return Err(EvidenceError::Repeated(piece.kind));
         }
-        let kind = kinds::find(piece.kind).ok_or(EvidenceError::UnknownKind(piece.kind))?;
-        let parts: Vec<&[u8]> = piece.parts.iter().map(|part| part.as_slice()).collect();
-        proofs.push((piece.kind, kind.verify(&parts, roots.of(piece.kind), expected)?));
+        proofs.push((piece.kind, verify_piece(piece, roots, expected)?));
+    }
+    let processors = pieces.iter().filter(|piece| piece.kind.is_confidential()).count();
+    if processors > 1 {
+        return Err(EvidenceError::TwoProcessors);
     }
     if expected.tpm.is_some() && !pieces.iter().any(|piece| piece.kind == EvidenceKind::TpmQuote) {
         return Err(EvidenceError::NoQuote);
@@ -149,19 +156,15 @@ fn verify_pieces(
         return Err(EvidenceError::TwoIdentities { first, second });
     }
     for (kind, proof) in &proofs {
-        if let Some(about) = proof.about.as_ref().filter(|about| **about != facts.instance) {
-            // Kinds that do not know the account name the instance by its last part.
-            if facts.instance.rsplit(':').next() != Some(about) {
-                let instance = facts.instance.clone();
-                return Err(EvidenceError::OtherInstance { kind: *kind, found: clip(about), instance });
-            }
-        }
+        expect_instance(*kind, proof, &facts.instance)?;
     }
     if !matches!(proofs.as_slice(), [(EvidenceKind::AwsInstanceIdentity | EvidenceKind::JoinToken, _)]) {
         let mut further = FurtherFacts::default();
         for (kind, proof) in proofs {
             further.attested_by.push(kind);
-            further.measured.extend(proof.measured);
+            if processors == 0 || kind.is_confidential() {
+                further.measured.extend(proof.measured);
+            }
             further.boot_count = further.boot_count.or(proof.boot_count);
             further.spiffe_id = further.spiffe_id.or(proof.spiffe_id);
         }
@@ -170,6 +173,38 @@ fn verify_pieces(
         facts.further = Some(further);
     }
     Ok(facts)
+}
+
+/// Verifies the quote that an enrolled confidential machine sent with a request, and returns its sorted measurements.
+///
+/// # Errors
+/// [`EvidenceError`].
+pub fn verify_quote(
+    quote: &Piece,
+    instance: &str,
+    roots: &EvidenceRoots,
+    expected: &EvidenceExpectation,
+) -> Result<Vec<String>, EvidenceError> {
+    let mut proof = verify_piece(quote, roots, expected)?;
+    expect_instance(quote.kind, &proof, instance)?;
+    proof.measured.sort_unstable();
+    Ok(proof.measured)
+}
+
+fn verify_piece(piece: &Piece, roots: &EvidenceRoots, expected: &EvidenceExpectation) -> Result<Proof, EvidenceError> {
+    let kind = kinds::find(piece.kind).ok_or(EvidenceError::UnknownKind(piece.kind))?;
+    let parts: Vec<&[u8]> = piece.parts.iter().map(|part| part.as_slice()).collect();
+    kind.verify(&parts, roots.of(piece.kind), expected)
+}
+
+/// Fails if a proof refers to another instance. Kinds that do not know the account name it by its last part.
+fn expect_instance(kind: EvidenceKind, proof: &Proof, instance: &str) -> Result<(), EvidenceError> {
+    match proof.about.as_deref() {
+        Some(about) if about != instance && instance.rsplit(':').next() != Some(about) => {
+            Err(EvidenceError::OtherInstance { kind, found: clip(about), instance: instance.to_owned() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that an instance launched at `pending` can be the one that a launch ticket was issued for.

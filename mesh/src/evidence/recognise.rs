@@ -13,13 +13,15 @@ use super::error::clip;
 use super::tdx;
 
 /// Parts of the subjects in each provider's certificates, in the form of RFC 4514.
-const SUBJECTS: [(&str, EvidenceKind); 6] = [
+const SUBJECTS: [(&str, EvidenceKind); 8] = [
     ("O=Amazon Web Services LLC", EvidenceKind::AwsInstanceIdentity),
     ("CN=federated-signon.system.gserviceaccount.com", EvidenceKind::GcpIdentityToken),
     ("CN=aws.nitro-enclaves", EvidenceKind::AwsNitroTpm),
     ("CN=DigiCert Global Root", EvidenceKind::AzureAttestedDocument),
     ("O=Microsoft Corporation", EvidenceKind::AzureAttestedDocument),
     ("CN=Intel SGX", EvidenceKind::TdxQuote),
+    ("CN=ARK-", EvidenceKind::SnpReport),
+    ("CN=SEV-", EvidenceKind::SnpReport),
 ];
 
 /// Returns the kind of evidence that the certificates or keys in a file sign.

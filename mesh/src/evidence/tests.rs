@@ -3,7 +3,9 @@
 mod azure;
 mod gcp;
 mod nitro_tpm;
+mod paravisor;
 mod recognise;
+mod snp;
 mod spiffe;
 mod tdx;
 mod together;

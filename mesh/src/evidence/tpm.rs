@@ -48,7 +48,7 @@ impl Kind for Quote {
             return Err(EvidenceError::TooLarge { size: part.len(), limit: PART_LIMIT });
         }
         let key = AttestationKey::read(key).ok_or(EvidenceError::Malformed { part: "the TPM's attestation key" })?;
-        let quoted = Quoted::read(quote).ok_or(EvidenceError::Malformed { part: "the TPM's quote" })?;
+        let quoted = Quoted::parse(quote)?;
         let signature =
             read_signature(signature).ok_or(EvidenceError::Malformed { part: "the signature of the TPM's quote" })?;
         let named = expected.tpm.ok_or(EvidenceError::NoTpm)?;
@@ -58,10 +58,8 @@ impl Kind for Quote {
         let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.point());
         public.verify(quote, &signature).map_err(|_| EvidenceError::BadSignature)?;
         expected.is_for(&String::from_utf8_lossy(quoted.challenge), expected.challenge.text())?;
-        if quoted.digest != Sha256::digest(registers).as_slice() {
-            return Err(EvidenceError::DigestMismatch);
-        }
-        let mut measured = quoted.measured(registers)?;
+        let written = quoted.registers(registers)?.into_iter().filter(|(_, value)| **value != [0; 32]);
+        let mut measured: Vec<String> = written.map(fact).collect();
         measured.push(format!("tpm:{}", HEXLOWER.encode(named.endorsement.as_bytes())));
         Ok(Proof { measured, boot_count: Some(quoted.boots.into()), ..Proof::default() })
     }
@@ -76,8 +74,8 @@ impl Kind for Quote {
 }
 
 /// The parsed content of a quote (`TPMS_ATTEST`).
-struct Quoted<'a> {
-    challenge: &'a [u8],
+pub(super) struct Quoted<'a> {
+    pub challenge: &'a [u8],
     /// The number of times that the TPM was reset.
     boots: u32,
     /// A bit for each register, set if its value is signed.
@@ -86,6 +84,10 @@ struct Quoted<'a> {
 }
 
 impl<'a> Quoted<'a> {
+    pub fn parse(quote: &'a [u8]) -> Result<Self, EvidenceError> {
+        Self::read(quote).ok_or(EvidenceError::Malformed { part: "the TPM's quote" })
+    }
+
     fn read(quote: &'a [u8]) -> Option<Self> {
         let mut rest = quote.strip_prefix(&QUOTE)?;
         let _signer = sized(&mut rest)?;
@@ -102,9 +104,12 @@ impl<'a> Quoted<'a> {
         rest.is_empty().then_some(Self { challenge, boots, selected, digest })
     }
 
-    /// Returns the values of the registers in [`REGISTERS`], without those that nothing was written to. Fails unless the
-    /// quote contains all of them.
-    fn measured(&self, registers: &[u8]) -> Result<Vec<String>, EvidenceError> {
+    /// Returns the numbers and values of the registers in [`REGISTERS`]. Fails unless the quote is for these values, and
+    /// contains all of these registers.
+    pub fn registers<'r>(&self, registers: &'r [u8]) -> Result<Vec<(i128, &'r [u8; 32])>, EvidenceError> {
+        if self.digest != Sha256::digest(registers).as_slice() {
+            return Err(EvidenceError::DigestMismatch);
+        }
         let is_selected = |number: &i128| {
             let (byte, bit) = (number / 8, number % 8);
             usize::try_from(byte).ok().and_then(|byte| self.selected.get(byte)).is_some_and(|byte| byte >> bit & 1 == 1)
@@ -115,10 +120,13 @@ impl<'a> Quoted<'a> {
             return Err(EvidenceError::Malformed { part: "the TPM's registers" });
         }
         expect_registers(&REGISTERS, &numbers)?;
-        let is_measurement = |(number, value): &(i128, &[u8; 32])| REGISTERS.contains(number) && **value != [0; 32];
-        let measurements = numbers.into_iter().zip(values).filter(is_measurement);
-        Ok(measurements.map(|(number, value)| format!("pcr{number}:{}", HEXLOWER.encode(value))).collect())
+        Ok(numbers.into_iter().zip(values).filter(|(number, _)| REGISTERS.contains(number)).collect())
     }
+}
+
+/// Returns a register as policies read it.
+pub(super) fn fact((number, value): (i128, &[u8; 32])) -> String {
+    format!("pcr{number}:{}", HEXLOWER.encode(value))
 }
 
 /// Reads the two halves of a signature (`TPMT_SIGNATURE`), each padded to 32 bytes.
@@ -139,7 +147,7 @@ fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
 }
 
 /// Removes a 16-bit length and that many bytes from the start of `rest`, and returns the bytes.
-fn sized<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn sized<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = take(rest, 2)?;
     take(rest, u16::from_be_bytes([length[0], length[1]]).into())
 }

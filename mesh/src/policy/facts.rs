@@ -48,7 +48,7 @@ pub fn facts_of(facts: &InstanceFacts) -> Vec<(&'static str, Value)> {
         ("instance", text(instance)),
         ("launched_by", text(launched_by)),
         ("measured", Some(Value::Texts(measured))),
-        (MEMORY_ENCRYPTED, Some(Value::Flag(attested_by(facts).contains(&EvidenceKind::TdxQuote)))),
+        (MEMORY_ENCRYPTED, Some(Value::Flag(facts.confidential_kind().is_some()))),
         ("pending", Some(number(pending.0))),
         ("provider", text(provider)),
         ("region", text(region)),

@@ -1,7 +1,7 @@
 //! The reasons why an agent does not receive a key. They are for the audit log and for admins, never for the refused
 //! agent.
 
-use keymesh_wire::body::{KeyState, Scope};
+use keymesh_wire::body::{EvidenceKind, KeyState, Scope};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
@@ -17,6 +17,15 @@ pub enum RefusalReason {
     /// The custodians have not bound the agent's key to an instance, or have bound it to two machines.
     #[error("the agent's key is not bound to an instance")]
     NotBound,
+    /// The machine is confidential, but the request does not prove that.
+    #[error(
+        "the machine enrolled with {kind}, but sent no fresh one; either its agent's configuration lacks `confidential`, or \
+         its key was copied"
+    )]
+    NoQuote { kind: EvidenceKind },
+    /// The quote of a confidential machine is invalid.
+    #[error("the machine's fresh quote is invalid: {0}")]
+    InvalidQuote(String),
     /// The tenant has no key with this id.
     #[error("no such key")]
     NoKey,

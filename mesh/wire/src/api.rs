@@ -146,6 +146,9 @@ pub struct SessionOpen {
     /// The envelope of a [`crate::request::SessionProof`].
     #[serde(with = "base64")]
     pub proof: Vec<u8>,
+    /// The quote of a confidential machine for this proof: see [`crate::sign::Signer::quote`].
+    #[serde(default, with = "crate::codec::base64_option", skip_serializing_if = "Option::is_none")]
+    pub quote: Option<Vec<u8>>,
 }
 
 /// The response to [`SessionOpen`].
@@ -275,6 +278,9 @@ pub struct QuorumRelease {
     /// that forwards the request could skip custodians anyway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<NodeId>,
+    /// The quote of a confidential machine for this request: see [`crate::sign::Signer::quote`].
+    #[serde(default, with = "crate::codec::base64_option", skip_serializing_if = "Option::is_none")]
+    pub quote: Option<Vec<u8>>,
 }
 
 /// The custodians' responses, which only the agent's one-time key opens.

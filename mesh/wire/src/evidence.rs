@@ -6,7 +6,9 @@ use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
 use crate::body::EvidenceKind;
+use crate::envelope::{Signable, Verified};
 use crate::ids::{Nonce, PrincipalId, TenantId};
+use crate::sign::SigningError;
 
 /// The maximum number of pieces of evidence in an enrolment.
 pub const PIECES: usize = 8;
@@ -23,6 +25,7 @@ pub fn kind_named(text: &str) -> Option<EvidenceKind> {
         "nitro-tpm" | "nitrotpm" => EvidenceKind::AwsNitroTpm,
         "tpm" => EvidenceKind::TpmQuote,
         "tdx" => EvidenceKind::TdxQuote,
+        "snp" | "sev-snp" => EvidenceKind::SnpReport,
         "spiffe" => EvidenceKind::SpiffeJwtSvid,
         "join" => EvidenceKind::JoinToken,
         text => return text.parse().ok().filter(|kind| EvidenceKind::KNOWN.contains(kind)),
@@ -31,7 +34,7 @@ pub fn kind_named(text: &str) -> Option<EvidenceKind> {
 }
 
 /// The names that [`kind_named`] accepts, for help texts and errors.
-pub const KIND_NAMES: &str = "aws, gcp, azure, nitro-tpm, tpm, tdx, spiffe";
+pub const KIND_NAMES: &str = "aws, gcp, azure, nitro-tpm, tpm, tdx, snp, spiffe";
 
 /// One piece of evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -50,12 +53,26 @@ impl Piece {
     }
 }
 
+/// The processor of a confidential machine, which signs the machine's measurements together with a challenge.
+pub trait Processor: std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe {
+    /// Returns a quote for `challenge`.
+    ///
+    /// # Errors
+    /// [`SigningError`] if the processor cannot be used.
+    fn quote(&self, challenge: &Challenge) -> Result<Piece, SigningError>;
+}
+
 /// A challenge that an agent has its provider sign, so that the signed document is valid for only one enrolment. It is
 /// a hash over the tenant, the launch ticket's nonce and the agent's key, which custodians compute, too.
 ///
 /// It has 160 bits, written as 32 capital letters and digits, because Azure signs no more than that.
+///
+/// The processor of a confidential machine also signs one for each request ([`Challenge::of_request`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Challenge(String);
+pub struct Challenge {
+    text: String,
+    report_data: [u8; 64],
+}
 
 impl Challenge {
     /// Computes the challenge of an enrolment. Without a ticket, which means that the agent's key is already bound, the
@@ -66,25 +83,42 @@ impl Challenge {
         hash.update(tenant.as_bytes());
         hash.update(ticket.map_or([0; 16], |nonce| *nonce.as_bytes()));
         hash.update(agent.as_bytes());
-        Self(BASE32_NOPAD.encode(&hash.finalize()[..20]))
+        let text = BASE32_NOPAD.encode(&hash.finalize()[..20]);
+        Self { report_data: padded(text.as_bytes(), b"keymesh enrolment"), text }
+    }
+
+    /// Computes the challenge of a session's proof or of a request to custodians. It covers the whole request, and so the
+    /// one-time key that the answers are sealed to.
+    pub fn of_request<T: Signable>(request: &Verified<T>) -> Self {
+        let digest = request.digest();
+        Self { text: BASE32_NOPAD.encode(&digest[..20]), report_data: padded(digest, b"keymesh request") }
     }
 
     /// Returns the text, for providers that sign a nonce.
     pub fn text(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Returns the audience, for providers that sign tokens.
     pub fn audience(&self) -> String {
-        format!("keymesh:{}", self.0)
+        format!("keymesh:{}", self.text)
     }
 
     /// Returns the report data, for processors that sign 64 bytes. Its label keeps it apart from other uses of quotes.
     pub fn report_data(&self) -> [u8; 64] {
-        let mut data = [0; 64];
-        data.iter_mut().zip(self.0.bytes().chain(*b"keymesh enrolment")).for_each(|(to, byte)| *to = byte);
-        data
+        self.report_data
     }
+
+    /// Returns the hash of the report data, for the TPM of a confidential machine, which signs fewer bytes.
+    pub fn report_hash(&self) -> [u8; 32] {
+        Sha256::digest(self.report_data).into()
+    }
+}
+
+fn padded(hash: &[u8], label: &[u8]) -> [u8; 64] {
+    let mut data = [0; 64];
+    data.iter_mut().zip(hash.iter().chain(label)).for_each(|(to, byte)| *to = *byte);
+    data
 }
 
 #[cfg(test)]

@@ -242,6 +242,9 @@ pub struct GatewayUse {
     /// Custodians to skip, because their earlier responses could not be used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<NodeId>,
+    /// The quote of a confidential machine for this request: see [`crate::sign::Signer::quote`].
+    #[serde(default, with = "crate::codec::base64_option", skip_serializing_if = "Option::is_none")]
+    pub quote: Option<Vec<u8>>,
 }
 
 /// The content that a custodian seals to the gateway: its answer to each item of the task, in order. The encodings are

@@ -256,8 +256,10 @@ impl Body {
         let of_values = match self {
             Self::Grant(new) => of_role(&new.role),
             Self::RevokeGrant(gone) => of_role(&gone.role),
-            Self::TrustEvidence(root) if root.kind == EvidenceKind::TdxQuote => Level(4),
+            Self::TrustEvidence(root) if root.kind.is_confidential() => Level(4),
             Self::TrustEvidence(root) if root.kind > EvidenceKind::AwsInstanceIdentity => Level(2),
+            // Earlier nodes would release keys to this machine without a fresh quote.
+            Self::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => Level(4),
             Self::VoteEnrolment(vote) => match &vote.facts.further {
                 Some(further) if further.launcher_scope.is_some() => Level(3),
                 Some(_) => Level(2),

@@ -3,12 +3,16 @@
 //! The public key is the principal's id. Signatures are verified with `verify_strict` (RFC 8032, rejecting small-order
 //! and non-canonical keys), so that all nodes agree on which ones are valid.
 
+use std::sync::Arc;
+
 use ed25519_dalek::hazmat::{ExpandedSecretKey, raw_sign};
 use ed25519_dalek::{Signature, VerifyingKey};
 use hkdf::Hkdf;
 use rand_core::CryptoRng;
 use sha2::{Sha256, Sha512};
 
+use crate::codec;
+use crate::evidence::{Challenge, Processor};
 use crate::ids::PrincipalId;
 use crate::sealing::SealingSecret;
 use crate::secret::Secret32;
@@ -29,19 +33,26 @@ pub struct Identity {
     public: VerifyingKey,
     /// A sealing key that is independent of the seed.
     sealing: Option<Secret32>,
+    /// The processor that confirms each request, for the agent of a confidential machine.
+    processor: Option<Arc<dyn Processor>>,
 }
 
 impl Identity {
     /// Creates the identity that belongs to `seed`.
     pub fn from_seed(seed: Secret32) -> Self {
         let public = VerifyingKey::from(&ExpandedSecretKey::from(seed.expose_secret()));
-        Self { seed, public, sealing: None }
+        Self { seed, public, sealing: None, processor: None }
     }
 
     /// Creates the identity that belongs to `seed`, with its own sealing key. Someone who learns the seed can then sign,
     /// but cannot open what others have sealed to this principal.
     pub fn with_sealing(seed: Secret32, sealing: Secret32) -> Self {
         Self { sealing: Some(sealing), ..Self::from_seed(seed) }
+    }
+
+    /// Returns the identity of a confidential machine, whose requests count only with a quote of this processor.
+    pub fn with_processor(self, processor: Arc<dyn Processor>) -> Self {
+        Self { processor: Some(processor), ..self }
     }
 
     /// Generates a new identity.
@@ -93,6 +104,15 @@ pub trait Signer: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// [`SigningError`] if the key is in another program or device that refuses to sign.
     fn signature(&self, message: &[u8]) -> Result<[u8; SIGNATURE_BYTES], SigningError>;
+
+    /// Returns the encoded [`crate::evidence::Piece`] that has to accompany a request with this challenge, if the signer
+    /// is a confidential machine.
+    ///
+    /// # Errors
+    /// [`SigningError`] if its processor makes no quote.
+    fn quote(&self, _challenge: &Challenge) -> Result<Option<Vec<u8>>, SigningError> {
+        Ok(None)
+    }
 }
 
 /// The reason why a signer did not sign.
@@ -107,6 +127,10 @@ impl Signer for Identity {
 
     fn signature(&self, message: &[u8]) -> Result<[u8; SIGNATURE_BYTES], SigningError> {
         Ok(self.sign(message))
+    }
+
+    fn quote(&self, challenge: &Challenge) -> Result<Option<Vec<u8>>, SigningError> {
+        self.processor.as_ref().map(|processor| Ok(codec::encode(&processor.quote(challenge)?))).transpose()
     }
 }
 

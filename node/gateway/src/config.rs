@@ -13,6 +13,7 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use keymesh_agent::confidential::{Confidential, Technology};
 use keymesh_agent::config as agent;
 use keymesh_agent::quorum::RootPin;
 use keymesh_client::names::{Candidate, NodeName};
@@ -47,6 +48,8 @@ pub struct Config {
     pub identity: PathBuf,
     /// The address of the cloud's metadata service, if it is not the usual one.
     pub metadata: Option<SocketAddr>,
+    /// Set on a confidential machine, whose processor confirms each request.
+    pub confidential: Option<Confidential>,
     /// The gateway's own zone.
     pub zone: Option<String>,
     /// The only root that the gateway may use.
@@ -114,6 +117,9 @@ struct Raw {
     #[serde(default)]
     nodes: Vec<toml::Spanned<String>>,
     identity: Option<PathBuf>,
+    confidential: Option<Technology>,
+    chip_certificate: Option<PathBuf>,
+    tsm: Option<PathBuf>,
     metadata: Option<String>,
     zone: Option<String>,
     #[serde(default, deserialize_with = "text::typed_field")]
@@ -275,6 +281,7 @@ impl Config {
         let kms =
             limited("kms-v2", raw.kms_v2).and_then(|tables| tables.into_iter().map(|raw| kms(folder, raw)).collect());
         let tang = limited("tang", raw.tang).map_err(form)?;
+        let confidential = agent::confidential(folder, raw.confidential, raw.tsm, raw.chip_certificate);
         let metadata = raw.metadata.as_deref().map(agent::metadata_address).transpose();
         let config = Self {
             mesh: raw.mesh.or(agent.mesh).ok_or_else(|| missing("mesh"))?,
@@ -283,6 +290,7 @@ impl Config {
             names,
             identity: raw.identity.map_or_else(|| identity(agent.identity), |identity| folder.join(identity)),
             metadata: metadata.map_err(|error| form(format!("metadata: {error}")))?.or(agent.metadata),
+            confidential: confidential.map_err(form)?.or(agent.confidential),
             // `metadata` means that the agent asks its cloud for the zone.
             zone: raw.zone.or(agent.zone).filter(|zone| zone != "metadata"),
             root: raw.root,

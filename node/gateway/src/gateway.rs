@@ -131,12 +131,15 @@ fn block_on<T>(work: impl Future<Output = Result<T, GatewayError>>) -> Result<T,
 }
 
 fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
-    let key = MachineKey::load(&config.identity, config.metadata).map_err(|error| match error {
-        KeyFileError::Io { path, source, .. } if source.kind() == io::ErrorKind::NotFound => {
-            GatewayError::NotEnrolled { path }
-        }
-        error => error.into(),
-    })?;
+    let key =
+        MachineKey::load(&config.identity, config.metadata, config.confidential.as_ref()).map_err(
+            |error| match error {
+                KeyFileError::Io { path, source, .. } if source.kind() == io::ErrorKind::NotFound => {
+                    GatewayError::NotEnrolled { path }
+                }
+                error => error.into(),
+            },
+        )?;
     let state = config.state.as_path();
     let unusable = |source| GatewayError::File { path: state.to_owned(), source };
     fs::create_dir_all(state).map_err(unusable)?;

@@ -92,7 +92,7 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
     let request = may_open.then(|| CustodyRequest::open(&from, message))??;
     let memory = &node.custodian.memory;
     let mut remembered = RequestHistory::default();
-    if let Some(mut asked) = request.as_release(memory) {
+    if let Some(mut asked) = request.as_release(memory, &node.view(), clock::wall()) {
         if node.count_opening(&node.view(), &mut asked, Source::Custodians).await.is_err() {
             return Some((request.id(), vec![Verdict::No(refusal(RefusalCode::NotReady, ""))]));
         }
@@ -101,8 +101,8 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
     let (view, now) = (node.view(), clock::now());
     let decided = match &request {
         CustodyRequest::Lease(request, key) => Decided::lease(memory, &view, request, key.as_ref(), now),
-        CustodyRequest::Quorum(request, key) => decide_quorum(node, &view, request, key.as_ref(), remembered),
-        CustodyRequest::Gateway(request, key) => {
+        CustodyRequest::Quorum(request, key, _) => decide_quorum(node, &view, request, key.as_ref(), remembered),
+        CustodyRequest::Gateway(request, key, _) => {
             Decided::gateway(memory, &view, request, key.as_ref(), remembered, now)
         }
         CustodyRequest::Seeds(request) => Decided::seeds(memory, &view, request, now),

@@ -129,7 +129,8 @@ fn three_nodes_create_a_root_and_release_keys_to_authorised_agents() {
 
     let keys = OneTimeKeys::hybrid(&mut rng());
     let request = BlindReleaseRequest::new(&wanted, &agent, wall(), &mut rng()).request().clone();
-    let asked = QuorumRelease { request: Verified::sign(request, &agent).bytes().to_vec(), without: Vec::new() };
+    let asked =
+        QuorumRelease { request: Verified::sign(request, &agent).bytes().to_vec(), without: Vec::new(), quote: None };
     let other_key = connect(mesh.door(0), &mesh.trust(0)).post_to_custodians("/v1/quorum-release", &asked, &keys);
     assert_eq!(other_key.expect_err("not the request's key").code(), Some(Code::Malformed));
 

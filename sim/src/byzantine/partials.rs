@@ -61,7 +61,7 @@ impl ByzantineNode {
                 let what = What::Lease(asked.wanted());
                 (asked.request, ReceivedRequest { tenant: asked.tenant, recipient: asked.recipient, what })
             }),
-            CustodyMessage::QuorumAsk(envelope, _) => {
+            CustodyMessage::QuorumAsk(envelope, ..) => {
                 Verified::<QuorumRequest>::from_bytes(envelope).ok().map(|asked| {
                     let what = What::Release(asked.key);
                     (asked.request, ReceivedRequest { tenant: asked.tenant, recipient: asked.recipient, what })

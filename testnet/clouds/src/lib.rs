@@ -8,6 +8,8 @@
 pub mod azure;
 pub mod gcp;
 pub mod nitro_tpm;
+pub mod paravisor;
+pub mod snp;
 pub mod spiffe;
 pub mod tdx;
 

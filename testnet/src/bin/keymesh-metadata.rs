@@ -13,8 +13,8 @@ use clap::Parser;
 use keymesh_clouds::tdx::Chip;
 use keymesh_mesh::evidence::rfc3339;
 use keymesh_testnet::metadata::{
-    AZURE_FILE, Authority, Cloud, GOOGLE_FILE, InstanceSpec, NITRO_TPM_FILE, SPIFFE_FILE, Signer, make_signer,
-    registers_of, serve, serve_cloud, serve_quotes, wall_now,
+    AZURE_FILE, Authority, Cloud, CloudFiles, GOOGLE_FILE, InstanceSpec, NITRO_TPM_FILE, SPIFFE_FILE, Signer,
+    make_signer, registers_of, serve, serve_cloud, serve_quotes, wall_now,
 };
 use keymesh_wire::time::WallTime;
 
@@ -40,6 +40,9 @@ struct Options {
     /// Return this file as Google's attribute `keymesh-ticket`
     #[arg(long, value_name = "FILE", requires = "cloud")]
     ticket: Option<PathBuf>,
+    /// Return this file as Azure's certificate of an AMD chip (PEM), or as its TDX quote
+    #[arg(long, value_name = "FILE", requires = "cloud")]
+    chip: Option<PathBuf>,
     /// Offer quotes of a simulated TDX chip in this directory, as the kernel does in configfs, instead of metadata
     #[arg(long, value_name = "DIR", requires = "authority")]
     tsm: Option<PathBuf>,
@@ -119,7 +122,8 @@ fn run(options: Options) -> Result<(), Box<dyn Error>> {
             let registers = registers_of(&std::fs::read(log)?).ok_or("the event log is damaged, or lacks SHA-384")?;
             chip.registers[2..4].copy_from_slice(&registers);
         }
-        let serving = serve_quotes(reports, authority.ok_or_else(needed("authority"))?.intel, chip)?;
+        let intel = authority.ok_or_else(needed("authority"))?.intel;
+        let serving = serve_quotes(reports, "tdx_guest", move |data| intel.quote(&chip, data))?;
         return Ok(serving.join().map_err(|_| "the simulated chip failed")??);
     }
     let spec = InstanceSpec {
@@ -135,7 +139,8 @@ fn run(options: Options) -> Result<(), Box<dyn Error>> {
     let service = match options.cloud {
         None => serve(spec, &Signer::load(&options.key_file.ok_or_else(needed("key-file"))?)?, options.listen)?,
         Some(cloud) => {
-            serve_cloud(cloud, spec, authority.ok_or_else(needed("authority"))?, options.ticket, options.listen)?
+            let files = CloudFiles { ticket: options.ticket, chip: options.chip };
+            serve_cloud(cloud, spec, authority.ok_or_else(needed("authority"))?, files, options.listen)?
         }
     };
     writeln!(io::stdout(), "{}", serde_json::json!({ "url": service.url() }))?;

@@ -12,12 +12,12 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use data_encoding::BASE64;
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use keymesh_clouds::azure::{self, Form};
 use keymesh_clouds::{KeyType, Purpose, Signer, gcp};
 use keymesh_mesh::evidence::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::authority::Authority;
 use super::{InstanceSpec, Running, listen_on, run, wall_now};
@@ -39,14 +39,33 @@ struct Service {
     signer: Signer,
     /// The authority that issued the signer's certificate, if the cloud has one.
     issuer: Option<Signer>,
-    /// The file with the value of Google's attribute `keymesh-ticket`.
-    ticket: Option<PathBuf>,
+    files: CloudFiles,
+}
+
+/// Files that a service returns once they exist.
+#[derive(Debug, Default)]
+pub struct CloudFiles {
+    /// The value of Google's attribute `keymesh-ticket`.
+    pub ticket: Option<PathBuf>,
+    /// On Azure, AMD's certificate of the chip in PEM, or the TDX quote for the paravisor's report.
+    pub chip: Option<PathBuf>,
+}
+
+fn read(file: Option<&PathBuf>) -> Result<Vec<u8>, StatusCode> {
+    file.and_then(|file| std::fs::read(file).ok()).ok_or(StatusCode::NOT_FOUND)
+}
+
+/// Returns a quote if the request contains a report of TDX.
+fn tdx_quote(service: &Service, request: &str) -> Result<String, StatusCode> {
+    let request: Value = serde_json::from_str(request).unwrap_or_default();
+    let report = BASE64URL_NOPAD.decode(request["report"].as_str().unwrap_or_default().as_bytes());
+    report.ok().filter(|report| report.len() == 1024).ok_or(StatusCode::BAD_REQUEST)?;
+    Ok(json!({ "quote": BASE64URL_NOPAD.encode(&read(service.files.chip.as_ref())?) }).to_string())
 }
 
 /// Serves one instance's metadata on `listen` as this cloud does, in a separate thread. Port 0 selects a free port.
 ///
-/// The account is the id of a project or a subscription, the instance a number or a machine's id. Google's service
-/// returns the file `ticket`, once it exists, as the attribute `keymesh-ticket`.
+/// The account is the id of a project or a subscription, the instance a number or a machine's id.
 ///
 /// # Errors
 /// An I/O error if it cannot listen.
@@ -54,13 +73,13 @@ pub fn serve_cloud(
     cloud: Cloud,
     spec: InstanceSpec,
     authority: Authority,
-    ticket: Option<PathBuf>,
+    files: CloudFiles,
     listen: SocketAddr,
 ) -> io::Result<Running> {
     let (listener, address) = listen_on(listen)?;
     let app = match cloud {
         Cloud::Gcp => {
-            let service = Service { spec, signer: authority.google, issuer: None, ticket };
+            let service = Service { spec, signer: authority.google, issuer: None, files };
             Router::new().fallback(google).with_state(Arc::new(service))
         }
         Cloud::Azure => {
@@ -75,7 +94,7 @@ pub fn serve_cloud(
                 spec,
                 signer,
                 issuer: Some(issuer),
-                ticket: None,
+                files,
             }))
         }
     };
@@ -97,12 +116,7 @@ async fn google(State(service): State<Arc<Service>>, uri: Uri, headers: HeaderMa
     match uri.path().strip_prefix("/computeMetadata/v1/instance/") {
         Some("id") => spec.instance.clone().into_response(),
         Some("zone") => format!("projects/123456789012/zones/{}", spec.zone).into_response(),
-        Some("attributes/keymesh-ticket") => service
-            .ticket
-            .as_ref()
-            .and_then(|file| std::fs::read(file).ok())
-            .ok_or(StatusCode::NOT_FOUND)
-            .into_response(),
+        Some("attributes/keymesh-ticket") => read(service.files.ticket.as_ref()).into_response(),
         Some("service-accounts/default/identity") => {
             let Some(audience) = parameter(&uri, "audience") else { return StatusCode::BAD_REQUEST.into_response() };
             let (created, now) = (spec.pending.0 / 1000, wall_now().0 / 1000);
@@ -118,13 +132,16 @@ async fn google(State(service): State<Arc<Service>>, uri: Uri, headers: HeaderMa
     }
 }
 
-async fn microsoft(State(service): State<Arc<Service>>, uri: Uri, headers: HeaderMap) -> Response {
+async fn microsoft(State(service): State<Arc<Service>>, uri: Uri, headers: HeaderMap, body: String) -> Response {
     let spec = &service.spec;
     if let Some(issuer) = service.issuer.as_ref().filter(|_| uri.path() == ISSUER_PATH) {
         return issuer.der().to_vec().into_response();
     }
-    let is_meant =
-        headers.get("metadata").is_some_and(|value| value == "true") && parameter(&uri, "api-version").is_some();
+    if uri.path() == "/acc/tdquote" {
+        return tdx_quote(&service, &body).into_response();
+    }
+    let has_version = parameter(&uri, "api-version").is_some() || uri.path().starts_with("/metadata/THIM/");
+    let is_meant = headers.get("metadata").is_some_and(|value| value == "true") && has_version;
     if !is_meant || headers.contains_key("x-forwarded-for") {
         return StatusCode::BAD_REQUEST.into_response();
     }
@@ -132,6 +149,10 @@ async fn microsoft(State(service): State<Arc<Service>>, uri: Uri, headers: Heade
         Some("instance/compute/vmId") => spec.instance.clone().into_response(),
         Some("instance/compute/location") => spec.region.clone().into_response(),
         Some("instance/compute/zone") => spec.zone.clone().into_response(),
+        Some("THIM/amd/certification") => {
+            let answer = |pem: Vec<u8>| json!({ "vcekCert": String::from_utf8_lossy(&pem) }).to_string();
+            read(service.files.chip.as_ref()).map(answer).into_response()
+        }
         Some("attested/document") => {
             let nonce = parameter(&uri, "nonce").unwrap_or_default();
             if nonce.len() > 32 || !nonce.bytes().all(|byte| byte.is_ascii_alphanumeric()) {

@@ -72,7 +72,8 @@ fn the_agent_gets_valid_evidence_from_the_emulators_of_other_clouds() {
         ),
     ] {
         let authority = Authority::load(dir.path()).unwrap();
-        let service = serve_cloud(cloud, spec, authority, None, "127.0.0.1:0".parse().unwrap()).unwrap();
+        let service =
+            serve_cloud(cloud, spec, authority, CloudFiles::default(), "127.0.0.1:0".parse().unwrap()).unwrap();
         let metadata = Metadata::connect(service.address(), TIMEOUT).unwrap();
         let asked = asked();
         let evidence = Evidence::Pieces(vec![metadata.evidence(&asked.challenge).unwrap()]);

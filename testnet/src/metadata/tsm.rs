@@ -5,23 +5,25 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
-use keymesh_clouds::tdx::{Chip, Intel};
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use sha2::{Digest as _, Sha384};
 
-/// Google pads quotes to this length.
-const PADDED: usize = 8000;
-
-/// Offers quotes of `chip` in the directory `reports`, from a thread that runs until the directory is removed or the
+/// Offers the quotes of a simulated chip in the directory `reports`, from a thread that runs until the directory is removed or the
 /// process ends. Only the kernel can fill a directory while it is created, so the agent's directory exists already.
+/// `provider` names the kernel's driver, and `quote` signs report data.
 ///
 /// # Errors
 /// An I/O error.
-pub fn serve_quotes(reports: &Path, intel: Intel, chip: Chip) -> io::Result<JoinHandle<io::Result<()>>> {
+pub fn serve_quotes(
+    reports: &Path,
+    provider: &str,
+    quote: impl Fn(&[u8; 64]) -> Vec<u8> + Send + 'static,
+) -> io::Result<JoinHandle<io::Result<()>>> {
     let report = reports.join("keymesh");
     fs::create_dir_all(&report)?;
-    fs::write(report.join("provider"), "tdx_guest\n")?;
+    fs::write(report.join("provider"), format!("{provider}\n"))?;
+    fs::write(report.join("auxblob"), "")?;
     let (input, output) = (report.join("inblob"), report.join("outblob"));
     fs::write(&input, "")?;
     mkfifo(&output, Mode::S_IRWXU)?;
@@ -32,9 +34,7 @@ pub fn serve_quotes(reports: &Path, intel: Intel, chip: Chip) -> io::Result<Join
             fs::remove_file(&output)?;
             mkfifo(&output, Mode::S_IRWXU)?;
             if let Ok(data) = <[u8; 64]>::try_from(fs::read(&input)?) {
-                let mut quote = intel.quote(&chip, &data);
-                quote.resize(PADDED, 0);
-                reader.write_all(&quote)?;
+                reader.write_all(&quote(&data))?;
             }
         }
     }))

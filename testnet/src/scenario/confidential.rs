@@ -1,30 +1,37 @@
 //! Confidential machines with simulated chips: only a machine that proves encrypted memory and the right software gets
 //! the key, while Intel's files expire and are renewed.
 
+mod other_chips;
+
 use std::fs::{self, File};
 use std::path::PathBuf;
 
 use data_encoding::{BASE64, HEXLOWER};
 use keymesh_clouds::tdx::{self, Chip, FAMILY, Intel};
-use tempfile::TempDir;
 
 use super::ScenarioSteps;
 use super::keys_in_memory::plant;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::error::{TestnetError, promised};
+use crate::gateways::GatewayMachine;
 use crate::guest::image::text;
 use crate::instance::{Instance, Launch, TICKET_ATTRIBUTE};
 use crate::metadata::{Authority, Cloud, GOOGLE_FILE, serve_quotes, wall_now};
+use crate::protocols::{KmsClient, ProtocolClient as _};
 use crate::report::Step;
 use crate::search::Needle;
-use crate::testnet::Testnet;
-use crate::tool::{Answer, Tool};
+use crate::testnet::{TIMEOUT, Testnet};
+use crate::tool::Answer;
 use crate::topology::{Place, THREE_NODES};
+use crate::tpm::Tpm;
 
 const DAY: u64 = 86_400;
 
 /// The key for confidential machines.
 const KEY: &str = "secret/disks/db";
+
+/// Google pads quotes to this length.
+const PADDED: usize = 8000;
 
 /// A mesh whose tenant trusts Google and a simulated Intel, and has a quorum key for confidential machines.
 #[derive(Debug)]
@@ -34,26 +41,41 @@ pub struct Confidential {
     pub(super) key: (String, String),
     /// The forms of its bytes.
     pub(super) forms: Vec<Needle>,
-    /// The machine that has the key.
-    machine: Option<Machine>,
-}
-
-/// A machine of Google whose agent has its key in memory.
-#[derive(Debug)]
-struct Machine {
-    instance: Instance,
-    memory: TempDir,
+    /// The id of a leased key under the same policy.
+    leased: String,
+    /// The machine that has the keys.
+    machine: Option<Instance>,
 }
 
 impl ScenarioSteps for Confidential {
     const NAME: &'static str = "confidential";
     const ABOUT: &'static str = "only machines that prove encrypted memory and the right software get a key";
     const PLACES: &'static [Place] = &THREE_NODES;
-    const NEEDS: &'static [(&'static str, &'static str)] = &[("cryptsetup", "cryptsetup-bin")];
-    const STEPS: &'static [Step<Self>] = &[MESH, POLICY, ENROLLED, OTHERS, VOLUME, EXPIRED, RESTART];
+    const NEEDS: &'static [(&'static str, &'static str)] =
+        &[("cryptsetup", "cryptsetup-bin"), Tpm::NEEDS[0], Tpm::NEEDS[1]];
+    const STEPS: &'static [Step<Self>] = &[
+        MESH,
+        POLICY,
+        ENROLLED,
+        OTHERS,
+        COPIED,
+        VOLUME,
+        EXPIRED,
+        RESTART,
+        GATEWAY,
+        ROOT,
+        other_chips::AMD,
+        other_chips::AZURE,
+    ];
 
     fn new(net: Testnet) -> Self {
-        Self { mesh: ScenarioMesh::new(net), key: Default::default(), forms: Vec::new(), machine: None }
+        Self {
+            mesh: ScenarioMesh::new(net),
+            key: Default::default(),
+            forms: Vec::new(),
+            leased: String::new(),
+            machine: None,
+        }
     }
 
     fn into_net(self) -> Testnet {
@@ -71,6 +93,8 @@ impl Confidential {
         self.mesh.run_as_admin(&["namespace", "create", "secret"])?;
         self.mesh.run_as_admin(&["keyring", "create", "secret/disks", "--class", "quorum"])?;
         let (key, forms) = plant(&self.mesh, KEY)?;
+        self.mesh.run_as_admin(&["keyring", "create", "secret/leased", "--class", "leased"])?;
+        self.leased = self.mesh.run_as_admin(&["key", "create", "secret/leased/db"])?.text("/key")?;
         let root = self.mesh.run_as_admin(&["root", "status"])?.text("/roots/0/public_hash")?;
         net.new_person("timer")?;
         let timer = format!("timer={}", net.key_of("timer").display());
@@ -138,30 +162,59 @@ impl Confidential {
             .truth("/certificates/0/new")
     }
 
-    fn start(&self, name: &'static str, id: &'static str, chip: Chip) -> Result<Machine, TestnetError> {
-        let instance = self.launch(name, id)?;
-        let memory = tempfile::tempdir_in("/dev/shm").map_err(TestnetError::io("write in", "/dev/shm"))?;
-        let reports = instance.dir.join("tsm");
-        serve_quotes(&reports, self.intel()?, chip).map_err(TestnetError::io("make", &reports))?;
-        let machine = Machine { instance, memory };
-        machine.agent().json(["identity", "new"])?;
-        Ok(machine)
+    fn start(&self, name: &'static str, id: &'static str, chip: Chip) -> Result<Instance, TestnetError> {
+        let machine = self.launch(name, id)?;
+        self.boot(&machine, chip).map(|()| machine)
     }
 
-    fn machine(&self) -> Result<&Machine, TestnetError> {
+    /// Puts a machine on this chip. Its register `rtmr3` is the file of that name, once the agent has written it.
+    fn boot(&self, machine: &Instance, chip: Chip) -> Result<(), TestnetError> {
+        let (intel, rtmr3) = (self.intel()?, machine.dir.join("rtmr3"));
+        fs::write(&rtmr3, "").map_err(TestnetError::io("write", &rtmr3))?;
+        let reports = offer(machine, "tdx_guest", move |data| {
+            let mut chip = chip.clone();
+            chip.registers[4] = fs::read(&rtmr3).ok().and_then(|bytes| bytes.try_into().ok()).unwrap_or([0; 48]);
+            let mut quote = intel.quote(&chip, data);
+            quote.resize(PADDED, 0);
+            quote
+        })?;
+        configure(
+            machine,
+            &format!(
+                "confidential = \"tdx\"
+tsm = {reports:?}
+"
+            ),
+        )
+    }
+
+    fn machine(&self) -> Result<&Instance, TestnetError> {
         self.machine.as_ref().ok_or_else(|| TestnetError::Unexpected("no machine has enrolled".into()))
     }
 
-    fn enrol(&self, machine: &Machine) -> Result<Answer, TestnetError> {
-        let answer = machine.enrol_with(&machine.agent())?;
+    fn enrol(&self, machine: &Instance) -> Result<Answer, TestnetError> {
+        let ticket = match machine.dir.join(TICKET_ATTRIBUTE).exists() {
+            true => "--ticket-from-metadata".to_owned(),
+            false => format!("--ticket={}", text(machine.ticket())),
+        };
+        let answer = machine.agent().run(["enrol", &ticket])?;
         self.mesh.net.wait_equal(&self.mesh.net.all(), EQUAL).map(|_| answer)
     }
 
-    fn gets_key(&self, machine: &Machine) -> Result<bool, TestnetError> {
-        let answer =
-            machine.agent().run(["key", "get", &self.key.0, "--class", "quorum", "--out-fd", "2", "--wait=60"])?;
-        promised!(matches!(answer.status, Some(0 | 1)), "neither a key nor a refusal: {}", answer.error());
-        Ok(answer.succeeded())
+    /// Returns true if a machine gets the quorum key and the leased one, and false if it gets neither.
+    fn gets_key(&self, machine: &Instance) -> Result<bool, TestnetError> {
+        let get = |key, class| machine.get(&self.mesh.net, &self.mesh.net.all(), key, class, 60);
+        let (quorum, leased) = (get(&self.key.0, "quorum")?, get(&self.leased, "leased")?);
+        let is_clear = matches!(quorum.status, Some(0 | 1)) && quorum.status == leased.status;
+        promised!(is_clear, "neither two keys nor two refusals: {} and {}", quorum.error(), leased.error());
+        Ok(quorum.succeeded())
+    }
+
+    /// Fails unless the audit log has a refusal with these words.
+    fn expect_recorded(&self, words: &str) -> Result<(), TestnetError> {
+        let audit = self.mesh.run_as_admin(&["audit", "--decision", "refused"])?.value.to_string();
+        promised!(audit.contains(words), "the audit log has no refusal with `{words}`: {audit}");
+        Ok(())
     }
 
     /// Returns true if `keymesh status` has this text.
@@ -170,21 +223,35 @@ impl Confidential {
     }
 }
 
-impl Machine {
-    fn agent(&self) -> Tool {
-        self.instance.agent().with(["--identity", text(&self.memory.path().join("agent.key"))])
-    }
+/// Gives a machine a new directory for reports, and returns it.
+fn offer(
+    machine: &Instance,
+    provider: &str,
+    quote: impl Fn(&[u8; 64]) -> Vec<u8> + Send + 'static,
+) -> Result<PathBuf, TestnetError> {
+    let reports = machine.dir.join(format!("tsm-{}", fs::read_dir(&machine.dir).map_or(0, Iterator::count)));
+    serve_quotes(&reports, provider, quote).map_err(TestnetError::io("make", &reports))?;
+    Ok(reports)
+}
 
-    fn enrol_with(&self, agent: &Tool) -> Result<Answer, TestnetError> {
-        agent.run([
-            "enrol",
-            "--ticket-from-metadata",
-            "--evidence",
-            "tdx",
-            "--tsm",
-            text(&self.instance.dir.join("tsm")),
-        ])
-    }
+/// Replaces the settings for confidential machines in an agent's configuration.
+fn configure(machine: &Instance, settings: &str) -> Result<(), TestnetError> {
+    let old = fs::read_to_string(&machine.config).map_err(TestnetError::io("read", &machine.config))?;
+    let others = old.split("confidential =").next().unwrap_or_default();
+    fs::write(&machine.config, [others, settings].concat()).map_err(TestnetError::io("write", &machine.config))
+}
+
+/// Returns the default chip with another image.
+fn other_image(byte: u8) -> Chip {
+    let mut chip = Chip::default();
+    chip.registers[2] = [byte; 48];
+    chip
+}
+
+/// Returns the condition for the image of a chip's machine.
+fn image_of(chip: &Chip) -> String {
+    let [mrtd, _, rtmr1, rtmr2, _] = chip.registers.map(|value| HEXLOWER.encode(&value));
+    format!("context.measured.containsAll([\"mrtd:{mrtd}\", \"rtmr1:{rtmr1}\", \"rtmr2:{rtmr2}\"])")
 }
 
 fn now() -> u64 {
@@ -224,27 +291,48 @@ const POLICY: Step<Confidential> = Step {
         let file = scenario.policy("context.memory_encrypted")?;
         let check = scenario.mesh.net.text_cli_as("ann").run(["policy", "check", "--file", text(&file)])?;
         report.say(expect_refusal(&check, "does not require mrtd, rtmr1, rtmr2")?);
-        let [mrtd, _, rtmr1, rtmr2, _] = Chip::default().registers.map(|value| HEXLOWER.encode(&value));
-        let measured = format!("[\"mrtd:{mrtd}\", \"rtmr1:{rtmr1}\", \"rtmr2:{rtmr2}\"]");
-        scenario.permit(&format!("context.memory_encrypted && context.measured.containsAll({measured})"))
+        scenario.permit(&format!("context.memory_encrypted && {}", image_of(&Chip::default())))
     },
 };
 
 const ENROLLED: Step<Confidential> = Step {
     name: "enrolled",
-    title: "A machine enrols with a quote and gets the key, but only if its agent's key is in memory",
+    title: "A machine enrols with a quote and gets keys of both classes; its agent explains wrong settings",
     run: |scenario, report| {
-        let machine = scenario.start("db-1", "1000000000000000001", Chip::default())?;
-        // The directory of the network may be in memory, too, but that of the programs is not.
-        let programs = scenario.mesh.net.binaries.agent.with_file_name("");
-        let disk = tempfile::tempdir_in(&programs).or_else(|_| tempfile::tempdir_in("/var/tmp"));
-        let disk = disk.map_err(TestnetError::io("write in", &programs))?;
-        let on_disk = machine.instance.agent().with(["--identity", text(&disk.path().join("agent.key"))]);
-        on_disk.json(["identity", "new"])?;
-        report.say(expect_refusal(&machine.enrol_with(&on_disk)?, "is on a disk")?);
+        let machine = scenario.launch("db-1", "1000000000000000001")?;
+        let by_flag = machine.agent().run(["enrol", "--ticket-from-metadata", "--evidence", "tdx"])?;
+        report.say(expect_refusal(&by_flag, "set `confidential`")?);
+        let amd = offer(&machine, "sev_guest", |_| Vec::new())?;
+        for (settings, words) in [
+            (
+                "confidential = \"sgx\"
+"
+                .to_owned(),
+                "`tdx`, `snp`, `azure`",
+            ),
+            (
+                "confidential = \"tdx\"
+tsm = \"none\"
+"
+                .to_owned(),
+                "needs root on a confidential machine",
+            ),
+            (
+                format!(
+                    "confidential = \"tdx\"
+tsm = {amd:?}
+"
+                ),
+                "correct `confidential`",
+            ),
+        ] {
+            configure(&machine, &settings)?;
+            report.say(expect_refusal(&scenario.enrol(&machine)?, words)?);
+        }
+        scenario.boot(&machine, Chip::default())?;
         scenario.enrol(&machine)?.done()?;
         promised!(scenario.gets_key(&machine)?, "the confidential machine got no key");
-        report.say(scenario.mesh.text_as_admin(&["evidence", "facts", &machine.instance.subject])?);
+        report.say(scenario.mesh.text_as_admin(&["evidence", "facts", &machine.subject])?);
         scenario.machine = Some(machine);
         Ok(())
     },
@@ -254,11 +342,9 @@ const OTHERS: Step<Confidential> = Step {
     name: "others",
     title: "Machines without a quote, with other software, with debugging, or on an unknown or old host get no key",
     run: |scenario, report| {
-        let plain = scenario.start("plain", "1000000000000000002", Chip::default())?;
-        plain.agent().json(["enrol", "--ticket-from-metadata"])?;
-        let mut registers = Chip::default().registers;
-        registers[2][0] ^= 1;
-        let altered = scenario.start("altered", "1000000000000000003", Chip { registers, ..Chip::default() })?;
+        let plain = scenario.launch("plain", "1000000000000000002")?;
+        scenario.enrol(&plain)?.done()?;
+        let altered = scenario.start("altered", "1000000000000000003", other_image(0xee))?;
         scenario.enrol(&altered)?.done()?;
         promised!(!scenario.gets_key(&plain)? && !scenario.gets_key(&altered)?, "another machine got the key");
         for (name, id, chip, words) in [
@@ -268,8 +354,40 @@ const OTHERS: Step<Confidential> = Step {
         ] {
             report.say(expect_refusal(&scenario.enrol(&scenario.start(name, id, chip)?)?, words)?);
         }
-        let audit = scenario.mesh.run_as_admin(&["audit", "--kind", "enrolment", "--decision", "refused"])?;
-        promised!(audit.value.to_string().contains("(FMSPC) B0B0B0B0B0B0"), "the audit log does not name the family");
+        scenario.expect_recorded("(FMSPC) B0B0B0B0B0B0")
+    },
+};
+
+const COPIED: Step<Confidential> = Step {
+    name: "copied",
+    title: "The agent's key gets nothing without a quote, with other software, or with debugging",
+    run: |scenario, report| {
+        let machine = scenario.machine()?;
+        configure(machine, "")?;
+        promised!(!scenario.gets_key(machine)?, "the agent's key alone got a key");
+        scenario.expect_recorded("sent no fresh one")?;
+        report.say(expect_refusal(&scenario.enrol(machine)?, "has changed since it enrolled")?);
+        for (chip, words) in [
+            (other_image(0xbb), "the machine shows rtmr1:bbbb"),
+            (Chip { attributes: 1, ..Chip::default() }, "fresh quote is invalid: the host can debug"),
+        ] {
+            scenario.boot(machine, chip)?;
+            promised!(!scenario.gets_key(machine)?, "the agent's key got a key where {words}");
+            scenario.expect_recorded(words)?;
+        }
+        configure(
+            machine,
+            "confidential = \"tdx\"
+tsm = \"none\"
+",
+        )?;
+        for key in [&scenario.key.0, &scenario.leased] {
+            let answer = machine.agent().run(["key", "get", key, "--out-fd", "2"])?;
+            promised!(answer.status == Some(5), "a missing chip is no refusal: {}", answer.error());
+            expect_refusal(&answer, "needs root on a confidential machine")?;
+        }
+        scenario.boot(machine, Chip::default())?;
+        promised!(scenario.gets_key(machine)?, "the copies have cost the machine its keys");
         Ok(())
     },
 };
@@ -279,7 +397,7 @@ const VOLUME: Step<Confidential> = Step {
     title: "The machine creates a volume, and refuses it after the host has changed its cipher",
     run: |scenario, report| {
         let (machine, (key, root)) = (scenario.machine()?, &scenario.key);
-        let disk = machine.instance.dir.join("data.img");
+        let disk = machine.dir.join("data.img");
         File::create(&disk).and_then(|file| file.set_len(32 << 20)).map_err(TestnetError::io("write", &disk))?;
         let open = machine.agent().with(["volume", "open-checked", "--test", "--file", text(&disk)]);
         let usual = ["--key", key, "--root-public", root];
@@ -291,7 +409,7 @@ const VOLUME: Step<Confidential> = Step {
         expect_refusal(&open.run(["--key", &other, "--root-public", root])?, "attach the right disk")?;
         let header =
             ["luksFormat", "--batch-mode", "--cipher=aes-xts-plain", "--pbkdf=pbkdf2", "--pbkdf-force-iterations=1000"];
-        let ticket = text(machine.instance.ticket());
+        let ticket = text(machine.ticket());
         let log = scenario.mesh.net.dir.join("commands.log");
         crate::guest::run(&log, "cryptsetup", header.into_iter().chain(["--key-file", ticket, text(&disk)]))?;
         report.say(expect_refusal(&open.run(usual)?, "unexpected encryption of the data")?);
@@ -322,14 +440,68 @@ const EXPIRED: Step<Confidential> = Step {
 
 const RESTART: Step<Confidential> = Step {
     name: "restart",
-    title: "A machine that restarts has lost its agent's key, and has to be replaced",
+    title: "A machine keeps its agent's key on a partition, and restarts with a new image once the policy permits that",
     run: |scenario, report| {
         let machine = scenario.machine()?;
-        let key = machine.memory.path().join("agent.key");
-        fs::remove_file(&key).map_err(TestnetError::io("remove", &key))?;
-        machine.agent().json(["identity", "new"])?;
-        report.say(expect_refusal(&scenario.enrol(machine)?, "already-bound")?);
-        promised!(!scenario.gets_key(machine)?, "a new key of the machine got the data key");
+        let partition = machine.dir.join("key.img");
+        let keep = machine.agent().with(["identity", "keep"]);
+        File::create(&partition)
+            .and_then(|file| file.set_len(1 << 20))
+            .map_err(TestnetError::io("write", &partition))?;
+        keep.json([&partition])?;
+        report.say(expect_refusal(&keep.run([machine.dir.join("data.img")])?, "is not empty")?);
+        fs::remove_file(&machine.identity).map_err(TestnetError::io("remove", &machine.identity))?;
+        promised!(keep.json([&partition])?.text("/agent")? == machine.agent_id, "the machine has another key");
+        scenario.boot(machine, other_image(0xb2))?;
+        scenario.enrol(machine)?.done()?;
+        promised!(!scenario.gets_key(machine)?, "the measurements of the enrolment still count");
+        scenario.permit(&format!("{} || {}", image_of(&Chip::default()), image_of(&other_image(0xb2))))?;
+        promised!(scenario.gets_key(machine)?, "the new image got no key");
+        Ok(())
+    },
+};
+
+const GATEWAY: Step<Confidential> = Step {
+    name: "gateway",
+    title: "A gateway on a confidential machine serves its client only with quotes",
+    run: |scenario, _| {
+        let (net, machine) = (&scenario.mesh.net, scenario.start("gateway", "1000000000000000008", Chip::default())?);
+        scenario.enrol(&machine)?.done()?;
+        let client = ["client", "add", "secret/kube", "kube", "--protocol", "kms-v2", "--gateway", &machine.subject];
+        net.run_endorsed(scenario.mesh.tenant()?, &client)?;
+        let mut gateway = GatewayMachine::on("gateway", machine)?;
+        gateway.start(net, "kube")?;
+        let client = KmsClient::new("kube", [gateway.kms_socket(), gateway.kms_socket()]);
+        let use_key = || client.use_key().map(drop).map_err(|error| error.to_string());
+        net.wait("an answer of the gateway", TIMEOUT, || Ok(use_key()))?;
+        configure(&gateway.instance, "")?;
+        gateway.spawn(net, "kube", &[])?;
+        gateway.wait_health(net, 503)?;
+        promised!(use_key().is_err(), "the gateway's key alone used the client's key");
+        Ok(())
+    },
+};
+
+const ROOT: Step<Confidential> = Step {
+    name: "root",
+    title: "A machine gets the key of its root once in each boot",
+    run: |scenario, report| {
+        let (machine, (key, root)) = (scenario.machine()?, &scenario.key);
+        let zero = format!("context.measured.contains(\"rtmr3:{}\")", "00".repeat(48));
+        scenario.permit(&format!("{} && {zero}", image_of(&Chip::default())))?;
+        let disk = machine.dir.join("root.img");
+        File::create(&disk).and_then(|file| file.set_len(32 << 20)).map_err(TestnetError::io("write", &disk))?;
+        let open = machine.agent().with(["volume", "open-checked", "--test", "--format", "--file", text(&disk)]);
+        let open = |register: &str| {
+            open.run(["--key", key, "--root-public", root, &format!("--extend={}", text(&machine.dir.join(register)))])
+        };
+        for _boot in 0..2 {
+            scenario.boot(machine, Chip::default())?;
+            expect_refusal(&open("none")?, "Linux 6.16")?;
+            open("rtmr3")?.done()?;
+            promised!(!scenario.gets_key(machine)?, "the machine got the key of its root again");
+        }
+        report.say("after each start, the key was released until rtmr3 was extended");
         Ok(())
     },
 };

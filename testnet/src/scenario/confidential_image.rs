@@ -21,6 +21,7 @@ use crate::guest::appliance::{self, start_tpm};
 use crate::guest::image::text;
 use crate::guest::machine::{Guest, add_console, closed_network, forwarded};
 use crate::guest::run;
+use crate::instance::Instance;
 use crate::metadata::KEYS_FILE;
 use crate::report::Step;
 use crate::search::{self, Needle};
@@ -29,6 +30,8 @@ use crate::tool::Tool;
 use crate::topology::{Place, THREE_NODES};
 
 const FIRMWARE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
+
+const BOOT_DISK: &str = "boot.img";
 
 /// Time limit for building the image, and for each start of the emulated machine.
 const TIMEOUT: Duration = Duration::from_secs(1800);
@@ -40,11 +43,7 @@ const UNITS: [(&str, &str); 4] = [
         "[Service]\nStandardError=journal+console\nExecStart=/usr/bin/keymesh-metadata --authority /etc/chip --tsm /run/tsm \
          --event-log /sys/kernel/security/tpm0/binary_bios_measurements\n",
     ),
-    (
-        "keymesh-enrol.service.d/chip.conf",
-        "[Unit]\nWants=chip.service\nAfter=chip.service\n[Service]\nExecStart=\n\
-         ExecStart=/usr/bin/keymesh-agent enrol --ticket-from-metadata --evidence tdx --tsm /run/tsm\n",
-    ),
+    ("keymesh-enrol.service.d/chip.conf", "[Unit]\nWants=chip.service\nAfter=chip.service\n"),
     (
         "workload.service",
         "[Unit]\nRequiresMountsFor=/data\n[Service]\nType=oneshot\nStandardOutput=journal+console\n\
@@ -78,10 +77,18 @@ fn image() -> PathBuf {
 }
 
 impl ConfidentialImage {
-    /// Starts a new machine with the data disk and these options of QEMU. Returns its console once that shows `end`.
-    fn boot(&self, name: &'static str, id: &'static str, options: &[&str], end: &str) -> Result<String, TestnetError> {
-        let (net, instance) = (&self.0.mesh.net, self.0.launch(name, id)?);
-        let dir = &instance.dir;
+    /// Launches a machine with its own copy of the image.
+    fn launch(&self, name: &'static str, id: &'static str) -> Result<Instance, TestnetError> {
+        let (instance, log) = (self.0.launch(name, id)?, self.0.mesh.net.dir.join("commands.log"));
+        run(&log, "cp", ["--sparse=always", text(&image()), text(&instance.dir.join(BOOT_DISK))])?;
+        Ok(instance)
+    }
+
+    /// Starts a machine with the data disk and these options of QEMU. Returns its console once that shows `end`.
+    fn boot(&self, instance: &Instance, options: &[&str], end: &str) -> Result<String, TestnetError> {
+        let net = &self.0.mesh.net;
+        let dir = &instance.dir.join(format!("boot-{}", fs::read_dir(&instance.dir).map_or(0, Iterator::count)));
+        fs::create_dir(dir).map_err(TestnetError::io("make", dir))?;
         let doors: Vec<SocketAddr> =
             net.nodes.iter().map(|node| node.door()).chain(instance.metadata_address()).collect();
         let (_tpm, socket) = start_tpm(dir, dir)?;
@@ -91,7 +98,7 @@ impl ConfidentialImage {
         let drives = [
             format!("if=pflash,format=raw,readonly=on,file={FIRMWARE}"),
             format!("if=pflash,format=raw,snapshot=on,file={}", appliance::VARIABLES),
-            format!("if=virtio,format=raw,readonly=on,file={}", image().display()),
+            format!("if=virtio,format=raw,file={}", instance.dir.join(BOOT_DISK).display()),
             format!("if=virtio,format=raw,file={}", net.dir.join("data.img").display()),
         ];
         command.args(drives.iter().flat_map(|drive| ["-drive", drive]));
@@ -125,7 +132,8 @@ const BUILT: Step<ConfidentialImage> = Step {
         let (mesh, tenant) = (net.mesh.map(|mesh| mesh.to_string()).unwrap_or_default(), &scenario.mesh.tenant()?.id);
         let metadata = forwarded(nodes.len());
         let settings = format!(
-            "version = 1\nmesh = \"{mesh}\"\ntenant = \"{tenant}\"\nnodes = {nodes:?}\nmetadata = \"{metadata}\"\n"
+            "version = 1\nmesh = \"{mesh}\"\ntenant = \"{tenant}\"\nnodes = {nodes:?}\nmetadata = \"{metadata}\"\n\
+             tsm = \"/run/tsm\"\n"
         );
         fs::write(&config, settings).map_err(TestnetError::io("write", &config))?;
         let build = Tool::new(&binaries::workspace().join("appliance/build-confidential"), &log).within(TIMEOUT);
@@ -161,7 +169,7 @@ const STARTED: Step<ConfidentialImage> = Step {
         let memory =
             format!("memory-backend-file,id=memory,size=2G,share=on,mem-path={}", folder.join("db-1").display());
         let options = ["-object", &memory, "-machine", "memory-backend=memory"];
-        let console = scenario.boot("db-1", "1000000000000000001", &options, "workload done")?;
+        let console = scenario.boot(&scenario.launch("db-1", "1000000000000000001")?, &options, "workload done")?;
         promised!(console.contains("is formatted") && console.contains("created directory"), "{console}");
         let in_log = Needle::new("a line of the kernel's log", *b"Linux version 6.");
         let (seen, bytes) = search::files(&folder, &[&scenario.0.forms[..], std::slice::from_ref(&in_log)].concat())?;
@@ -174,14 +182,17 @@ const STARTED: Step<ConfidentialImage> = Step {
 
 const REPLACED: Step<ConfidentialImage> = Step {
     name: "replaced",
-    title: "Its replacement finds the data, and ignores a unit that the host passes as a credential",
+    title: "Its replacement finds the data, ignores a unit that the host passes as a credential, and restarts",
     run: |scenario, _| {
         let unit = data_encoding::BASE64.encode(b"[Service]\nExecStartPre=/usr/bin/echo from the host\n");
         let credential =
             format!("type=11,value=io.systemd.credential.binary:systemd.unit-dropin.workload.service={unit}");
-        let console = scenario.boot("db-2", "1000000000000000002", &["-smbios", &credential], "workload done")?;
+        let machine = scenario.launch("db-2", "1000000000000000002")?;
+        let console = scenario.boot(&machine, &["-smbios", &credential], "workload done")?;
         promised!(console.contains("is checked") && console.contains("File exists"), "{console}");
         promised!(!console.contains("from the host"), "{console}");
+        let console = scenario.boot(&machine, &[], "workload done")?;
+        promised!(console.contains("is checked") && console.contains("File exists"), "after a restart: {console}");
         Ok(())
     },
 };
@@ -191,7 +202,7 @@ const CHANGED: Step<ConfidentialImage> = Step {
     title: "The host adds an argument for the kernel: the machine enrols, but gets no key",
     run: |scenario, report| {
         let argument = ["-smbios", "type=11,value=io.systemd.stub.kernel-cmdline-extra=norandmaps"];
-        let console = scenario.boot("db-3", "1000000000000000003", &argument, "[Refused]")?;
+        let console = scenario.boot(&scenario.launch("db-3", "1000000000000000003")?, &argument, "[Refused]")?;
         promised!(console.contains("enrolled gcp:") && !console.contains("is open as"), "{console}");
         report.say(console.lines().rfind(|line| line.contains("[Refused]")).unwrap_or_default());
         Ok(())

@@ -98,7 +98,7 @@ impl LyingCustodian {
         let net = &self.mesh.net;
         // Excluding these ensures that the node asks the custodian that is to be accused.
         let without = ["aws-2", "gcp-1"].iter().filter_map(|name| net.nodes[net.at(name)].id).collect();
-        let release = QuorumRelease { request: signed.bytes().to_vec(), without };
+        let release = QuorumRelease { request: signed.bytes().to_vec(), without, quote: None };
         let answer: QuorumReleased = net.nodes[net.at("aws-1")].client()?.post_json("/v1/quorum-release", &release)?;
         let part = answer.partials.iter().find(|part| part.custodian == of);
         let part = part.ok_or_else(|| missing("answer with the custodian's partial"))?;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_agent::confidential;
 use keymesh_agent::config::KeyName;
 use keymesh_agent::keys::Class;
 use keymesh_agent::luks::Cryptsetup;
@@ -37,19 +38,23 @@ pub struct OpenChecked {
     /// Create the volume if the disk is empty
     #[arg(long)]
     format: bool,
+    /// Extend the register rtmr3 of Intel TDX before the volume opens, so that a policy can refuse its key from then on;
+    /// for a root, in the initramfs
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = confidential::RTMR3)]
+    extend: Option<PathBuf>,
     /// Only test whether the key opens the volume
     #[arg(long, conflicts_with = "name")]
     test: bool,
 }
 
 pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
-    let OpenChecked { file, name, key, root_public, format, test: _ } = how;
+    let OpenChecked { file, name, key, root_public, format, extend, test: _ } = how;
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     let (class, root_public) = (Some(Class::Quorum), Some(root_public));
     let mut wanted = WantedKey { key, key_version: None, class, root_public, receipt: Receipt::default() };
     let key = checked_key(&mut settings, &wanted)?;
-    let memory = settings.key_in_memory()?;
+    let memory = settings.folder_in_memory()?;
     let is_new = checked::is_empty(&file).map_err(|error| without_advice(error.into()))?;
     let (header, got) = if is_new {
         if !format {
@@ -71,6 +76,14 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
         wanted.key_version = Some(token.key_version);
         (header, get(&mut settings, key, &wanted)?)
     };
+    if let Some(register) = &extend {
+        confidential::extend(register).map_err(|error| {
+            let register = path(register);
+            Failure::other(format!(
+                "cannot extend {register}: {error}; --extend needs Intel TDX and Linux 6.16 or later"
+            ))
+        })?;
+    }
     header.open(&cryptsetup, name.as_deref(), &got.key)?;
     let done =
         name.as_ref().map_or_else(|| "opens with its key".to_owned(), |name| format!("is open as /dev/mapper/{name}"));

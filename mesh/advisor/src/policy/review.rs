@@ -152,7 +152,7 @@ impl fmt::Display for Finding {
                 f,
                 "line {line}: {rule} is for machines with encrypted memory, but does not require {} in context.measured, so \
                  the cloud could start its own software there and get the keys; `keymesh-agent image measure` prints the \
-                 condition",
+                 condition for Intel TDX",
                 registers.join(", ")
             ),
             Self::Impossible { rule, line, attribute, value, expected, near } => {

@@ -5,6 +5,7 @@
 
 use crate::custody::message::Refusal;
 use crate::evidence::EvidenceError;
+use crate::evidence::snp::SnpError;
 use crate::evidence::tdx::TdxError;
 
 macro_rules! hints {
@@ -76,8 +77,16 @@ hints! {
     TdxPlatform = "tdx-platform":
         "Intel has revoked this machine's host, or rates it as out of date; start a new machine, or wait until the cloud has \
         updated its hosts",
+    /// The tenant does not accept this family of AMD's processors, or its firmware.
+    SnpFirmware = "snp-firmware":
+        "the tenant does not accept this machine's processor or its firmware; have an admin look up both with `keymesh audit \
+        --kind enrolment --decision refused`, and decide with `keymesh evidence trust --amd-firmware`",
+    /// The certificate does not belong to the report.
+    SnpCertificate = "snp-certificate":
+        "AMD's certificate is for another chip or firmware than this machine's; get the current one, and name it as \
+        `chip_certificate` in the agent's configuration",
     /// The host can debug or migrate the machine.
-    TdxExposed = "tdx-exposed":
+    MemoryExposed = "memory-exposed":
         "the host can debug or migrate this machine, so its memory is not protected; start a machine without these features",
     /// The tenant does not accept machines by their ticket alone.
     NoJoins = "no-joins":
@@ -152,12 +161,19 @@ impl Hint {
             EvidenceError::NotNow { .. } => Self::EvidenceNotNow,
             EvidenceError::OtherEnrolment { .. } => Self::EvidenceElsewhere,
             EvidenceError::NoTpm | EvidenceError::OtherTpm | EvidenceError::NoQuote => Self::TicketTpm,
-            EvidenceError::NoInstance | EvidenceError::TwoIdentities { .. } | EvidenceError::OtherInstance { .. } => {
-                Self::EvidenceApart
-            }
+            EvidenceError::NoInstance
+            | EvidenceError::TwoProcessors
+            | EvidenceError::OtherClaims
+            | EvidenceError::TwoIdentities { .. }
+            | EvidenceError::OtherInstance { .. } => Self::EvidenceApart,
             EvidenceError::Tdx(TdxError::Missing { .. } | TdxError::Expired { .. }) => Self::TdxFiles,
             EvidenceError::Tdx(TdxError::Revoked | TdxError::OutOfDate { .. }) => Self::TdxPlatform,
-            EvidenceError::Tdx(TdxError::Debugging | TdxError::Migration) => Self::TdxExposed,
+            EvidenceError::Tdx(TdxError::Debugging | TdxError::Migration)
+            | EvidenceError::Snp(SnpError::Debugging | SnpError::Migration) => Self::MemoryExposed,
+            EvidenceError::Snp(SnpError::NotAccepted(_) | SnpError::UnknownFamily { .. }) => Self::SnpFirmware,
+            EvidenceError::Snp(SnpError::Signature | SnpError::OtherChip | SnpError::OtherFirmware) => {
+                Self::SnpCertificate
+            }
             EvidenceError::ShortToken => Self::EvidenceUnreadable,
             EvidenceError::MissingField { field }
             | EvidenceError::FieldType { field }

@@ -376,8 +376,8 @@ fn a_node_in_between_cannot_withhold_or_replace_a_hybrid_key() {
 #[test]
 fn requests_without_a_hybrid_key_have_the_bytes_of_earlier_versions() {
     assert_eq!(CustodyMessage::LeaseAsk(vec![7], None).to_frame(), [0x82, 2, 0x81, 0x41, 7]);
-    assert_eq!(CustodyMessage::QuorumAsk(vec![7], None).to_frame(), [0x82, 3, 0x81, 0x41, 7]);
-    assert_eq!(CustodyMessage::GatewayAsk(vec![7], None).to_frame(), [0x82, 12, 0x81, 0x41, 7]);
+    assert_eq!(CustodyMessage::QuorumAsk(vec![7], None, None).to_frame(), [0x82, 3, 0x81, 0x41, 7]);
+    assert_eq!(CustodyMessage::GatewayAsk(vec![7], None, None).to_frame(), [0x82, 12, 0x81, 0x41, 7]);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! 2. the platform signed the report of Intel's current quoting enclave, which names the key that signed the quote,
 //! 3. Intel rates the platform and its TDX module as up to date,
 //! 4. the machine can be neither debugged nor migrated, and
-//! 5. the quote was made for this enrolment.
+//! 5. the quote was made for this enrolment or request ([`super::binding`]).
 //!
 //! Intel's files are tenant data ([`trusted`]). They decide whether a quote is accepted, but facts come only from the
 //! quote. Otherwise, custodians with different files would vote for different facts. A quote identifies no instance.
@@ -19,11 +19,11 @@ mod ratings;
 mod trusted;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
-use data_encoding::HEXLOWER;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::time::WallTime;
 use sha2::{Digest as _, Sha256};
 
+use super::binding::Report;
 use super::certificate::CertificateError;
 use super::error::EvidenceError;
 use super::expectation::EvidenceExpectation;
@@ -55,10 +55,12 @@ impl Kind for TdxQuote {
         roots: &[Vec<u8>],
         expected: &EvidenceExpectation,
     ) -> Result<Proof, EvidenceError> {
-        let [quote] = parts else { return Err(EvidenceError::Malformed { part: "the parts of the evidence" }) };
+        let [quote, further @ ..] = parts else {
+            return Err(EvidenceError::Malformed { part: "the parts of the evidence" });
+        };
         let quote = Quote::parse(quote)?;
         let platform = Platform::read(&quote.certificate)?;
-        let files = TrustedFiles::read(roots);
+        let files = TrustedFiles::selected(roots);
         files.verify_platform(&platform, expected)?;
         verify_signatures(&quote, &platform)?;
         files.enclave(expected)?.check(&quote.enclave)?;
@@ -69,14 +71,8 @@ impl Kind for TdxQuote {
         if quote.machine.can_be_migrated() {
             return Err(TdxError::Migration.into());
         }
-        let found = quote.machine.report_data();
-        if *found != expected.challenge.report_data() {
-            return Err(EvidenceError::OtherEnrolment { found: HEXLOWER.encode(&found[..32]) });
-        }
-        // Registers that are still zero are kept, so that policies can require that.
-        let registers = REGISTERS.iter().zip(quote.machine.registers());
-        let measured = registers.map(|(name, value)| format!("{name}:{}", HEXLOWER.encode(value))).collect();
-        Ok(Proof { measured, ..Proof::default() })
+        let registers = REGISTERS.into_iter().zip(quote.machine.registers()).collect();
+        Report { data: quote.machine.report_data(), registers }.bind(further, expected)
     }
 
     fn read_trusted(&self, file: &[u8], _: Option<&str>) -> Result<Vec<Vec<u8>>, CertificateError> {

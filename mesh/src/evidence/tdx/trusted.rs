@@ -23,19 +23,28 @@ use crate::evidence::expectation::EvidenceExpectation;
 const RENEWAL_PERIOD: Millis = Millis::seconds(16 * 24 * 3600);
 
 /// The files that a tenant trusts with their subjects, the newest editions first.
-pub(super) struct TrustedFiles<'f>(Vec<(String, File<'f>)>);
+pub(super) struct TrustedFiles<'f> {
+    files: Vec<(String, File<'f>)>,
+    /// True if they are the result of [`TrustedFiles::in_use`], whose signatures need no second check.
+    are_selected: bool,
+}
 
 impl<'f> TrustedFiles<'f> {
     pub fn read(roots: &'f [Vec<u8>]) -> Self {
         let files = roots.iter().filter_map(|root| File::parse(root).ok());
         let mut files: Vec<_> = files.map(|file| (file.subject(), file)).collect();
         files.sort_by_key(|(_, file)| Reverse((file.edition(), file.validity.1, file.bytes)));
-        Self(files)
+        Self { files, are_selected: false }
+    }
+
+    /// Reads the files that [`TrustedFiles::in_use`] has returned.
+    pub fn selected(in_use: &'f [Vec<u8>]) -> Self {
+        Self { are_selected: true, ..Self::read(in_use) }
     }
 
     /// Returns the certificates, and of the other files the editions that count.
     pub fn in_use(&self) -> Vec<&'f [u8]> {
-        let mut subjects: Vec<&str> = self.0.iter().map(|(subject, _)| subject.as_str()).collect();
+        let mut subjects: Vec<&str> = self.files.iter().map(|(subject, _)| subject.as_str()).collect();
         subjects.sort_unstable();
         subjects.dedup();
         let editions = subjects.into_iter().filter_map(|subject| self.newest(subject));
@@ -130,8 +139,8 @@ impl<'f> TrustedFiles<'f> {
     }
 
     fn newest(&self, subject: &str) -> Option<&File<'f>> {
-        let editions = self.0.iter().filter(|(known, file)| known == subject && file.edition().is_some());
-        editions.map(|(_, file)| file).find(|file| self.is_valid(file))
+        let editions = self.files.iter().filter(|(known, file)| known == subject && file.edition().is_some());
+        editions.map(|(_, file)| file).find(|file| self.are_selected || self.is_valid(file))
     }
 
     /// Returns true if signatures lead from a trusted root to the file, through a certificate that is not revoked and
@@ -153,13 +162,13 @@ impl<'f> TrustedFiles<'f> {
         let Some((_, certificate)) = file.certificate() else { return false };
         let body = &certificate.tbs_certificate;
         let subject = revocations_by(&body.issuer);
-        let mut lists = self.0.iter().filter(|(known, _)| *known == subject).map(|(_, list)| list);
-        let newest = lists.find(|list| self.at(Position::Root).any(|root| root.has_signed(list)));
+        let mut lists = self.files.iter().filter(|(known, _)| *known == subject).map(|(_, list)| list);
+        let newest = lists.find(|list| self.are_selected || self.at(Position::Root).any(|root| root.has_signed(list)));
         matches!(newest.map(|list| &list.content), Some(Content::Revocations(list)) if serials(list).contains(&body.serial_number.as_bytes()))
     }
 
     fn files(&self) -> impl Iterator<Item = &File<'f>> {
-        self.0.iter().map(|(_, file)| file)
+        self.files.iter().map(|(_, file)| file)
     }
 
     fn at(&self, position: Position) -> impl Iterator<Item = &File<'f>> {

@@ -13,17 +13,17 @@ use super::{NOW, expectation, expectation_for, mutate};
 
 const KIND: EvidenceKind = EvidenceKind::TdxQuote;
 const DAY: u64 = 86_400;
-const ISSUED: u64 = NOW - DAY;
+pub(super) const ISSUED: u64 = NOW - DAY;
 
 /// Offsets in a quote of version 4.
 const SIGNATURE: usize = 48 + 584 + 4;
 const ENCLAVE_REPORT: usize = SIGNATURE + 128 + 6;
 
-static INTEL: LazyLock<Intel> = LazyLock::new(Intel::default);
+pub(super) static INTEL: LazyLock<Intel> = LazyLock::new(Intel::default);
 static IMPOSTOR: LazyLock<Intel> = LazyLock::new(Intel::default);
 
 /// Returns the files of a tenant that trusts everything that was published at `issued`.
-fn files_at(issued: u64) -> Vec<Vec<u8>> {
+pub(super) fn files_at(issued: u64) -> Vec<Vec<u8>> {
     let read = |(name, file): (&str, Vec<u8>)| {
         assert_eq!(recognise(&file), Ok(KIND), "{name}");
         read_trusted(KIND, &file, None).expect(name).pop().expect("a file")

@@ -11,10 +11,10 @@ use super::{expectation, expectation_for, mutate, roots};
 const KIND: EvidenceKind = EvidenceKind::TpmQuote;
 
 /// A TPM with an attestation key that has been started six times.
-struct Tpm(EcdsaKeyPair);
+pub(super) struct Tpm(EcdsaKeyPair);
 
 impl Tpm {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key"))
     }
 
@@ -25,7 +25,7 @@ impl Tpm {
     }
 
     /// Returns what a custodian expects if the ticket names this TPM.
-    fn expectation(&self) -> EvidenceExpectation {
+    pub(super) fn expectation(&self) -> EvidenceExpectation {
         let attestation = AttestationKey::read(&self.key()).expect("a key").hash();
         EvidenceExpectation {
             tpm: Some(TpmName { endorsement: BlobHash::from_bytes([0xe5; 32]), attestation }),
@@ -34,7 +34,7 @@ impl Tpm {
     }
 
     /// Returns the four parts of a quote of the required registers and of register 10.
-    fn quote(&self, challenge: &str) -> [Vec<u8>; 4] {
+    pub(super) fn quote(&self, challenge: &str) -> [Vec<u8>; 4] {
         self.quote_of(&[4, 7, 8, 9, 10, 11, 12, 14], challenge)
     }
 

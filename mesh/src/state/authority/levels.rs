@@ -74,6 +74,8 @@ impl Rule {
     pub const HYBRID_ANSWERS: Self = Self(Level(4));
     /// Policies can read `context.memory_encrypted`. Earlier nodes would refuse every release under such a policy.
     pub const POLICIES_READ_MEMORY_ENCRYPTION: Self = Self(Level(4));
+    /// All nodes can forward the quotes of confidential machines.
+    pub const QUOTES_ARE_FORWARDED: Self = Self(Level(4));
     /// Custodians share set secrets, and keys can have masks.
     pub const MASKS: Self = Self(Level(4));
     /// Statements without effect are set aside, and authors have accounts.

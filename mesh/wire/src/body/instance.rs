@@ -40,6 +40,15 @@ open_list! {
     6 TpmQuote "tpm-quote";
     /// Quotes of Intel TDX, whose processors encrypt a machine's memory.
     7 TdxQuote "tdx-quote";
+    /// Reports of AMD SEV-SNP, whose processors encrypt a machine's memory.
+    8 SnpReport "snp-report";
+}
+
+impl EvidenceKind {
+    /// Returns true if a processor signs this kind, to prove that it encrypts a machine's memory.
+    pub fn is_confidential(self) -> bool {
+        matches!(self, Self::TdxQuote | Self::SnpReport)
+    }
 }
 
 /// The identity of an instance according to its evidence, e.g. `aws:123456789012:i-0abc`.
@@ -74,6 +83,13 @@ pub struct InstanceFacts {
     #[n(8)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub further: Option<FurtherFacts>,
+}
+
+impl InstanceFacts {
+    /// Returns the kind of evidence by which the instance proved that its memory is encrypted, if it did.
+    pub fn confidential_kind(&self) -> Option<EvidenceKind> {
+        self.further.as_ref()?.attested_by.iter().copied().find(|kind| kind.is_confidential())
+    }
 }
 
 /// Facts that only some kinds of evidence contain.

@@ -8,6 +8,7 @@ mod trust;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_mesh::evidence::snp::{Family, Firmware};
 use keymesh_mesh::evidence::{join, missing};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, Role, Scope};
@@ -18,7 +19,7 @@ use keymesh_wire::ids::BlobHash;
 use keymesh_wire::text;
 use serde::Serialize;
 
-use crate::error::CliError;
+use crate::error::{CliError, ErrorKind};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
@@ -40,6 +41,8 @@ Examples:
   keymesh evidence trust --kind nitro-tpm --cert aws-nitro-root.pem --as ann.key
   keymesh evidence trust --trust-domain example.org --cert bundle.json --as ann.key    # SPIFFE
   keymesh evidence trust --cert intel-root.der --as ann.key                  # Intel TDX; then Intel's other files
+  keymesh evidence trust --cert amd-genoa.pem --as ann.key                   # AMD SEV-SNP; then:
+  keymesh evidence trust --amd-firmware genoa:23:84 --as ann.key
   keymesh evidence trust --join-tokens --as ann.key       # machines elsewhere: a launcher's ticket names them
 
 Download certificates from the provider's own documentation and compare their SHA-256. The command trusts all
@@ -48,9 +51,9 @@ needs no admin's rights: `keymesh role grant ci=ci.key certificate-renewer` lets
 ones of the same signer, and add the files that Intel's root vouches for.")]
     Trust {
         /// Read this file, as the provider publishes it: PEM, DER, PKCS#7, or JSON with several
-        #[arg(long, value_name = "FILE", required_unless_present = "join_tokens")]
+        #[arg(long, value_name = "FILE", required_unless_present_any = ["join_tokens", "amd_firmware"])]
         cert: Option<PathBuf>,
-        /// Trust it for this kind of evidence: aws, gcp, azure, nitro-tpm, tdx or spiffe [default: detected from the file]
+        /// Trust it for this kind of evidence: aws, gcp, azure, nitro-tpm, tdx, snp or spiffe [default: detected from the file]
         #[arg(long, value_name = "KIND", value_parser = kind)]
         kind: Option<EvidenceKind>,
         /// Use the file as the bundle of this SPIFFE trust domain
@@ -59,6 +62,12 @@ ones of the same signer, and add the files that Intel's root vouches for.")]
         /// Accept machines for which only a launcher vouches
         #[arg(long, conflicts_with = "cert")]
         join_tokens: bool,
+        /// Accept AMD's processors of a family (milan, genoa or turin) from these versions of SNP firmware and microcode on
+        #[arg(long, value_name = "FAMILY:SNP:MICROCODE", conflicts_with_all = ["cert", "join_tokens", "kind", "trust_domain"])]
+        amd_firmware: Option<Firmware>,
+        /// Accept the family milan, although researchers report that software can forge its reports
+        #[arg(long, requires = "amd_firmware")]
+        allow_milan: bool,
     },
     /// Stop trusting a certificate or key at once
     #[command(after_help = "Example:\n  keymesh evidence distrust 5f3c… --as ann.key")]
@@ -101,6 +110,12 @@ struct Distrusted {
 /// Runs the subcommand.
 pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     match command {
+        Command::Trust { amd_firmware: Some(Firmware { family: Family::Milan, .. }), allow_milan: false, .. } => {
+            let what = "researchers report that software alone can forge the reports of AMD's family milan";
+            Err(CliError::new(ErrorKind::Certificate, what)
+                .hint("use a later family, or accept this risk with --allow-milan"))
+        }
+        Command::Trust { amd_firmware: Some(lowest), .. } => trust::firmware(env, lowest),
         Command::Trust { cert: None, .. } => {
             let mut changes = ChangeSet::on_tenant(env)?;
             ensure_final_rights(env, changes.held.tenant())?;

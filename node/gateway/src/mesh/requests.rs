@@ -7,7 +7,7 @@
 //! Each request has one id, whichever nodes receive it, so custodians record and count it once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use keymesh_agent::quorum::{RootPin, decode_committees};
@@ -18,11 +18,12 @@ use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_opening::{Reply, Unusable};
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::envelope::Verified;
+use keymesh_wire::evidence::Challenge;
 use keymesh_wire::gateway::{ClientConsent, ClientSignature, GatewayRequest, GatewayTask, GatewayUse, ORIGIN_BYTES};
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RootId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::sealing::recipient::OneTimeKeys;
-use keymesh_wire::sign::Identity;
+use keymesh_wire::sign::{Identity, Signer as _, SigningError};
 
 use super::connections::Connections;
 use super::custodians::{Custodians, Root};
@@ -76,6 +77,9 @@ impl Publics {
 struct Signed {
     request: Verified<GatewayRequest>,
     recipient: OneTimeKeys,
+    identity: Arc<Identity>,
+    /// The quote of a confidential machine. Making it blocks, so the first thread that sends the request does that.
+    quote: OnceLock<Result<Option<Vec<u8>>, SigningError>>,
     wanted: WantedVersion,
     publics: Publics,
 }
@@ -106,7 +110,7 @@ impl Requests {
     }
 
     fn sign(&self, caller: &Caller, wanted: &WantedVersion, task: GatewayTask) -> Signed {
-        let identity: &Identity = self.connections.identity();
+        let identity = self.connections.identity().clone();
         let recipient = OneTimeKeys::hybrid(&mut randomness());
         let (request, key) = (recipient.request(), wanted.key);
         let to = recipient.recipient();
@@ -131,7 +135,14 @@ impl Requests {
             origin,
         };
         let (wanted, publics) = (wanted.clone(), self.publics.clone());
-        Signed { request: Verified::sign(request, identity), recipient, wanted, publics }
+        Signed {
+            request: Verified::sign(request, &identity),
+            recipient,
+            identity,
+            quote: OnceLock::new(),
+            wanted,
+            publics,
+        }
     }
 }
 
@@ -144,6 +155,8 @@ impl Signed {
     ) -> Result<T, ClientError> {
         let address = session.client().address();
         let useless = |what: String, passing| ClientError::Useless { address, what, passing };
+        let quote = self.quote.get_or_init(|| self.identity.quote(&Challenge::of_request(&self.request))).clone();
+        let quote = quote.map_err(|source| ClientError::NoQuote { address, source })?;
         // The custodians to leave out in the next attempts.
         let mut attempts = vec![BTreeSet::new()];
         let (mut tried, mut reason) = (0, String::new());
@@ -152,7 +165,7 @@ impl Signed {
         {
             tried += 1;
             let (request, left_out) = (self.request.bytes().to_vec(), without.iter().copied().collect());
-            let asked = GatewayUse { request, without: left_out };
+            let asked = GatewayUse { request, without: left_out, quote: quote.clone() };
             let released = session.client_mut().post_to_custodians("/v1/gateway", &asked, &self.recipient);
             let (reply, mut culprits) = match released {
                 Ok(released) => self.open(released).map_err(|what| useless(what, false))?,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
 use keymesh_advisor::proposal::GatheredDetails;
+use keymesh_mesh::release::QuoteStatus;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::api::ConsoleLink;
@@ -41,7 +42,7 @@ const MAX_EXAMINED_TENANTS: usize = 10_000;
 
 /// Returns the principal and tenant with whose rights a visitor reads.
 pub fn caller_of(visitor: &Visitor) -> Caller {
-    Caller { principal: visitor.principal, tenant: visitor.tenant }
+    Caller { principal: visitor.principal, tenant: visitor.tenant, quote: QuoteStatus::Missing }
 }
 
 /// A tenant as a visitor sees it.
@@ -227,7 +228,7 @@ fn tenants_of(view: &View, principal: PrincipalId, after: Option<TenantId>) -> T
             break;
         }
         last = Some(*tenant);
-        let caller = Caller { principal, tenant: *tenant };
+        let caller = Caller { principal, tenant: *tenant, quote: QuoteStatus::Missing };
         let sees = |reader: Reader<'_>| {
             reader.ensure_document().is_ok() || reader.state().visible_to(&reader.principal).is_some()
         };

@@ -10,12 +10,12 @@ use keymesh_mesh::custody::answering::Decided;
 use keymesh_mesh::custody::collect::{Intake, PartialCollector, intake};
 use keymesh_mesh::custody::gateway::{as_release, is_for_client};
 use keymesh_mesh::custody::message::CustodyMessage;
-use keymesh_mesh::custody::request::key_to_forward;
-use keymesh_mesh::release::Source;
+use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
+use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::gateway::GatewayRequest;
+use keymesh_wire::gateway::{GatewayRequest, GatewayUse};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 
@@ -35,19 +35,21 @@ impl Node {
     /// [`Code::SessionInvalid`], [`Code::NotServedHere`], [`Code::Unavailable`].
     pub async fn use_for_client(
         self: &Arc<Self>,
-        envelope: Vec<u8>,
+        asked: GatewayUse,
         hybrid: Option<HybridPublic>,
-        without: &[NodeId],
         caller: Option<&Caller>,
         allowance: &Allowance,
     ) -> Result<QuorumReleased, WireError> {
         self.ensure_serving()?;
+        let GatewayUse { request: envelope, ref without, quote } = asked;
         let request = open_request::<GatewayRequest>(&envelope, without, caller, |request| request.tenant)?;
         let view = self.view();
         let tenant = served(&view, &request.tenant)?.tenant();
         let hybrid = key_to_forward(tenant, (request.suite, request.request), hybrid)?;
         let memory = &self.custodian.memory;
         let mut asked = as_release(&request, memory.history(None));
+        let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
+        asked.remembered.quote = QuoteStatus::of(shown, &view, clock::wall());
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided =
             Decided::gateway(memory, &view, &request, hybrid.as_ref(), asked.remembered.clone(), clock::now());
@@ -69,7 +71,7 @@ impl Node {
         };
         let round_trip = |custodian: &NodeId| self.transport.round_trip(custodian);
         let collector = PartialCollector::for_gateway(&view, &request, record.version, without, round_trip)?;
-        let message = CustodyMessage::GatewayAsk(envelope, hybrid);
+        let message = CustodyMessage::GatewayAsk(envelope, hybrid, quote_to_forward(tenant, quote));
         let answered = self.gather(request.request, &message, collector, own).await;
         let error = match answered {
             Ok(answer) => {

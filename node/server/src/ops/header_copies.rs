@@ -41,6 +41,7 @@ impl Node {
                 view.tenant(&caller.tenant).filter(|_| refusal.code == Code::Refused && change.ciphertext.is_none());
             let is_enrolled = |tenant: &&Arc<TenantView>| {
                 let claim = tenant.tenant().claim_of(&caller.principal);
+                let claim = claim.filter(|_| caller.quote.is_enough_for(tenant, &caller.principal));
                 claim.is_some_and(|claim| tenant.tenant().denial_of(&caller.principal, &claim.facts.instance).is_none())
             };
             if !tenant

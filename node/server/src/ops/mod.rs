@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use keymesh_mesh::release::ReleaseRequest;
+use keymesh_mesh::release::{QuoteStatus, ReleaseRequest, RequestHistory};
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::api::Submitted;
@@ -47,18 +47,21 @@ pub const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 pub const REFUSED_BY_CUSTODIANS: &str = "custodians refused; their audit logs say why";
 
 /// The identity that a session proved, and the tenant for which it was opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     /// The principal whose key was proved.
     pub principal: keymesh_wire::ids::PrincipalId,
     /// The tenant the proof names.
     pub tenant: TenantId,
+    /// The quote that came with the proof, which confidential machines need.
+    pub quote: QuoteStatus,
 }
 
 impl Caller {
     /// Returns the request with which a node evaluates the caller's access to a key that it already has.
     fn request_in_use(&self, key: KeyId, request: RequestId) -> ReleaseRequest {
-        let (agent, tenant, remembered) = (self.principal, self.tenant, Default::default());
+        let (agent, tenant) = (self.principal, self.tenant);
+        let remembered = RequestHistory { quote: self.quote.clone(), ..RequestHistory::default() };
         ReleaseRequest { agent, tenant, key, version: None, request, trace: None, remembered, client: None }
     }
 }

@@ -12,9 +12,9 @@ use keymesh_mesh::custody::answering::Decided;
 use keymesh_mesh::custody::collect::{Intake, Next, PartialCollector, intake};
 use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::custody::partial::as_release;
-use keymesh_mesh::custody::request::key_to_forward;
-use keymesh_mesh::release::Source;
-use keymesh_wire::api::QuorumReleased;
+use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
+use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
+use keymesh_wire::api::{QuorumRelease, QuorumReleased};
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::envelope::{Signable, Verified};
 use keymesh_wire::error::{Code, WireError};
@@ -67,19 +67,21 @@ impl Node {
     /// [`Code::Unavailable`].
     pub async fn quorum_release(
         self: &Arc<Self>,
-        envelope: Vec<u8>,
+        asked: QuorumRelease,
         hybrid: Option<HybridPublic>,
-        without: &[NodeId],
         caller: Option<&Caller>,
         allowance: &Allowance,
     ) -> Result<QuorumReleased, WireError> {
         self.ensure_serving()?;
+        let QuorumRelease { request: envelope, ref without, quote } = asked;
         let request = open_request::<QuorumRequest>(&envelope, without, caller, |request| request.tenant)?;
         let view = self.view();
         let tenant = served(&view, &request.tenant)?.tenant();
         let hybrid = key_to_forward(tenant, (request.suite, request.request), hybrid)?;
         let remembered = self.custodian.memory.history(VerifiedReceipt::of(&request).as_ref());
         let mut asked = as_release(&request, remembered);
+        let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
+        asked.remembered.quote = QuoteStatus::of(shown, &view, clock::wall());
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided = custodian::decide_quorum(self, &view, &request, hybrid.as_ref(), asked.remembered.clone());
         let mut record = decided.record().clone();
@@ -97,7 +99,7 @@ impl Node {
         };
         let round_trip = |custodian: &NodeId| self.transport.round_trip(custodian);
         let collector = PartialCollector::start(&view, &request, record.version, without, round_trip)?;
-        let message = CustodyMessage::QuorumAsk(envelope, hybrid);
+        let message = CustodyMessage::QuorumAsk(envelope, hybrid, quote_to_forward(tenant, quote));
         let answered = self.gather(request.request, &message, collector, own).await;
         if let Err(error) = &answered
             && error.code == Code::Refused

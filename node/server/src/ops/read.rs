@@ -40,13 +40,17 @@ impl<'v> Reader<'v> {
     /// # Errors
     /// [`Code::SessionRequired`] without a session, and otherwise [`WireError::refused`].
     pub(super) fn new(view: &'v View, caller: Option<&Caller>, tenant: TenantId) -> Result<Self, WireError> {
-        let Caller { principal, tenant: of_session } = *caller
+        let Caller { principal, tenant: of_session, ref quote } = *caller
             .ok_or_else(|| WireError::new(Code::SessionRequired, "open a session for the tenant on this connection"))?;
         let held = view.tenants.get(&tenant).filter(|_| of_session == tenant).ok_or_else(WireError::refused)?;
         // A node may read a tenant only while it belongs to the mesh, so that a removed node gets no access through a
         // door.
         let is_removed = held.tenant().nodes.contains_key(&principal) && !view.members.contains_key(&principal);
-        if is_removed { Err(WireError::refused()) } else { Ok(Self { tenant: held, principal }) }
+        if is_removed || !quote.is_enough_for(held, &principal) {
+            Err(WireError::refused())
+        } else {
+            Ok(Self { tenant: held, principal })
+        }
     }
 
     /// Returns the tenant's state.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use keymesh_mesh::custody::collect::refusals::{describe_shortfall, wrong_class_error};
-use keymesh_mesh::release::{Decision, GrantError, Recorded, ReleaseRequest, Source, decide};
+use keymesh_mesh::release::{Decision, GrantError, Recorded, ReleaseRequest, RequestHistory, Source, decide};
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::state::tenant::ServedTerm;
 use keymesh_wire::audit::{AuditRecord, Outcome};
@@ -44,7 +44,8 @@ impl Node {
         allowance: &Allowance,
     ) -> Result<Released, WireError> {
         let started = Instant::now();
-        let remembered = self.custodian.memory.history(receipt);
+        let quote = request.remembered.quote.clone();
+        let remembered = RequestHistory { quote, ..self.custodian.memory.history(receipt) };
         let request = &mut ReleaseRequest { remembered, ..request.clone() };
         loop {
             self.ensure_serving()?;

@@ -31,8 +31,9 @@ fn a_gateway_without_a_registered_client_is_refused_by_the_first_node() {
         origin: None,
     };
     let signed = Verified::sign(request, &agent).bytes().to_vec();
-    let ask =
-        |request| Raw::connect(mesh.door(0)).post_json("/v1/gateway", &GatewayUse { request, without: Vec::new() });
+    let ask = |request| {
+        Raw::connect(mesh.door(0)).post_json("/v1/gateway", &GatewayUse { request, without: Vec::new(), quote: None })
+    };
     let said = ask(signed.clone());
     assert_eq!((said.status, said.error().code), (403, Code::Refused), "{said:?}");
     let records = |place: usize| {

@@ -142,7 +142,7 @@ fn an_admitted_node_that_sends_garbage_floods_and_orphans_is_reported_and_does_n
             frames += u64::from(send(Channel::Custody, CustodyMessage::Hello(hello).to_frame()));
             frames += u64::from(send(
                 Channel::Custody,
-                CustodyMessage::QuorumAsk(strange_request(&acme, number), None).to_frame(),
+                CustodyMessage::QuorumAsk(strange_request(&acme, number), None, None).to_frame(),
             ));
             frames += u64::from(send(Channel::Spread, push(vec![orphan(number as u32)])));
         }

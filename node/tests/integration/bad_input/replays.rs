@@ -45,7 +45,7 @@ fn request(acme: &Acme, agent: &Identity, recipient: &SealingSecret, id: Request
 }
 
 fn asked(request: &Verified<QuorumRequest>) -> QuorumRelease {
-    QuorumRelease { request: request.bytes().to_vec(), without: Vec::new() }
+    QuorumRelease { request: request.bytes().to_vec(), without: Vec::new(), quote: None }
 }
 
 fn post(raw: &mut Raw, request: &Verified<QuorumRequest>) -> Response {
@@ -104,7 +104,7 @@ fn a_replayed_quorum_request_opens_only_for_its_agent() {
     let at = altered.windows(32).position(|window| window == recipient.public().as_bytes()).expect("the recipient");
     altered[at..at + 32].copy_from_slice(mine.public().as_bytes());
     let said = Raw::connect(mesh.door(0))
-        .post_json("/v1/quorum-release", &QuorumRelease { request: altered, without: Vec::new() });
+        .post_json("/v1/quorum-release", &QuorumRelease { request: altered, without: Vec::new(), quote: None });
     assert_eq!((said.status, said.error().code), (400, Code::Malformed));
 
     // The same id with other bytes, even by the agent itself.
@@ -163,7 +163,7 @@ fn a_session_proof_is_valid_only_on_its_own_connection_and_node() {
     let mut envelope = Verified::sign(proof.clone(), &agent).bytes().to_vec();
     let at = envelope.windows(32).position(|window| window == proof.exporter).expect("the exporter");
     envelope[at..at + 32].copy_from_slice(&theirs.exporter);
-    let said = other.post_json("/v1/session", &keymesh_wire::api::SessionOpen { proof: envelope });
+    let said = other.post_json("/v1/session", &keymesh_wire::api::SessionOpen { proof: envelope, quote: None });
     assert_eq!((said.status, said.error().code), (401, Code::SessionInvalid));
     assert_eq!(own.open(proof, &agent).status, 200, "its owner still can");
 }

@@ -201,6 +201,6 @@ impl Raw {
     }
 
     pub fn open(&mut self, proof: SessionProof, who: &Identity) -> Response {
-        self.post_json("/v1/session", &SessionOpen { proof: Verified::sign(proof, who).bytes().to_vec() })
+        self.post_json("/v1/session", &SessionOpen { proof: Verified::sign(proof, who).bytes().to_vec(), quote: None })
     }
 }

@@ -234,3 +234,30 @@ fn the_second_release_is_compatible() {
     drop(stored);
     scripts_still_work(&binaries, "bcc8842");
 }
+
+#[test]
+fn a_tenant_with_the_rules_of_a_release_admits_no_confidential_machines() {
+    let binaries = Binaries::build().expect("the programs");
+    let stored = StoredMesh::start(&binaries, &archive("bcc8842")).expect("the stored mesh starts");
+    let (root, policy) = (stored.folder.join("intel.der"), stored.folder.join("confidential.cedar"));
+    fs::write(&root, keymesh_clouds::tdx::Intel::default().root.der()).expect("written");
+    fs::write(&policy, "forbid (principal, action, resource) unless { context.memory_encrypted };").expect("written");
+    let (root, policy) = (root.to_string_lossy(), policy.to_string_lossy());
+    for line in [
+        &["evidence", "trust", "--cert", &root][..],
+        &["evidence", "trust", "--amd-firmware", "genoa:23:84"],
+        &["policy", "set", "payments", "--file", &policy],
+    ] {
+        // Until the nodes have agreed on their first block, the command has another reason.
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let answer = stored.people.with(["--tenant", "acme"]).run(line).expect("the command line runs");
+            let said = format!("{} {}", answer.error(), answer.stderr);
+            assert!(!answer.succeeded() && Instant::now() < deadline, "{line:?}: {said}");
+            if said.contains("keymesh tenant upgrade acme") {
+                break;
+            }
+            thread::sleep(Duration::from_millis(500));
+        }
+    }
+}

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use cedar_policy::Effect;
+use keymesh_mesh::evidence::PARAVISOR;
+use keymesh_mesh::evidence::snp::LAUNCH;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::policy::facts::MEMORY_ENCRYPTED;
 use keymesh_wire::body::EvidenceKind;
@@ -14,23 +16,22 @@ use serde_json::Value;
 use super::{Finding, Rule};
 use crate::policy::reading::{Reading, attribute, texts};
 
-/// The registers that identify the firmware, the unified kernel image, and what was passed to the kernel.
-const NEEDED: [&str; 3] = ["mrtd", "rtmr1", "rtmr2"];
+/// For each way to get quotes, the registers that identify the firmware, the unified kernel image, and what was passed to
+/// the kernel: Intel TDX, Azure's paravisor, and AMD SEV-SNP.
+const NEEDED: [&[&str]; 3] = [&["mrtd", "rtmr1", "rtmr2"], &[PARAVISOR, "pcr4", "pcr9", "pcr12"], &[LAUNCH]];
 
-/// Returns the permits that rely on TDX, but can apply without a known value in each of the needed registers.
+/// Maximum number of ways that are tracked for one condition. More are merged, which can only add warnings.
+const MAX_WAYS: usize = 64;
+
+/// Returns the permits that rely on encrypted memory, but can apply without a known value in each of the needed registers.
 pub fn unmeasured(text: &str, policy: &Policy) -> Vec<Finding> {
     let finding = |permit: &cedar_policy::Policy| {
         let json = permit.to_json().ok()?;
         let clauses = json.get("conditions")?.as_array()?.iter();
         let ways = clauses.map(|clause| Ways::of(&clause["body"], clause["kind"] == "when"));
-        let required = ways.fold(Ways::any(), Ways::and).with_tdx?;
-        let registers: Vec<&str> = NEEDED.into_iter().filter(|register| !required.contains(register)).collect();
+        let registers = ways.fold(Ways::any(), Ways::and).0.iter().filter_map(Way::lacking).max_by_key(Vec::len)?;
         let rule = Rule::new(policy.rule(permit.id())?.1, text, &Reading::of(permit)?);
-        (!registers.is_empty()).then(|| Finding::Unmeasured {
-            rule: rule.label.to_owned(),
-            line: rule.line(""),
-            registers,
-        })
+        Some(Finding::Unmeasured { rule: rule.label.to_owned(), line: rule.line(""), registers })
     };
     let mut findings: Vec<Finding> =
         policy.policies().filter(|rule| rule.effect() == Effect::Permit).filter_map(finding).collect();
@@ -38,20 +39,33 @@ pub fn unmeasured(text: &str, policy: &Policy) -> Vec<Finding> {
     findings
 }
 
-type Registers = BTreeSet<&'static str>;
-
-/// The ways to satisfy a condition, summarised by the registers that they have in common.
-struct Ways {
-    /// The registers that all ways require.
-    all: Registers,
-    /// The registers that all ways require that rely on TDX, if there are any.
-    with_tdx: Option<Registers>,
+/// One way to satisfy a condition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Way {
+    /// True if it relies on encrypted memory.
+    is_confidential: bool,
+    /// The registers that it requires.
+    registers: BTreeSet<&'static str>,
 }
 
+impl Way {
+    /// Returns the registers that a way for confidential machines lacks, for the processors that it seems to be for.
+    fn lacking(&self) -> Option<Vec<&'static str>> {
+        let lacking =
+            |needed: &[&'static str]| needed.iter().copied().filter(|name| !self.registers.contains(name)).collect();
+        let lacking: [Vec<_>; 3] = NEEDED.map(lacking);
+        let meant = NEEDED.iter().zip(&lacking).position(|(needed, lacking)| lacking.len() < needed.len());
+        (self.is_confidential && !lacking.iter().any(Vec::is_empty)).then(|| lacking[meant.unwrap_or(0)].clone())
+    }
+}
+
+/// The ways to satisfy a condition.
+struct Ways(BTreeSet<Way>);
+
 impl Ways {
-    /// Returns the ways of a condition that says nothing about TDX.
+    /// Returns the ways of a condition that says nothing about encrypted memory.
     fn any() -> Self {
-        Self { all: Registers::new(), with_tdx: None }
+        Self([Way::default()].into())
     }
 
     /// Returns the ways in which an expression, in Cedar's JSON form, has the value `wanted`.
@@ -76,7 +90,7 @@ impl Ways {
                 }
             }
             (".", true) if operands["attr"] == MEMORY_ENCRYPTED => {
-                Self { with_tdx: Some(Registers::new()), ..Self::any() }
+                Self([Way { is_confidential: true, ..Way::default() }].into())
             }
             ("contains" | "containsAll" | "containsAny", true) => {
                 let (fact, mut values) = (attribute(left).unwrap_or_default(), Vec::new());
@@ -91,21 +105,30 @@ impl Ways {
     /// Returns the one way in which the set `fact` contains `value`.
     fn of_member(fact: &str, value: &str) -> Self {
         let name = value.split(':').next().filter(|_| fact == "measured");
-        let all: Registers = NEEDED.into_iter().filter(|register| name == Some(register)).collect();
-        let is_tdx = !all.is_empty() || fact == "attested_by" && value == EvidenceKind::TdxQuote.to_string();
-        Self { with_tdx: is_tdx.then(|| all.clone()), all }
+        let registers: BTreeSet<_> = NEEDED.concat().into_iter().filter(|register| name == Some(register)).collect();
+        // Ordinary machines have the registers of a TPM, too.
+        let is_confidential = registers.iter().any(|register| !register.starts_with("pcr"))
+            || fact == "attested_by" && value.parse().is_ok_and(EvidenceKind::is_confidential);
+        Self([Way { is_confidential, registers }].into())
     }
 
     fn and(self, other: Self) -> Self {
-        let (first, second) = (self.with_tdx.map(|own| &own | &other.all), other.with_tdx.map(|own| &own | &self.all));
-        Self { all: &self.all | &other.all, with_tdx: common(first, second) }
+        let both = |one: &Way, other: &Way| Way {
+            is_confidential: one.is_confidential || other.is_confidential,
+            registers: &one.registers | &other.registers,
+        };
+        Self::limited(self.0.iter().flat_map(|one| other.0.iter().map(move |other| both(one, other))).collect())
     }
 
     fn or(self, other: Self) -> Self {
-        Self { all: &self.all & &other.all, with_tdx: common(self.with_tdx, other.with_tdx) }
+        Self::limited(&self.0 | &other.0)
     }
-}
 
-fn common(one: Option<Registers>, other: Option<Registers>) -> Option<Registers> {
-    one.into_iter().chain(other).reduce(|one, other| &one & &other)
+    fn limited(ways: BTreeSet<Way>) -> Self {
+        let either = |one: Way, other: Way| Way {
+            is_confidential: one.is_confidential || other.is_confidential,
+            registers: &one.registers & &other.registers,
+        };
+        Self(if ways.len() > MAX_WAYS { ways.into_iter().reduce(either).into_iter().collect() } else { ways })
+    }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use cedar_policy::{PolicyId, PolicySet};
 use keymesh_mesh::evidence::forms::{instance_rule, is_instance, is_zone, provider_of, providers, region_of};
-use keymesh_mesh::evidence::{join, kinds, tdx};
+use keymesh_mesh::evidence::{PARAVISOR, join, kinds, snp, tdx};
 use keymesh_mesh::policy::{Action, CedarRequest, Policy, PolicyRequest, Subject, Target};
 use keymesh_mesh::view::{TenantView, class_name};
 use keymesh_wire::body::{CustodyClass, InstanceFacts, Scope};
@@ -60,6 +60,15 @@ pub fn attestable(attribute: &str, value: &str) -> Result<(), &'static str> {
             };
             let form = "a measurement of TDX is mrtd: or rtmr0: to rtmr3:, then 96 digits in lower-case hex";
             (value.split_once(':').is_some_and(fits), form)
+        }
+        "measured" if value.starts_with(snp::LAUNCH) || value.starts_with(PARAVISOR) => {
+            let fits = |(name, digest): (&str, &str)| {
+                [snp::LAUNCH, PARAVISOR].contains(&name) && digest.len() == 2 * tdx::REGISTER_BYTES && hex(digest)
+            };
+            (
+                value.split_once(':').is_some_and(fits),
+                "launch: and paravisor: are followed by 96 digits in lower-case hex",
+            )
         }
         "measured" => {
             let register = value.strip_prefix("pcr").and_then(|rest| rest.split_once(':'));

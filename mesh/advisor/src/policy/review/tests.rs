@@ -254,15 +254,20 @@ fn a_permit_for_encrypted_memory_has_to_name_the_firmware_and_the_image() {
         ("context.attested_by.contains(\"tdx-quote\")".to_owned(), all),
         (format!("{encrypted} && {firmware}"), "rtmr1 rtmr2"),
         (format!("{kernel} && {rest}"), "mrtd"),
-        (format!("{encrypted} && {firmware} && ({kernel} || {rest})"), "rtmr1 rtmr2"),
+        (format!("{encrypted} && {firmware} && ({kernel} || {rest})"), "rtmr1"),
         (format!("{encrypted} && {firmware} && {kernel} && !{rest}"), "rtmr2"),
-        (format!("{encrypted} && {firmware} && {}", set("containsAny", "rtmr1", "rtmr2")), "rtmr1 rtmr2"),
+        (format!("{encrypted} && {firmware} && {}", set("containsAny", "rtmr1", "rtmr2")), "rtmr1"),
         (format!("{encrypted} || {firmware} && {kernel} && {rest}"), all),
         (format!("{encrypted} && {firmware} && {kernel} && {rest}"), ""),
         (format!("{} && {}", set("containsAny", "mrtd", "mrtd"), set("containsAll", "rtmr1", "rtmr2")), ""),
         (format!("{firmware} && ({kernel} && {rest} || {rest} && {kernel}) && {encrypted}"), ""),
         (format!("if {encrypted} then {firmware} && {kernel} && {rest} else false"), ""),
         (format!("!{encrypted}"), ""),
+        ("context.attested_by.contains(\"snp-report\")".to_owned(), all),
+        (format!("{encrypted} && ({} || {firmware} && {kernel} && {rest})", has("launch")), ""),
+        (format!("{encrypted} && {}", has("pcr4")), "paravisor pcr9 pcr12"),
+        (format!("{} && {}", set("containsAll", "paravisor", "pcr4"), set("containsAll", "pcr9", "pcr12")), ""),
+        (has("pcr4"), ""),
     ] {
         assert_eq!(lacking(&when(&condition)), expected, "{condition}");
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use keymesh_mesh::evidence::snp::Firmware;
 use keymesh_mesh::evidence::{CertificateError, Trusted, describe, is_needed, read_trusted, recognise};
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
 use keymesh_wire::ids::{BlobHash, StatementId};
@@ -79,6 +80,14 @@ pub fn run(env: &Env, path: &Path, asked: Option<EvidenceKind>, domain: Option<&
     partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, path, &file))
 }
 
+/// Proposes to accept AMD's processors of one family from this firmware on.
+pub fn firmware(env: &Env, lowest: Firmware) -> Result<Output, CliError> {
+    let (kind, root, name) = (EvidenceKind::SnpReport, lowest.to_trusted(), Path::new("--amd-firmware"));
+    let trusted = describe(kind, &root).map_err(|problem| invalid(name, &problem))?;
+    let file = CertificateFile { kind, is_detected: false, roots: vec![(root, trusted)] };
+    partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, name, &file))
+}
+
 fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<Output, CliError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let (kind, tenant) = (file.kind, changes.held.tenant());
@@ -98,7 +107,7 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
     let (mut roots, mut new) = (roots_of(tenant, kind), Vec::new());
     for entry @ (root, _) in unknown {
         let body = Body::TrustEvidence(EvidenceRoot { kind, certificate: root.clone() });
-        if kind == EvidenceKind::TdxQuote && !tenant.is_in_use(&body) {
+        if kind.is_confidential() && !tenant.is_in_use(&body) {
             return Err(needs_upgrade(tenant));
         }
         let is_needed = is_needed(kind, &roots, root, env.now()).map_err(|problem| invalid(path, &problem))?;

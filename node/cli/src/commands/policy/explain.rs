@@ -572,6 +572,8 @@ fn by_state(
         other @ (RefusalReason::NotServed
         | RefusalReason::NoKey
         | RefusalReason::NoKeyring
+        | RefusalReason::NoQuote { .. }
+        | RefusalReason::InvalidQuote(_)
         | RefusalReason::Unprepared
         | RefusalReason::Policy(_)) => {
             Answer::new("other", other.to_string(), [format!("keymesh audit --instance {id}")])

@@ -45,11 +45,11 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn overview(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<TenantOverview> {
-    Ok(Json(shared.node.overview(connection.caller().as_ref(), id(&name)?)?))
+    Ok(Json(shared.node.overview(connection.caller(&shared.node).as_ref(), id(&name)?)?))
 }
 
 async fn custody(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<CustodyProof> {
-    Ok(Json(shared.node.custody(connection.caller().as_ref(), id(&name)?).await?))
+    Ok(Json(shared.node.custody(connection.caller(&shared.node).as_ref(), id(&name)?).await?))
 }
 
 async fn keys(
@@ -59,15 +59,15 @@ async fn keys(
     RawQuery(query): RawQuery,
 ) -> Answer<Page<KeyEntry, KeyId>> {
     let query: KeyQuery = parsed(query)?;
-    Ok(Json(shared.node.keys(connection.caller().as_ref(), id(&name)?, query).await?))
+    Ok(Json(shared.node.keys(connection.caller(&shared.node).as_ref(), id(&name)?, query).await?))
 }
 
 async fn clients(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<Clients> {
-    Ok(Json(shared.node.clients(connection.caller().as_ref(), id(&name)?).await?))
+    Ok(Json(shared.node.clients(connection.caller(&shared.node).as_ref(), id(&name)?).await?))
 }
 
 async fn usage(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<Usage> {
-    Ok(Json(shared.node.usage(connection.caller().as_ref(), id(&name)?).await?))
+    Ok(Json(shared.node.usage(connection.caller(&shared.node).as_ref(), id(&name)?).await?))
 }
 
 async fn instances(
@@ -77,7 +77,7 @@ async fn instances(
     RawQuery(query): RawQuery,
 ) -> Answer<Page<InstanceEntry, String>> {
     let query: InstanceQuery = parsed(query)?;
-    Ok(Json(shared.node.instances(connection.caller().as_ref(), id(&name)?, query).await?))
+    Ok(Json(shared.node.instances(connection.caller(&shared.node).as_ref(), id(&name)?, query).await?))
 }
 
 async fn revocations(
@@ -87,15 +87,15 @@ async fn revocations(
     RawQuery(query): RawQuery,
 ) -> Answer<Page<RevocationEntry, StatementId>> {
     let query: RevocationQuery = parsed(query)?;
-    Ok(Json(shared.node.revocations(connection.caller().as_ref(), id(&name)?, query).await?))
+    Ok(Json(shared.node.revocations(connection.caller(&shared.node).as_ref(), id(&name)?, query).await?))
 }
 
 async fn approvals(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<PendingApprovals> {
-    Ok(Json(shared.node.awaited_releases(connection.caller().as_ref(), id(&name)?).await?))
+    Ok(Json(shared.node.awaited_releases(connection.caller(&shared.node).as_ref(), id(&name)?).await?))
 }
 
 async fn parents(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<Parents> {
-    Ok(Json(shared.node.parents(connection.caller().as_ref(), id(&name)?).await?))
+    Ok(Json(shared.node.parents(connection.caller(&shared.node).as_ref(), id(&name)?).await?))
 }
 
 async fn statements(
@@ -106,7 +106,7 @@ async fn statements(
 ) -> Answer<StatementPage> {
     let query: StatementQuery = parsed(query)?;
     let after = query.after.unwrap_or_default();
-    Ok(Json(shared.node.statements(connection.caller().as_ref(), id(&name)?, after).await?))
+    Ok(Json(shared.node.statements(connection.caller(&shared.node).as_ref(), id(&name)?, after).await?))
 }
 
 async fn progress(State(shared): Node, Path((name, statement)): Path<(String, String)>) -> Answer<StatementProgress> {
@@ -120,7 +120,7 @@ async fn ciphertexts(
     RawQuery(query): RawQuery,
 ) -> Answer<CiphertextPage> {
     let query: CiphertextQuery = parsed(query)?;
-    Ok(Json(shared.node.ciphertexts(connection.caller().as_ref(), id(&name)?, query.after).await?))
+    Ok(Json(shared.node.ciphertexts(connection.caller(&shared.node).as_ref(), id(&name)?, query.after).await?))
 }
 
 fn id<T: FromStr<Err = IdError>>(text: &str) -> Result<T, WireError> {

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use keymesh_mesh::release::ReleaseRequest;
+use keymesh_mesh::release::{ReleaseRequest, RequestHistory};
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, ConsoleLink, DocumentStatements,
     Enrol, Enrolled, FirstBlock, HYBRID_KEY_HEADER, Membership, MembershipQuery, NodeInfo, OpenConsole, QuorumRelease,
@@ -117,7 +117,7 @@ pub(super) async fn enrol(State(shared): Node, Extension(connection): Conn, body
 
 pub(super) async fn release(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Released> {
     let asked: Release = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller().ok_or_else(no_session)?;
+    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     if caller.tenant != asked.tenant {
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
@@ -135,7 +135,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
         version: asked.version,
         request: asked.request,
         trace: asked.trace,
-        remembered: Default::default(),
+        remembered: RequestHistory { quote: caller.quote, ..RequestHistory::default() },
         client: None,
     };
     let released = shared.node.release(&request, receipt.as_ref(), &connection.allowance).await?;
@@ -149,7 +149,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
 
 pub(super) async fn renew(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Renewed> {
     let asked: Renew = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller().ok_or_else(no_session)?;
+    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     if caller.tenant != asked.tenant {
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
@@ -162,7 +162,7 @@ pub(super) async fn store_header_copy(
     body: Body,
 ) -> Answer<Submitted> {
     let asked = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller().ok_or_else(no_session)?;
+    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.store_header_copy(&caller, asked, &connection.allowance).await?))
 }
 
@@ -172,7 +172,7 @@ pub(super) async fn find_header_copies(
     body: Body,
 ) -> Answer<HeaderCopies> {
     let asked = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller().ok_or_else(no_session)?;
+    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.find_header_copies(&caller, asked, &connection.allowance).await?))
 }
 
@@ -183,8 +183,8 @@ pub(super) async fn quorum_release(
     body: Body,
 ) -> Answer<QuorumReleased> {
     let asked: QuorumRelease = body::json(body, shared.body_bytes).await?;
-    let (caller, key) = (connection.caller(), hybrid_key(&headers)?);
-    let answer = shared.node.quorum_release(asked.request, key, &asked.without, caller.as_ref(), &connection.allowance);
+    let (caller, key) = (connection.caller(&shared.node), hybrid_key(&headers)?);
+    let answer = shared.node.quorum_release(asked, key, caller.as_ref(), &connection.allowance);
     Ok(Json(answer.await?))
 }
 
@@ -195,8 +195,8 @@ pub(super) async fn gateway(
     body: Body,
 ) -> Answer<QuorumReleased> {
     let asked: GatewayUse = body::json(body, shared.body_bytes).await?;
-    let (caller, key) = (connection.caller(), hybrid_key(&headers)?);
-    let answer = shared.node.use_for_client(asked.request, key, &asked.without, caller.as_ref(), &connection.allowance);
+    let (caller, key) = (connection.caller(&shared.node), hybrid_key(&headers)?);
+    let answer = shared.node.use_for_client(asked, key, caller.as_ref(), &connection.allowance);
     Ok(Json(answer.await?))
 }
 
@@ -210,7 +210,7 @@ fn hybrid_key(headers: &HeaderMap) -> Result<Option<HybridPublic>, WireError> {
 
 pub(super) async fn accusations(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Accused> {
     let accuse: Accuse = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller().ok_or_else(no_session)?;
+    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.accuse(&caller, &accuse, &connection.allowance).await?))
 }
 
@@ -225,7 +225,7 @@ pub(super) async fn document(
     Path(document): Path<String>,
 ) -> Answer<DocumentStatements> {
     let document = id(&document)?;
-    Ok(Json(shared.node.document(connection.caller().as_ref(), document).await?))
+    Ok(Json(shared.node.document(connection.caller(&shared.node).as_ref(), document).await?))
 }
 
 pub(super) async fn blob(
@@ -234,7 +234,7 @@ pub(super) async fn blob(
     Path((document, blob)): Path<(String, String)>,
 ) -> Answer<Blob> {
     let (document, blob) = (id(&document)?, id(&blob)?);
-    Ok(Json(shared.node.blob(connection.caller().as_ref(), document, blob).await?))
+    Ok(Json(shared.node.blob(connection.caller(&shared.node).as_ref(), document, blob).await?))
 }
 
 pub(super) async fn status(State(shared): Node) -> Answer<Status> {
@@ -247,7 +247,7 @@ pub(super) async fn audit(
     RawQuery(query): RawQuery,
 ) -> Answer<AuditPage> {
     let query: AuditQuery = query_of(query.as_deref())?;
-    Ok(Json(shared.node.audit_page(connection.caller().as_ref(), query).await?))
+    Ok(Json(shared.node.audit_page(connection.caller(&shared.node).as_ref(), query).await?))
 }
 
 pub(super) async fn audit_copies(
@@ -256,12 +256,12 @@ pub(super) async fn audit_copies(
     RawQuery(query): RawQuery,
 ) -> Answer<AuditCopies> {
     let query: AuditQuery = query_of(query.as_deref())?;
-    Ok(Json(shared.node.audit_copies(connection.caller().as_ref(), query).await?))
+    Ok(Json(shared.node.audit_copies(connection.caller(&shared.node).as_ref(), query).await?))
 }
 
 pub(super) async fn console(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<ConsoleLink> {
     let OpenConsole {} = body::json(body, shared.body_bytes).await?;
-    Ok(Json(shared.node.open_console(connection.caller().as_ref())?))
+    Ok(Json(shared.node.open_console(connection.caller(&shared.node).as_ref())?))
 }
 
 fn query_of<Q: DeserializeOwned>(query: Option<&str>) -> Result<Q, WireError> {

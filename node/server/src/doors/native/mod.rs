@@ -104,6 +104,10 @@ impl Api {
         let path = request.uri().path().strip_prefix("/v1/documents/").and_then(|path| path.split('/').next());
         let Some(document) = path.and_then(|document| document.parse().ok()) else { return Ok(()) };
         let level = request.headers().get(LEVEL_HEADER).and_then(|level| level.to_str().ok()?.parse().ok());
-        self.shared.node.ensure_client_knows(connection.caller().as_ref(), document, Level(level.unwrap_or(0)))
+        self.shared.node.ensure_client_knows(
+            connection.caller(&self.shared.node).as_ref(),
+            document,
+            Level(level.unwrap_or(0)),
+        )
     }
 }

@@ -3,14 +3,16 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keymesh_client::system::randomness;
+use keymesh_mesh::release::{QuoteStatus, ShownQuote};
 use keymesh_wire::api::{SessionOpen, SessionOpened};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::RequestId;
+use keymesh_wire::ids::{PrincipalId, RequestId, TenantId};
 use keymesh_wire::request::{SessionProof, session_info};
 use keymesh_wire::sealing::{SealingPublic, SessionSealer};
 use keymesh_wire::secret::SecretBytes;
 
+use crate::clock;
 use crate::node::Node;
 use crate::node::allowance::Allowance;
 use crate::ops::Caller;
@@ -18,7 +20,9 @@ use crate::ops::Caller;
 /// A session: the proved identity, and the state that seals released keys to it.
 #[derive(Debug)]
 struct Session {
-    caller: Caller,
+    principal: PrincipalId,
+    tenant: TenantId,
+    quote: Option<ShownQuote>,
     sealer: SessionSealer,
 }
 
@@ -52,14 +56,17 @@ impl Connection {
         }
         let recipient = SealingPublic::from_bytes(proof.recipient).map_err(|error| invalid(&error.to_string()))?;
         let (sealer, encapsulated) = SessionSealer::new(&recipient, &session_info(&proof), &mut randomness());
-        let caller = Caller { principal: proof.agent, tenant: proof.tenant };
-        *self.lock() = Some(Session { caller, sealer });
+        let quote = ShownQuote::of(&proof, proof.tenant, open.quote.as_deref())?;
+        *self.lock() = Some(Session { principal: proof.agent, tenant: proof.tenant, quote, sealer });
         Ok(SessionOpened { encapsulated: encapsulated.to_vec() })
     }
 
-    /// Returns the caller if a session is open.
-    pub(super) fn caller(&self) -> Option<Caller> {
-        self.lock().as_ref().map(|session| session.caller)
+    /// Returns the caller if a session is open. The session's first request verifies its quote.
+    pub(super) fn caller(&self, node: &Node) -> Option<Caller> {
+        let mut session = self.lock();
+        let Session { principal, tenant, quote, .. } = session.as_mut()?;
+        let quote = quote.as_mut().map_or(QuoteStatus::Missing, |quote| quote.status(&node.view(), clock::wall()));
+        Some(Caller { principal: *principal, tenant: *tenant, quote })
     }
 
     /// Seals a released key as the session's next message.
