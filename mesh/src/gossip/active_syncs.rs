@@ -68,7 +68,8 @@ impl ActiveSyncs {
         self.differs.retain(|(_, document), _| held(document));
     }
 
-    fn partner(&self, document: &DocumentId, now: BootTime) -> Option<NodeId> {
+    /// Returns the peer with which a sync of a document is active.
+    pub(super) fn partner(&self, document: &DocumentId, now: BootTime) -> Option<NodeId> {
         self.partners.get(document).filter(|(_, until)| now < *until).map(|(partner, _)| *partner)
     }
 

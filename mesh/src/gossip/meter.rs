@@ -37,6 +37,16 @@ impl Bucket {
         true
     }
 
+    /// Returns the number of tokens in a full bucket.
+    pub(super) fn burst(&self) -> u64 {
+        self.burst / 1000
+    }
+
+    /// Returns the time in which the bucket gains `tokens`.
+    pub(super) fn time_for(&self, tokens: u64) -> Millis {
+        Millis(tokens.saturating_mul(1000).div_ceil(self.rate.max(1)))
+    }
+
     /// Returns the time until `tokens` are available, or until the bucket is full if that is earlier.
     pub(super) fn until(&mut self, tokens: u64, now: BootTime) -> Millis {
         self.refill(now);

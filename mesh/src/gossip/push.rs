@@ -138,13 +138,24 @@ impl Gossip {
             } else if self.keep_orphan(statement, from, step) {
                 self.want_parents(&seen.parents, document, from, &taken, step);
             } else {
-                self.flood(from, Flood::Waiting, step);
+                if !self.is_behind(&from, &document, step) {
+                    self.flood(from, Flood::Waiting, step);
+                }
                 continue;
             }
             brought.fresh += 1;
             brought.named.extend(named);
         }
         brought
+    }
+
+    /// Returns true if this node is still getting a document, or has less of it than a peer says it has. Then even an honest
+    /// peer sends many statements before their parents.
+    fn is_behind(&self, peer: &NodeId, document: &DocumentId, step: &Step<'_, impl Inventory, impl CryptoRng>) -> bool {
+        let theirs = self.peers.get(peer).and_then(|peer| peer.lag.get(document));
+        !step.inventory.holds(document)
+            || self.syncs.partner(document, step.now).is_some()
+            || theirs.is_some_and(|lag| lag.summary.count > step.inventory.count(document))
     }
 
     /// Returns what waits for a statement: others in the same frame, or orphans.

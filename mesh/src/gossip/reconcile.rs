@@ -549,7 +549,8 @@ impl Gossip {
         self.streams.insert((peer, document), stream);
     }
 
-    /// Grants credit for the next chunk, as soon as its signatures may be verified.
+    /// Grants credit for the next chunk, as soon as its signatures may be verified. Half of the peer's burst stays free for
+    /// its other messages, and its streams take turns.
     pub(super) fn grant_credit(
         &mut self,
         from: NodeId,
@@ -564,7 +565,11 @@ impl Gossip {
         }
         let statements = self.limits.chunk_statements as u64;
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        let pause = peer.meter.checks.until(statements, step.now);
+        let checks = &mut peer.meter.checks;
+        let others = self.credits.iter().filter(|((of, other), _)| *of == from && *other != document);
+        let turn = others.map(|(_, credit)| credit.due.plus(checks.time_for(statements))).max();
+        let pause = checks.until(statements + checks.burst() / 2, step.now);
+        let pause = turn.map_or(pause, |turn| pause.max(turn.since(step.now)));
         let begins = |action: &Action| matches!(action, Action::Take(_, taken) if taken.document() == document);
         if pause == Millis(0) {
             step.send(from, &Message::Credit { document, session, fresh });

@@ -52,23 +52,12 @@ pub(super) struct Cluster {
     cut_off: Option<NodeId>,
     /// The number of nodes that were ever added.
     added: usize,
-    /// The number of warnings that an honest peer exceeded its rate limit. Any of them fails the run.
-    pub(super) false_warnings: usize,
 }
 
 impl Cluster {
     /// Creates a cluster without nodes for the mesh with this first statement.
     pub(super) fn new(mesh: CheckedStatement, rng: ChaCha20Rng) -> Self {
-        Self {
-            at: 0,
-            rng,
-            mesh,
-            members: BTreeMap::new(),
-            links: BTreeSet::new(),
-            cut_off: None,
-            added: 0,
-            false_warnings: 0,
-        }
+        Self { at: 0, rng, mesh, members: BTreeMap::new(), links: BTreeSet::new(), cut_off: None, added: 0 }
     }
 
     /// Starts a new node at a provider.
@@ -212,12 +201,6 @@ impl Cluster {
                     self.deliver(to, input(node, channel, frame));
                 }
                 Effect::Reply { result: Err(error), .. } => return Err(format!("a node refused a change: {error}")),
-                // A node that joins a large tenant can wrongly say this of an honest peer. The run fails only at its end, so
-                // that it still measures memory.
-                Effect::Warn(warning) if warning.text.contains("exceeded its rate limit") => {
-                    self.false_warnings += 1;
-                    eprintln!("day {}: {}", self.at / 86_400_000, warning.text);
-                }
                 Effect::Warn(warning) if warning.accused.is_some() => {
                     return Err(format!("a node warns: {}", warning.text));
                 }

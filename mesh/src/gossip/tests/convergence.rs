@@ -172,6 +172,45 @@ fn a_slow_receiver_paces_the_transfer() {
 }
 
 #[test]
+fn transfers_leave_room_for_each_other_and_for_new_statements() {
+    let limits = GossipLimits { checks_per_s: 200, burst_s: 2, chunk_statements: 40, ..GossipLimits::default() };
+    let mut net = Net::new(2, 18, &limits);
+    let small = net.history(&[0, 1], 1);
+    let large = [(); 3].map(|()| net.history(&[0], 400));
+    net.connect();
+    for _ in 0..10 {
+        net.run(500);
+        for _ in 0..30 {
+            net.submit_edit(0, small);
+        }
+    }
+    assert!(large.iter().all(|document| net.run_until_equal(*document, 60_000).is_some()));
+    assert_eq!(net.misbehaved, []);
+}
+
+#[test]
+fn a_node_that_is_behind_does_not_blame_a_peer_for_statements_without_their_parents() {
+    let limits = GossipLimits {
+        checks_per_s: 200,
+        burst_s: 2,
+        chunk_statements: 40,
+        waiting_count: 5,
+        ..GossipLimits::default()
+    };
+    let mut net = Net::new(2, 19, &limits);
+    let document = net.history(&[0], 1000);
+    net.connect();
+    for _ in 0..10 {
+        net.run(200);
+        for _ in 0..3 {
+            net.submit_edit(0, document);
+        }
+    }
+    assert!(net.run_until_equal(document, 60_000).is_some());
+    assert_eq!(net.misbehaved, []);
+}
+
+#[test]
 fn a_ciphertext_is_pushed_with_its_statement_and_pulled_if_lost() {
     let mut net = net(4, 10);
     let document = net.history(&[0, 1, 2, 3], 3);
