@@ -192,7 +192,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("nodes answer but do not reach each other")
         .remedy("check the network between them"),
     Condition::new("moved-nodes", Warning, Check::Survey(survey::moved))
-        .says("nodes do not know each other's new addresses; run")
+        .says("nodes do not know each other's new addresses; the following command tells them")
         .remedy(""),
     Condition::new("missing-share", Warning, Check::Node(node::missing_share))
         .says("its share of a root key is missing and not yet repaired")
