@@ -9,7 +9,7 @@ use crate::observation::{Boundary, Observation};
 /// The number of runs from which a sweep has minimum counts. Those of fewer runs vary too much.
 const MIN_RUNS: u64 = 100;
 /// Minimum counts for [`MIN_RUNS`] runs. A sweep below one of them fails even without violations.
-const FLOORS: [(&str, u64); 35] = [
+const FLOORS: [(&str, u64); 37] = [
     ("revocations", 60),
     ("revocations during a cut", 40),
     ("healed cuts", 100),
@@ -20,6 +20,8 @@ const FLOORS: [(&str, u64); 35] = [
     ("crashes between effects", 20),
     ("crashes before an audit record", 10),
     ("restarts of everything", 30),
+    ("documents compared after a start with an archive", 200),
+    ("documents compared after a start without an archive", 1000),
     ("leases", 300),
     ("released", 300),
     ("opened blindly", 60),

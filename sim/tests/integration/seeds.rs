@@ -92,6 +92,7 @@ fn the_mesh_recovers_from_random_scenarios() {
         "SetAttributes",
     ];
     everything_is_exercised(&coverage, &seldom);
+    assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");
 }
 
 #[test]
