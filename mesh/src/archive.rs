@@ -12,6 +12,7 @@
 
 mod record;
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -71,6 +72,8 @@ pub(crate) enum Table {
     Ids,
     /// Index → the number of the block that made an archived statement final.
     Finality,
+    /// Index → how an archived proposal took effect.
+    Outcomes,
     /// Number → block.
     Blocks,
     /// Object, index → nothing. Lists the statements about each object.
@@ -115,6 +118,11 @@ impl RowKey {
         minicbor::encode(part, &mut self.0).expect("encoding into memory cannot fail");
         self
     }
+}
+
+/// Frees the spare room of a map that stays in memory. Single insertions leave its nodes half empty.
+pub(crate) fn pack<K: Ord, V>(map: &mut BTreeMap<K, V>) {
+    *map = std::mem::take(map).into_iter().collect();
 }
 
 fn encode(value: &impl Encode<()>) -> Vec<u8> {

@@ -206,7 +206,7 @@ impl Ledger {
 
     fn update_rights(&mut self, document: &Document) {
         let rights_of =
-            (document.graph().frame().len() + document.graph().archived_frame().len(), document.blocks().number());
+            (document.graph().frame().len() + document.graph().archived_frame(), document.blocks().number());
         if self.rights_of != rights_of {
             self.rights_of = rights_of;
             self.known.extend(document.known_principals());

@@ -77,7 +77,7 @@ pub struct Graph {
     pasts: BTreeMap<usize, PivotalAncestors>,
     /// See [`Graph::frame`].
     frame: Vec<Index>,
-    archived_frame: Vec<Index>,
+    archived_frame: usize,
     /// Hashes of the ids by bucket, computed on demand.
     buckets: Vec<OnceLock<BucketHash>>,
 }
@@ -98,7 +98,7 @@ impl Graph {
             columns: 0,
             pasts: BTreeMap::new(),
             frame: Vec::new(),
-            archived_frame: Vec::new(),
+            archived_frame: 0,
             buckets: Vec::new(),
         };
         graph.insert(genesis);

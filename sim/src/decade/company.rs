@@ -196,11 +196,11 @@ impl Company {
         self.settle().map(|()| keys)
     }
 
-    /// Destroys keys.
-    pub(super) fn destroy_keys(&mut self, keyring: KeyringId, keys: &[KeyId]) -> Result<(), Failure> {
+    /// Destroys keys, and returns the ids of the proposals.
+    pub(super) fn destroy_keys(&mut self, keyring: KeyringId, keys: &[KeyId]) -> Result<Vec<StatementId>, Failure> {
         let destroy =
             |key: &KeyId| Body::SetKeyState(KeyStateChange { key: *key, keyring, state: KeyState::Destroyed });
-        self.change(keys.iter().map(destroy).collect()).map(drop)
+        self.change(keys.iter().map(destroy).collect())
     }
 
     /// Returns a node on the larger side of any partition.

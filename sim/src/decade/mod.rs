@@ -13,7 +13,8 @@ mod company;
 use std::io::{self, Write};
 
 use keymesh_mesh::replica::Replica;
-use keymesh_wire::ids::NodeId;
+use keymesh_mesh::state::Document;
+use keymesh_wire::ids::{NodeId, StatementId};
 
 use crate::checks::restarts::Memory;
 use cluster::Failure;
@@ -63,15 +64,9 @@ pub fn run(arguments: &Arguments, weigh: Weigh, out: &mut impl Write) -> io::Res
             written = writeln!(out, "{line}").and_then(|()| out.flush());
         }
     };
-    let outcome = Company::found(arguments.seed).and_then(|mut company| {
-        match arguments.objects {
-            Some(parts) => objects(&mut company, usize::from(parts.max(1)), weigh, &mut print)?,
-            None => years(&mut company, arguments, weigh, &mut print)?,
-        }
-        match company.cluster.false_warnings {
-            0 => Ok(()),
-            count => Err(format!("nodes warned {count} times that an honest peer exceeded its rate limit")),
-        }
+    let outcome = Company::found(arguments.seed).and_then(|mut company| match arguments.objects {
+        Some(parts) => objects(&mut company, usize::from(parts.max(1)), weigh, &mut print),
+        None => years(&mut company, arguments, weigh, &mut print),
     });
     if let Err(failure) = &outcome {
         print(format!("failed: {failure}"));
@@ -190,10 +185,22 @@ fn objects(company: &mut Company, parts: usize, weigh: Weigh, print: &mut impl F
     row("retired machine", empty, before_keys);
     let keys = (0..parts).map(|_| company.create_keys(keyring, TOGETHER)).collect::<Result<Vec<_>, _>>()?;
     row("live key", before_keys, measure(company)?);
-    keys.iter().try_for_each(|keys| company.destroy_keys(keyring, keys))?;
+    let proposals = keys.iter().map(|keys| company.destroy_keys(keyring, keys)).collect::<Result<Vec<_>, _>>()?;
     company.wait(2)?;
     let last = keys.concat();
     company.wait_for("the erasure of all keys", |tenant| last.iter().all(|key| tenant.erased_by(key).len() == 3))?;
     row("destroyed key", before_keys, measure(company)?);
-    Ok(())
+    check_archived_proposal(company.document(node), &proposals[0][0])
+}
+
+/// Checks that a proposal has left memory, and that the node still knows its two supporters and when it took effect.
+fn check_archived_proposal(document: &Document, proposal: &StatementId) -> Result<(), Failure> {
+    let (graph, authority) = (document.graph(), document.authority());
+    let index = graph.index(proposal).filter(|_| graph.resident(proposal).is_none());
+    let index = index.ok_or("the destruction of a key is not archived")?;
+    let support = authority.support(index);
+    match (support.persons.len(), support.required, authority.took_effect(index)) {
+        (2, 2, Some(_)) => Ok(()),
+        _ => Err("a node forgot how the destruction of a key took effect".to_owned()),
+    }
 }

@@ -113,5 +113,5 @@ fn a_company_lives_through_a_year_with_a_new_node() {
 fn dead_objects_cost_less_memory_than_live_ones() {
     let bytes = decade(&["--objects", "1"]).concat();
     let [live_machine, retired_machine, live_key, destroyed_key] = bytes[..] else { panic!("{bytes:?}") };
-    assert!(live_machine < 2000 && retired_machine < 200 && live_key < 1000 && destroyed_key < live_key, "{bytes:?}");
+    assert!(live_machine < 2000 && retired_machine < 200 && live_key < 1000 && destroyed_key < 200, "{bytes:?}");
 }

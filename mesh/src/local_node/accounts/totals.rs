@@ -35,8 +35,8 @@ pub(super) fn size_of_right(statement: &CheckedStatement) -> Usage {
     OBJECT.at_least(Usage { statements: 1, bytes: ENVELOPE_BYTES + body })
 }
 
-/// This many archived endorsements and destructions leave as much in memory as one statement.
-const ARCHIVED_PER_STATEMENT: usize = 8;
+/// This many archived endorsements and destructions leave at most as much in memory as one statement.
+const ARCHIVED_PER_STATEMENT: usize = 64;
 
 /// A number of days since 1970, in UTC.
 pub(super) type Day = u64;
@@ -168,7 +168,7 @@ impl Totals {
             self.large.retain(|_, ((_, limit), _)| *limit != Limit::Rights);
             self.clear(Limit::Rights);
             counted = 0;
-            let archived = graph.archived_frame().len() / ARCHIVED_PER_STATEMENT;
+            let archived = graph.archived_frame() / ARCHIVED_PER_STATEMENT;
             self.charge(STRANGERS, Limit::Rights, Usage { statements: archived, bytes: archived * TYPICAL });
         }
         for index in &graph.frame()[counted..] {

@@ -7,7 +7,7 @@ use keymesh_wire::body::{Body, KeyState};
 
 use super::equal_proposals::Held;
 use super::{Authority, AuthorityState, FirstPass};
-use crate::archive::{Changes, DocumentArchive, record};
+use crate::archive::{Changes, DocumentArchive, Table, pack, record};
 use crate::state::graph::{Graph, Index};
 
 record!(FirstPass { valid, required });
@@ -16,7 +16,30 @@ record!(AuthorityState { index, first, valid, settled, void, quarantined, requir
     founders, placed, endorsements, active_denials, revoked,
 });
 
+/// How an archived proposal took effect.
+pub(super) struct Outcome {
+    /// The number of the block.
+    pub(super) block: u32,
+    /// The number of admins that it needed.
+    required: usize,
+    /// The endorsements that it had when it was archived.
+    endorsements: Vec<Index>,
+}
+
+record!(Outcome { block, required, endorsements });
+
 impl AuthorityState {
+    /// Returns the number of admins that a statement needs, if it is a proposal.
+    pub(super) fn required_for(&self, index: Index) -> Option<usize> {
+        self.required.get(&index).copied().or_else(|| Some(self.blocks.outcome(index)?.required))
+    }
+
+    /// Returns the endorsements of a proposal, valid or not.
+    pub(super) fn all_endorsements(&self, proposal: Index) -> impl Iterator<Item = Index> {
+        let archived = self.blocks.outcome(proposal).map(|outcome| outcome.endorsements).unwrap_or_default();
+        archived.into_iter().chain(self.index.endorse.get(&proposal).into_iter().flatten().copied())
+    }
+
     /// Frees the results for the `moved` statements of `graph`, or moves them to the archive.
     pub(in crate::state) fn move_to(
         &mut self,
@@ -24,9 +47,18 @@ impl AuthorityState {
         moved: &BTreeSet<Index>,
         changes: &mut Changes,
     ) {
+        self.index.equal.forget_single(|proposal| self.blocks.is_in_effect(proposal));
+        for index in moved {
+            let Some(block) = self.blocks.forget_effect(*index) else { continue };
+            self.first.required.remove(index);
+            let required = self.required.remove(index).unwrap_or(1);
+            let endorsements = self.index.endorse.remove(index).unwrap_or_default();
+            changes.put(Table::Outcomes.at(index), &Outcome { block, required, endorsements });
+        }
         self.blocks.move_to(self.valid.len(), moved, changes);
         self.blocks.read_from(archive);
-        self.index.compact(|proposal| self.blocks.is_in_effect(proposal));
+        self.index.compact();
+        [&mut self.required, &mut self.first.required].into_iter().for_each(pack);
         [&mut self.valid, &mut self.first.valid].into_iter().for_each(|flags| flags.compact(true));
         [&mut self.settled, &mut self.void].into_iter().for_each(|flags| flags.compact(false));
     }

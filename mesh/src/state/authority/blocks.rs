@@ -32,12 +32,13 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
+use super::archiving::Outcome;
 use super::levels::FIRST_LEVEL;
 use super::remembered_chain::RememberedChain;
 use super::restores::Restores;
 use super::rosters::Rosters;
 use super::{Authority, Viewpoint};
-use crate::archive::{Changes, DocumentArchive, record};
+use crate::archive::{Changes, DocumentArchive, Table, pack, record};
 use crate::state::TenantState;
 use crate::state::epochs::EpochLog;
 use crate::state::graph::{Graph, Index};
@@ -79,7 +80,7 @@ pub struct Blocks {
     chain: Chain,
     /// The number of the block that is being settled.
     settling: Option<u32>,
-    /// Proposals, with the number of the block in which they took effect.
+    /// Proposals that are not archived, with the number of the block in which they took effect.
     effect: BTreeMap<Index, u32>,
     /// Final proposals that can still take effect.
     waiting: BTreeSet<Index>,
@@ -239,12 +240,22 @@ impl Blocks {
 
     /// Returns the number of the block in which a proposal took effect.
     pub(super) fn took_effect_in(&self, index: Index) -> Option<u32> {
-        self.effect.get(&index).copied()
+        self.effect.get(&index).copied().or_else(|| Some(self.outcome(index)?.block))
     }
 
     /// Returns true if a proposal has taken effect in a block.
     pub(super) fn is_in_effect(&self, index: Index) -> bool {
-        self.effect.contains_key(&index)
+        self.took_effect_in(index).is_some()
+    }
+
+    /// Returns how a statement took effect, if it is an archived proposal.
+    pub(super) fn outcome(&self, index: Index) -> Option<Outcome> {
+        self.chain.archive_of(index)?.get(Table::Outcomes.at(&index))
+    }
+
+    /// Forgets and returns the block in which a proposal took effect, because the proposal moves to the archive.
+    pub(super) fn forget_effect(&mut self, index: Index) -> Option<u32> {
+        self.effect.remove(&index)
     }
 
     /// Returns true if the statement is final.
@@ -355,6 +366,7 @@ impl Blocks {
     pub(super) fn move_to(&mut self, len: usize, moved: &BTreeSet<Index>, changes: &mut Changes) {
         self.chain.move_to(len, moved, changes);
         self.remembered.forget_followed();
+        pack(&mut self.effect);
         self.ends = self.ends.split_off(&self.time_before(OPEN));
     }
 

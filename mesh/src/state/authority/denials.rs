@@ -112,7 +112,7 @@ impl Authority<'_> {
             let concurrent = self.concurrent_with(&self.active_denials, at);
             let may_void = |place| concurrent(place) | past.map_or(0, |past| past.word(place));
             self.is_voided_by(statement.body(), kind)
-                && denials.columns(usize::MAX, may_void).any(|column| !self.effective(self.index.by_column[column], at))
+                && denials.columns(usize::MAX, may_void).any(|column| !self.effective(self.index.in_column(column), at))
         })
     }
 

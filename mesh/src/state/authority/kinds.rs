@@ -12,14 +12,14 @@ use sha2::{Digest, Sha256};
 use super::equal_proposals::EqualProposals;
 use super::role_assignment::{RoleAssignment, What};
 use super::series::{History, Series};
-use crate::archive::record;
+use crate::archive::{pack, record};
 use crate::state::graph::{Graph, Index};
 
 /// The positions in the graph of all statements that affect rights, by kind and with the data that is needed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kinds {
-    /// The pivotal statements.
-    pub(super) by_column: Vec<Index>,
+    /// The indexes of the pivotal statements. They take little room, because the list includes archived ones.
+    by_column: Vec<u32>,
     /// The pivotal statements that were valid in some pass.
     pub(super) once_valid: Series,
     /// The statements that may be in effect: they needed only their authors in some pass, have other supporters, or took
@@ -126,7 +126,7 @@ impl Kinds {
             self.about_roots.push(index);
         }
         let Some(column) = graph.pivotal_column(index) else { return };
-        self.by_column.push(index);
+        self.by_column.push(u32::try_from(index).expect("no node stores 4 billion statements of a document"));
         if body.endorsement_rule() != EndorsementRule::Single {
             self.equal.add(graph, index, body, &self.endorse);
         }
@@ -234,9 +234,15 @@ impl Kinds {
         }
     }
 
-    /// Frees spare capacity, and what only pending proposals need.
-    pub(super) fn compact(&mut self, is_in_effect: impl Fn(Index) -> bool) {
-        self.equal.forget_single(is_in_effect);
+    /// Returns the pivotal statement in a column.
+    pub(super) fn in_column(&self, column: usize) -> Index {
+        self.by_column[column] as Index
+    }
+
+    /// Frees spare capacity.
+    pub(super) fn compact(&mut self) {
+        pack(&mut self.role_histories);
+        pack(&mut self.endorse);
         self.by_column.shrink_to_fit();
         self.roles.shrink_to_fit();
         self.endorse.values_mut().for_each(Vec::shrink_to_fit);

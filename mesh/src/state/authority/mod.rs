@@ -434,7 +434,7 @@ impl<'g> Authority<'g> {
         }
     }
 
-    /// Returns the proposals that need the support of others than their author.
+    /// Returns the proposals that need the support of others than their author, except archived ones, which are in effect.
     pub(super) fn proposals(&self) -> impl Iterator<Item = Index> {
         self.required.keys().copied()
     }
@@ -447,8 +447,7 @@ impl<'g> Authority<'g> {
 
     /// Returns the valid endorsements of a proposal.
     pub fn endorsements_of(&self, proposal: Index) -> impl Iterator<Item = Index> {
-        let all = self.index.endorse.get(&proposal).into_iter().flatten().copied();
-        all.filter(|endorsement| self.valid[*endorsement])
+        self.all_endorsements(proposal).filter(|endorsement| self.valid[*endorsement])
     }
 
     /// Returns true if a statement lost its authority through a removal, directly or because it depended on another
@@ -558,7 +557,7 @@ impl<'g> Authority<'g> {
     fn support_at(&self, index: Index, at: Viewpoint<'_>) -> EndorsementStatus {
         self.present_support(index, at).unwrap_or_else(|| EndorsementStatus {
             persons: self.supporters(index, at, |_| true),
-            required: self.required.get(&index).copied().unwrap_or(1),
+            required: self.required_for(index).unwrap_or(1),
         })
     }
 
@@ -574,7 +573,7 @@ impl<'g> Authority<'g> {
             return BTreeSet::new();
         }
         let mut supporters = self.supporters_of_equal(index, at, &is_accepted);
-        let endorsements = self.index.endorse.get(&index).into_iter().flatten().copied();
+        let endorsements = self.all_endorsements(index);
         let own = std::iter::once(index).chain(endorsements.filter(|endorsement| self.stands(*endorsement, at)));
         let own = own.filter(|signature| is_accepted(*signature));
         supporters.extend(own.map(|signature| self.graph.entries()[signature].statement.author()));
@@ -603,10 +602,10 @@ impl<'g> Authority<'g> {
             return false;
         }
         // Most statements need only their author, and no block.
-        let Some(required) = self.required.get(&index) else { return true };
+        let Some(required) = self.required_for(index) else { return true };
         match self.in_effect_by_block(index, at) {
             Some(is_effective) => is_effective,
-            None => *required <= 1 || self.support_at(index, at).suffices(),
+            None => required <= 1 || self.support_at(index, at).suffices(),
         }
     }
 }

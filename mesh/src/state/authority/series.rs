@@ -181,14 +181,14 @@ impl Authority<'_> {
             (kept, Some(past)) if place >= of_blocks => kept & past.word(place) & possible.word(place),
             (kept, _) => kept & possible.word(place),
         };
-        series.columns(end, bits).map(|column| self.index.by_column[column])
+        series.columns(end, bits).map(|column| self.index.in_column(column))
     }
 
     /// Returns true if a series has restrictions that need only one of today's admins, even if they needed more when they
     /// were proposed.
     fn is_one_admin_enough(&self, series: &Series) -> bool {
         let any = series.columns(usize::MAX, |_| u64::MAX).next();
-        let body = any.and_then(|column| self.graph.entries()[self.index.by_column[column]].statement.body());
+        let body = any.and_then(|column| self.graph.entries()[self.index.in_column(column)].statement.body());
         let is_restriction =
             |body: &&Body| body.endorsement_rule() != EndorsementRule::Single && !body.waits_for_block();
         body.filter(is_restriction).is_some_and(|body| self.required_now(body) <= 1)

@@ -14,7 +14,7 @@ use crate::state::tenant::Retired;
 use crate::state::{DocumentState, TenantState};
 
 /// Raise this when a row changes its encoding or its meaning between two releases.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 /// Each archiving writes a checkpoint of all that stays in memory. So it waits until it frees one part in this many of
 /// that.
 const PART: usize = 16;
@@ -48,7 +48,7 @@ impl Document {
         let Some(tenant) = self.tenant().filter(|tenant| tenant.is_at_level_3()) else { return false };
         let finals = self.blocks().final_statements();
         let freed = finals - self.final_when_archived + tenant.ended_objects(&self.fold_cache);
-        let kept = self.graph.frame().len() + self.graph.archived_frame().len() + self.graph.len() - finals;
+        let kept = self.graph.frame().len() + self.graph.archived_frame() / PART + self.graph.len() - finals;
         let is_ready = !self.stale && !self.judgement.has_new_links() && self.fold == Fold::Incremental;
         is_ready && freed >= batch_size.max(kept / PART).max(1)
     }

@@ -23,7 +23,7 @@ pub(in crate::state) struct GraphCheckpoint {
     forked: BTreeSet<PrincipalId>,
     cloned: BTreeSet<PrincipalId>,
     columns: u32,
-    archived_frame: Vec<Index>,
+    archived_frame: usize,
 }
 
 record!(GraphCheckpoint {
@@ -62,9 +62,9 @@ impl Graph {
         self.entries.resident(*self.by_id.get(id)?)
     }
 
-    /// Returns the archived statements that were in [`Graph::frame`], in no particular order.
-    pub fn archived_frame(&self) -> &[Index] {
-        &self.archived_frame
+    /// Returns the number of archived statements that were in [`Graph::frame`].
+    pub fn archived_frame(&self) -> usize {
+        self.archived_frame
     }
 
     /// Moves these final statements to the archive. All statements must be in the store. Nothing may read the graph
@@ -88,9 +88,8 @@ impl Graph {
         self.entries = Entries::archived(archive.clone(), len, kept);
         // Collecting builds full nodes, which `retain` would leave half empty.
         self.by_id = std::mem::take(&mut self.by_id).into_iter().filter(|(_, index)| !moved.contains(index)).collect();
-        self.archived_frame.extend(self.frame.extract_if(.., |index| moved.contains(index)));
+        self.archived_frame += self.frame.extract_if(.., |index| moved.contains(index)).count();
         self.frame.shrink_to_fit();
-        self.archived_frame.shrink_to_fit();
         self.pasts.clear();
     }
 
@@ -103,8 +102,7 @@ impl Graph {
             self.by_id.insert(entry.statement.id(), index);
             self.entries.push(entry);
         }
-        self.frame.append(&mut self.archived_frame);
-        self.frame.sort_unstable();
+        (self.frame, self.archived_frame) = (frame_of(&self.entries), 0);
     }
 
     /// Frees the archived statements that were read.
@@ -124,7 +122,7 @@ impl Graph {
             forked: self.forked.clone(),
             cloned: self.cloned.clone(),
             columns: self.columns,
-            archived_frame: self.archived_frame.clone(),
+            archived_frame: self.archived_frame,
         }
     }
 
@@ -147,7 +145,7 @@ impl Graph {
         Self {
             document: archive.document(),
             by_id: entries.residents().map(|(index, entry)| (entry.statement.id(), index)).collect(),
-            frame: entries.residents().filter(|(_, entry)| is_in_frame(&entry.statement)).map(|(at, _)| at).collect(),
+            frame: frame_of(&entries),
             buckets: vec![OnceLock::new(); buckets::bucket_count(len)],
             pasts: BTreeMap::new(),
             entries,
@@ -161,4 +159,9 @@ impl Graph {
             archived_frame,
         }
     }
+}
+
+/// Returns the statements in memory that belong to [`Graph::frame`].
+fn frame_of(entries: &Entries) -> Vec<Index> {
+    entries.residents().filter(|(_, entry)| is_in_frame(&entry.statement)).map(|(index, _)| index).collect()
 }

@@ -62,12 +62,21 @@ impl Chain {
         if let Some(offset) = index.checked_sub(self.first_recent) {
             return self.recent.get(offset).copied().unwrap_or(OPEN);
         }
+        let archived = || Some(self.archive_of(index)?.require(Table::Finality.at(&index)));
+        self.since_in_memory(index).or_else(archived).unwrap_or(OPEN)
+    }
+
+    /// Returns the archive if a statement is in it.
+    pub(super) fn archive_of(&self, index: Index) -> Option<&DocumentArchive> {
+        let is_archived =
+            index < self.first_recent && self.since_in_memory(index).is_none() && self.finals.contains(&index);
+        self.archive.as_ref().filter(|_| is_archived)
+    }
+
+    /// Returns the block of a final statement that was added before the last archiving, and is not archived.
+    fn since_in_memory(&self, index: Index) -> Option<u32> {
         let kept = self.kept.binary_search_by_key(&index, |(index, _)| *index).ok().map(|found| self.kept[found].1);
-        let archived = || {
-            let archive = self.archive.as_ref().filter(|_| self.finals.contains(&index))?;
-            Some(archive.require(Table::Finality.at(&index)))
-        };
-        kept.or_else(|| self.settled.get(&index).copied()).or_else(archived).unwrap_or(OPEN)
+        kept.or_else(|| self.settled.get(&index).copied())
     }
 
     /// Adds a block, and makes its statements final. Returns those that were not final before, in order.

@@ -42,7 +42,7 @@ impl Authority<'_> {
             let effective: Vec<(Index, u32)> = effective.map(|index| (index, number)).collect();
             self.blocks.effect.extend(effective);
         }
-        let waiting = proposals.into_iter().filter(|index| !self.blocks.effect.contains_key(index));
+        let waiting = proposals.into_iter().filter(|index| !self.blocks.is_in_effect(*index));
         let waiting: Vec<Index> = waiting.collect();
         self.blocks.waiting.extend(waiting);
         if number > 1 {
@@ -84,7 +84,7 @@ impl Authority<'_> {
     pub(in crate::state::authority) fn update_awaited(&mut self) {
         // Apply the same rule as a block. Otherwise, custodians would create blocks without any effect.
         let is_lost = |(index, _): &(Index, Vec<NodeId>)| {
-            !self.blocks.effect.contains_key(index)
+            !self.blocks.is_in_effect(*index)
                 && self.valid[*index]
                 && self.support_at(*index, Viewpoint::End).suffices()
         };
@@ -124,21 +124,21 @@ impl Authority<'_> {
 
     /// Returns the time of the block in which a proposal took effect.
     pub fn took_effect(&self, index: Index) -> Option<WallTime> {
-        self.blocks.chain.block(*self.blocks.effect.get(&index)?).map(|block| block.time)
+        self.blocks.chain.block(self.blocks.took_effect_in(index)?).map(|block| block.time)
     }
 
     /// Returns the time at which the custodians confirmed a proposal. They did not confirm what was in effect before
     /// the first block.
     pub fn confirmed(&self, index: Index) -> Option<WallTime> {
-        self.took_effect(index).filter(|_| self.blocks.effect.get(&index).is_some_and(|block| *block > 1))
+        self.took_effect(index).filter(|_| self.blocks.took_effect_in(index).is_some_and(|block| block > 1))
     }
 
     /// Returns whether a proposal is in effect, if blocks decide that.
     pub(in crate::state::authority) fn in_effect_by_block(&self, index: Index, at: Viewpoint<'_>) -> Option<bool> {
-        if let Some(block) = self.blocks.effect.get(&index) {
+        if let Some(block) = self.blocks.took_effect_in(index) {
             return Some(match at {
                 Viewpoint::Before(later) if !self.as_claimed => {
-                    *block < self.blocks.since(later) || (*block == 1 && self.graph.precedes(index, later))
+                    block < self.blocks.since(later) || (block == 1 && self.graph.precedes(index, later))
                 }
                 Viewpoint::Before(_) | Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => true,
             });
@@ -160,7 +160,7 @@ impl Authority<'_> {
         index: Index,
         at: Viewpoint<'_>,
     ) -> Option<EndorsementStatus> {
-        if !self.blocks.widening_needs_block() || self.blocks.effect.contains_key(&index) {
+        if !self.blocks.widening_needs_block() || self.blocks.is_in_effect(index) {
             return None;
         }
         let entries = self.graph.entries();

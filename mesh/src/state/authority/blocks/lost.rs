@@ -39,7 +39,7 @@ impl Authority<'_> {
             if self.blocks.is_empty() {
                 return self.is_effective(index);
             }
-            self.blocks.effect.contains_key(&index) || self.have_majority([index])
+            self.blocks.is_in_effect(index) || self.have_majority([index])
         };
         let declared = self.index.lost.iter().filter(|(index, _)| is_declared(*index));
         declared.flat_map(|(_, nodes)| nodes).chain(self.blocks.restores.left_behind()).copied().collect()
@@ -49,10 +49,9 @@ impl Authority<'_> {
     /// proposals. Until the next block, further statements cannot change this back.
     pub(in crate::state::authority) fn have_majority(&self, proposals: impl IntoIterator<Item = Index>) -> bool {
         let author = |signature: Index| self.graph.entries()[signature].statement.author();
-        let endorsements = |proposal: Index| self.index.endorse.get(&proposal).into_iter().flatten().copied();
         let stands = |signature: &Index| !self.is_withdrawn(*signature, Viewpoint::End);
         let proposals = proposals.into_iter().filter(|proposal| stands(proposal) && !self.is_abandoned(*proposal));
-        let all = proposals.flat_map(|proposal| endorsements(proposal).chain([proposal]));
+        let all = proposals.flat_map(|proposal| self.all_endorsements(proposal).chain([proposal]));
         let counts = |signature: &Index| {
             self.blocks.is_considered(*signature) && self.is_recent(*signature) && stands(signature)
         };
@@ -92,7 +91,7 @@ impl Authority<'_> {
     /// Returns the lost custodians whose shares count as erased. This is never undone.
     pub fn lost(&self) -> BTreeSet<NodeId> {
         let counts = |index: Index| {
-            self.blocks.effect.contains_key(&index) || (!self.blocks.widening_needs_block() && self.is_effective(index))
+            self.blocks.is_in_effect(index) || (!self.blocks.widening_needs_block() && self.is_effective(index))
         };
         let counting = self.index.lost.iter().filter(|(index, _)| counts(*index));
         counting.flat_map(|(_, nodes)| nodes).chain(self.blocks.restores.left_behind()).copied().collect()
