@@ -74,6 +74,8 @@ pub(crate) enum Table {
     Finality,
     /// Index → how an archived proposal took effect.
     Outcomes,
+    /// Index of a proposal, index of its archived endorsement → nothing.
+    Endorsements,
     /// Number → block.
     Blocks,
     /// Object, index → nothing. Lists the statements about each object.

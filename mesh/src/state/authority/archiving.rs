@@ -22,11 +22,9 @@ pub(super) struct Outcome {
     pub(super) block: u32,
     /// The number of admins that it needed.
     required: usize,
-    /// The endorsements that it had when it was archived.
-    endorsements: Vec<Index>,
 }
 
-record!(Outcome { block, required, endorsements });
+record!(Outcome { block, required });
 
 impl AuthorityState {
     /// Returns the number of admins that a statement needs, if it is a proposal.
@@ -36,8 +34,9 @@ impl AuthorityState {
 
     /// Returns the endorsements of a proposal, valid or not.
     pub(super) fn all_endorsements(&self, proposal: Index) -> impl Iterator<Item = Index> {
-        let archived = self.blocks.outcome(proposal).map(|outcome| outcome.endorsements).unwrap_or_default();
-        archived.into_iter().chain(self.index.endorse.get(&proposal).into_iter().flatten().copied())
+        self.blocks
+            .archived_endorsements(proposal)
+            .chain(self.index.endorse.get(&proposal).into_iter().flatten().copied())
     }
 
     /// Frees the results for the `moved` statements of `graph`, or moves them to the archive.
@@ -52,9 +51,14 @@ impl AuthorityState {
             let Some(block) = self.blocks.forget_effect(*index) else { continue };
             self.first.required.remove(index);
             let required = self.required.remove(index).unwrap_or(1);
-            let endorsements = self.index.endorse.remove(index).unwrap_or_default();
-            changes.put(Table::Outcomes.at(index), &Outcome { block, required, endorsements });
+            changes.put(Table::Outcomes.at(index), &Outcome { block, required });
         }
+        self.index.endorse.retain(|proposal, endorsements| {
+            for endorsement in endorsements.extract_if(.., |endorsement| moved.contains(endorsement)) {
+                changes.put(Table::Endorsements.at(proposal).and(&endorsement), &());
+            }
+            !endorsements.is_empty()
+        });
         self.blocks.move_to(self.valid.len(), moved, changes);
         self.blocks.read_from(archive);
         self.index.compact();

@@ -253,6 +253,12 @@ impl Blocks {
         self.chain.archive_of(index)?.get(Table::Outcomes.at(&index))
     }
 
+    /// Returns the archived endorsements of a proposal. Only a proposal in effect has any.
+    pub(super) fn archived_endorsements(&self, proposal: Index) -> impl Iterator<Item = Index> + use<> {
+        let archive = self.chain.archive().filter(|_| self.is_in_effect(proposal));
+        archive.map(|archive| archive.keys(Table::Endorsements.at(&proposal))).into_iter().flatten()
+    }
+
     /// Forgets and returns the block in which a proposal took effect, because the proposal moves to the archive.
     pub(super) fn forget_effect(&mut self, index: Index) -> Option<u32> {
         self.effect.remove(&index)

@@ -58,6 +58,7 @@ pub(super) struct Kinds {
     pub(super) succession: Vec<Index>,
     pub(super) namespaces: BTreeMap<NamespaceId, (Index, Option<NamespaceId>)>,
     pub(super) keyrings: BTreeMap<KeyringId, Vec<(Index, NamespaceId)>>,
+    /// The endorsements of each proposal, except archived ones.
     pub(super) endorse: BTreeMap<Index, Vec<Index>>,
     pub(super) lost: Vec<(Index, Vec<NodeId>)>,
     pub(super) endorsements: Series,

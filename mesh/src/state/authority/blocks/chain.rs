@@ -66,6 +66,10 @@ impl Chain {
         self.since_in_memory(index).or_else(archived).unwrap_or(OPEN)
     }
 
+    pub(super) fn archive(&self) -> Option<&DocumentArchive> {
+        self.archive.as_ref()
+    }
+
     /// Returns the archive if a statement is in it.
     pub(super) fn archive_of(&self, index: Index) -> Option<&DocumentArchive> {
         let is_archived =
