@@ -127,8 +127,8 @@ impl Packaged {
         };
         for asset in deb["assets"].as_array().into_iter().flatten() {
             let [from, to, mode] = [0, 1, 2].map(|field| asset[field].as_str().unwrap_or_default());
-            // Only `.ci/package` generates man pages and completions.
-            if from.starts_with("../target/") {
+            // Only `.ci/package` generates man pages and completions, and expands the patterns for the manual's pages.
+            if from.starts_with("../target/") || from.contains('*') {
                 continue;
             }
             let from = match from.strip_prefix("target/release/") {
