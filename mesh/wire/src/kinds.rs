@@ -248,6 +248,16 @@ impl Body {
     /// Returns the lowest software level that understands this statement: that of its kind, or a higher one if it
     /// contains a value that a later version added to the kind.
     pub fn level(&self) -> Level {
+        match self {
+            // Earlier nodes would release keys to this machine without a fresh quote.
+            Self::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => Level(4),
+            _ => self.lowest_level(),
+        }
+    }
+
+    /// Returns the lowest level that a statement with this body may name. It is below [`Body::level`] where earlier versions
+    /// accept the statement, because all versions must judge it equally.
+    pub(crate) fn lowest_level(&self) -> Level {
         let of_role = |role: &Role| match role {
             role if *role <= Role::Auditor => Level(1),
             role if *role <= Role::Approver => Level(2),
@@ -258,8 +268,6 @@ impl Body {
             Self::RevokeGrant(gone) => of_role(&gone.role),
             Self::TrustEvidence(root) if root.kind.is_confidential() => Level(4),
             Self::TrustEvidence(root) if root.kind > EvidenceKind::AwsInstanceIdentity => Level(2),
-            // Earlier nodes would release keys to this machine without a fresh quote.
-            Self::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => Level(4),
             Self::VoteEnrolment(vote) => match &vote.facts.further {
                 Some(further) if further.launcher_scope.is_some() => Level(3),
                 Some(_) => Level(2),

@@ -250,8 +250,8 @@ fn content_of(statement: &Statement) -> Result<Content, StatementError> {
     }
     let body: Body = codec::decode(&statement.body, limits::STATEMENT_BYTES)
         .map_err(|error| StatementError::Body(error.to_string()))?;
-    if body.level() > statement.level {
-        return Err(StatementError::Body(format!("{} needs level {}", body.kind(), body.level())));
+    if body.lowest_level() > statement.level {
+        return Err(StatementError::Body(format!("{} needs level {}", body.kind(), body.lowest_level())));
     }
     body.check().map_err(|what| StatementError::Body(what.to_string()))?;
     Ok(Content::Known(body))
