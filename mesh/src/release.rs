@@ -420,7 +420,8 @@ pub fn approvals_needed(view: &View, request: &ReleaseRequest, now: WallTime) ->
         return None;
     }
     let root = tenant.tenant().keys.get(&request.key).and_then(|key| tenant.tenant().keyrings.get(&key.keyring))?.root;
-    let facts = tenant.agents.get(&request.agent)?.get(&root)?.claim.facts.clone();
+    let facts =
+        request.remembered.quote.machine(tenant.agents.get(&request.agent)?.get(&root)?).ok()?.claim.facts.clone();
     let approvers = |remembered: &RequestHistory| {
         tenant.tenant().approvers(&request.agent, &request.key, &remembered.opening(&facts.launched_by, now)).len()
     };

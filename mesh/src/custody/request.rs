@@ -79,14 +79,18 @@ impl CustodyRequest {
     /// Returns the request for a key that this is, with what the node remembers of it, after verifying its quote. Only these
     /// can need approvals.
     pub fn as_release(&self, memory: &CustodianMemory, view: &View, now: WallTime) -> Option<ReleaseRequest> {
-        let (mut release, quote) = match self {
-            Self::Quorum(request, _, quote) => {
-                (partial::as_release(request, memory.history(VerifiedReceipt::of(request).as_ref())), quote)
+        let (mut release, issued, quote) = match self {
+            Self::Quorum(request, _, quote) => (
+                partial::as_release(request, memory.history(VerifiedReceipt::of(request).as_ref())),
+                request.issued,
+                quote,
+            ),
+            Self::Gateway(request, _, quote) => {
+                (gateway::as_release(request, memory.history(None)), request.issued, quote)
             }
-            Self::Gateway(request, _, quote) => (gateway::as_release(request, memory.history(None)), quote),
             Self::Lease(..) | Self::Seeds(_) | Self::Count(_) | Self::Enrolment(_) => return None,
         };
-        release.remembered.quote = QuoteStatus::of(quote.clone(), view, now);
+        release.remembered.quote = QuoteStatus::of(quote.clone(), issued, view, now);
         Some(release)
     }
 

@@ -4,8 +4,8 @@
 //! encrypted memory, gets reports. It puts in the hash of its *claims*, which name the key of the TPM that it emulates.
 //! That TPM then signs the challenge and the machine's registers.
 //!
-//! Any software on such a processor can write claims. So the two ways have no fact in common, and a policy must require
-//! the paravisor's measurement before the TPM's registers mean anything.
+//! Any software on such a processor can write claims. So these facts have names that no other evidence uses, and a
+//! policy must require the paravisor's measurement before the TPM's registers mean anything.
 
 use aws_lc_rs::signature::{RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
@@ -17,7 +17,7 @@ use super::expectation::EvidenceExpectation;
 use super::kind::Proof;
 use super::tpm::{Quoted, fact, sized};
 
-/// The name of the paravisor's measurement in `context.measured`.
+/// The name of the paravisor's measurement in `context.measured`. The registers of its TPM are `paravisor-pcr4` and so on.
 pub const PARAVISOR: &str = "paravisor";
 
 /// Maximum length of a part in bytes. Real claims have about 1,100.
@@ -82,7 +82,8 @@ impl Report<'_> {
             serde_json::from_slice(claims).map_err(|error| EvidenceError::Fields(clip(&error.to_string())))?;
         let quoted = Quoted::parse(quote)?;
         claims.verify(quote, signature)?;
-        let registers = quoted.registers(registers)?.into_iter().map(fact);
+        let registers =
+            quoted.registers(registers)?.into_iter().map(|register| format!("{PARAVISOR}-{}", fact(register)));
         expect_same(quoted.challenge, &expected.challenge.report_hash())?;
         let paravisor = self.registers.first().map(|(_, value)| named(PARAVISOR, value));
         let about = Some(claims.machine.id.to_lowercase());

@@ -100,8 +100,10 @@ impl ShownQuote {
 }
 
 impl QuoteStatus {
-    /// Returns the status of the quote that came with a single request.
-    pub fn of(shown: Option<ShownQuote>, view: &View, now: WallTime) -> Self {
+    /// Returns the status of the quote that came with a single request, signed at `issued`. A request that is too old is refused
+    /// anyway, so replaying it causes no verification.
+    pub fn of(shown: Option<ShownQuote>, issued: WallTime, view: &View, now: WallTime) -> Self {
+        let shown = shown.filter(|_| issued.distance(now) <= view.clock_tolerance);
         shown.map_or(Self::Missing, |mut shown| shown.status(view, now))
     }
 

@@ -6,10 +6,11 @@ use keymesh_clouds::tdx::{Chip, Intel, revocations};
 use keymesh_documents::facts;
 use keymesh_wire::body::{Body, EnrolmentVote, EvidenceRoot, FurtherFacts};
 use keymesh_wire::gateway::{GatewayRequest, GatewayTask};
-use keymesh_wire::ids::{KeyId, RequestId};
+use keymesh_wire::ids::{KeyId, RequestId, StatementId};
 use keymesh_wire::request::{QuorumRequest, Receipt, SessionProof};
 use keymesh_wire::right::AccessStatus;
 use keymesh_wire::sealing::SealingSecret;
+use keymesh_wire::statement::{CheckedStatement, Statement};
 use keymesh_wire::suite::{Level, Suite};
 use keymesh_wire::time::Millis;
 use rand_chacha::ChaCha20Rng;
@@ -268,6 +269,32 @@ fn a_session_is_verified_once_and_again_after_intel_has_revoked_its_host() {
     scene.fixture.agree_on_block(5);
     scene.view = scene.fixture.node("n3").view().clone();
     assert_invalid(scene.refusal(&scene.request(shown.status(&scene.view, LATER))), "revoked");
+}
+
+#[test]
+fn the_quote_of_an_old_request_is_not_verified() {
+    let scene = Scene::new("true");
+    let proof = scene.proof("cvm", 1);
+    let shown = scene.shown(&proof, &quote(&Chip::default(), &proof));
+    let status = |issued| QuoteStatus::of(Some(shown.clone()), issued, &scene.view, LATER);
+    assert!(matches!(status(LATER), QuoteStatus::Valid(_)));
+    assert_eq!(status(WallTime(LATER.0 - scene.view.clock_tolerance.0 - 1)), QuoteStatus::Missing);
+}
+
+#[test]
+fn a_vote_that_names_level_3_is_read_as_earlier_versions_read_it() {
+    let statement = Statement {
+        suite: Suite::V1,
+        level: Level(3),
+        author: who("n1"),
+        document: Some(TestMesh::new().tenant_id().into()),
+        parents: vec![StatementId::from_bytes([1; 32])],
+        time: LATER,
+        body: codec::encode(&vote()),
+    };
+    let signed = Verified::sign(statement, &identity("n1"));
+    let read = CheckedStatement::from_bytes(signed.bytes()).expect("level 3 accepts any kind of evidence");
+    assert_eq!(read.body(), Some(&vote()));
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl Node {
         let memory = &self.custodian.memory;
         let mut asked = as_release(&request, memory.history(None));
         let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
-        asked.remembered.quote = QuoteStatus::of(shown, &view, clock::wall());
+        asked.remembered.quote = QuoteStatus::of(shown, request.issued, &view, clock::wall());
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided =
             Decided::gateway(memory, &view, &request, hybrid.as_ref(), asked.remembered.clone(), clock::now());

@@ -81,7 +81,7 @@ impl Node {
         let remembered = self.custodian.memory.history(VerifiedReceipt::of(&request).as_ref());
         let mut asked = as_release(&request, remembered);
         let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
-        asked.remembered.quote = QuoteStatus::of(shown, &view, clock::wall());
+        asked.remembered.quote = QuoteStatus::of(shown, request.issued, &view, clock::wall());
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided = custodian::decide_quorum(self, &view, &request, hybrid.as_ref(), asked.remembered.clone());
         let mut record = decided.record().clone();

@@ -84,7 +84,8 @@ pub(super) const AZURE: Step<Confidential> = Step {
         let zero = "00".repeat(32);
         scenario.permit(&format!(
             "context.measured.containsAny([\"paravisor:{amd}\", \"paravisor:{mrtd}\"]) && \
-             context.measured.containsAll([\"pcr4:{PCR4}\", \"pcr9:{zero}\", \"pcr12:{zero}\"])"
+             context.measured.containsAll([\"paravisor-pcr4:{PCR4}\", \"paravisor-pcr9:{zero}\", \
+             \"paravisor-pcr12:{zero}\"])"
         ))?;
         let machines = [
             ("azure-snp", "02aab8a4-74ef-476e-8182-f6d2ba4166a6"),

@@ -18,7 +18,8 @@ use crate::policy::reading::{Reading, attribute, texts};
 
 /// For each way to get quotes, the registers that identify the firmware, the unified kernel image, and what was passed to
 /// the kernel: Intel TDX, Azure's paravisor, and AMD SEV-SNP.
-const NEEDED: [&[&str]; 3] = [&["mrtd", "rtmr1", "rtmr2"], &[PARAVISOR, "pcr4", "pcr9", "pcr12"], &[LAUNCH]];
+const NEEDED: [&[&str]; 3] =
+    [&["mrtd", "rtmr1", "rtmr2"], &[PARAVISOR, "paravisor-pcr4", "paravisor-pcr9", "paravisor-pcr12"], &[LAUNCH]];
 
 /// Maximum number of ways that are tracked for one condition. More are merged, which can only add warnings.
 const MAX_WAYS: usize = 64;
@@ -106,8 +107,8 @@ impl Ways {
     fn of_member(fact: &str, value: &str) -> Self {
         let name = value.split(':').next().filter(|_| fact == "measured");
         let registers: BTreeSet<_> = NEEDED.concat().into_iter().filter(|register| name == Some(register)).collect();
-        // Ordinary machines have the registers of a TPM, too.
-        let is_confidential = registers.iter().any(|register| !register.starts_with("pcr"))
+        let is_confidential = !registers.is_empty()
+            || name.is_some_and(|name| name.starts_with(PARAVISOR))
             || fact == "attested_by" && value.parse().is_ok_and(EvidenceKind::is_confidential);
         Self([Way { is_confidential, registers }].into())
     }

@@ -61,7 +61,9 @@ pub fn attestable(attribute: &str, value: &str) -> Result<(), &'static str> {
             let form = "a measurement of TDX is mrtd: or rtmr0: to rtmr3:, then 96 digits in lower-case hex";
             (value.split_once(':').is_some_and(fits), form)
         }
-        "measured" if value.starts_with(snp::LAUNCH) || value.starts_with(PARAVISOR) => {
+        "measured"
+            if value.starts_with(snp::LAUNCH) || value.starts_with(PARAVISOR) && !value.starts_with("paravisor-") =>
+        {
             let fits = |(name, digest): (&str, &str)| {
                 [snp::LAUNCH, PARAVISOR].contains(&name) && digest.len() == 2 * tdx::REGISTER_BYTES && hex(digest)
             };
@@ -71,7 +73,8 @@ pub fn attestable(attribute: &str, value: &str) -> Result<(), &'static str> {
             )
         }
         "measured" => {
-            let register = value.strip_prefix("pcr").and_then(|rest| rest.split_once(':'));
+            let register = value.strip_prefix("pcr").or_else(|| value.strip_prefix("paravisor-pcr"));
+            let register = register.and_then(|rest| rest.split_once(':'));
             let fits = register.is_some_and(|(number, digest)| number.parse::<u8>().is_ok() && hex(digest));
             let is_tpm = value.strip_prefix("tpm:").is_some_and(hex);
             (fits || is_tpm, "a measurement looks like pcr7:5f3c… or tpm:5f3c…, in lower-case hex")

@@ -265,8 +265,16 @@ fn a_permit_for_encrypted_memory_has_to_name_the_firmware_and_the_image() {
         (format!("!{encrypted}"), ""),
         ("context.attested_by.contains(\"snp-report\")".to_owned(), all),
         (format!("{encrypted} && ({} || {firmware} && {kernel} && {rest})", has("launch")), ""),
-        (format!("{encrypted} && {}", has("pcr4")), "paravisor pcr9 pcr12"),
-        (format!("{} && {}", set("containsAll", "paravisor", "pcr4"), set("containsAll", "pcr9", "pcr12")), ""),
+        (has("paravisor-pcr4"), "paravisor paravisor-pcr9 paravisor-pcr12"),
+        (format!("{encrypted} && {}", has("pcr4")), all),
+        (
+            format!(
+                "{} && {}",
+                set("containsAll", "paravisor", "paravisor-pcr4"),
+                set("containsAll", "paravisor-pcr9", "paravisor-pcr12")
+            ),
+            "",
+        ),
         (has("pcr4"), ""),
     ] {
         assert_eq!(lacking(&when(&condition)), expected, "{condition}");
