@@ -176,21 +176,33 @@ fn objects(company: &mut Company, parts: usize, weigh: Weigh, print: &mut impl F
     // The first objects also pay for what the node needs only once.
     company.create_keys(keyring, TOGETHER)?;
     let empty = measure(company)?;
-    (0..parts).try_for_each(|_| company.enrol(TOGETHER))?;
+    (0..parts).try_for_each(|_| paced(company).enrol(TOGETHER))?;
     row("live machine", empty, measure(company)?);
-    (0..parts).try_for_each(|_| company.retire(node, TOGETHER))?;
+    (0..parts).try_for_each(|_| paced(company).retire(node, TOGETHER))?;
     company.wait(FORGOTTEN_AFTER / DAY + 1)?;
     company.change_rights(1)?;
     let before_keys = measure(company)?;
     row("retired machine", empty, before_keys);
-    let keys = (0..parts).map(|_| company.create_keys(keyring, TOGETHER)).collect::<Result<Vec<_>, _>>()?;
+    let keys = (0..parts).map(|_| paced(company).create_keys(keyring, TOGETHER)).collect::<Result<Vec<_>, _>>()?;
     row("live key", before_keys, measure(company)?);
-    let proposals = keys.iter().map(|keys| company.destroy_keys(keyring, keys)).collect::<Result<Vec<_>, _>>()?;
+    let proposals =
+        keys.iter().map(|keys| paced(company).destroy_keys(keyring, keys)).collect::<Result<Vec<_>, _>>()?;
     company.wait(2)?;
     let last = keys.concat();
     company.wait_for("the erasure of all keys", |tenant| last.iter().all(|key| tenant.erased_by(key).len() == 3))?;
+    // A few statements confirm many erasures, so they stay in memory until there are enough others to archive.
+    company.enrol(TOGETHER)?;
+    company.retire(node, TOGETHER)?;
+    company.wait(FORGOTTEN_AFTER / DAY + 1)?;
+    company.change_rights(1)?;
     row("destroyed key", before_keys, measure(company)?);
     check_archived_proposal(company.document(node), &proposals[0][0])
+}
+
+/// Lets a second pass, so that many parts in a row stay below the rate at which nodes accept statements from each other.
+fn paced(company: &mut Company) -> &mut Company {
+    company.cluster.at += 1000;
+    company
 }
 
 /// Checks that a proposal has left memory, and that the node still knows its two supporters and when it took effect.

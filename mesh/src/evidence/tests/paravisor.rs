@@ -72,7 +72,7 @@ fn the_facts_are_the_paravisor_and_registers_that_no_policy_mistakes_for_those_o
         let registers = [(11, 11), (12, 0), (14, 14), (4, 4), (7, 7), (8, 8), (9, 9)];
         let registers =
             registers.map(|(number, byte)| format!("paravisor-pcr{number}:{}", format!("{byte:02x}").repeat(32)));
-        let expected = [&[format!("paravisor:{}", paravisor.repeat(48))], &registers[..]].concat();
+        let expected = [&registers[..], &[format!("paravisor:{}", paravisor.repeat(48))]].concat();
         assert_eq!(Machine::good().verify(kind), Ok(expected));
     }
 }

@@ -12,7 +12,7 @@ use keymesh_wire::right::AccessStatus;
 use keymesh_wire::sealing::SealingSecret;
 use keymesh_wire::statement::{CheckedStatement, Statement};
 use keymesh_wire::suite::{Level, Suite};
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, Now};
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
@@ -197,7 +197,8 @@ fn a_quote_does_not_make_an_ordinary_machine_confidential() {
 fn each_custodian_verifies_the_quote_of_a_blind_release_and_of_a_gateway() {
     let scene = Scene::new("true");
     let (tenant, request, key) = (scene.fixture.tenant_id(), RequestId::from_bytes([2; 16]), scene.quorum_key);
-    let (suite, agent, issued, version) = (Suite::V1, who("cvm"), NOW.wall, None);
+    let (suite, agent, issued, version) = (Suite::V1, who("cvm"), LATER, None);
+    let now = Now { wall: LATER, ..NOW };
     let signed = |seed| {
         let (recipient, receipt) = (recipient(seed), Receipt::default());
         let request = QuorumRequest { suite, tenant, request, agent, issued, key, version, recipient, receipt };
@@ -206,7 +207,7 @@ fn each_custodian_verifies_the_quote_of_a_blind_release_and_of_a_gateway() {
     let reason = |quote: Option<Vec<u8>>| {
         let asked =
             scene.forwarded(&CustodyMessage::QuorumAsk(signed(1).bytes().to_vec(), None, quote.map(Into::into)));
-        decide_quorum(&scene.view, &signed(1), None, asked.remembered, NOW).0.err().map(|refusal| refusal.reason)
+        decide_quorum(&scene.view, &signed(1), None, asked.remembered, now).0.err().map(|refusal| refusal.reason)
     };
     assert_eq!(reason(Some(quote(&Chip::default(), &signed(1)))), None);
     assert_eq!(reason(None), NO_QUOTE.map(|reason| reason.to_string()));
