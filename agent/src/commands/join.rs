@@ -2,10 +2,11 @@
 //!
 //! Each step keeps what exists, so the command can be repeated after a failure, and for another disk.
 
-use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, thread};
 
 use clap::Args;
 use keymesh_agent::config::{self, Config, KeyName};
@@ -14,6 +15,7 @@ use keymesh_agent::quorum::RootPin;
 use keymesh_agent::shell;
 use keymesh_agent::volume::read_token;
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::text;
@@ -34,6 +36,8 @@ const VERSION: u32 = 1;
 const MAX_BYTES: usize = 128 * 1024;
 /// The name of the agent's key, next to a new configuration.
 const KEY_FILE: &str = "agent.key";
+/// The pauses before a refused request for the disk's key is repeated.
+const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(3)];
 
 /// The options of `keymesh-agent join`.
 #[derive(Debug, Args)]
@@ -109,10 +113,10 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     let mut json =
         json!({"config": path_json(&config), "enrolment": enrolled.json, "key": file.key.as_ref().map(|key| key.id)});
     if let (Some(disk), Some(cryptsetup), Some(key)) = (join.disk, cryptsetup, &file.key) {
-        let volume = match read_token(&cryptsetup, &disk) {
+        let volume = despite_early_refusals(&PAUSES, || match read_token(&cryptsetup, &disk) {
             Ok((_, token)) if token.key == key.id => opening::unlock(common, &disk, None),
             _ => format::format(common, &disk, &key.wanted(), join.size, false).map_err(without_overwrite),
-        };
+        });
         let volume = volume.map_err(why).map_err(|failure| Failure {
             text: format!("the machine is enrolled, but has no volume yet: {}", failure.text),
             ..failure
@@ -126,6 +130,21 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     }
     warnings.dedup();
     Ok(Report::new(text, json, warnings))
+}
+
+/// Repeats a request after each pause while nodes refuse it. Directly after an enrolment, a busy node may not know the
+/// machine or its permit yet.
+fn despite_early_refusals<T>(
+    pauses: &[Duration],
+    mut request: impl FnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    for pause in pauses {
+        match request() {
+            Err(failure) if failure.code == Some(Code::Refused) => thread::sleep(*pause),
+            result => return result,
+        }
+    }
+    request()
 }
 
 /// Replaces advice for `volume format` that does not apply to this command.
@@ -212,4 +231,24 @@ fn write(config: &Path, text: &str) -> io::Result<()> {
     file.set_permissions(mode)?;
     file.write_all(text.as_bytes())?;
     draft.replace()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_refusals_are_repeated_and_only_a_few_times() {
+        let attempts = |code, failures| {
+            let mut made = 0;
+            let result = despite_early_refusals(&[Duration::ZERO; 2], || {
+                made += 1;
+                if made > failures { Ok(()) } else { Err(Failure { code: Some(code), ..Failure::other("no") }) }
+            });
+            (made, result.is_ok())
+        };
+        assert_eq!(attempts(Code::Refused, 1), (2, true));
+        assert_eq!(attempts(Code::Refused, 9), (3, false));
+        assert_eq!(attempts(Code::Malformed, 1), (1, false));
+    }
 }
