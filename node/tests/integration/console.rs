@@ -1,6 +1,8 @@
 //! The web console of a real node, as browsers use it.
 
 use std::net::SocketAddr;
+use std::thread;
+use std::time::Duration;
 
 use keymesh::config::Console;
 use keymesh::node::console::Visitor;
@@ -18,6 +20,8 @@ use crate::support::{Acme, Mesh, admin, eventually, free_port, identity};
 
 /// The pages in the navigation.
 const PAGES: [&str; 8] = ["/", "/nodes", "/machines", "/releases", "/pending", "/keys", "/clients", "/tenants"];
+/// The pause before a page is loaded again. Faster reloads would use up the visitor's limit for later requests.
+const RELOAD_DELAY: Duration = Duration::from_millis(100);
 
 /// A browser, with a cookie after the sign-in.
 struct Browser {
@@ -48,7 +52,11 @@ impl Browser {
     fn shows(&self, path: &str, wanted: &str) -> String {
         eventually(wanted, || {
             let page = text(self.get(path));
-            (!page.contains("reload the page") && page.contains(wanted)).then_some(page)
+            if !page.contains("reload the page") && page.contains(wanted) {
+                return Some(page);
+            }
+            thread::sleep(RELOAD_DELAY);
+            None
         })
     }
 
@@ -85,6 +93,7 @@ fn acme_with_console() -> (Mesh, SocketAddr, Acme) {
     mesh.start_all();
     let mut acme = Acme::begin(&mesh);
     let agent = acme.bind(100);
+    mesh.until_equal(&[0, 1, 2], 2);
     acme.released(&mesh, 0, &agent);
     (mesh, listen, acme)
 }
@@ -115,7 +124,7 @@ fn an_admin_signs_in_with_a_link_and_sees_the_tenant() {
     for _ in 0..600 {
         assert_eq!(stranger.get("/nodes").status, 200);
     }
-    eventually("connected custodians", || browser.page("/").contains("class=\"verdict good\"").then_some(()));
+    browser.shows("/", "class=\"verdict good\"");
     browser.shows("/releases?machine=i-100", "payments/ring1/volume");
     let key = browser.page("/keys?key=payments/ring1/volume");
     assert!(key.contains(":i-100"), "{key}");
@@ -138,6 +147,7 @@ fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
     let (tool, mut browser) = (Tool::new(&mesh, &acme.tenant), Browser::new(console));
     browser.sign_in(tool.json(&["console", "login"])["url"].as_str().expect("a link"));
     let (agent, stranger) = (acme.bind(101), identity(99));
+    mesh.until_equal(&[0, 1, 2], 2);
     acme.released(&mesh, 2, &agent);
     acme.blind(&mesh, 1, &agent);
     for place in [1, 2, 2] {
@@ -177,7 +187,12 @@ fn a_node_answers_and_records_only_queries_of_the_tenants_nodes_for_its_readers(
     let (mut mesh, _, mut acme) = acme_with_console();
     acme.tenant.say(&Body::AdoptLevel(LEVEL), &admin(), vec![]);
     let (node, tenant, stranger) = (mesh.node(1).clone(), acme.tenant.id, identity(99).principal());
-    eventually("the level", || (node.view().tenant(&tenant)?.tenant().level == Some(LEVEL)).then_some(()));
+    // Below this level, a node answers without a record, and does not record the visitor's next queries either.
+    for place in 0..3 {
+        eventually("the level", || {
+            (mesh.node(place).view().tenant(&tenant)?.tenant().level == Some(LEVEL)).then_some(())
+        });
+    }
     let visitor = |principal, account: &str| Visitor { principal, tenant, account: Some(account.to_owned()) };
     for (from, visitor) in
         [(stranger, visitor(admin().principal(), "from-outside")), (mesh.id(0), visitor(stranger, "without-role"))]
@@ -212,6 +227,7 @@ fn people_see_only_what_their_roles_permit() {
     let grant = RoleGrant { principal: auditor.principal(), name: "jane".into(), role: Role::Auditor, scope };
     acme.tenant.say(&Body::Grant(grant), &admin(), vec![]);
     let opened = eventually("the role", || link(&acme, &auditor).ok());
+    mesh.until_equal(&[0, 1, 2], 2);
     let mut browser = Browser::new(console);
     browser.sign_in(&opened.url);
     let filtered = ["/machines?machine=i-100", "/releases?machine=i-100", "/releases?key=ring", "/keys?key=ring"];

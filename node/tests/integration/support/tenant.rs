@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use keymesh_agent::node_pool::CachedRequest;
 use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest};
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_custody::{Ristretto, RootPublic};
@@ -12,6 +13,7 @@ use keymesh_wire::api::{DocumentStatements, Enrol, Enrolled};
 use keymesh_wire::body::*;
 use keymesh_wire::ids::*;
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
+use keymesh_wire::limits::REQUEST_LIFE_MS;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::sealing::{SealingPublic, SealingSecret, seal_to};
 use keymesh_wire::sign::Identity;
@@ -277,10 +279,12 @@ impl Acme {
         }
     }
 
-    /// Waits for a blind release of the quorum key through one node.
+    /// Waits for a blind release of the quorum key through one node. Like an agent, it repeats the same request, because
+    /// custodians would record a new one as another release.
     pub fn blind(&self, mesh: &Mesh, place: usize, agent: &Identity) {
+        let request = CachedRequest::new(Duration::from_millis(REQUEST_LIFE_MS / 2));
         eventually("a blind release", || {
-            let question = self.question(agent);
+            let question = request.get(|| self.question(agent));
             let answer = question.send(&mut connect(mesh.door(place), &mesh.trust(place))).ok()?;
             let opened = question.open(&answer, None, wall()).expect("it opens");
             assert_eq!(opened.key.expose_secret(), self.blind.data_key);
