@@ -243,6 +243,7 @@ fn add_machines(ReadyMesh { net, tenant, instance, .. }: &ReadyMesh) -> Result<(
     let (db, batch) = (db?, batch?);
     db.enrol()?;
     batch.enrol()?;
+    net.wait_equal(&all, TIMEOUT)?;
     for (machine, key) in [(instance, DISK_KEY), (&db, "payments/vault/web"), (&batch, DISK_KEY)] {
         // This configuration lets the agent name keys by their paths.
         fs::remove_file(&machine.config).map_err(TestnetError::io("remove", &machine.config))?;

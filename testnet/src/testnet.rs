@@ -650,7 +650,7 @@ fn connect(name: &str, door: SocketAddr, id: Option<NodeId>) -> Result<Client, C
 }
 
 /// Compares the documents of several nodes and describes the first difference.
-fn difference(held: &[(&'static str, Vec<DocumentStatus>)]) -> Result<(), String> {
+pub(crate) fn difference(held: &[(&'static str, Vec<DocumentStatus>)]) -> Result<(), String> {
     let mut seen: Vec<(DocumentId, &str, &DocumentStatus)> = Vec::new();
     for (name, documents) in held {
         if documents.is_empty() {

@@ -7,13 +7,15 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use keymesh_wire::api::Status;
+
 use super::ScenarioSteps;
 use super::scenario_mesh::{ScenarioMesh, root_line};
 use crate::error::{TestnetError, promised};
 use crate::instance::{Instance, Launch};
 use crate::networks::Networks;
 use crate::report::{Observed, Step};
-use crate::testnet::{TIMEOUT, Testnet};
+use crate::testnet::{TIMEOUT, Testnet, difference};
 use crate::topology::{Addresses, Place};
 
 /// The nodes, first those in clouds.
@@ -84,16 +86,33 @@ impl Bastion {
         Ok(())
     }
 
+    /// Returns the status of a node. Only its own site can reach a custodian.
+    fn status(&self, node: usize) -> Result<Status, TestnetError> {
+        let net = &self.mesh.net;
+        let site = self.networks()?.sites.iter().zip(SITES).find(|(_, nodes)| nodes.contains(&node));
+        Ok(match site {
+            Some((site, _)) => site.within(|| net.status(node))??,
+            None => net.status(node)?,
+        })
+    }
+
+    /// Like [`Testnet::wait_equal`], for all nodes on both sides of the firewalls.
+    fn wait_equal(&self) -> Result<Duration, TestnetError> {
+        self.mesh.net.wait("equal digests", TIMEOUT, || {
+            let mut held = Vec::new();
+            for (node, place) in PLACES.iter().enumerate() {
+                held.push((place.name, self.status(node)?.documents));
+            }
+            Ok(difference(&held))
+        })
+    }
+
     /// Waits until the bastions are connected to all nodes, and all custodians reach each other.
     fn wait_connected(&self) -> Result<Duration, TestnetError> {
-        let (net, networks) = (&self.mesh.net, self.networks()?);
+        let net = &self.mesh.net;
         net.wait("connections through the firewalls", TIMEOUT, || {
             for node in net.all() {
-                let site = networks.sites.iter().zip(SITES).find(|(_, nodes)| nodes.contains(&node));
-                let status = match site {
-                    Some((site, _)) => site.within(|| net.status(node))??,
-                    None => net.status(node)?,
-                };
+                let status = self.status(node)?;
                 let reached = status.peers.iter().filter(|peer| peer.reachable || peer.relayed).count();
                 if reached < PLACES.len() - 1 {
                     return Ok(Err(format!("{} reaches {reached} other nodes", PLACES[node].name)));
@@ -218,6 +237,7 @@ const RELEASED: Step<Bastion> = Step {
         };
         let instance = Instance::launch(&mesh.net, launch)?;
         instance.enrol()?;
+        scenario.wait_equal()?;
         scenario.instance = Some(instance);
         scenario.request_keys(report)
     },

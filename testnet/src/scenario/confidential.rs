@@ -432,6 +432,7 @@ const EXPIRED: Step<Confidential> = Step {
         let nodes = scenario.mesh.net.all();
         scenario.mesh.net.stop(&nodes, EQUAL);
         scenario.mesh.net.start(&nodes)?;
+        scenario.mesh.net.wait_connected(&nodes, TIMEOUT)?;
         scenario.enrol(&new)?.done()?;
         promised!(scenario.gets_key(&new)?, "the new machine got no key after the renewal");
         Ok(())

@@ -346,6 +346,7 @@ const REPLACED: Step<HalfAYear> = Step {
         scenario.mesh.released(&after, &scenario.key, "quorum")?;
         let late = scenario.mesh.launch("web-2", "i-0bbbbbbbbbbbbbbb2")?;
         late.enrol()?;
+        scenario.mesh.net.wait_equal(&after, EQUAL)?;
         late.get(&scenario.mesh.net, &after, &scenario.key, "quorum", 60)?.done()?;
         report.say("the first three nodes are gone, and web-2 enrolled without them");
         Ok(())

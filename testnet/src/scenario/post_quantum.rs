@@ -48,7 +48,9 @@ impl PostQuantum {
         Ok(())
     }
 
+    /// Requests all keys from these nodes, once they all know them.
     fn release_all(&self, nodes: &[usize]) -> Result<(), TestnetError> {
+        self.recovery.mesh.net.wait_equal(nodes, TIMEOUT)?;
         self.keys.iter().try_for_each(|(key, class)| self.recovery.mesh.released(nodes, key, class).map(drop))
     }
 }

@@ -55,6 +55,7 @@ impl Turnover {
         let net = &self.mesh.net;
         let machine = self.mesh.launch(format!("job-{number}").leak(), format!("i-0c{number:015}").leak())?;
         machine.enrol()?;
+        net.wait_equal(&net.all(), EQUAL)?;
         machine.get(net, &net.all(), &self.key, "quorum", 60)?.done()?;
         self.mesh.run_as_admin(&["machine", "revoke", &machine.subject, "--reason", reason, "--yes"])?;
         Ok(machine)

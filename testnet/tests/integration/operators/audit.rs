@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
-use keymesh_testnet::testnet::TIMEOUT;
+use keymesh_testnet::testnet::{RESPONSE_TIME, TIMEOUT};
 use keymesh_testnet::tool::Tool;
 
 #[test]
@@ -23,6 +23,12 @@ fn nodes_and_commands_report_only_what_they_have_verified() {
     nodes_are_found_by_name(&mesh);
 }
 
+/// Returns the command line with another context and JSON output.
+fn command_line(mesh: &ReadyMesh, context: &str) -> Tool {
+    let tool = Tool::new(&mesh.net.binaries.keymesh, &mesh.net.dir.join("commands.log"));
+    tool.with(["--json", RESPONSE_TIME, "--context", context])
+}
+
 fn admins_and_the_provider_count_the_same_usage(mesh: &ReadyMesh) {
     let net = &mesh.net;
     release(mesh);
@@ -34,8 +40,7 @@ fn admins_and_the_provider_count_the_same_usage(mesh: &ReadyMesh) {
     let by_admin = net.cli_as("admin").json(["report", "usage", "--tenant", "acme"]).expect("a report");
     // The provider needs only the files of a node.
     let context = net.dir.join("no-context.toml").display().to_string();
-    let provider =
-        Tool::new(&net.binaries.keymesh, &net.dir.join("commands.log")).with(["--json", "--context", &context]);
+    let provider = command_line(mesh, &context);
     let config = net.nodes[1].dir.join("node.toml").display().to_string();
     let by_provider = provider.json(["report", "usage", "--all-tenants", "--config", &config]).expect("a report");
     for report in [by_admin, by_provider] {
@@ -59,7 +64,7 @@ fn an_auditor_who_knows_one_node_gets_the_records_of_all(mesh: &ReadyMesh) {
     admin.json(["role", "grant", &format!("ivo={key}"), "auditor"]).expect("an auditor");
     net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know the auditor");
     let context = net.dir.join("ivo.toml").display().to_string();
-    let ivo = Tool::new(&net.binaries.keymesh, &net.dir.join("commands.log")).with(["--json", "--context", &context]);
+    let ivo = command_line(mesh, &context);
     let (id, door) = (net.mesh.expect("a mesh").to_string(), net.nodes[0].door().to_string());
     ivo.json(["context", "set", "--mesh", &id, "--door", &door, "--key", &key]).expect("a context");
     let ivo = ivo.with(["--tenant", &mesh.tenant.id]);

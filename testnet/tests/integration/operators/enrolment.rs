@@ -67,6 +67,7 @@ impl Fixture {
 
     /// Gets both keys for an instance from any node.
     fn opens(&self, instance: &Instance, keys: &[(String, &str)]) {
+        self.settle();
         for (key, class) in keys {
             let got = instance.get(&self.0.net, &self.0.net.all(), key, class, 30).expect("the agent runs");
             assert!(got.succeeded(), "{} does not get its {class} key: {}", instance.subject, got.stderr);
