@@ -255,6 +255,19 @@ impl Body {
         }
     }
 
+    /// Returns the body as versions of this level read it. They accept trust in a kind of evidence that they do not know.
+    /// All versions must judge such a statement equally, so its kind stays unknown and verifies nothing.
+    pub(crate) fn read_at(mut self, level: Level) -> Self {
+        let is_newer = self.level() > level;
+        if is_newer
+            && let Self::TrustEvidence(root) = &mut self
+            && root.kind.is_confidential()
+        {
+            root.kind = EvidenceKind::Other(root.kind.number());
+        }
+        self
+    }
+
     /// Returns the lowest level that a statement with this body may name. It is below [`Body::level`] where earlier versions
     /// accept the statement, because all versions must judge it equally.
     pub(crate) fn lowest_level(&self) -> Level {

@@ -250,6 +250,7 @@ fn content_of(statement: &Statement) -> Result<Content, StatementError> {
     }
     let body: Body = codec::decode(&statement.body, limits::STATEMENT_BYTES)
         .map_err(|error| StatementError::Body(error.to_string()))?;
+    let body = body.read_at(statement.level);
     if body.lowest_level() > statement.level {
         return Err(StatementError::Body(format!("{} needs level {}", body.kind(), body.lowest_level())));
     }

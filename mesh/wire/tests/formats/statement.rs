@@ -67,6 +67,24 @@ fn an_unknown_body_is_accepted_only_for_a_higher_level() {
 }
 
 #[test]
+fn trust_in_a_newer_kind_of_evidence_is_read_as_the_statements_level_reads_it() {
+    let trust = |kind, bytes| Body::TrustEvidence(EvidenceRoot { kind, certificate: vec![1; bytes] });
+    let read_at = |level, body: &Body| {
+        let statement = read(Statement { level: Level(level), body: codec::encode(body), ..plain() });
+        statement.ok().and_then(|statement| statement.body().cloned())
+    };
+    for kind in [EvidenceKind::TdxQuote, EvidenceKind::SnpReport] {
+        let (body, unknown) = (trust(kind, 100), trust(EvidenceKind::Other(kind.number()), 100));
+        assert_eq!(read_at(1, &body), None);
+        assert_eq!((read_at(2, &body), read_at(3, &body)), (Some(unknown.clone()), Some(unknown)));
+        assert_eq!(read_at(4, &body), Some(body));
+    }
+    // Only level 4 permits the size of Intel's files.
+    let large = trust(EvidenceKind::TdxQuote, 10_000);
+    assert_eq!((read_at(3, &large), read_at(4, &large)), (None, Some(large)));
+}
+
+#[test]
 fn an_unreadable_body_is_accepted_only_from_the_own_store_and_from_history() {
     let garbage = b"\x82\x18\x63\x80".to_vec();
     let newer_kind = codec::encode(&Body::NameVoters(vec![who(2)]));
