@@ -187,7 +187,7 @@ fn a_node_answers_and_records_only_queries_of_the_tenants_nodes_for_its_readers(
     let (mut mesh, _, mut acme) = acme_with_console();
     acme.tenant.say(&Body::AdoptLevel(LEVEL), &admin(), vec![]);
     let (node, tenant, stranger) = (mesh.node(1).clone(), acme.tenant.id, identity(99).principal());
-    // Below this level, a node answers without a record, and does not record the visitor's next queries either.
+    // Below this level, a node answers without an audit record.
     for place in 0..3 {
         eventually("the level", || {
             (mesh.node(place).view().tenant(&tenant)?.tenant().level == Some(LEVEL)).then_some(())

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use keymesh_client::system::random_bytes;
 use keymesh_wire::entries::{AwaitedEntry, ReceivedEntry};
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::suite::Level;
 use keymesh_wire::time::{BootTime, Millis};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -80,6 +81,8 @@ pub enum Silence {
 }
 
 type Expected = BTreeMap<(NodeId, u64), oneshot::Sender<Result<Answer, Silence>>>;
+/// What one record covers: the console's node, its visitor, and the tenant's level.
+type Covered = (NodeId, Visitor, Option<Level>);
 
 /// The state of the queries that a node sends and answers.
 #[derive(Debug)]
@@ -87,7 +90,7 @@ pub struct Queries {
     expected: Mutex<Expected>,
     rates: SharedLimit<NodeId>,
     turns: Arc<Semaphore>,
-    recorded: Mutex<BTreeMap<(NodeId, Visitor), BootTime>>,
+    recorded: Mutex<BTreeMap<Covered, BootTime>>,
     pub days: DayCounters,
 }
 
@@ -127,17 +130,18 @@ impl Queries {
         self.rates.take(from).then(|| self.turns.clone().try_acquire_owned().ok()).flatten()
     }
 
-    /// Returns true if a recent record covers a query of this visitor through this node.
-    pub fn is_recorded(&self, from: NodeId, visitor: &Visitor, now: BootTime) -> bool {
-        lock(&self.recorded).get(&(from, visitor.clone())).is_some_and(|at| now.since(*at) < RECORD_INTERVAL)
+    /// Returns true if a recent record covers a query of this visitor through this node. The tenant's level decides
+    /// where queries are recorded, so a record at another level does not count.
+    pub fn is_recorded(&self, from: NodeId, visitor: &Visitor, level: Option<Level>, now: BootTime) -> bool {
+        lock(&self.recorded).get(&(from, visitor.clone(), level)).is_some_and(|at| now.since(*at) < RECORD_INTERVAL)
     }
 
     /// Remembers that a query was recorded.
-    pub fn note_record(&self, from: NodeId, visitor: Visitor, now: BootTime) {
+    pub fn note_record(&self, from: NodeId, visitor: Visitor, level: Option<Level>, now: BootTime) {
         let mut recorded = lock(&self.recorded);
         recorded.retain(|_, at| now.since(*at) < RECORD_INTERVAL);
         if recorded.len() < MAX_RECORDED {
-            recorded.insert((from, visitor), now);
+            recorded.insert((from, visitor, level), now);
         }
     }
 }
@@ -163,13 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn a_record_covers_one_visitor_at_one_node_for_a_while() {
+    fn a_record_covers_one_visitor_at_one_node_and_level_for_a_while() {
         let (queries, [node, other]) = (Queries::default(), [1, 2].map(|byte| NodeId::from_bytes([byte; 32])));
         let jane = Visitor { principal: node, tenant: TenantId::from_bytes([3; 32]), account: Some("jane".into()) };
-        queries.note_record(node, jane.clone(), BootTime(0));
-        assert!(queries.is_recorded(node, &jane, BootTime(1)));
-        assert!(!queries.is_recorded(node, &jane, BootTime(RECORD_INTERVAL.0)));
-        assert!(!queries.is_recorded(other, &jane, BootTime(1)));
-        assert!(!queries.is_recorded(node, &Visitor { account: Some("joe".into()), ..jane }, BootTime(1)));
+        queries.note_record(node, jane.clone(), None, BootTime(0));
+        assert!(queries.is_recorded(node, &jane, None, BootTime(1)));
+        assert!(!queries.is_recorded(node, &jane, None, BootTime(RECORD_INTERVAL.0)));
+        assert!(!queries.is_recorded(node, &jane, Some(Level(4)), BootTime(1)));
+        assert!(!queries.is_recorded(other, &jane, None, BootTime(1)));
+        assert!(!queries.is_recorded(node, &Visitor { account: Some("joe".into()), ..jane }, None, BootTime(1)));
     }
 }

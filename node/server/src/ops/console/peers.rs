@@ -152,7 +152,7 @@ impl Node {
         let clip = |account: String| printable(&account).chars().take(MAX_ACCOUNT_CHARACTERS).collect();
         visitor.account = visitor.account.map(clip);
         let now = clock::now();
-        if self.queries.is_recorded(from, &visitor, now.boot) {
+        if self.queries.is_recorded(from, &visitor, level, now.boot) {
             return Ok(());
         }
         let Visitor { principal, tenant, account } = &visitor;
@@ -168,7 +168,7 @@ impl Node {
             self.audit.record(&record).await?;
         }
         tracing::info!(console = %from, %tenant, visitor = %principal, account, "a console reads requests for keys");
-        self.queries.note_record(from, visitor, now.boot);
+        self.queries.note_record(from, visitor, level, now.boot);
         Ok(())
     }
 }
