@@ -4,6 +4,7 @@
 //! and may be ambiguous after a partition. Every id is a fixed-size byte string with its own type, so a key id cannot
 //! be used as a keyring id. Its text form `prefix_hex` states its type.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -77,11 +78,35 @@ fn compact(text: &str) -> String {
     trim_copied(text).chars().filter(|character| !character.is_whitespace()).map(|c| c.to_ascii_lowercase()).collect()
 }
 
+/// Compares ids in the order of their bytes. The first eight usually decide, which saves a call of `memcmp` in every step
+/// through a large map.
+#[inline]
+fn compare(one: &[u8], other: &[u8]) -> Ordering {
+    match (one.first_chunk(), other.first_chunk()) {
+        (Some(one), Some(other)) if one != other => u64::from_be_bytes(*one).cmp(&u64::from_be_bytes(*other)),
+        _ => one.cmp(other),
+    }
+}
+
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident, $len:literal, $prefix:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         pub struct $name([u8; $len]);
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(&self.0, &other.0)
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         impl $name {
             /// The text prefix of this type of id.

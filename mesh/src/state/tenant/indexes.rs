@@ -122,10 +122,10 @@ impl Indexes {
 
     pub(super) fn add_header_copy(&mut self, stored: &StoredHeader) {
         if let Some(hash) = stored.wanted {
-            *self.headers.entry(hash).or_default() += 1;
+            add_one(&mut self.headers, hash);
         }
         for hash in &stored.replaced {
-            *self.replaced_headers.entry((*hash, stored.change.volume)).or_default() += 1;
+            add_one(&mut self.replaced_headers, (*hash, stored.change.volume));
         }
     }
 
@@ -140,7 +140,7 @@ impl Indexes {
             self.withheld.insert((id, key.state));
         }
         if key.state < KeyState::Destroyed {
-            *self.counts.entry(key.keyring).or_default() += 1;
+            add_one(&mut self.counts, key.keyring);
         }
         for name in &key.names {
             self.names.insert((name_hash(key.keyring, name), id));
@@ -149,15 +149,15 @@ impl Indexes {
             self.erasures.insert((after, id));
         }
         for version in live_versions(key) {
-            version.ciphertexts().for_each(|hash| *self.ciphertexts.entry(hash).or_default() += 1);
-            *self.sealed.entry(version.sealed_to(key.keyring)).or_default() += 1;
+            version.ciphertexts().for_each(|hash| add_one(&mut self.ciphertexts, hash));
+            add_one(&mut self.sealed, version.sealed_to(key.keyring));
         }
         for hash in key.kept_attributes().filter(|_| key.state < KeyState::Destroyed) {
-            *self.ciphertexts.entry(*hash).or_default() += 1;
+            add_one(&mut self.ciphertexts, *hash);
         }
         if let Some(earlier) = &key.earlier_attributes {
             for hash in &earlier.obsolete {
-                *self.obsolete.entry(*hash).or_default() += 1;
+                add_one(&mut self.obsolete, *hash);
             }
             if !earlier.kept.is_empty() {
                 self.unsettled.insert(id);
@@ -194,6 +194,13 @@ impl Indexes {
 fn live_versions(key: &Key) -> impl Iterator<Item = &keymesh_wire::body::WrappedVersion> {
     let is_live = key.state < KeyState::Destroyed;
     key.versions.iter().filter(move |_| is_live).map(|version| &version.wrapped)
+}
+
+fn add_one<K: Ord + Copy>(counts: &mut OrdMap<K, u32>, of: K) {
+    // Most entries are new, and `OrdMap::entry` would search for each of them three times.
+    if let Some(before) = counts.insert(of, 1) {
+        counts.insert(of, before + 1);
+    }
 }
 
 fn take_one<K: Ord + Clone>(counts: &mut OrdMap<K, u32>, of: &K) {

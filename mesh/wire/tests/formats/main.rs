@@ -3,6 +3,7 @@
 mod accusation;
 mod envelope;
 mod golden;
+mod ids;
 mod kinds;
 mod membership;
 mod random;

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{panic, thread};
 
 use keymesh_advisor::conditions::lacks_a_share;
 use keymesh_client::system::random_bytes;
@@ -109,7 +110,12 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
         statements = 0;
         store.for_each(Family::Statements, &[], &mut |_| statements += 1)?;
     }
-    let OpenedCiphertexts { ciphertexts, warnings: unreadable } = data.ciphertexts()?;
+    // Both are read completely, which takes seconds for a large tenant.
+    let (ciphertexts, archive) = thread::scope(|scope| {
+        let archive = scope.spawn(|| data.archive());
+        (data.ciphertexts(), archive.join().unwrap_or_else(|reason| panic::resume_unwind(reason)))
+    });
+    let OpenedCiphertexts { ciphertexts, warnings: unreadable } = ciphertexts?;
     warnings.extend(unreadable.into_iter().map(Warning::from));
     let first_level = store.meta(FIRST_LEVEL)?.and_then(|bytes| Some(u16::from_be_bytes(bytes.try_into().ok()?)));
     let has_run_earlier_versions = first_level.is_none_or(|first| first < LEVEL.0);
@@ -148,7 +154,7 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let config = Config { advertise, ..config };
     let reached_at = config.reachable.then_some(config.advertise);
     let addresses = Addresses::open(data.addresses(), identity.clone(), config.mesh, reached_at);
-    let (store, archive) = (Arc::new(store), Arc::new(data.archive()?));
+    let (store, archive) = (Arc::new(store), Arc::new(archive?));
     let disk = Disk { store, archive, slots, ciphertexts: Arc::new(ciphertexts), mesh: data.mesh_copy() };
     Ok(Opened {
         config,
