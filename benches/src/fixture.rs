@@ -130,7 +130,8 @@ fn card(node: &Identity) -> NodeCard {
     }
 }
 
-fn facts() -> InstanceFacts {
+/// Returns the facts about an instance at AWS.
+pub(crate) fn facts() -> InstanceFacts {
     InstanceFacts {
         instance: INSTANCE.to_owned(),
         provider: "aws".to_owned(),

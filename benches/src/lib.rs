@@ -19,6 +19,7 @@ pub mod figures;
 pub mod fixture;
 pub mod gateways;
 pub mod grow;
+pub mod join;
 pub mod live;
 pub mod many;
 pub mod peers;

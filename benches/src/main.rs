@@ -15,8 +15,8 @@ use keymesh_benches::live::Mesh;
 use keymesh_benches::people::Committee;
 use keymesh_benches::people::{Keys, Tenant};
 use keymesh_benches::{
-    dkg, enrol, epochs, gateways, grow, many, peers, plot, quorum, refresh, release, spread, start, storm, tenants,
-    volumes, wan,
+    dkg, enrol, epochs, gateways, grow, join, many, peers, plot, quorum, refresh, release, spread, start, storm,
+    tenants, volumes, wan,
 };
 use keymesh_testnet::topology::THREE_CLOUDS;
 use keymesh_wire::sign::Identity;
@@ -90,6 +90,12 @@ enum Command {
         /// Store this many keys
         #[arg(long, default_value_t = 100_000, value_parser = at_least_one())]
         keys: usize,
+    },
+    /// Measure the time and memory that a new node needs to join a tenant with very many retired machines
+    Join {
+        /// Retire this many machines; a million need about 15 GB of disk space
+        #[arg(long, default_value_t = 20_000, value_parser = at_least_one())]
+        machines: usize,
     },
     /// Measure the cost of many keys in one tenant: creating them, one more, a restart, memory, a release
     Grow {
@@ -284,6 +290,7 @@ fn run(cli: Cli) -> Result<(), BenchError> {
         Command::Spread { statements } => show(&spread::measure(&five()?, statements)?, json),
         Command::Start => show(&start::measure(&five()?)?, json),
         Command::Many { keys } => show(&many::measure(programs, keys)?, json),
+        Command::Join { machines } => show(&join::measure(programs, machines)?, json),
         Command::Grow { keys: many } => {
             let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
             show(&grow::measure(&mesh, &tenant, &keys, &agent, many)?, json)

@@ -119,14 +119,6 @@ impl People {
     /// # Errors
     /// [`BenchError`].
     pub fn tenant(&self, mesh: MeshId, name: &str, cards: &[NodeCard]) -> Result<Tenant, BenchError> {
-        let placement = |card: &NodeCard| Placement {
-            node: card.node,
-            sealing: card.sealing,
-            zone: card.zone.clone(),
-            provider: card.provider.clone(),
-            lessee: true,
-            own: false,
-        };
         let genesis = TenantGenesis {
             mesh,
             name: name.to_owned(),
@@ -276,6 +268,12 @@ impl Default for People {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Returns the placement of a node that may hold leases.
+pub(crate) fn placement(card: &NodeCard) -> Placement {
+    let NodeCard { node, sealing, zone, provider, .. } = card.clone();
+    Placement { node, sealing, zone, provider, lessee: true, own: false }
 }
 
 fn person(who: &Identity, name: &str) -> Person {
