@@ -6,5 +6,6 @@
 
 pub use keymesh_cli as cli;
 pub use keymesh_server::{
-    config, disk, doors, entries, expiry, hardening, keyfile, node, node_key, ocsf, ops, runtime, sockets, transport,
+    config, custodian, disk, doors, entries, expiry, hardening, keyfile, node, node_key, ocsf, ops, runtime, sockets,
+    transport,
 };

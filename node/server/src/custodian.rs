@@ -90,6 +90,9 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
         _ => true,
     };
     let request = may_open.then(|| CustodyRequest::open(&from, message))??;
+    if let CustodyRequest::Quorum(request, ..) = &request {
+        node.wait_for_votes(request.tenant, request.agent).await;
+    }
     let memory = &node.custodian.memory;
     let mut remembered = RequestHistory::default();
     if let Some(mut asked) = request.as_release(memory, &node.view(), clock::wall()) {
@@ -185,6 +188,7 @@ pub async fn respond(node: &Arc<Node>, next: Next) -> Vec<Verdict> {
                 return verdicts;
             }
             Next::Vote(tenant, vote) => {
+                node.custodian.recent_votes.note(tenant, vote.agent);
                 // The core replies once the vote is on disk.
                 let cast = node.input_with_reply(|reply| Input::Vote { tenant, vote, reply }).await;
                 return vec![vote_response(&cast)];

@@ -16,6 +16,7 @@ pub mod health;
 pub mod metrics;
 pub mod peers;
 pub mod receipts;
+mod recent_votes;
 pub mod record_copies;
 pub mod relay;
 pub mod replies;

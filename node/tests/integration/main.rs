@@ -10,6 +10,7 @@ mod door_openapi;
 mod door_release;
 mod entries;
 mod first_block;
+mod first_request;
 mod listener;
 mod policy_offline;
 mod scopes;

@@ -8,6 +8,7 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::Millis;
 use tokio::sync::{Notify, Semaphore};
 
+use super::recent_votes::RecentVotes;
 use super::seats::Seats;
 use crate::rate::Bucket;
 
@@ -32,6 +33,7 @@ pub struct Custodian {
     pub(crate) counting: Arc<Semaphore>,
     /// The seeds of this node's seats.
     pub(crate) seats: Seats,
+    pub(crate) recent_votes: RecentVotes,
     peers: Mutex<HashMap<NodeId, PeerAllowance>>,
 }
 
@@ -68,6 +70,7 @@ impl Custodian {
             deriving: Arc::new(Semaphore::new(MAX_SEED_REQUESTS)),
             counting: Arc::new(Semaphore::new(MAX_CONCURRENT)),
             seats: Seats::default(),
+            recent_votes: RecentVotes::default(),
             peers: Mutex::default(),
         }
     }

@@ -75,6 +75,7 @@ impl Node {
         self.ensure_serving()?;
         let QuorumRelease { request: envelope, ref without, quote } = asked;
         let request = open_request::<QuorumRequest>(&envelope, without, caller, |request| request.tenant)?;
+        self.wait_for_votes(request.tenant, request.agent).await;
         let view = self.view();
         let tenant = served(&view, &request.tenant)?.tenant();
         let hybrid = key_to_forward(tenant, (request.suite, request.request), hybrid)?;

@@ -107,7 +107,7 @@ pub(super) async fn addresses(State(shared): Node, Extension(connection): Conn, 
 
 pub(super) async fn session(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<SessionOpened> {
     let open: SessionOpen = body::json(body, shared.body_bytes).await?;
-    Ok(Json(connection.open(&shared.node, &open)?))
+    Ok(Json(connection.open(&shared.node, &open).await?))
 }
 
 pub(super) async fn enrol(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Enrolled> {

@@ -41,7 +41,7 @@ impl Connection {
     }
 
     /// Opens a session, replacing any open one. The response does not reveal whether the principal is known.
-    pub(super) fn open(&self, node: &Node, open: &SessionOpen) -> Result<SessionOpened, WireError> {
+    pub(super) async fn open(&self, node: &Node, open: &SessionOpen) -> Result<SessionOpened, WireError> {
         let proof = Verified::<SessionProof>::from_bytes(&open.proof)
             .map_err(|error| WireError::new(Code::SessionInvalid, format!("the session's proof: {error}")))?;
         let invalid = |what: &str| WireError::new(Code::SessionInvalid, what);
@@ -54,6 +54,7 @@ impl Connection {
         if proof.mesh != node.mesh {
             return Err(invalid("the proof was made for another mesh"));
         }
+        node.wait_for_votes(proof.tenant, proof.agent).await;
         let recipient = SealingPublic::from_bytes(proof.recipient).map_err(|error| invalid(&error.to_string()))?;
         let (sealer, encapsulated) = SessionSealer::new(&recipient, &session_info(&proof), &mut randomness());
         let quote = ShownQuote::of(&proof, proof.tenant, open.quote.as_deref())?;
