@@ -245,32 +245,23 @@ impl Body {
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
 
-    /// Returns the lowest software level that understands this statement: that of its kind, or a higher one if it
-    /// contains a value that a later version added to the kind.
-    pub fn level(&self) -> Level {
-        match self {
-            // Earlier nodes would release keys to this machine without a fresh quote.
-            Self::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => Level(4),
-            _ => self.lowest_level(),
-        }
-    }
-
-    /// Returns the body as versions of this level read it. They accept trust in a kind of evidence that they do not know.
-    /// All versions must judge such a statement equally, so its kind stays unknown and verifies nothing.
+    /// Returns the body as versions of this level read it. They accept kinds of evidence that they do not know. All versions
+    /// must judge such a statement equally, so these kinds stay unknown in it, and prove nothing.
     pub(crate) fn read_at(mut self, level: Level) -> Self {
-        let is_newer = self.level() > level;
-        if is_newer
-            && let Self::TrustEvidence(root) = &mut self
-            && root.kind.is_confidential()
-        {
-            root.kind = EvidenceKind::Other(root.kind.number());
+        let kinds = match &mut self {
+            Self::TrustEvidence(root) => std::slice::from_mut(&mut root.kind),
+            Self::VoteEnrolment(vote) => vote.facts.further.as_mut().map_or(&mut [][..], |all| &mut all.attested_by),
+            _ => &mut [],
+        };
+        for kind in kinds.iter_mut().filter(|kind| level < Level(4) && kind.is_confidential()) {
+            *kind = EvidenceKind::Other(kind.number());
         }
         self
     }
 
-    /// Returns the lowest level that a statement with this body may name. It is below [`Body::level`] where earlier versions
-    /// accept the statement, because all versions must judge it equally.
-    pub(crate) fn lowest_level(&self) -> Level {
+    /// Returns the lowest software level that understands this statement: that of its kind, or a higher one if it
+    /// contains a value that a later version added to the kind.
+    pub fn level(&self) -> Level {
         let of_role = |role: &Role| match role {
             role if *role <= Role::Auditor => Level(1),
             role if *role <= Role::Approver => Level(2),
@@ -281,6 +272,8 @@ impl Body {
             Self::RevokeGrant(gone) => of_role(&gone.role),
             Self::TrustEvidence(root) if root.kind.is_confidential() => Level(4),
             Self::TrustEvidence(root) if root.kind > EvidenceKind::AwsInstanceIdentity => Level(2),
+            // Earlier nodes would release keys to this machine without a fresh quote.
+            Self::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => Level(4),
             Self::VoteEnrolment(vote) => match &vote.facts.further {
                 Some(further) if further.launcher_scope.is_some() => Level(3),
                 Some(_) => Level(2),

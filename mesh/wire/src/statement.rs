@@ -251,8 +251,11 @@ fn content_of(statement: &Statement) -> Result<Content, StatementError> {
     let body: Body = codec::decode(&statement.body, limits::STATEMENT_BYTES)
         .map_err(|error| StatementError::Body(error.to_string()))?;
     let body = body.read_at(statement.level);
-    if body.lowest_level() > statement.level {
-        return Err(StatementError::Body(format!("{} needs level {}", body.kind(), body.lowest_level())));
+    // Earlier versions ignore a statement that names a level above theirs, even if they would understand it. Up to level 3,
+    // this was not checked.
+    let is_overstated = statement.level > body.level().max(Level(3));
+    if body.level() > statement.level || is_overstated {
+        return Err(StatementError::Body(format!("{} needs level {}", body.kind(), body.level())));
     }
     body.check().map_err(|what| StatementError::Body(what.to_string()))?;
     Ok(Content::Known(body))

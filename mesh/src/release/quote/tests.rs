@@ -295,7 +295,8 @@ fn a_vote_that_names_level_3_is_read_as_earlier_versions_read_it() {
     };
     let signed = Verified::sign(statement, &identity("n1"));
     let read = CheckedStatement::from_bytes(signed.bytes()).expect("level 3 accepts any kind of evidence");
-    assert_eq!(read.body(), Some(&vote()));
+    let Some(Body::VoteEnrolment(vote)) = read.body() else { panic!("not a vote") };
+    assert_eq!(vote.facts.further.as_ref().expect("further facts").attested_by, [EvidenceKind::Other(KIND.number())]);
 }
 
 #[test]
@@ -307,8 +308,12 @@ fn nodes_of_earlier_versions_get_neither_the_binding_nor_quotes() {
     for body in [&amd, &intel] {
         fixture.tenant.propose_and_endorse(&["ann", "bob"], body);
     }
+    for custodian in CUSTODIANS {
+        fixture.tenant.sign(custodian, &vote());
+    }
     fixture.agree_on_block(1);
     let state = fixture.tenant.tenant_now();
+    assert!(!state.enrolments.contains_key(&facts("i-2").instance), "earlier versions ignore these votes");
     assert!(state.evidence_roots.is_empty(), "so no confidential machine can enrol");
     assert_eq!(quote_to_forward(&state, Some(vec![1])), None);
 }

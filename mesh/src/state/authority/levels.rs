@@ -137,6 +137,7 @@ impl Authority<'_> {
 /// Returns the lowest level of a document in which a statement counts.
 fn needed(body: &Body) -> Level {
     match body {
+        Body::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => body.level(),
         // Blocks raise the level, and the genesis is before all blocks.
         Body::Block(_) | Body::TenantGenesis(_)
         // These count at every level, even with values that earlier versions do not know.

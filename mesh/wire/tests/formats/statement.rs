@@ -13,7 +13,7 @@ use super::samples::*;
 fn plain() -> Statement {
     Statement {
         suite: Suite::V1,
-        level: LEVEL,
+        level: Level(3),
         author: who(1),
         document: Some(DocumentId::from_bytes([1; 32])),
         parents: vec![StatementId::from_bytes([1; 32])],
@@ -64,6 +64,13 @@ fn an_unknown_body_is_accepted_only_for_a_higher_level() {
     let above = read(Statement { body, level: Level(7), ..plain() }).expect("kept");
     assert_eq!(above.content(), &Content::NewerLevel(Level(7)));
     assert!(above.body().is_none());
+}
+
+#[test]
+fn a_statement_must_not_hide_from_earlier_versions_behind_a_higher_level() {
+    let hidden = Verified::sign(Statement { level: LEVEL, ..plain() }, &identity(1));
+    assert!(matches!(CheckedStatement::from_bytes(hidden.bytes()), Err(StatementError::Body(_))));
+    assert_eq!(CheckedStatement::from_history(hidden.bytes()).expect("set aside").body(), None);
 }
 
 #[test]
