@@ -550,7 +550,7 @@ impl Gossip {
     }
 
     /// Grants credit for the next chunk, as soon as its signatures may be verified. Half of the peer's burst stays free for
-    /// its other messages, and its streams take turns.
+    /// its other messages, and its streams take turns, each for as long as its last chunk took.
     pub(super) fn grant_credit(
         &mut self,
         from: NodeId,
@@ -567,9 +567,11 @@ impl Gossip {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let checks = &mut peer.meter.checks;
         let others = self.credits.iter().filter(|((of, other), _)| *of == from && *other != document);
-        let turn = others.map(|(_, credit)| credit.due.plus(checks.time_for(statements))).max();
+        let turn = others.map(|(_, credit)| credit.due.plus(checks.time_for(credit.fresh))).max();
         let pause = checks.until(statements + checks.burst() / 2, step.now);
-        let pause = turn.map_or(pause, |turn| pause.max(turn.since(step.now)));
+        // A stream that timed out would start again at the end of the queue.
+        let longest = Millis(self.limits.session_timeout.0 / 2);
+        let pause = turn.map_or(pause, |turn| pause.max(turn.since(step.now).min(longest)));
         let begins = |action: &Action| matches!(action, Action::Take(_, taken) if taken.document() == document);
         if pause == Millis(0) {
             step.send(from, &Message::Credit { document, session, fresh });

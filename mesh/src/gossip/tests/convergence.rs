@@ -189,6 +189,20 @@ fn transfers_leave_room_for_each_other_and_for_new_statements() {
 }
 
 #[test]
+fn many_small_transfers_do_not_hold_up_a_large_one() {
+    let limits = GossipLimits { checks_per_s: 200, burst_s: 2, chunk_statements: 40, ..GossipLimits::default() };
+    let mut net = Net::new(2, 20, &limits);
+    let large = net.history(&[0], 1000);
+    net.connect();
+    net.run(1000);
+    let small: Vec<_> = (0..100).map(|_| net.history(&[0], 1)).collect();
+    net.connect();
+    // All statements together take less than six seconds at this rate.
+    assert!(net.run_until_equal(large, 8000).is_some());
+    assert!(small.iter().all(|document| net.run_until_equal(*document, 60_000).is_some()));
+}
+
+#[test]
 fn a_node_that_is_behind_does_not_blame_a_peer_for_statements_without_their_parents() {
     let limits = GossipLimits {
         checks_per_s: 200,
