@@ -116,6 +116,7 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
         (data.ciphertexts(), archive.join().unwrap_or_else(|reason| panic::resume_unwind(reason)))
     });
     let OpenedCiphertexts { ciphertexts, warnings: unreadable } = ciphertexts?;
+    let archive = archive?;
     warnings.extend(unreadable.into_iter().map(Warning::from));
     let first_level = store.meta(FIRST_LEVEL)?.and_then(|bytes| Some(u16::from_be_bytes(bytes.try_into().ok()?)));
     let has_run_earlier_versions = first_level.is_none_or(|first| first < LEVEL.0);
@@ -154,7 +155,7 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let config = Config { advertise, ..config };
     let reached_at = config.reachable.then_some(config.advertise);
     let addresses = Addresses::open(data.addresses(), identity.clone(), config.mesh, reached_at);
-    let (store, archive) = (Arc::new(store), Arc::new(archive?));
+    let (store, archive) = (Arc::new(store), Arc::new(archive));
     let disk = Disk { store, archive, slots, ciphertexts: Arc::new(ciphertexts), mesh: data.mesh_copy() };
     Ok(Opened {
         config,
