@@ -6,6 +6,6 @@
 
 pub use keymesh_cli as cli;
 pub use keymesh_server::{
-    config, custodian, disk, doors, entries, expiry, hardening, keyfile, node, node_key, ocsf, ops, runtime, sockets,
-    transport,
+    clock, config, custodian, disk, doors, entries, expiry, hardening, keyfile, node, node_key, ocsf, ops, runtime,
+    sockets, transport,
 };

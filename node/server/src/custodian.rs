@@ -162,6 +162,7 @@ pub async fn respond(node: &Arc<Node>, next: Next) -> Vec<Verdict> {
     loop {
         next = match next {
             Next::Record(recording) => {
+                node.custodian.recent_votes.note(recording.record());
                 let recorded = node.audit.record(recording.record()).await;
                 recording.written(recorded.ok())
             }
@@ -188,7 +189,6 @@ pub async fn respond(node: &Arc<Node>, next: Next) -> Vec<Verdict> {
                 return verdicts;
             }
             Next::Vote(tenant, vote) => {
-                node.custodian.recent_votes.note(tenant, vote.agent);
                 // The core replies once the vote is on disk.
                 let cast = node.input_with_reply(|reply| Input::Vote { tenant, vote, reply }).await;
                 return vec![vote_response(&cast)];

@@ -8,7 +8,9 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::ids::{PrincipalId, TenantId};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::Node;
@@ -17,30 +19,47 @@ use super::Node;
 const SPREAD_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of remembered votes. Further machines do not wait.
 const MAX_VOTES: usize = 1024;
+/// Maximum number of waiting requests. Peers' requests keep their permits meanwhile, so further ones do not wait.
+const MAX_WAITING: usize = 64;
 
-/// For each agent that this node has just voted for, the time until which its requests wait.
-#[derive(Debug, Default)]
-pub(crate) struct RecentVotes(Mutex<HashMap<(TenantId, PrincipalId), Instant>>);
+/// The agents that this node has just voted for.
+#[derive(Debug)]
+pub(crate) struct RecentVotes {
+    /// The time until which the requests of each agent wait.
+    until: Mutex<HashMap<(TenantId, PrincipalId), Instant>>,
+    waiting: Semaphore,
+}
+
+impl Default for RecentVotes {
+    fn default() -> Self {
+        Self { until: Mutex::default(), waiting: Semaphore::new(MAX_WAITING) }
+    }
+}
 
 impl RecentVotes {
-    /// Remembers that this node votes for an agent now.
-    pub(crate) fn note(&self, tenant: TenantId, agent: PrincipalId) {
+    /// Remembers the agent if this is the record of a vote. Call this before the record is written, because the others may
+    /// complete the enrolment in the meantime.
+    pub(crate) fn note(&self, record: &AuditRecord) {
+        let is_vote = record.kind == AuditKind::Enrolment && record.outcome == Outcome::Allowed;
+        let Some(agent) = record.tenant.zip(record.asker).filter(|_| is_vote) else { return };
         let (mut votes, now) = (self.lock(), Instant::now());
         votes.retain(|_, until| *until > now);
         if votes.len() < MAX_VOTES {
-            votes.insert((tenant, agent), now + SPREAD_TIME);
+            votes.insert(agent, now + SPREAD_TIME);
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(TenantId, PrincipalId), Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Node {
     /// Waits briefly until an agent is enrolled, if this node has just voted for it. The agent must have proved its key.
     pub(crate) async fn wait_for_votes(&self, tenant: TenantId, agent: PrincipalId) {
-        let Some(until) = self.custodian.recent_votes.lock().get(&(tenant, agent)).copied() else { return };
+        let votes = &self.custodian.recent_votes;
+        let Some(until) = votes.lock().get(&(tenant, agent)).copied() else { return };
+        let Ok(_permit) = votes.waiting.try_acquire() else { return };
         let is_enrolled = || self.view().tenant(&tenant).is_some_and(|held| held.agents.contains_key(&agent));
         let mut published = self.published();
         while !is_enrolled() && matches!(timeout_at(until, published.changed()).await, Ok(Ok(()))) {}
