@@ -84,7 +84,11 @@ fn start(mesh: &Mesh, node: usize, is_ready: impl Fn() -> bool) -> Result<(), Be
         Ok(_) | Err(TestnetError::Waited { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    while !is_ready() {
+    loop {
+        let asked = Instant::now();
+        if is_ready() {
+            return Ok(());
+        }
         let mut running = Ok(());
         mesh.net.with_processes(&[node], |process| running = process.expect_running());
         running?;
@@ -92,9 +96,9 @@ fn start(mesh: &Mesh, node: usize, is_ready: impl Fn() -> bool) -> Result<(), Be
             let what = format!("the tenant at {}", mesh.cards[node].name);
             return Err(BenchError::Waited { what, seconds: TIMEOUT.as_secs() });
         }
-        thread::sleep(POLL_INTERVAL);
+        // For its status, a joining node hashes most of its ids again, which would slow it down.
+        thread::sleep(POLL_INTERVAL.max(asked.elapsed() * 20));
     }
-    Ok(())
 }
 
 /// Writes a tenant to the old node's store. Its last block places the new node.

@@ -93,7 +93,7 @@ enum Command {
     },
     /// Measure the time and memory that a new node needs to join a tenant with very many retired machines
     Join {
-        /// Retire this many machines; a million need about 15 GB of disk space
+        /// Retire this many machines; a million need about 20 GB of disk space
         #[arg(long, default_value_t = 20_000, value_parser = at_least_one())]
         machines: usize,
     },
