@@ -550,7 +550,7 @@ impl Gossip {
     }
 
     /// Grants credit for the next chunk, as soon as its signatures may be verified. Half of the peer's burst stays free for
-    /// its other messages, and its streams take turns, each for as long as its last chunk took.
+    /// its other messages, and its streams take turns. A turn depends on the size of the last chunk.
     pub(super) fn grant_credit(
         &mut self,
         from: NodeId,

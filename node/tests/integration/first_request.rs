@@ -12,7 +12,7 @@ use keymesh_wire::sign::Identity;
 use crate::support::machines::{self, launcher};
 use crate::support::{Acme, Mesh, connect, identity};
 
-/// The time by which the second vote is late.
+/// The delay of the second vote.
 const DELAY: Duration = Duration::from_millis(200);
 
 #[test]

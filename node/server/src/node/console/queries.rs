@@ -81,7 +81,7 @@ pub enum Silence {
 }
 
 type Expected = BTreeMap<(NodeId, u64), oneshot::Sender<Result<Answer, Silence>>>;
-/// What one record covers: the console's node, its visitor, and the tenant's level.
+/// The scope of one record: the console's node, its visitor, and the tenant's level.
 type Covered = (NodeId, Visitor, Option<Level>);
 
 /// The state of the queries that a node sends and answers.
