@@ -11,6 +11,8 @@ use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::limits;
 
+use super::{DEFAULT, outside};
+
 /// A client of one cloud's metadata service.
 pub(super) trait Cloud: Debug + Send + Sync {
     /// Returns what later queries need, such as a token. Fails if another service responds.
@@ -59,6 +61,9 @@ impl Ask {
     ) -> Result<String, MetadataError> {
         let address = self.address;
         let fail = |source| MetadataError::Http { address, what, source };
+        if address.ip() == DEFAULT.ip() {
+            outside::check_permitted().map_err(|error| fail(error.into()))?;
+        }
         let mut stream =
             DeadlineStream::connect(address, Instant::now() + self.within).map_err(|error| fail(error.into()))?;
         let answer = http::exchange(&mut stream, request, limit).map_err(fail)?;

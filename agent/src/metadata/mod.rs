@@ -12,6 +12,7 @@ mod azure;
 mod cloud;
 mod gcp;
 pub mod nitro_tpm;
+mod outside;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::thread;
@@ -28,6 +29,7 @@ use cloud::{Ask, Cloud};
 pub use issues_evidence as gives;
 #[doc(hidden)]
 pub use keymesh_client::tpm;
+pub use outside::NO_DEFAULT_ADDRESSES;
 
 /// Address of the metadata service, which is the same in all of these clouds.
 pub const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)), 80);

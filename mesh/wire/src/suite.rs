@@ -29,7 +29,8 @@ pub struct Level(#[n(0)] pub u16);
 
 /// The level of this version. Level 2 adds the statements that make rights final, and level 3 the rules that apply once
 /// all nodes of a document have agreed on them. Level 4 changes when a copy of a key generation is confirmed.
-pub const LEVEL: Level = Level(4);
+/// Level 5 changes what lost custodians and restores mean for earlier decisions.
+pub const LEVEL: Level = Level(5);
 
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -232,15 +232,25 @@ impl TenantState {
         usage
     }
 
-    /// Returns true if the custodians of a root may erase their shares: the admins retired it, nothing needs it, and the copies
-    /// of its generations were checked.
+    /// Returns true if data may depend on a root (I11). The mesh cannot see offline disks, so every version counts as in use
+    /// that was neither destroyed nor explicitly ended. A root is also needed while it can get new keys, and until the copies of
+    /// its generations were checked.
+    pub fn is_needed(&self, root: &Root) -> bool {
+        (root.replaced_by.is_none() && !root.retired)
+            || self.keyrings.values().any(|keyring| keyring.root == root.id)
+            || !self.usage_of(&root.id).is_over(root.ends_versions)
+            || self.may_need_again(&root.id)
+            || !self.missing_checks(&root.id).is_empty()
+    }
+
+    /// Returns the roots that exist and that data may depend on, including retired ones.
+    pub fn needed_roots(&self) -> impl Iterator<Item = &Root> {
+        self.roots.values().filter(|root| root.is_made() && self.is_needed(root))
+    }
+
+    /// Returns true if the custodians of a root may erase their shares: the admins retired it, and nothing needs it.
     pub fn may_erase_root(&self, root: &Root) -> bool {
-        let has_keyrings = || self.keyrings.values().any(|keyring| keyring.root == root.id);
-        root.retired
-            && !has_keyrings()
-            && self.usage_of(&root.id).is_over(root.ends_versions)
-            && !self.may_need_again(&root.id)
-            && self.missing_checks(&root.id).is_empty()
+        root.retired && !self.is_needed(root)
     }
 
     /// Returns true if a destroyed key needs a root, and its destruction can still be cancelled.
