@@ -235,7 +235,7 @@ impl TenantState {
     /// Returns true if data may depend on a root (I11). The mesh cannot see offline disks, so every version counts as in use
     /// that was neither destroyed nor explicitly ended. A root is also needed while it can get new keys, and until the copies of
     /// its generations were checked.
-    pub fn is_needed(&self, root: &Root) -> bool {
+    pub fn needs_root(&self, root: &Root) -> bool {
         (root.replaced_by.is_none() && !root.retired)
             || self.keyrings.values().any(|keyring| keyring.root == root.id)
             || !self.usage_of(&root.id).is_over(root.ends_versions)
@@ -245,12 +245,12 @@ impl TenantState {
 
     /// Returns the roots that exist and that data may depend on, including retired ones.
     pub fn needed_roots(&self) -> impl Iterator<Item = &Root> {
-        self.roots.values().filter(|root| root.is_made() && self.is_needed(root))
+        self.roots.values().filter(|root| root.is_made() && self.needs_root(root))
     }
 
     /// Returns true if the custodians of a root may erase their shares: the admins retired it, and nothing needs it.
     pub fn may_erase_root(&self, root: &Root) -> bool {
-        root.retired && !self.is_needed(root)
+        root.retired && !self.needs_root(root)
     }
 
     /// Returns true if a destroyed key needs a root, and its destruction can still be cancelled.
