@@ -366,6 +366,9 @@ impl Details {
 
     fn restore(&mut self, restore: &Restore, names: &Names) {
         self.fact("last_block_in_backup", restore.block);
+        if let Some(heads) = &restore.heads {
+            self.fact("newest_statements_in_backup", heads);
+        }
         self.node_list(&restore.nodes, names);
     }
 

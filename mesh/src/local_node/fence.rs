@@ -10,6 +10,7 @@
 //!
 //! - Each start has a new nonce, so answers to an earlier run do not count.
 //! - Dishonest members can name statements that do not exist. They are never clear; the committee tolerates f of them.
+//! - If fewer members are left, because the admins declared the others lost, all remaining ones have to be clear.
 //! - Statements that no member has received are harmless and need not be recovered.
 //!
 //! A node that a restore replaced is fenced permanently for all documents, because they continue elsewhere.
@@ -30,6 +31,7 @@ use super::document_store::DocumentStore;
 use crate::custody::message::CustodyMessage;
 use crate::gossip::Inventory;
 use crate::rate_limit::RateLimit;
+use crate::state::tenant::RootCommittee;
 use crate::state::{Document, DocumentState};
 use crate::step::{Cause, Channel, Context, Effect};
 use crate::warning::OLD_DISK;
@@ -137,9 +139,11 @@ impl Fences {
             return;
         }
         let is_clear = |node: &NodeId| fence.tips.get(node).is_some_and(|tips| tips.iter().all(holds));
+        let is_lost = |node: &NodeId| document.tenant().is_some_and(|tenant| tenant.lost.contains(node));
         let open = committees.iter().all(|committee| {
-            let others = committee.members.iter().filter(|member| **member != me);
-            others.filter(|member| is_clear(member)).count() >= committee.quorum().to_resume()
+            let others = || committee.members.iter().filter(|member| **member != me);
+            let left = others().filter(|member| !is_lost(member)).count();
+            others().filter(|member| is_clear(member)).count() >= committee.quorum().to_resume().min(left)
         });
         if open {
             closed.remove(&tenant);
@@ -271,9 +275,12 @@ pub(super) fn name_of(document: &Document) -> String {
 /// without a root.
 fn committees_of(document: &Document, node: &NodeId) -> Vec<CommitteeSpec> {
     let roots = document.tenant().into_iter().flat_map(|tenant| tenant.roots.values());
-    let committees = roots.flat_map(|root| &root.committees);
+    let committees: Vec<&RootCommittee> = roots.flat_map(|root| &root.committees).collect();
     let specs = committees
+        .iter()
         .flat_map(|committee| committee.past.iter().map(|past| &past.spec).chain(std::iter::once(&committee.spec)));
-    let voters = document.voters().into_iter().filter(|committee| committee.threshold == 0);
+    // Voters with shares are among these, except while an upgrade repairs the roots.
+    let is_known = |spec: &CommitteeSpec| committees.iter().any(|committee| committee.specs.contains(spec));
+    let voters = document.voters().into_iter().filter(|committee| !is_known(committee));
     specs.cloned().chain(voters).filter(|spec| spec.members.contains(node)).collect()
 }

@@ -45,8 +45,9 @@ pub(crate) struct Editions {
     messages: RateLimit<(TenantId, NodeId)>,
     /// The backups that this node has to confirm, by edition and holders.
     backups: BTreeMap<(SecretsOf, StatementId), backups::Expected>,
-    /// The numbers of recovery holders' statements from which this node last tried to restore secrets.
-    tried: BTreeMap<SecretsOf, usize>,
+    /// This node's last attempts to restore secrets: the number of recovery holders' statements, and its own sets. These grow
+    /// when it joins a second committee.
+    tried: BTreeMap<SecretsOf, (usize, u64)>,
     /// Hashes of the steps that this node has taken. If one did not count, the node would otherwise repeat it without end.
     taken: BTreeSet<BlobHash>,
     /// The times at which tenants need attention although nothing has changed.

@@ -150,7 +150,8 @@ impl Editions {
             return;
         };
         let sent = sent_to(document, of.root, &node.me);
-        if self.tried.insert(of, sent.len()) == Some(sent.len()) {
+        let attempt = (sent.len(), edition.sets_of(&node.me));
+        if self.tried.insert(of, attempt) == Some(attempt) {
             return;
         }
         let open = |shares: &RecoveryShares| {

@@ -3,6 +3,7 @@
 //! - The ciphertexts of a destroyed key are erased after a delay in which an admin can still cancel the destruction.
 //!   Each node then confirms this with a signed statement. One statement covers many keys, and there is at most one a
 //!   minute for a document.
+//!   A node that was set up from a backup erases no key before the tenant has placed it, because the restore may save the key.
 //! - The capsules of a retired root are erased as soon as too few shares of it are left.
 //! - The attributes of a key are erased as soon as the newer ones that replaced them are final and on this node.
 //! - The copy of a volume's header is erased as soon as it is replaced or removed, and with the ciphertexts of its key.
@@ -17,7 +18,8 @@ use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
 use crate::gossip::Inventory;
 use crate::local_node::LocalNode;
-use crate::state::tenant::{DESTROY_DELAY, Key, Root};
+use crate::state::authority::Rule;
+use crate::state::tenant::{DESTROY_DELAY, Key, Root, RootCommittee};
 use crate::state::{DocumentState, TenantState};
 use crate::step::{Context, Write};
 use crate::view::TenantView;
@@ -50,13 +52,21 @@ impl Erasures {
         cx: &mut Context<'_>,
     ) {
         let known = known.filter(|known| known.above.is_none()).map(|known| known.tenant());
-        if !known.is_some_and(|known| known.erases_as(tenant)) {
+        let is_placed = |tenant: &TenantState| tenant.nodes.contains_key(&node.me);
+        if !known.is_some_and(|known| known.erases_as(tenant) && is_placed(known) == is_placed(tenant)) {
             self.erase(node, document, tenant, cx);
         }
         if known.is_none() && !tenant.retired_keys().is_empty() {
             Self::erase_retired(node, document, tenant, cx);
         }
-        let is_closed = |root: &Root| root.retired && !root.live;
+        // Below level 5, lost custodians alone can close a root that an upgrade opens again.
+        let was_erased = |committee: &RootCommittee| {
+            committee.erased.difference(&tenant.lost).count() >= committee.spec.quorum().to_vouch()
+        };
+        let is_closed = |root: &Root| {
+            let is_final = || tenant.has(Rule::RETIRED_ROOTS_SURVIVE_LOSSES) || root.committees.iter().any(was_erased);
+            root.retired && !root.live && is_final()
+        };
         let was_closed = |root: &Root| known.and_then(|known| known.roots.get(&root.id)).is_some_and(is_closed);
         let closed = tenant.roots.values().filter(|root| is_closed(root) && !was_closed(root));
         let closed: Vec<RootId> = closed.map(|root| root.id).collect();
@@ -105,6 +115,9 @@ impl Erasures {
     /// An admin may have postdated the destruction, by mistake or to prevent it. If the date is certainly wrong, this
     /// node counts the delay from when it first saw the destruction.
     fn erase(&mut self, node: &mut LocalNode, document: DocumentId, tenant: &TenantState, cx: &mut Context<'_>) {
+        if !node.document_store.document(&document).is_some_and(|known| known.authority().was_placed(&node.me)) {
+            return;
+        }
         let latest = cx.now.wall.plus(DESTROY_DELAY).plus(node.config.clock_tolerance);
         let mut expired = Vec::new();
         let mut next = None;

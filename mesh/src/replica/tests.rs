@@ -84,7 +84,7 @@ fn blocks_and_restores_are_written_when_the_document_follows_them() {
     let document = mesh.tenant.document();
     let first = (document, ChainLink { after: None, next: block });
     assert_eq!(links(&mesh.start("n1").1), [first]);
-    let body = Body::Restore(Restore { block, nodes: vec![who("n4")] });
+    let body = Body::Restore(Restore { block, nodes: vec![who("n4")], heads: None });
     let (restore, _) = mesh.tenant.propose_and_endorse(&["ann", "bob"], &body);
     let (mut node, step) = mesh.start("n1");
     assert_eq!(links(&step), [first, (document, ChainLink { after: Some(block), next: restore })]);

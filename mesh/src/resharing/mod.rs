@@ -160,7 +160,7 @@ impl Resharing {
         for root in tenant.roots.values().filter(|root| root.retired) {
             self.erase_retired(node, tenant, root, cx);
         }
-        for root in tenant.roots.values().filter(|root| root.live && !root.retired) {
+        for root in tenant.live_roots().filter(|root| !tenant.may_erase_root(root)) {
             for (place, committee) in (0u8..).zip(&root.committees) {
                 if !committee.frozen {
                     let current = EpochRef { root: root.id, committee: place, epoch: committee.epoch };
@@ -206,7 +206,7 @@ impl Resharing {
         let mut in_progress = BTreeSet::new();
         let logs = EpochLog::in_tenant(document.graph(), tenant);
         for (sharing, log) in &logs {
-            let root = tenant.roots.get(&sharing.root).filter(|root| root.live && !root.retired);
+            let root = tenant.roots.get(&sharing.root).filter(|root| root.live && !tenant.may_erase_root(root));
             let Some(committee) = root.and_then(|root| root.committees.get(usize::from(sharing.committee))) else {
                 continue;
             };

@@ -1,9 +1,11 @@
 //! One replicated document: its statements, their fold, and the digest by which two nodes compare.
 //!
-//! `loading` reads a document when the node starts, and `archiving` moves its past out of memory.
+//! `loading` reads a document when the node starts, `archiving` moves its past out of memory, and `restoring`
+//! prepares its move to new nodes.
 
 mod archiving;
 mod loading;
+mod restoring;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -26,6 +28,7 @@ use super::tenant::{FoldCache, TenantState};
 use crate::accusation::AccusationRejected;
 
 pub use super::proposals::{LostRight, Pending, Quarantined, awaiting_decision};
+pub use restoring::RestoreRules;
 
 /// Up to this number of statements, users see the digest over the whole document.
 const SHOWN_WHOLE: usize = 4096;

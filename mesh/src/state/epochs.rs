@@ -8,6 +8,9 @@
 //! If the custodians are lost, recovery holders deal instead, and the *new* custodians agree on the epoch. Nobody of the
 //! previous epoch checks the proposal then, so such a certificate counts only while the proposal is in effect.
 //!
+//! Lost custodians lower the number of votes that a certificate needs, until too few are left. From level 5 on, it also counts
+//! if its votes were enough after an earlier loss ([`EarlierLosses`]), so that no later loss or restore undoes it (I11).
+//!
 //! The result depends only on the set of statements (I3). This module counts votes; the voters do the curve arithmetic.
 
 use std::cmp::Reverse;
@@ -34,6 +37,15 @@ pub struct PastSharing {
     /// Custodians that erased their share or permanently lost it. With n − t + 1 + f of them, the epoch is closed and
     /// no longer listed.
     pub erased: BTreeSet<NodeId>,
+}
+
+/// What earlier votes are counted by, whoever is lost now. Empty below level 5.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EarlierLosses {
+    /// The lost custodians after each declaration, in order.
+    pub stages: Vec<BTreeSet<NodeId>>,
+    /// Votes of nodes that a restore replaced, which its backup did not have.
+    pub void_votes: BTreeSet<StatementId>,
 }
 
 /// The author of a statement, the statement that it refers to, and its content.
@@ -71,6 +83,8 @@ pub struct EpochLog<'g> {
     pub recoveries: BTreeMap<StatementId, &'g HolderSharing>,
     /// The latest time in a signed commit. Its author may have chosen it freely; see [`EpochLog::committed_by`].
     pub committed: Option<WallTime>,
+    /// See [`EarlierLosses::stages`].
+    lost_earlier: Vec<BTreeSet<NodeId>>,
     commit_times: Vec<WallTime>,
     /// The earliest time in each author's statements about the epoch.
     first_times: BTreeMap<NodeId, WallTime>,
@@ -82,19 +96,24 @@ pub struct EpochLog<'g> {
 impl<'g> EpochLog<'g> {
     /// Collects the statements about every epoch of every root, if no custodian is lost.
     pub fn from_graph(graph: &'g Graph) -> BTreeMap<EpochRef, Self> {
-        Self::among(graph, &BTreeSet::new(), &BTreeSet::new(), graph.frame().iter().copied())
+        Self::among(
+            graph,
+            (&BTreeSet::new(), &EarlierLosses::default()),
+            &BTreeSet::new(),
+            graph.frame().iter().copied(),
+        )
     }
 
     /// Like [`EpochLog::from_graph`], with what the tenant's admins decided about lost custodians.
     pub fn in_tenant(graph: &'g Graph, tenant: &TenantState) -> BTreeMap<EpochRef, Self> {
-        Self::among(graph, &tenant.lost, &tenant.recoveries, graph.frame().iter().copied())
+        Self::among(graph, (&tenant.lost, &tenant.earlier_losses), &tenant.recoveries, graph.frame().iter().copied())
     }
 
     /// Collects the statements about epochs among `counting`. The custodians in `lost` have permanently lost their shares, and
     /// `recoveries` are the proposals in effect in which recovery holders deal.
     pub fn among(
         graph: &'g Graph,
-        lost: &BTreeSet<NodeId>,
+        (lost, earlier): (&BTreeSet<NodeId>, &EarlierLosses),
         recoveries: &BTreeSet<StatementId>,
         counting: impl Iterator<Item = Index>,
     ) -> BTreeMap<EpochRef, Self> {
@@ -117,7 +136,7 @@ impl<'g> EpochLog<'g> {
                     let recovery = change.recovery.as_ref().filter(|_| recoveries.contains(&id));
                     log.recoveries.extend(recovery.map(|recovery| (id, recovery)));
                 }
-                Some(Body::Sharing(message)) => {
+                Some(Body::Sharing(message)) if !earlier.void_votes.contains(&id) => {
                     let log = all.entry(message.sharing).or_default();
                     log.add_times(entry);
                     log.add_message(id, author, &message.act, entry.statement.time());
@@ -134,7 +153,7 @@ impl<'g> EpochLog<'g> {
             }
         }
         if !lost.is_empty() {
-            all.values_mut().for_each(|log| log.lost.clone_from(lost));
+            all.values_mut().for_each(|log| (log.lost, log.lost_earlier) = (lost.clone(), earlier.stages.clone()));
         }
         all
     }
@@ -206,20 +225,25 @@ impl<'g> EpochLog<'g> {
 
     /// Returns the state of the agreement among the custodians of the previous epoch, from their votes.
     pub fn agreement(&self, before: &CommitteeSpec) -> Agreement<NodeId, BlobHash> {
-        self.agreement_on(before, |_| true)
+        self.agreement_on(before, None, &self.lost)
     }
 
     /// Returns the state of the agreement among the new custodians of a recovery, from their votes on its transcripts.
     pub fn recovery_agreement(&self, change: &StatementId, spec: &CommitteeSpec) -> Agreement<NodeId, BlobHash> {
-        self.agreement_on(spec, |value| {
-            let transcript = self.transcripts.get(value);
-            transcript.and_then(|transcript| self.change_of(transcript)) == Some(*change)
-        })
+        self.agreement_on(spec, Some(change), &self.lost)
     }
 
-    fn agreement_on(&self, voters: &CommitteeSpec, counts: impl Fn(&BlobHash) -> bool) -> Agreement<NodeId, BlobHash> {
+    /// Counts the votes of a committee without its `lost` members. With a `recovery`, only those on its transcripts count.
+    fn agreement_on(
+        &self,
+        voters: &CommitteeSpec,
+        recovery: Option<&StatementId>,
+        lost: &BTreeSet<NodeId>,
+    ) -> Agreement<NodeId, BlobHash> {
+        let change_of = |value: &BlobHash| self.change_of(self.transcripts.get(value)?);
+        let counts = |value: &BlobHash| recovery.is_none_or(|change| change_of(value) == Some(*change));
         let agreement = Agreement::new(voters.members.clone(), usize::from(voters.faults));
-        let mut agreement = agreement.with_min_votes(usize::from(voters.threshold)).without(&self.lost);
+        let mut agreement = agreement.with_min_votes(usize::from(voters.threshold)).without(lost);
         for (member, ballot, proposal) in self.proposals.iter().filter(|(.., proposal)| counts(&proposal.value)) {
             agreement.propose(*member, *ballot, *proposal);
         }
@@ -236,13 +260,18 @@ impl<'g> EpochLog<'g> {
     /// only without one by new custodians. If the admins chose new custodians repeatedly, the last ones with a certificate
     /// count, in the order of [`crate::resharing::requests`].
     pub fn certified(&self, before: &CommitteeSpec) -> BTreeSet<BlobHash> {
+        let certified = |voters: &CommitteeSpec, recovery: Option<&StatementId>| -> BTreeSet<BlobHash> {
+            let stages =
+                self.lost_earlier.iter().filter(|lost| voters.members.iter().any(|member| lost.contains(member)));
+            stages.chain([&self.lost]).flat_map(|lost| self.agreement_on(voters, recovery, lost).certified()).collect()
+        };
         let mut recoveries: Vec<StatementId> = self.recoveries.keys().copied().collect();
         recoveries.sort_by_key(|change| Reverse((self.heights.get(change).copied(), *change)));
         let recovered = recoveries.iter().find_map(|change| {
             let spec = (*self.changes.get(change)?)?;
-            Some(self.recovery_agreement(change, spec).certified()).filter(|certified| !certified.is_empty())
+            Some(certified(spec, Some(change))).filter(|certified| !certified.is_empty())
         });
-        recovered.unwrap_or_else(|| self.agreement(before).certified())
+        recovered.unwrap_or_else(|| certified(before, None))
     }
 
     /// Returns the custodians that voted for a transcript in any ballot.
@@ -291,6 +320,8 @@ pub struct CommitteeEpochs {
     pub before: Option<(CommitteeSpec, Vec<u8>)>,
     /// The distinct committees of all epochs.
     pub specs: Vec<CommitteeSpec>,
+    /// The committees that others took over from, each with the time of that.
+    pub handovers: Vec<(CommitteeSpec, WallTime)>,
     /// Custodians that committed to another committee for the next epoch, which has no certificate yet.
     pub moving: BTreeSet<NodeId>,
     /// True if two certificates for one epoch exist, which takes more dishonest custodians than the committee
@@ -318,6 +349,7 @@ impl CommitteeEpochs {
             past: Vec::new(),
             before: None,
             specs: vec![spec.clone()],
+            handovers: Vec::new(),
             moving: BTreeSet::new(),
             frozen: false,
         };
@@ -341,6 +373,12 @@ impl CommitteeEpochs {
                 Some(recovery) => (chain.spec.clone(), recovery.public.clone()),
                 None => (spec.clone(), public.clone()),
             });
+            // A custodian can postdate its commit, but not beyond those of later epochs.
+            let committed = log.committed.unwrap_or_default();
+            chain.handovers.iter_mut().for_each(|(_, time)| *time = committed.min(*time));
+            if spec != chain.spec {
+                chain.handovers.push((spec.clone(), committed));
+            }
             if !is_closed {
                 chain.past.push(PastSharing { epoch: chain.epoch, spec, public, erased });
             }

@@ -3,6 +3,9 @@
 //! Only the person who signed a denial after the backup has it, so keys are released once every admin has confirmed. More
 //! than half of the admins can waive an absent one by name. For restores below level 4, the confirmations of more than half
 //! are enough.
+//!
+//! Admins who joined after the backup may have signed denials, too. From level 5 on, the document also waits for each person whom
+//! an admin proposes as one before confirming.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +29,8 @@ pub struct Restored {
     /// The admins whose newer denials the others have waived.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub waived: BTreeSet<PrincipalId>,
-    /// The admins after the last block in the backup, with their names. Not in the JSON, which nodes of different versions
-    /// compare.
+    /// The admins after the last block in the backup and later ones, with their names. Not in the JSON, which nodes of different
+    /// versions compare.
     #[serde(skip)]
     pub admins: BTreeMap<PrincipalId, String>,
     /// The time of that block. Denials signed since then may be missing. Not in the JSON, either.
@@ -42,13 +45,11 @@ impl Restored {
     pub(super) fn of(graph: &Graph, authority: &Authority<'_>) -> Option<Self> {
         let restores = authority.blocks().restores();
         let block = restores.last()?.block;
-        let (mut resubmitted, mut waived) = (BTreeSet::new(), BTreeSet::new());
+        let (mut confirmations, mut waived) = (Vec::new(), BTreeSet::new());
         for index in graph.frame().iter().filter(|index| authority.is_effective(**index)) {
             let statement = &graph.entries()[*index].statement;
             match statement.body() {
-                Some(Body::Resubmitted(of)) if *of == block => {
-                    resubmitted.insert(statement.author());
-                }
+                Some(Body::Resubmitted(of)) if *of == block => confirmations.push((*index, statement.author())),
                 Some(Body::WaiveDenials(DenialWaiver { block: of, admin })) if *of == block => {
                     waived.insert(*admin);
                 }
@@ -57,7 +58,9 @@ impl Restored {
         }
         let names = names(graph, authority);
         let name = |admin: &PrincipalId| names.get(admin).cloned().unwrap_or_else(|| admin.to_string());
-        let admins = restores.admins().iter().map(|admin| (*admin, name(admin))).collect();
+        let mut admins = later_admins(graph, authority, &confirmations);
+        admins.extend(restores.admins().iter().map(|admin| (*admin, name(admin))));
+        let resubmitted = confirmations.into_iter().map(|(_, admin)| admin).collect();
         let since = graph.get(&block).map_or(WallTime(0), |block| block.time());
         Some(Self { block, resubmitted, waived, admins, since, waits_for_all: restores.may_lack_denials() })
     }
@@ -100,6 +103,27 @@ impl TenantState {
         let missing: Vec<String> = missing.map(|(_, admin)| admin.person.name.clone()).collect();
         if 2 * missing.len() < self.admins.len() { Vec::new() } else { missing }
     }
+}
+
+/// Returns the persons whom admins proposed as admins after the last block in the backup, and before their own first confirmation.
+fn later_admins(
+    graph: &Graph,
+    authority: &Authority<'_>,
+    confirmations: &[(Index, PrincipalId)],
+) -> BTreeMap<PrincipalId, String> {
+    let (blocks, mut later) = (authority.blocks(), BTreeMap::new());
+    let Some(block) = blocks.restores().returned_to() else { return later };
+    for index in graph.frame().iter().copied() {
+        let statement = &graph.entries()[index].statement;
+        let Some(Body::AddAdmin(person)) = statement.body() else { continue };
+        let mut own = confirmations.iter().filter(|(_, admin)| *admin == statement.author()).peekable();
+        let is_before = own.peek().is_some() && own.all(|(confirmation, _)| graph.precedes(index, *confirmation));
+        if is_before && blocks.since(index) > block && authority.is_valid(index) {
+            let name = later.entry(person.principal).or_insert_with(|| person.name.clone());
+            *name = person.name.clone().min(std::mem::take(name));
+        }
+    }
+    later
 }
 
 /// Returns the names of everyone who was ever an admin.

@@ -73,6 +73,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::authority::EVERY_DOCUMENT;
+use super::epochs::EarlierLosses;
 use super::halts::Halt;
 use super::proposals::{Pending, Quarantined};
 use super::restored::Restored;
@@ -97,6 +98,7 @@ pub(in crate::state) use generations::check_seal;
 pub use generations::{GenerationState, RotationDue, UnusableGeneration};
 pub use header_copies::{HeaderCopies, StoredHeader};
 pub use histories::{Histories, History};
+pub(in crate::state) use keys::is_interrupted;
 pub use keys::{DESTROY_DELAY, Key, KeyVersion};
 pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
@@ -255,6 +257,11 @@ pub struct TenantState {
     /// Custodians whose shares are permanently lost, as confirmed by more than half of the admins.
     #[serde(skip_serializing_if = "is_default")]
     pub lost: BTreeSet<NodeId>,
+    #[serde(skip)]
+    pub(in crate::state) earlier_losses: EarlierLosses,
+    /// True if lost custodians have undone earlier decisions, which an upgrade to level 5 repairs.
+    #[serde(skip)]
+    pub has_undone_decisions: bool,
     /// The reshares in effect in which recovery holders deal instead of lost custodians.
     #[serde(skip_serializing_if = "is_default")]
     pub recoveries: BTreeSet<StatementId>,
@@ -468,6 +475,23 @@ impl TenantState {
         let generations = self.keyrings.values().flat_map(|keyring| &keyring.generations);
         let generations = generations.filter(move |generation| needed.contains(&generation.id));
         generations.flat_map(|generation| generation.generation.ciphertexts())
+    }
+
+    /// Returns the ciphertexts of the destroyed keys whose erasure is after the last block. A backup needs them, because the admins
+    /// may still cancel the destruction.
+    pub fn revocable_blobs(&self) -> BTreeSet<BlobHash> {
+        let waits = |key: &&Arc<Key>| key.erase_after.is_some_and(|after| after > self.last_block);
+        let mut blobs = BTreeSet::new();
+        for key in self.destroyed().map(|(_, key)| key).filter(waits) {
+            blobs.extend(key.kept_attributes());
+            for version in key.versions.iter().map(|version| &version.wrapped) {
+                let leased = self.to_lease(&version.sealed_to(key.keyring));
+                let generation = self.keyrings.get(&key.keyring).and_then(|keyring| keyring.generation(&leased));
+                blobs.extend(version.ciphertexts());
+                blobs.extend(generation.into_iter().flat_map(|generation| generation.generation.ciphertexts()));
+            }
+        }
+        blobs
     }
 
     /// Returns the destroyed keys in memory, ordered by the time when their ciphertexts are to be erased.

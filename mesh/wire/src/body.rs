@@ -702,4 +702,10 @@ pub struct Restore {
     /// The nodes that agree on the next blocks.
     #[n(1)]
     pub nodes: Vec<NodeId>,
+    /// The newest statements of the previous nodes in the backup. They and their ancestors keep counting, although no block
+    /// contains them. A restore that names them raises its tenant to level 5. Released agents read the restores of the mesh, so
+    /// these name none.
+    #[n(2)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heads: Option<Vec<StatementId>>,
 }

@@ -303,6 +303,7 @@ impl Body {
                 | BlockMessage::Commit { .. }
                 | BlockMessage::Hold { .. } => Level(2),
             },
+            Self::Restore(restore) if restore.heads.is_some() => Level(5),
             Self::AdoptLevel(level) => *level,
             _ => Level(1),
         };
@@ -426,7 +427,7 @@ impl Body {
                 ciphertext: None,
             },
             Self::Endorse(target) | Self::Withdraw(target) => needs(vec![*target]),
-            Self::Restore(restore) => needs(vec![restore.block]),
+            Self::Restore(restore) => needs(restore.heads.iter().flatten().copied().chain([restore.block]).collect()),
             Self::Resubmitted(block) | Self::WaiveDenials(DenialWaiver { block, .. }) => needs(vec![*block]),
             Self::AttestRoot(attestation) => needs(vec![attestation.root.into()]),
             Self::ServeHardware(of) => needs(vec![of.root.into()]),

@@ -52,6 +52,8 @@ pub const EDIT_OPS: usize = 64;
 pub const WITNESS_TARGETS: usize = 64;
 /// Statements that one lift reverses.
 pub const LIFT_TARGETS: usize = 64;
+/// Statements that a restore names as the newest ones of its backup.
+pub const RESTORED_HEADS: usize = 1024;
 /// Instances that one statement forgets.
 pub const FORGET_TARGETS: usize = 64;
 /// Destroyed keys whose erasure one statement confirms.

@@ -58,7 +58,7 @@ impl Run {
                 match self.place(2) {
                     0 => Body::DeclareLost(nodes),
                     // No block has this id, so the mesh stays on its nodes.
-                    _ => Body::Restore(Restore { block: StatementId::from_bytes(id), nodes }),
+                    _ => Body::Restore(Restore { block: StatementId::from_bytes(id), nodes, heads: None }),
                 }
             }
             (14, ..) => return self.former_operator(node),

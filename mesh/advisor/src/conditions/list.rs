@@ -62,6 +62,10 @@ pub static CONDITIONS: &[Condition] = &[
         .says("custodians agreed on two different epochs, so no keys are released once the current leases end")
         .remedy("replace the root: `keymesh root replace --to \"2 of NODE NODE NODE\" --tenant TENANT`")
         .stops(Stops::AfterLeases),
+    Condition::new("undone-decisions", Critical, Check::Tenant(tenant::undone_decisions))
+        .says("under the rules of an earlier version, its lost custodians undid earlier decisions, so keys may not open")
+        .remedy("erase no node, and do not restore a backup; upgrade all nodes, then run `keymesh tenant upgrade TENANT`")
+        .stops(Stops::Part),
     Condition::new("releases-partly-halted", Critical, Check::Tenant(tenant::partly_halted))
         .says("admins stopped some key releases")
         .remedy("`keymesh halt lift --scope PATH --tenant TENANT`, once the reason is gone")
@@ -321,7 +325,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("only one admin can change the tenant, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --tenant TENANT`"),
     Condition::new("older-rules", Info, Check::Tenant(tenant::older_rules))
-        .says("it uses the rules of an earlier version, by which suspended and removed admins keep their other roles")
+        .says("it uses the rules of an earlier version, by which the loss of several custodians can undo earlier decisions")
         .remedy("once all nodes and command lines are upgraded: `keymesh tenant upgrade TENANT`, and `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")

@@ -114,6 +114,11 @@ pub(super) fn older_rules(tenant: &TenantState, _: &Surroundings) -> Option<Stri
     tenant.level.is_some_and(|level| level < LEVEL).then(String::new)
 }
 
+/// Lost custodians have undone epochs or enrolments, which an upgrade repairs.
+pub(super) fn undone_decisions(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    tenant.has_undone_decisions.then(String::new)
+}
+
 pub(super) fn few_admins(tenant: &TenantState, _: &Surroundings) -> Option<String> {
     too_few_admins(&tenant.admins, tenant.endorsements)
 }

@@ -161,6 +161,11 @@ impl Blocks {
         self.substitutes.as_ref().unwrap_or(&self.voters)
     }
 
+    /// Applies the rules of this level, unless the document has a higher one.
+    pub(super) fn raise(&mut self, level: Option<Level>) {
+        self.level = self.level.max(level);
+    }
+
     pub(super) fn set_voters(&mut self, voters: Vec<CommitteeSpec>) {
         (self.voters, self.substitutes) = (voters, None);
     }
@@ -403,11 +408,15 @@ impl Authority<'_> {
 
     /// Returns the tenant's roots according to all statements that count now.
     pub(super) fn roots(&self) -> OrdMap<RootId, Root> {
+        self.roots_if(self.blocks.level(), self.lost())
+    }
+
+    /// Like [`Authority::roots`], under the rules of this level and with these lost custodians.
+    pub(super) fn roots_if(&self, level: Level, lost: BTreeSet<NodeId>) -> OrdMap<RootId, Root> {
         let considered = self.index.about_roots.iter().copied().filter(|index| self.blocks.is_considered(*index));
         let counting: Vec<Index> = considered.clone().filter(|index| self.is_effective(*index)).collect();
-        let (lost, recoveries) = (self.lost(), self.recoveries());
-        let logs = EpochLog::among(self.graph, &lost, &recoveries, considered);
-        TenantState::roots_by(self.graph, &counting, &logs, &self.succession(), lost)
+        let logs = EpochLog::among(self.graph, (&lost, &self.earlier_losses(level)), &self.recoveries(), considered);
+        TenantState::roots_by(self.graph, &counting, &logs, &self.succession(), (level, lost))
     }
 
     /// Makes the statements of a block final, evaluates them, and lets proposals take effect.
@@ -426,8 +435,7 @@ impl Authority<'_> {
             _ => None,
         };
         let moves_custody = new.iter().any(|index| body(*index).is_some_and(is_about_custody));
-        let blocks = &mut self.held.to_mut().blocks;
-        blocks.level = blocks.level.max(raised);
+        self.held.to_mut().blocks.raise(raised);
         self.add_ends_of_signatures();
         if moves_custody || raised.is_some() || self.placed.is_empty() {
             self.update_voters();
@@ -459,7 +467,7 @@ impl Authority<'_> {
 
     /// Determines who agrees on the next block, and who votes for machines.
     fn update_voters(&mut self) {
-        let (voters, enrollers) = (self.next_voters(), self.custodians_of_all_roots());
+        let (voters, enrollers) = (self.next_voters(self.blocks.level()), self.custodians_of_all_roots());
         let number = self.blocks.number();
         let roster = self.new_roster(number, &voters);
         let operators = self.new_operators(number, roster.as_ref());

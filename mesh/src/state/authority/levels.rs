@@ -1,7 +1,8 @@
 //! What changes with the level of a document.
 //!
 //! A block raises the level once all of the document's nodes support it ([`super::blocks`]). Above [`EVERY_DOCUMENT`],
-//! released programs stop working, so the document's admins must adopt the level first ([`Body::AdoptLevel`]).
+//! released programs stop working, so the document's admins must adopt the level first ([`Body::AdoptLevel`]). A restore that names
+//! the heads of its backup also raises it, because it needs the same admins and has no voters yet ([`super::restores`]).
 //!
 //! A statement counts from the level on that its kind and its content need ([`Body::level`]). [`Rule`] lists what a level
 //! changes for statements that earlier versions know, too.
@@ -78,8 +79,22 @@ impl Rule {
     pub const QUOTES_ARE_FORWARDED: Self = Self(Level(4));
     /// Custodians share set secrets, and keys can have masks.
     pub const MASKS: Self = Self(Level(4));
+    /// Later losses and later committees undo no epoch, enrolment or revocation.
+    pub const PAST_DECISIONS_STAY: Self = Self(Level(5));
+    /// The lost custodians of a retired root count as having erased it only after an honest one has.
+    pub const RETIRED_ROOTS_SURVIVE_LOSSES: Self = Self(Level(5));
+    /// A restore keeps the statements of its backup, turns destructions that still waited into suspensions, and also waits for
+    /// admins who are newer than the backup.
+    pub const RESTORES_RETURN_TO_THE_BACKUP: Self = Self(Level(5));
+    /// The admins can name former recovery holders again.
+    pub const HOLDERS_CAN_RETURN: Self = Self(Level(5));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
+
+    /// Returns the level from which on the rule applies.
+    pub fn level(self) -> Level {
+        self.0
+    }
 }
 
 impl Blocks {
@@ -127,6 +142,7 @@ impl Authority<'_> {
         let is_early = !self.is_tenant()
             && match body {
                 Body::DeclareLost(_) => !self.has(Rule::MESH_DECLARES_LOST),
+                Body::Restore(restore) => restore.heads.is_some(),
                 Body::Resubmitted(_) => !self.has(Rule::RESTORES_MAY_LACK_DENIALS),
                 _ => false,
             };
@@ -138,6 +154,8 @@ impl Authority<'_> {
 fn needed(body: &Body) -> Level {
     match body {
         Body::VoteEnrolment(vote) if vote.facts.confidential_kind().is_some() => body.level(),
+        // A restore with heads raises the level itself.
+        Body::Restore(_) => Rule::RESTORES.0,
         // Blocks raise the level, and the genesis is before all blocks.
         Body::Block(_) | Body::TenantGenesis(_)
         // These count at every level, even with values that earlier versions do not know.

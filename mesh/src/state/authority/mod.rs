@@ -30,7 +30,7 @@
 //! |---|---|
 //! | Who may sign a statement, and what else must be true? | `rights`, `conditions` |
 //! | What does a role permit, and what does a denial void? | `roles`, `denials` |
-//! | Which rules apply only from some level on? | `levels` |
+//! | Which rules apply only from some level on, and where do the earlier ones lose keys? | `levels`, `undone` |
 //! | Which blocks does a node follow after a start or a restore? | `remembered_chain`, `restores` |
 //! | How do agents learn the members of the mesh? | `rosters` |
 //! | Which root replaced which? | `succession` |
@@ -69,6 +69,7 @@ mod roles;
 mod rosters;
 mod series;
 mod succession;
+mod undone;
 mod viewpoint;
 mod voters;
 

@@ -133,7 +133,7 @@ impl Authority<'_> {
     fn remembered_step(&self) -> Option<ChainStep> {
         let next = self.graph.index(&self.blocks.remembered_next()?)?;
         match self.graph.entries()[next].statement.body()? {
-            Body::Restore(_) => Some(ChainStep::Restore(next)),
+            Body::Restore(_) => self.can_follow(next).then_some(ChainStep::Restore(next)),
             Body::Block(block) if block.number == self.blocks.number() + 1 => Some(ChainStep::Block(next)),
             _ => None,
         }

@@ -3,6 +3,9 @@
 //! A [`Restore`] needs more than half of the admins after that block. The nodes that it names agree on the next blocks, and
 //! all nodes before them count as lost.
 //!
+//! The backup also has statements that no block contains, such as the votes for a machine that enrolled minutes before. A
+//! restore names their *heads*. Exactly these statements keep counting, whatever thieves sign with the old keys later.
+//!
 //! Old nodes can return with blocks that the backup lacks. A replica with such blocks follows a restore only if more than
 //! half of the admins after the last of them support it, too. Otherwise, former admins could use an old backup to undo their
 //! removal.
@@ -21,7 +24,7 @@ use keymesh_wire::time::WallTime;
 use super::voters::without_root;
 use super::{Authority, AuthorityState, Rule, Viewpoint};
 use crate::archive::record;
-use crate::state::graph::Index;
+use crate::state::graph::{AncestorSet, Index};
 use crate::state::tenant::Root;
 
 /// The restores of a document.
@@ -40,9 +43,26 @@ pub struct Restores {
     admins: BTreeSet<PrincipalId>,
     /// True if [`Rule::RESTORES_MAY_LACK_DENIALS`] applied to the last restore. A later level changes nothing about it.
     may_lack_denials: bool,
+    /// For each replaced node, the number of the last block before its restore.
+    left_after: BTreeMap<NodeId, u32>,
+    /// The statements that a backup had in no block, by the number of its last block. Only restores with heads have an entry.
+    kept: BTreeMap<u32, BTreeSet<Index>>,
+    /// The restores to which [`Rule::RESTORES_RETURN_TO_THE_BACKUP`] applied, each with the number of its last block.
+    returned: BTreeMap<Index, u32>,
 }
 
-record!(Restores { followed, last, preferred, confirmed, left_behind, admins, may_lack_denials });
+record!(Restores {
+    followed,
+    last,
+    preferred,
+    confirmed,
+    left_behind,
+    admins,
+    may_lack_denials,
+    left_after,
+    kept,
+    returned
+});
 
 impl Restores {
     /// Returns the restore that the document followed last.
@@ -63,6 +83,22 @@ impl Restores {
     /// Returns true if the last restore waits for every admin, and ended all approvals.
     pub fn may_lack_denials(&self) -> bool {
         self.may_lack_denials
+    }
+
+    /// Returns true if a restore replaced a node, as seen from `at`. For the statements in its backup, it did not.
+    pub(super) fn has_replaced(&self, node: &NodeId, at: Viewpoint<'_>) -> bool {
+        let is_in_backup = |index: &Index| self.backup_of(node).is_some_and(|(_, kept)| kept.contains(index));
+        self.left_behind.contains(node) && !matches!(at, Viewpoint::Before(index) if is_in_backup(&index))
+    }
+
+    /// Returns the last block and the further statements of the backup with which a node was replaced, if it names its heads.
+    fn backup_of(&self, node: &NodeId) -> Option<(&u32, &BTreeSet<Index>)> {
+        self.kept.get_key_value(self.left_after.get(node)?)
+    }
+
+    /// Returns the number of the last block before the last restore, if [`Rule::RESTORES_RETURN_TO_THE_BACKUP`] applied to it.
+    pub(in crate::state) fn returned_to(&self) -> Option<u32> {
+        self.returned.get(self.followed.last()?).copied()
     }
 
     /// Returns true if a node has confirmed that it follows this restore.
@@ -118,6 +154,7 @@ impl Authority<'_> {
         // Signatures before the last restore do not count. Otherwise, one admin could return to an earlier one.
         let is_next = |index: &Index| {
             is_from_here(index)
+                && self.can_follow(*index)
                 && before.is_none_or(|before| before < self.age(*index))
                 && self.restore(*index) != restores.last()
         };
@@ -140,11 +177,18 @@ impl Authority<'_> {
         let is_overdue = |index: &Index| {
             let from = self.restore(*index).map(|restore| restore.block).filter(|block| *block != last);
             from.and_then(|block| self.graph.get(&block)).is_some_and(|block| self.blocks.has_block(block))
+                && self.can_follow(*index)
         };
         let new = self.index.restore.values().filter(|equal| !equal.iter().any(is_done));
         let supported = new.filter(|equal| self.have_majority(equal.iter().copied()));
         let overdue = supported.filter_map(|equal| equal.first().copied()).find(is_overdue);
         overdue.map(|index| self.graph.entries()[index].statement.id())
+    }
+
+    /// Returns true if the document has all heads that a restore names. Those of the mesh must name none.
+    pub(super) fn can_follow(&self, restore: Index) -> bool {
+        let heads = self.restore(restore).and_then(|restore| restore.heads.as_ref());
+        heads.is_none_or(|heads| self.is_tenant() && heads.iter().all(|head| self.graph.contains(head)))
     }
 
     pub(super) fn is_preferred(&self, restore: Index) -> bool {
@@ -194,8 +238,11 @@ impl Authority<'_> {
         }
         before.extend(self.blocks.enrollers());
         let voters = vec![without_root(restore.nodes.clone())];
+        let kept = restore.heads.as_ref().map(|heads| self.open_up_to(heads));
+        self.held.to_mut().blocks.raise(kept.as_ref().map(|_| Rule::RESTORES_RETURN_TO_THE_BACKUP.level()));
         let (admins, may_lack_denials) =
             (self.blocks.active_admins().collect(), self.has(Rule::RESTORES_MAY_LACK_DENIALS));
+        let (number, returns) = (self.blocks.number(), self.has(Rule::RESTORES_RETURN_TO_THE_BACKUP));
         let id = self.graph.entries()[index].statement.id();
         let blocks = &mut self.held.to_mut().blocks;
         blocks.remembered.follow(id);
@@ -203,10 +250,40 @@ impl Authority<'_> {
         let restores = &mut blocks.restores;
         restores.left_behind.extend(before);
         restores.left_behind.retain(|node| !restore.nodes.contains(node));
+        for node in &restores.left_behind {
+            restores.left_after.entry(*node).or_insert(number);
+        }
+        restores.left_after.retain(|node, _| !restore.nodes.contains(node));
+        restores.kept.extend(kept.map(|kept| (number, kept)));
+        restores.returned.extend(returns.then_some((index, number)));
         restores.followed.push(index);
         (restores.admins, restores.may_lack_denials) = (admins, may_lack_denials);
         restores.last = Some(restore);
         self.update_lost();
+    }
+
+    /// Returns these statements and their ancestors, as far as they are in no block.
+    fn open_up_to(&self, heads: &[StatementId]) -> BTreeSet<Index> {
+        let mut past = AncestorSet::default();
+        for head in heads.iter().filter_map(|head| self.graph.index(head)) {
+            self.graph.add_past(head, &mut past);
+            past.insert(head);
+        }
+        self.open().into_iter().filter(|index| past.contains(index)).collect()
+    }
+
+    /// Returns the votes on epochs by replaced nodes that their backups do not have. Thieves of the old keys could otherwise
+    /// certify an earlier epoch a second time, which stops the root.
+    pub(super) fn votes_outside_backups(&self) -> BTreeSet<StatementId> {
+        let restores = &self.blocks.restores;
+        let is_outside = |index: &&Index| {
+            let statement = &self.graph.entries()[**index].statement;
+            let backup = restores.backup_of(&statement.author());
+            matches!(statement.body(), Some(Body::Sharing(_)))
+                && backup.is_some_and(|(block, kept)| self.blocks.since(**index) > *block && !kept.contains(index))
+        };
+        let all = self.index.about_roots.iter().filter(|_| !restores.kept.is_empty());
+        all.filter(is_outside).map(|index| self.graph.entries().id(*index)).collect()
     }
 
     /// Returns the nodes that vote in a tenant without a root after a restore.
@@ -227,10 +304,22 @@ impl Authority<'_> {
     /// Returns true if a restore ended the approval in this statement, because its author had not seen the restore.
     pub(in crate::state) fn ends_with_restore(&self, approval: Index) -> bool {
         let last = self.blocks.restores.last().filter(|_| self.blocks.restores.may_lack_denials);
-        let Some(last) = last else { return false };
-        let mut restores =
-            self.index.restore.values().flatten().filter(|restore| self.restore(**restore) == Some(last));
-        !restores.any(|restore| self.graph.precedes(*restore, approval))
+        last.is_some_and(|last| !self.has_seen(last, approval))
+    }
+
+    /// Returns true if a restore came between a destruction and its erasure at the time `erased`. The backup may lack that
+    /// the admins cancelled it, so it only suspends the key.
+    pub(in crate::state) fn is_interrupted(&self, destruction: Index, erased: impl Fn() -> WallTime) -> bool {
+        self.blocks.restores.returned.iter().any(|(restore, block)| {
+            erased() > self.blocks.time_before(block + 1)
+                && self.restore(*restore).is_some_and(|restore| !self.has_seen(restore, destruction))
+        })
+    }
+
+    /// Returns true if the author of a statement had seen a proposal of this restore.
+    fn has_seen(&self, restore: &Restore, statement: Index) -> bool {
+        let mut equal = self.index.restore.values().flatten().filter(|index| self.restore(**index) == Some(restore));
+        equal.any(|index| self.graph.precedes(*index, statement))
     }
 
     fn restore(&self, index: Index) -> Option<&Restore> {

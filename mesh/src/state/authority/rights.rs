@@ -7,6 +7,7 @@ use keymesh_wire::ids::{KeyringId, NamespaceId, NodeId, PrincipalId, StatementId
 use keymesh_wire::kinds::{Denial, EndorsementRule, Signer};
 use keymesh_wire::statement::CheckedStatement;
 
+use super::series::History;
 use super::{Authority, Rule, Viewpoint};
 use crate::mutant::{self, Mutant};
 use crate::state::graph::{Index, PivotalAncestors};
@@ -72,13 +73,20 @@ impl Authority<'_> {
 
     /// Returns true if a node has a placement, without comparing concurrent ones.
     pub(super) fn is_placed(&self, node: &NodeId, at: Viewpoint<'_>) -> bool {
-        let history = self.index.placements.get(node).filter(|_| !self.blocks.restores().left_behind().contains(node));
+        let history = self.index.placements.get(node).filter(|_| !self.blocks.restores().has_replaced(node, at));
         history.is_some_and(|history| self.undenied(history, at).next().is_some()) || self.placement(node, at).is_some()
+    }
+
+    /// Returns true if the admins placed a node at some time, even if they displaced it since.
+    pub fn was_placed(&self, node: &NodeId) -> bool {
+        let given = |history: &History| self.in_effect(&history.given, Viewpoint::End).next().is_some();
+        self.placed.iter().any(|placement| placement.node == *node)
+            || self.index.placements.get(node).is_some_and(given)
     }
 
     /// Returns the placement of a node that is in effect.
     pub(super) fn placement(&self, node: &NodeId, at: Viewpoint<'_>) -> Option<&Placement> {
-        if self.blocks.restores().left_behind().contains(node) {
+        if self.blocks.restores().has_replaced(node, at) {
             return None;
         }
         let first = || self.placed.iter().rfind(|placement| placement.node == *node);

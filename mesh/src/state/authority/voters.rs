@@ -7,6 +7,9 @@
 //! If all custodians of a committee are lost, only the other committees vote. If there are none, the tenant's other nodes
 //! vote until there are new custodians.
 //!
+//! Below level 5, a second loss can return a root to an earlier committee, of which too few are left to agree. Once more than
+//! half of the admins adopt level 5, the voters according to its rules take over, so that they can raise the tenant.
+//!
 //! A node keeps its seat if too few operators for a majority remove it. Otherwise, they could stop all further blocks,
 //! and with them every way back.
 
@@ -17,8 +20,10 @@ use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::limits;
 use keymesh_wire::quorum::Quorum;
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::Level;
 
 use super::{Authority, Rule, Viewpoint};
+use crate::agreement::Committee;
 use crate::mutant::{self, Mutant};
 use crate::state::graph::Index;
 use crate::state::tenant::Root;
@@ -30,10 +35,10 @@ pub(super) fn without_root(members: Vec<NodeId>) -> CommitteeSpec {
 }
 
 impl Authority<'_> {
-    /// Returns the committees that agree on the block after the last one.
-    pub(super) fn next_voters(&self) -> Vec<CommitteeSpec> {
+    /// Returns the committees that agree on the block after the last one, if the roots follow the rules of this level.
+    pub(super) fn next_voters(&self, level: Level) -> Vec<CommitteeSpec> {
         let since = |root: &Root| self.graph.index(&root.id.into()).map(|index| self.blocks.since(index));
-        let roots = if self.is_tenant() { self.roots() } else { Default::default() };
+        let roots = if self.is_tenant() { self.roots_if(level, self.lost()) } else { Default::default() };
         let usable = roots.values().filter(|root| root.live && !self.is_left_behind(root));
         let first = usable.min_by_key(|root| (root.retired, since(root), root.id));
         match first {
@@ -116,7 +121,40 @@ impl Authority<'_> {
     /// declarations that came later.
     pub(super) fn replace_lost_voters(&mut self) {
         self.held.to_mut().blocks.set_substitutes(None);
-        let (voters, lost) = (self.blocks.voters().to_vec(), self.blocks.lost().clone());
+        if let Some(substitutes) = self.without_lost_committees(self.blocks.voters().to_vec()) {
+            self.held.to_mut().blocks.set_substitutes(Some(substitutes));
+        }
+        if self.is_upgrade_stuck() {
+            self.held.to_mut().blocks.consider_only_final(true);
+            let voters = self.next_voters(Rule::PAST_DECISIONS_STAY.level());
+            self.held.to_mut().blocks.consider_only_final(false);
+            let substitutes = self.without_lost_committees(voters.clone()).unwrap_or(voters);
+            self.held.to_mut().blocks.set_substitutes(Some(substitutes));
+        }
+    }
+
+    /// Returns true if the admins of a tenant want level 5, but too few of its voters are left to agree on anything.
+    fn is_upgrade_stuck(&self) -> bool {
+        let lost = self.blocks.lost();
+        let is_stuck = |spec: &CommitteeSpec| {
+            let left = spec.members.iter().filter(|member| !lost.contains(member)).copied().collect();
+            let committee = Committee::new(spec.members.clone(), spec.faults.into(), spec.threshold.into(), lost);
+            spec.threshold > 0 && !committee.agrees(&left)
+        };
+        !self.has(Rule::PAST_DECISIONS_STAY)
+            && self.blocks.voters().iter().any(is_stuck)
+            && self.is_adopting(Rule::PAST_DECISIONS_STAY.level())
+    }
+
+    /// Returns true if more than half of the admins want the rules of this level, even if no block confirms that yet.
+    pub fn is_adopting(&self, level: Level) -> bool {
+        let proposals = self.index.adopt_level.iter().filter(|(_, adopted)| *adopted >= level);
+        self.adopted_level() >= level || self.have_majority(proposals.map(|(index, _)| *index))
+    }
+
+    /// Returns who votes instead of these committees, if all members of one of them are lost and others can take over.
+    fn without_lost_committees(&mut self, voters: Vec<CommitteeSpec>) -> Option<Vec<CommitteeSpec>> {
+        let lost = self.blocks.lost().clone();
         let is_lost = |committee: &CommitteeSpec| {
             let can_replace = committee.threshold == 0 || self.has(Rule::LOST_COMMITTEES_ARE_REPLACED);
             can_replace && !committee.members.is_empty() && committee.members.iter().all(|node| lost.contains(node))
@@ -124,7 +162,7 @@ impl Authority<'_> {
         let mut remaining: Vec<CommitteeSpec> =
             voters.iter().filter(|committee| !is_lost(committee)).cloned().collect();
         if remaining.len() == voters.len() {
-            return;
+            return None;
         }
         if remaining.is_empty() {
             // All nodes choose the same ones, because they have the same final statements.
@@ -137,11 +175,11 @@ impl Authority<'_> {
             };
             self.held.to_mut().blocks.consider_only_final(false);
             if others.is_empty() {
-                return;
+                return None;
             }
             remaining.push(without_root(others));
         }
-        self.held.to_mut().blocks.set_substitutes(Some(remaining));
+        Some(remaining)
     }
 
     /// Returns true if more than half of the operators removed a node, together or in several statements.

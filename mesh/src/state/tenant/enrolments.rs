@@ -150,7 +150,7 @@ impl EnrolmentVoters {
         let proposal = |root: &RootId| graph.index(&(*root).into());
         let electorate = |root: &&super::Root| {
             // If a root has several committees, none of them relies on another's votes.
-            let epochs = |committee: &RootCommittee| electors(committee, &state.lost).collect();
+            let epochs = |committee: &RootCommittee| electors(committee, state).collect();
             let older = made.iter().enumerate().filter(|(_, other)| {
                 let both = proposal(&other.id).zip(proposal(&root.id));
                 let is_earlier = both.is_some_and(|(earlier, later)| graph.precedes(earlier, later));
@@ -229,13 +229,14 @@ pub(super) enum RevocationStatus {
 }
 
 /// Returns the custodians of all epochs of a committee, each with the number of votes that bind. If custodians are
-/// lost, also returns the groups that are left, all of which must vote.
+/// lost, also returns the groups that were left after each loss, all of which must vote.
 fn electors<'c>(
     committee: &'c RootCommittee,
-    lost: &'c BTreeSet<NodeId>,
+    state: &'c TenantState,
 ) -> impl Iterator<Item = (BTreeSet<NodeId>, usize)> + 'c {
     let all = committee.specs.iter().map(|spec| (spec.members.iter().copied().collect(), spec.quorum().to_enrol()));
-    let others = committee.specs.iter().filter(|_| !lost.is_empty()).filter_map(|spec| remaining_electors(spec, lost));
+    let losses = state.earlier_losses.stages.iter().chain([&state.lost]).filter(|lost| !lost.is_empty());
+    let others = losses.flat_map(|lost| committee.specs.iter().filter_map(|spec| remaining_electors(spec, lost)));
     all.chain(others.map(|left| (left.clone(), left.len())))
 }
 

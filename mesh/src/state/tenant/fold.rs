@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::OrdMap;
 use keymesh_wire::body::{Body, EpochRef, HardwareTerm, Named, Scope, keyring_id};
 use keymesh_wire::ids::{BlobHash, KeyringId, MeshId, NamespaceId, NodeId, RootId};
+use keymesh_wire::suite::Level;
 
 use super::accusations::Sharings;
 use super::keys::{DESTROY_DELAY, names};
@@ -18,17 +19,17 @@ type Attested = BTreeMap<NodeId, BTreeSet<(BlobHash, Vec<u8>)>>;
 
 impl TenantState {
     /// Folds the roots from the statements in effect and the custodians' `logs` of epochs. The custodians in `lost` have
-    /// permanently lost their shares.
+    /// permanently lost their shares, and the rules of `level` apply.
     pub(in crate::state) fn roots_by(
         graph: &Graph,
         valid: &[Index],
         logs: &BTreeMap<EpochRef, EpochLog<'_>>,
         succession: &Succession,
-        lost: BTreeSet<NodeId>,
+        (level, lost): (Level, BTreeSet<NodeId>),
     ) -> OrdMap<RootId, Root> {
         let document = graph.document();
         let mut state = Self::empty(document.into(), MeshId::from_bytes(*document.as_bytes()), String::new(), 0);
-        state.lost = lost;
+        (state.level, state.lost) = (Some(level), lost);
         state.fold_roots(graph, valid, logs, succession, &BTreeSet::new());
         state.roots
     }
@@ -56,6 +57,7 @@ impl TenantState {
                     before: None,
                     moving: BTreeSet::new(),
                     specs: vec![spec.clone()],
+                    handovers: Vec::new(),
                     frozen: false,
                     erased: BTreeSet::new(),
                     accused: Vec::new(),
@@ -160,6 +162,7 @@ impl TenantState {
     /// rights.
     fn fold_epochs(&mut self, logs: &BTreeMap<EpochRef, EpochLog<'_>>, wanted: &BTreeSet<EpochRef>) -> Sharings {
         let (mut sharings, lost) = (Sharings::new(), self.lost.clone());
+        let survives_losses = self.has(Rule::RETIRED_ROOTS_SURVIVE_LOSSES);
         self.for_each_root(|root| {
             for (place, committee) in (0u8..).zip(&mut root.committees) {
                 let Some(public) = &committee.public else { continue };
@@ -177,13 +180,18 @@ impl TenantState {
                 };
                 committee.holders.retain(|node| chain.spec.members.contains(node));
                 if root.retired {
-                    let erased = logs.get(&sharing).into_iter().flat_map(|log| &log.erased).chain(&lost);
-                    committee.erased = erased.filter(|node| chain.spec.members.contains(node)).copied().collect();
+                    let is_member = |node: &&NodeId| chain.spec.members.contains(node);
+                    let erased = logs.get(&sharing).into_iter().flat_map(|log| &log.erased);
+                    committee.erased = erased.filter(is_member).copied().collect();
+                    // Until an honest custodian has erased its share, keys may need the root, and holders can recover it.
+                    if !survives_losses || committee.erased.len() >= chain.spec.quorum().to_vouch() {
+                        committee.erased.extend(lost.iter().filter(is_member));
+                    }
                 }
                 (committee.epoch, committee.since, committee.frozen) = (chain.epoch, chain.since, chain.frozen);
                 (committee.past, committee.specs, committee.before) = (chain.past, chain.specs, chain.before);
                 (committee.spec, committee.public) = (chain.spec, Some(chain.public));
-                committee.moving = chain.moving;
+                (committee.moving, committee.handovers) = (chain.moving, chain.handovers);
             }
         });
         sharings

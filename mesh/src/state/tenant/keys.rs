@@ -159,8 +159,10 @@ impl Key {
                 }
                 Some(Body::SetAttributes(new)) if new.keyring == key.keyring => attributes.push((*index, new.record)),
                 Some(Body::SetKeyState(change)) if keyrings.contains(&change.keyring) => {
-                    key.state = key.state.max(change.state);
-                    if change.state == KeyState::Destroyed {
+                    let is_held = change.state == KeyState::Destroyed && is_interrupted(graph, authority, *index);
+                    let state = if is_held { KeyState::Suspended } else { change.state };
+                    key.state = key.state.max(state);
+                    if state == KeyState::Destroyed {
                         let after = Some(erased_after(graph, authority, *index));
                         key.erase_after = [key.erase_after, after].into_iter().flatten().min();
                     }
@@ -183,6 +185,11 @@ pub(super) fn erased_after(graph: &Graph, authority: &Authority<'_>, destruction
     let signed = behind.map(|index| graph.entries()[index].statement.time());
     let confirmed = authority.confirmed(destruction);
     signed.chain(confirmed).max().unwrap_or_default().plus(DESTROY_DELAY)
+}
+
+/// Returns true if a destruction only suspends its key, because a restore came before its erasure.
+pub(in crate::state) fn is_interrupted(graph: &Graph, authority: &Authority<'_>, destruction: Index) -> bool {
+    authority.is_interrupted(destruction, || erased_after(graph, authority, destruction))
 }
 
 fn version_of(graph: &Graph, authority: &Authority<'_>, made: Index, wrapped: &WrappedVersion) -> KeyVersion {

@@ -6,7 +6,7 @@
 use keymesh_wire::body::{Body, KeyState};
 
 use super::CANCEL_BEFORE;
-use super::keys::erased_after;
+use super::keys::{erased_after, is_interrupted};
 use super::statement_index::StatementIndex;
 use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
@@ -28,7 +28,7 @@ pub(super) fn is_lifted(
         Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
             let erased = erased_after(graph, authority, index);
             let is_in_time = |lift| authority.took_effect(lift).is_some_and(|at| at.plus(CANCEL_BEFORE) <= erased);
-            lifts().any(is_in_time)
+            lifts().any(|lift| is_in_time(lift) || is_interrupted(graph, authority, index))
         }
         _ => false,
     }

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::accusations::Sharings;
 use super::{Root, TenantState};
+use crate::state::authority::Rule;
 use crate::state::graph::{Graph, Index};
 
 /// A set of recovery holders.
@@ -157,12 +158,19 @@ impl TenantState {
     }
 
     /// Keeps one of several equal sets, so that custodians do not deal to each of them. Equal proposals of several admins take
-    /// effect together. Sets with deals stay listed, because nothing can revoke these.
+    /// effect together. Sets with deals stay listed, because nothing can revoke these. From level 5 on, a set also stays
+    /// if the admins named other holders in between.
     fn drop_repeated_sets(&mut self) {
         let has_deals = |set: &RecoverySet| set.dealt.iter().any(|dealt| !dealt.deals.is_empty());
+        let are_apart = |one: &RecoverySet, other: &RecoverySet| {
+            let between = one.named.min(other.named)..one.named.max(other.named);
+            let mut sets = self.recovery_sets.values().filter(|set| set.holders.root == one.holders.root);
+            self.has(Rule::HOLDERS_CAN_RETURN)
+                && sets.any(|set| set.holders != one.holders && between.contains(&set.named))
+        };
         let is_repeated = |(id, set): &(&StatementId, &RecoverySet)| {
-            let mut others =
-                self.recovery_sets.iter().filter(|(other, known)| other != id && known.holders == set.holders);
+            let equal = self.recovery_sets.iter().filter(|(other, known)| other != id && known.holders == set.holders);
+            let mut others = equal.filter(|(_, known)| !are_apart(set, known));
             !has_deals(set) && others.any(|(other, known)| other < *id || has_deals(known))
         };
         let repeated: Vec<StatementId> = self.recovery_sets.iter().filter(is_repeated).map(|(id, _)| *id).collect();

@@ -70,6 +70,9 @@ pub struct RootCommittee {
     /// The distinct committees of all epochs. Bindings that their votes fixed stay valid.
     #[serde(skip)]
     pub specs: Vec<CommitteeSpec>,
+    /// The committees that others took over from, each with the time of that. A refresh adds none.
+    #[serde(skip)]
+    pub handovers: Vec<(CommitteeSpec, WallTime)>,
     /// Custodians that committed to another committee for the next epoch, which has no certificate yet. Until then,
     /// they sign nothing that counts for denials or bindings. The next committee knows their earlier statements, and
     /// later ones show that there is another committee to count.
@@ -124,8 +127,11 @@ impl Root {
     /// earlier ones have to agree, too. If these are gone, the approval permits nothing more.
     pub fn counters(&self, approved: WallTime) -> Vec<(BTreeSet<NodeId>, usize)> {
         let specs = |committee: &RootCommittee| {
-            let is_later = committee.since.is_none_or(|since| approved >= since);
-            let others = committee.specs.iter().filter(|spec| !is_later && **spec != committee.spec);
+            let has_counted = |spec: &&CommitteeSpec| {
+                **spec != committee.spec
+                    && committee.handovers.iter().any(|(from, time)| from == *spec && approved < *time)
+            };
+            let others = committee.specs.iter().filter(has_counted);
             others.chain([&committee.spec]).cloned().collect::<Vec<_>>()
         };
         let counters = |spec: CommitteeSpec| (spec.members.iter().copied().collect(), spec.quorum().to_enrol());

@@ -22,13 +22,13 @@ use super::lifts::is_lifted;
 use super::restrictions::SlowRestrictions;
 use super::retired::Retired;
 use super::statement_index::{AffectedObjects, StatementIndex};
-use super::{Denial, Enrolment, Key, TenantState, TicketUsers};
+use super::{Denial, Enrolment, Key, Root, RootCommittee, TenantState, TicketUsers};
 use crate::accusation::{AccusationRejected, VerdictCache};
 use crate::mutant::{self, Mutant};
 use crate::state::admins::admins;
 use crate::state::authority::{Authority, EVERY_DOCUMENT, Rule, Viewpoint};
 use crate::state::backups::last_verified;
-use crate::state::epochs::EpochLog;
+use crate::state::epochs::{EarlierLosses, EpochLog};
 use crate::state::graph::{Entry, Graph, Index};
 use crate::state::proposals::{pending, quarantined};
 use crate::state::restored::Restored;
@@ -42,6 +42,8 @@ pub(in crate::state) struct FoldCache {
     accusations: VerdictCache,
     /// Rejected accusations, with the reason.
     rejected_accusations: BTreeMap<StatementId, AccusationRejected>,
+    /// The number of restores that the document followed.
+    restores: usize,
     custody: Custody,
     slow: SlowRestrictions,
     forgotten: Forgotten,
@@ -112,6 +114,8 @@ impl TenantState {
             histories: OrdMap::new(),
             header_copies: OrdMap::new(),
             lost: BTreeSet::new(),
+            earlier_losses: EarlierLosses::default(),
+            has_undone_decisions: false,
             recoveries: BTreeSet::new(),
             recovery_sets: BTreeMap::new(),
             masks: Masks::default(),
@@ -158,7 +162,13 @@ impl TenantState {
         fold_cache.known = graph.len();
         let is_frame = |index: &Index| graph.frame().binary_search(index).is_ok();
         // A block changes which admins count for pending proposals, and how many each needs.
-        let has_new_frame = self.update_block(graph, authority, &mut touched) || changed.iter().any(is_frame);
+        let has_new_block = self.update_block(graph, authority, &mut touched);
+        let restores = authority.blocks().restores().followed().len();
+        let is_restored = std::mem::replace(&mut fold_cache.restores, restores) != restores;
+        if is_restored {
+            touched.keys.extend(self.indexes.erasures().map(|(_, key)| key));
+        }
+        let has_new_frame = has_new_block || is_restored || changed.iter().any(is_frame);
         if has_new_frame {
             self.update_frame(graph, authority, fold_cache);
             if self.restored.is_some() {
@@ -362,9 +372,20 @@ impl TenantState {
 
     /// Returns the number of custodians that must have stored a revocation whose author has lost the right to it. One of
     /// them must be honest. Otherwise, a removed admin and one dishonest custodian could revoke every machine.
+    ///
+    /// From level 5 on, a later committee or root that tolerates more faults does not raise the number, because the revocation
+    /// would end.
     pub(super) fn witnesses_of_late_denials(&self) -> usize {
+        let of_root = |root: &Root| {
+            let ever = |committee: &RootCommittee| committee.specs.iter().map(|spec| spec.quorum().to_vouch()).min();
+            root.committees.iter().filter_map(ever).max()
+        };
         let committees = self.live_roots().flat_map(|root| &root.committees);
-        let needed = committees.map(|committee| committee.spec.quorum().to_vouch()).max().unwrap_or(0).max(2);
+        let needed = match self.has(Rule::PAST_DECISIONS_STAY) {
+            true => self.roots.values().filter(|root| root.is_made()).filter_map(of_root).min(),
+            false => committees.map(|committee| committee.spec.quorum().to_vouch()).max(),
+        };
+        let needed = needed.unwrap_or(0).max(2);
         let needs_more = self.has(Rule::LATE_DENIALS_NEED_WITNESSES) && !mutant::is(Mutant::OneWitnessEnough);
         if needs_more { needed } else { 1 }
     }
@@ -375,7 +396,8 @@ impl TenantState {
         self.admins = admins(graph, authority, authority.founders());
         self.nodes = authority.placements();
         self.accepted_providers = authority.accepted_providers(Viewpoint::End);
-        self.lost = authority.lost();
+        (self.lost, self.earlier_losses) = (authority.lost(), authority.earlier_losses(authority.blocks().level()));
+        self.has_undone_decisions = authority.losses_undo_decisions(&BTreeSet::new());
         self.endorsements = u8::try_from(authority.endorsements()).unwrap_or(u8::MAX);
         self.pending = pending(graph, authority);
         self.backup = last_verified(graph, authority);

@@ -39,7 +39,7 @@ fn ids(nodes: &[&str]) -> Vec<NodeId> {
 }
 
 fn restore(block: StatementId, nodes: &[&str]) -> Body {
-    Body::Restore(Restore { block, nodes: ids(nodes) })
+    Body::Restore(Restore { block, nodes: ids(nodes), heads: None })
 }
 
 /// Returns a mesh with three operators and three nodes, and its first block.

@@ -13,6 +13,7 @@ mod custody;
 mod delegation;
 mod denied_admins;
 mod departures;
+mod disasters;
 pub(crate) mod document_builder;
 mod endorsements;
 mod first_block;

@@ -47,12 +47,12 @@ impl Epochs {
         self.builder.sign(author, &Body::Sharing(EpochStatement { sharing, act }))
     }
 
-    fn refresh(&mut self, author: &str, epoch: u32) -> StatementId {
+    pub(super) fn refresh(&mut self, author: &str, epoch: u32) -> StatementId {
         let sharing = self.sharing(epoch);
         self.builder.sign(author, &Body::RefreshShares(sharing))
     }
 
-    fn reshare(&mut self, admins: &[&str], epoch: u32, spec: CommitteeSpec) -> StatementId {
+    pub(super) fn reshare(&mut self, admins: &[&str], epoch: u32, spec: CommitteeSpec) -> StatementId {
         let sharing = self.sharing(epoch);
         self.builder.propose_and_endorse(admins, &Body::ReshareRoot(Reshare { sharing, spec, recovery: None })).0
     }
@@ -170,7 +170,12 @@ fn earlier_custodians_count_openings_for_earlier_approvals() {
     epochs.moved();
     let since = epochs.committee().since.expect("a later epoch");
     assert_eq!(counters(&epochs, WallTime(since.0 - 1)), [before, after.clone()]);
-    assert_eq!(counters(&epochs, since), [after]);
+    assert_eq!(counters(&epochs, since), std::slice::from_ref(&after));
+    let change = epochs.refresh("ann", 2);
+    let transcript = epochs.transcript("n1", 2, change, "fresh");
+    epochs.commit(&["n1", "n5"], 2, 0, &transcript);
+    assert_eq!(epochs.committee().epoch, 2);
+    assert_eq!(counters(&epochs, since), [after], "a refresh keeps the custodians, and so what they counted");
 }
 
 #[test]

@@ -183,7 +183,11 @@ impl Body {
                 instances.iter().try_for_each(|instance| text("instance", instance, 256))
             }
             Self::NameVoters(nodes) if !nodes.is_empty() => list("voters", nodes, limits::VOTERS),
-            Self::Restore(restore) => list("nodes", &restore.nodes, limits::VOTERS),
+            Self::Restore(restore) => {
+                list("nodes", &restore.nodes, limits::VOTERS)?;
+                let heads = restore.heads.as_deref().filter(|heads| !heads.is_empty());
+                heads.map_or(Ok(()), |heads| list("heads", heads, limits::RESTORED_HEADS))
+            }
             Self::SetEndorsements(number) => endorsements(*number, limits::ADMINS),
             Self::Approve(approval) if approval.uses.is_some_and(|uses| uses == 0 || uses > limits::APPROVAL_USES) => {
                 Err(BodyError::Range { field: "uses", range: "1 to 1000" })

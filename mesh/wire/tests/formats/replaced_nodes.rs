@@ -46,7 +46,7 @@ fn operators(block: u32, who_operates: &[u8], restores: Vec<BlobHash>, by: &[u8]
 
 fn restore(nodes: &[u8]) -> Restore {
     let nodes: BTreeSet<_> = nodes.iter().map(|seed| who(*seed)).collect();
-    Restore { block: mesh().into(), nodes: nodes.into_iter().collect() }
+    Restore { block: mesh().into(), nodes: nodes.into_iter().collect(), heads: None }
 }
 
 /// Returns the block of the roster that a client accepts. The founders admitted the nodes 11 to 13.

@@ -243,7 +243,11 @@ pub fn bodies() -> Vec<Body> {
     bodies.push(Body::ForgetInstances(Forgetting::Instances(vec!["aws:123456789012:i-0abc".into()])));
     bodies.push(Body::NameVoters(vec![who(11), who(12), who(13)]));
     bodies.push(Body::VerifyBackup(VerifiedBackup { created: TIME, tenants: 2 }));
-    bodies.push(Body::Restore(Restore { block: statement_id(0x79), nodes: vec![who(11), who(12), who(13)] }));
+    bodies.push(Body::Restore(Restore {
+        block: statement_id(0x79),
+        nodes: vec![who(11), who(12), who(13)],
+        heads: None,
+    }));
     bodies.push(Body::Resubmitted(statement_id(0x79)));
     bodies.push(Body::WaiveDenials(DenialWaiver { block: statement_id(0x79), admin: who(3) }));
     let acts = [

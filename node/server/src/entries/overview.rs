@@ -215,6 +215,7 @@ fn root_state(root: RootEntry) -> Root {
         holders: Default::default(),
         past: Vec::new(),
         before: None,
+        handovers: Vec::new(),
         moving: Default::default(),
         frozen: false,
         erased: Default::default(),

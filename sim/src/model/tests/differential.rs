@@ -291,7 +291,7 @@ impl Writer {
         let block = StatementId::from_bytes([7; 32]);
         match self.pick(3) {
             0 => Body::VerifyBackup(VerifiedBackup { created: WallTime(1000), tenants: 1 }),
-            1 => Body::Restore(Restore { block, nodes: vec![who(self.node())] }),
+            1 => Body::Restore(Restore { block, nodes: vec![who(self.node())], heads: None }),
             _ => Body::Resubmitted(block),
         }
     }

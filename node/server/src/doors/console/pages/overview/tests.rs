@@ -31,6 +31,7 @@ fn three_of_five() -> TenantState {
         past: Vec::new(),
         before: None,
         specs: Vec::new(),
+        handovers: Vec::new(),
         moving: BTreeSet::new(),
         frozen: false,
         erased: BTreeSet::new(),
