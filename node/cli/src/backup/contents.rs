@@ -69,9 +69,11 @@ pub fn documents(
     Ok(documents)
 }
 
-/// Returns the ciphertexts that a backup of a document contains: those of keys and keyrings, and the copies of headers.
+/// Returns the ciphertexts that a backup of a document contains: those of keys and keyrings, including keys whose destruction
+/// still waits, and the copies of headers.
 pub fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
-    document.tenant().map(TenantState::wanted_blobs).unwrap_or_default()
+    let of_tenant = |tenant: &TenantState| tenant.wanted_blobs().into_iter().chain(tenant.revocable_blobs());
+    document.tenant().into_iter().flat_map(of_tenant).collect()
 }
 
 /// Describes a document in a backup.

@@ -3,6 +3,7 @@
 mod activate;
 mod create;
 mod previous_nodes;
+mod prospect;
 mod restore;
 mod resubmit;
 mod routine;

@@ -58,6 +58,10 @@ fn permanent_effect(proposal: &Body) -> Option<&'static str> {
         Body::DeclareLost(_) => Some(
             "The named nodes will be permanently lost: others decide without them, also if they return. This cannot be undone.",
         ),
+        Body::Restore(restore) if restore.heads.is_some() => Some(
+            "The tenant will continue on the named nodes only, with the rules of level 5, which earlier nodes and command lines \
+             do not support. All other nodes are excluded permanently. This cannot be undone.",
+        ),
         Body::Restore(_) => Some(
             "The document will continue on the named nodes only. All others are excluded permanently. This cannot be undone.",
         ),

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::ids::{NodeId, PrincipalId};
+use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::suite::{LEVEL, Level};
 use serde::Serialize;
 
@@ -31,14 +32,32 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn tenant(env: &Env, named: Option<&str>, consent: Consent) -> Result<Output, CliError> {
     let changes = ChangeSet::on_named_tenant(env, named)?;
     let names = principal_names(env, changes.held.tenant());
-    upgrade(env, changes, &names, consent)
+    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.output())
+}
+
+/// Adopts the rules of this version for a tenant whose present ones would lose keys with the `lost` nodes. Until these are
+/// declared lost, the voters may be too few to confirm it.
+pub fn before_loss(
+    env: &Env,
+    changes: ChangeSet,
+    lost: &BTreeSet<NodeId>,
+    consent: Consent,
+) -> Result<Output, CliError> {
+    let names = principal_names(env, changes.held.tenant());
+    env.progress(format_args!(
+        "WARNING: under the present rules of {}, the loss of these nodes undoes earlier decisions, so that keys do not open. \
+         It needs the rules of this version first",
+        name_of(&changes.held.document)
+    ));
+    let outcome = upgrade(env, changes, &names, lost, consent)?;
+    Ok(outcome.line("Run the same command again once more than half of the admins have agreed").output())
 }
 
 /// Adopts the rules of this version for the mesh.
 pub fn mesh(env: &Env, consent: Consent) -> Result<Output, CliError> {
     let changes = ChangeSet::on_mesh(env)?;
     let names = Names::of_mesh(changes.held.mesh());
-    upgrade(env, changes, &names, consent)
+    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.output())
 }
 
 /// What the command adds to the JSON of its statements.
@@ -48,21 +67,27 @@ struct Upgraded {
     level: Level,
 }
 
-fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, consent: Consent) -> Result<Output, CliError> {
+/// Adopts the rules, once all nodes except the `lost` ones run this version.
+fn upgrade(
+    env: &Env,
+    mut changes: ChangeSet,
+    names: &Names,
+    lost: &BTreeSet<NodeId>,
+    consent: Consent,
+) -> Result<ChangeOutcome, CliError> {
     let (document, name) = (&changes.held.document, name_of(&changes.held.document));
     let level = document.blocks().level();
     if level >= LEVEL {
         let text = format!("{name} already uses the rules of this version");
-        return Ok(ChangeOutcome::with_own_status(SentReport::default(), text).facts(Upgraded { level }).output());
+        return Ok(ChangeOutcome::with_own_status(SentReport::default(), text).facts(Upgraded { level }));
     }
-    let nodes = document.state().serving_nodes();
+    let nodes = &document.state().serving_nodes() - lost;
     let awaited = AwaitedUpgrade::new(&nodes, LEVEL, &node_levels(env), names);
     if !awaited.is_over() {
         let what = format!("{name} cannot use the rules of this version yet: {}", awaited.describe());
         return Err(CliError::usage(what).hint("upgrade and start all of its nodes, and remove those that are gone"));
     }
-    let mut effects = vec![losses()];
-    effects.extend(ending_roles(document, names));
+    let effects = effects(document, names);
     consent.ask(env, || [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat())?;
     changes.add(env, &Body::AdoptLevel(LEVEL))?;
     let mut sent = match changes.held.document.mesh().is_some() {
@@ -74,7 +99,12 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, consent: Consent) -
         true => format!("{name} uses the rules of this version now"),
         false => format!("proposed the rules of this version for {name}"),
     };
-    Ok(sent.outcome(what).lines(effects).facts(Upgraded { level }).output())
+    Ok(sent.outcome(what).lines(effects).facts(Upgraded { level }))
+}
+
+/// Says what stops working when a document gets the rules of this version.
+pub fn effects(document: &Document, names: &Names) -> Vec<String> {
+    std::iter::once(losses(document.blocks().level())).chain(ending_roles(document, names)).collect()
 }
 
 /// Names the removed and suspended admins who still have roles, which end with the upgrade.
@@ -89,11 +119,15 @@ fn ending_roles(document: &Document, names: &Names) -> Option<String> {
     })
 }
 
-/// Says which programs stop working.
-fn losses() -> String {
+/// Says which programs stop working with a document that has this level now.
+fn losses(level: Level) -> String {
+    let secrets = match level < CapsulePurpose::SECRET_LEVEL {
+        true => ", but earlier ones cannot read the secrets that newer gateways store from then on",
+        false => "",
+    };
     format!(
         "Nodes and command lines below level {LEVEL} then stop working with it (`keymesh version` shows the level); \
-         agents and gateways continue, but earlier ones cannot read the secrets that newer gateways store from then on"
+         agents and gateways continue{secrets}"
     )
 }
 

@@ -26,6 +26,9 @@ pub struct ActivationReport {
     /// Tenants whose roots this key may not check.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unchecked: Vec<String>,
+    /// Explanations of the tenants that get the rules of this version with the restore.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub upgraded: Vec<String>,
 }
 
 /// A document that continues on the new nodes, once enough admins have signed.
@@ -40,8 +43,8 @@ impl ActivationReport {
     /// Returns a report without any document.
     pub fn new(cards: &[NodeCard]) -> Self {
         let nodes = cards.iter().map(|card| card.name.clone()).collect();
-        let (unrecoverable, unchecked) = Default::default();
-        Self { nodes, documents: Vec::new(), failed: BTreeMap::new(), unrecoverable, unchecked }
+        let (unrecoverable, unchecked, upgraded) = Default::default();
+        Self { nodes, documents: Vec::new(), failed: BTreeMap::new(), unrecoverable, unchecked, upgraded }
     }
 }
 

@@ -17,10 +17,13 @@ pub struct ResubmitReport {
     pub documents: Vec<ResubmittedDenials>,
     /// The nodes and tenants that could not be read.
     pub unread: Vec<Gap>,
+    /// The recorded denials in tenants that could not be read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unchecked: Vec<String>,
 }
 
 /// The denials that a document lacked.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct ResubmittedDenials {
     /// The document's name.
     pub name: String,
@@ -28,6 +31,18 @@ pub struct ResubmittedDenials {
     pub again: Vec<String>,
     /// The number of denials that have no effect there, because they are about something newer than the backup.
     pub without_effect: usize,
+    /// Descriptions of the missing denials that the key has no right to sign there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_signed: Vec<String>,
+    /// Descriptions of the lifts of denials that were signed again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lifted: Vec<String>,
+    /// The admins who joined after the backup, and whom the key proposed again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub later_admins: Vec<String>,
+    /// The keys that are suspended instead of destroyed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_destroyed: Vec<String>,
     /// True if the key confirmed to a restored tenant that it has all denials of this machine.
     pub confirmed: bool,
     /// Admins whose newer denials the key waived.
@@ -40,8 +55,18 @@ pub struct ResubmittedDenials {
 impl ResubmittedDenials {
     /// Returns an empty list for the document with this name.
     pub fn of(name: String) -> Self {
-        let (again, waived) = Default::default();
-        Self { name, again, without_effect: 0, confirmed: false, waived, sent: SentReport::default() }
+        Self { name, ..Self::default() }
+    }
+
+    /// Returns true if the key signs anything.
+    pub fn has_statements(&self) -> bool {
+        self.confirmed
+            || [&self.again, &self.lifted, &self.later_admins, &self.waived].iter().any(|all| !all.is_empty())
+    }
+
+    /// Returns true if there is nothing to report.
+    pub fn is_empty(&self) -> bool {
+        !self.has_statements() && self.without_effect == 0 && self.not_signed.is_empty()
     }
 
     /// Describes what is signed.
@@ -49,7 +74,9 @@ impl ResubmittedDenials {
         let confirmed = "confirm that nothing else is missing; has the key also been used on other machines?";
         let confirmed = self.confirmed.then(|| confirmed.to_owned());
         let waived = self.waived.iter().map(|admin| risk(admin));
-        self.again.iter().cloned().chain(confirmed).chain(waived).map(|what| format!("{}: {what}", self.name))
+        let admins = self.later_admins.iter().map(|admin| format!("make {admin} an admin again"));
+        let again = self.again.iter().chain(&self.lifted).cloned().chain(admins);
+        again.chain(confirmed).chain(waived).map(|what| format!("{}: {what}", self.name))
     }
 }
 
@@ -57,22 +84,63 @@ impl Render for ResubmitReport {
     fn text(&self, _: &View) -> String {
         let mut parts: Vec<String> = self.documents.iter().map(describe).collect();
         if parts.is_empty() {
-            parts.push(match self.recorded {
-                0 => "this machine recorded no denials of this key; run the command where the key was used".to_owned(),
-                recorded => format!("nothing is missing: the nodes have the {}", count(recorded, "recorded denial")),
+            parts.extend(match self.recorded {
+                0 => {
+                    Some("this machine recorded no denials of this key; run the command where the key was used".into())
+                }
+                _ if !self.unchecked.is_empty() => None,
+                recorded => {
+                    Some(format!("nothing is missing: the nodes have the {}", count(recorded, "recorded denial")))
+                }
             });
+        }
+        if !self.unchecked.is_empty() {
+            parts.push(format!(
+                "WARNING: tenants that this key cannot read may lack these denials: {}. If it got its rights there after the \
+                 backup, let their admins give them again, and repeat this command",
+                self.unchecked.join("; ")
+            ));
         }
         parts.extend(self.unread.iter().map(|gap| format!("WARNING: {gap}")));
         parts.join("\n")
+    }
+
+    /// Returns true if denials are missing that this key cannot sign.
+    fn is_bad(&self) -> bool {
+        self.documents.iter().any(|document| !document.not_signed.is_empty())
     }
 }
 
 fn describe(denials: &ResubmittedDenials) -> String {
     let what = match denials.again.len() {
-        0 => "no denial was missing".to_owned(),
+        0 if denials.not_signed.is_empty() => "no denial was missing".to_owned(),
+        0 => "signed no denial again".to_owned(),
         again => format!("signed {} again", count(again, "denial")),
     };
     let mut text = denials.sent.below(&format!("{}: {what}", denials.name));
+    if !denials.lifted.is_empty() {
+        let lifts = count(denials.lifted.len(), "lift");
+        text.push_str(&format!("\n  signed {lifts} of denials again; each needs the same endorsements as before"));
+    }
+    for admin in &denials.later_admins {
+        text.push_str(&format!(
+            "\n  {admin} became an admin after the backup, and may have signed denials. Once enough admins have run this \
+             command, {admin} is an admin again, and has to run it, too"
+        ));
+    }
+    for key in &denials.not_destroyed {
+        text.push_str(&format!(
+            "\n  key {key} is suspended instead of destroyed; decide again: keymesh key destroy {key}, or keymesh key resume \
+             {key}"
+        ));
+    }
+    if !denials.not_signed.is_empty() {
+        text.push_str(&format!(
+            "\n  WARNING: this key has no right to sign these missing denials: {}. Ask an admin to repeat them, or to give \
+             this key its rights again",
+            denials.not_signed.join("; ")
+        ));
+    }
     for admin in &denials.waived {
         text.push_str(&format!("\n  {}", risk(admin)));
     }

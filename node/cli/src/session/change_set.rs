@@ -28,7 +28,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
 use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection};
-use super::denial_journal;
+use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::{self, EqualProposal};
 use super::final_rights::settled_document;
@@ -94,6 +94,7 @@ pub struct ChangeSet<G = FetchedDocument> {
     doors: Vec<Door>,
     changes: Vec<Change>,
     blobs: Vec<Vec<u8>>,
+    is_journaled: bool,
 }
 
 /// One change of a set.
@@ -167,7 +168,12 @@ impl ChangeSet<PartialTenant> {
 impl<G: BaseState> ChangeSet<G> {
     /// Starts a change set on a document that was fetched before.
     pub fn on(held: G, doors: Vec<Door>, signer: Arc<dyn Signer>) -> Self {
-        Self { held, signer, doors, changes: Vec::new(), blobs: Vec::new() }
+        Self { held, signer, doors, changes: Vec::new(), blobs: Vec::new(), is_journaled: true }
+    }
+
+    /// Keeps the statements out of the journal of denials, because they follow from it.
+    pub fn without_journal(self) -> Self {
+        Self { is_journaled: false, ..self }
     }
 
     /// Reads the document again and drops the statements that were not sent.
@@ -245,7 +251,7 @@ impl<G: BaseState> ChangeSet<G> {
         Ok(self.sent(delivery))
     }
 
-    /// Saves the denials among the statements before they are sent, because a restored mesh may lack them.
+    /// Saves the denials and lifts among the statements before they are sent, because a restored mesh may lack them.
     fn record_denials(&self, env: &Env) {
         let mut denials = Vec::new();
         for signed in self.changes.iter().filter_map(|change| change.signed.as_ref()) {
@@ -253,7 +259,10 @@ impl<G: BaseState> ChangeSet<G> {
                 Some(Body::Endorse(proposal)) => self.held.find(proposal),
                 _ => None,
             };
-            if endorsed.unwrap_or(signed).body().is_some_and(denial_journal::is_denial) {
+            let proposal = endorsed.unwrap_or(signed);
+            if self.is_journaled && proposal.body().is_some_and(denial_journal::is_recorded) {
+                let document = self.held.whole_document().filter(|_| proposal.body().is_some_and(replay::is_lift));
+                denials.extend(document.into_iter().flat_map(|document| replay::ended_by(document, proposal)));
                 denials.extend(endorsed.into_iter().chain([signed]));
             }
         }

@@ -1,9 +1,12 @@
-//! The denials that commands signed on this machine. They are signed again if the mesh is restored from an older backup.
+//! The denials that commands signed on this machine. They are signed again if the mesh is restored from an older backup
+//! ([`replay`]). The journal also has the lifts of denials, and the additions of admins, who may have signed further ones.
 //!
-//! The file next to the context has one statement in each line, and each endorsed proposal before its endorsement. Only
-//! its owner can read it.
+//! The file next to the context has one statement in each line. Before its own signature, a command adds the proposal that it
+//! endorses and the denials that it lifts. Only its owner can read the file.
 
-use std::collections::BTreeMap;
+pub mod replay;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -13,21 +16,35 @@ use data_encoding::BASE64URL_NOPAD;
 use keymesh_wire::body::{Body, KeyState, Verdict};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::WallTime;
 
 use crate::report::approvals::NO_REQUEST;
 
 /// Maximum size of the file, enough for ten thousand denials.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
 
-/// A denial that a person signed or endorsed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SignedDenial {
-    pub document: DocumentId,
+/// What one person signed on this machine.
+#[derive(Debug, Clone, Default)]
+pub struct Journal {
+    /// The person's decisions, oldest first, without those that were withdrawn.
+    pub decisions: Vec<Decision>,
+    /// All statements in the file, including those of other authors.
+    known: Vec<CheckedStatement>,
+}
+
+/// A statement that a person signed or endorsed.
+#[derive(Debug, Clone)]
+pub struct Decision {
     /// The person's own statement.
-    pub statement: StatementId,
-    pub time: WallTime,
+    pub signature: CheckedStatement,
+    /// The same, or the proposal that it endorses.
+    pub proposal: CheckedStatement,
+    /// The content of the proposal.
     pub body: Body,
+}
+
+/// Returns true if the journal records signatures under such a statement.
+pub fn is_recorded(body: &Body) -> bool {
+    is_denial(body) || replay::is_lift(body) || matches!(body, Body::AddAdmin(_))
 }
 
 /// Returns true if a statement takes something away, such as an approval, or the support for a proposal.
@@ -78,27 +95,48 @@ fn drop_older_half(path: &Path) -> io::Result<()> {
     fs::rename(&draft, path)
 }
 
-/// Returns the denials that `who` signed or endorsed, oldest first. Lines that were written only in part are skipped.
-pub fn signed_by(context: &Path, who: &PrincipalId) -> io::Result<Vec<SignedDenial>> {
-    let lines = match fs::read(path(context)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        lines => lines?,
-    };
-    let decoded = lines.split(|byte| *byte == b'\n').filter_map(|line| BASE64URL_NOPAD.decode(line).ok());
-    let statements: Vec<CheckedStatement> =
-        decoded.filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok()).collect();
-    let bodies: BTreeMap<StatementId, &Body> =
-        statements.iter().filter_map(|statement| Some((statement.id(), statement.body()?))).collect();
-    let denial = |statement: &CheckedStatement| {
-        let body = match statement.body()? {
-            Body::Endorse(proposal) => *bodies.get(proposal)?,
-            own => own,
+impl Journal {
+    /// Reads what `who` signed or endorsed. Lines that were written only in part are skipped.
+    pub fn read(context: &Path, who: &PrincipalId) -> io::Result<Self> {
+        let lines = match fs::read(path(context)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            lines => lines?,
         };
-        let (document, time) = (statement.document(), statement.time());
-        Some(SignedDenial { document, statement: statement.id(), time, body: body.clone() })
-    };
-    let own = statements.iter().filter(|statement| statement.author() == *who);
-    Ok(own.filter_map(denial).filter(|denial| is_denial(&denial.body)).collect())
+        let decoded = lines.split(|byte| *byte == b'\n').filter_map(|line| BASE64URL_NOPAD.decode(line).ok());
+        Ok(Self::of(decoded.filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok()).collect(), who))
+    }
+
+    fn of(mut known: Vec<CheckedStatement>, who: &PrincipalId) -> Self {
+        let mut seen = BTreeSet::new();
+        known.retain(|statement| seen.insert(statement.id()));
+        let by_id: BTreeMap<StatementId, &CheckedStatement> = known.iter().map(|known| (known.id(), known)).collect();
+        let own = || known.iter().filter(|statement| statement.author() == *who);
+        let withdrawn = own().filter_map(|statement| match statement.body() {
+            Some(Body::Withdraw(signature)) => Some(*signature),
+            _ => None,
+        });
+        let withdrawn: BTreeSet<StatementId> = withdrawn.collect();
+        let decision = |signature: &CheckedStatement| {
+            let proposal = match signature.body()? {
+                Body::Endorse(proposal) => *by_id.get(proposal)?,
+                _ => signature,
+            };
+            let body = proposal.body().filter(|body| is_recorded(body))?.clone();
+            Some(Decision { signature: signature.clone(), proposal: proposal.clone(), body })
+        };
+        let decisions = own().filter(|signature| !withdrawn.contains(&signature.id())).filter_map(decision).collect();
+        Self { decisions, known }
+    }
+
+    /// Returns the decisions in one document.
+    pub fn in_document(&self, document: DocumentId) -> impl Iterator<Item = &Decision> {
+        self.decisions.iter().filter(move |decision| decision.proposal.document() == document)
+    }
+
+    /// Returns the decisions that take something away.
+    pub fn denials(&self) -> impl Iterator<Item = &Decision> {
+        self.decisions.iter().filter(|decision| is_denial(&decision.body))
+    }
 }
 
 #[cfg(test)]
@@ -106,6 +144,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use keymesh_wire::body::{Revocation, Subject};
+    use keymesh_wire::time::WallTime;
 
     use super::*;
     use crate::test_document::key_of;
@@ -126,7 +165,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let context = folder.path().join("deep/context.toml");
         let (ann, bob) = (key_of("ann").principal(), key_of("bob").principal());
-        assert!(signed_by(&context, &ann).expect("no file yet").is_empty());
+        assert!(Journal::read(&context, &ann).expect("no file yet").decisions.is_empty());
         let (first, proposal) = (signed("ann", &revoke("i-1")), signed("ann", &Body::RemoveAdmin(bob)));
         let endorsement = signed("bob", &Body::Endorse(proposal.id()));
         append(&context, &[&first]).expect("written");
@@ -137,7 +176,7 @@ mod tests {
         append(&context, &[&proposal, &endorsement]).expect("written");
         assert_eq!(fs::metadata(&path).expect("the file").permissions().mode() & 0o777, 0o600);
         let bodies = |who| -> Vec<Body> {
-            signed_by(&context, who).expect("read").into_iter().map(|denial| denial.body).collect()
+            Journal::read(&context, who).expect("read").decisions.into_iter().map(|denial| denial.body).collect()
         };
         assert_eq!(bodies(&ann), [revoke("i-1"), Body::RemoveAdmin(bob)]);
         assert_eq!(bodies(&bob), [Body::RemoveAdmin(bob)]);
@@ -150,8 +189,8 @@ mod tests {
         let denials = ["i-1", "i-2", "i-3", "i-4"].map(|instance| signed("ann", &revoke(instance)));
         append(&context, &denials.each_ref()).expect("written");
         drop_older_half(&path(&context)).expect("shortened");
-        let left = signed_by(&context, &key_of("ann").principal()).expect("read");
-        assert_eq!(left.last().map(|denial| denial.statement), Some(denials[3].id()));
+        let left = Journal::read(&context, &key_of("ann").principal()).expect("read").decisions;
+        assert_eq!(left.last().map(|denial| denial.signature.id()), Some(denials[3].id()));
         assert!((1..=2).contains(&left.len()), "{left:?}");
     }
 }

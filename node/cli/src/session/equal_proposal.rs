@@ -81,12 +81,31 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         }
         (Body::ForgetInstances(Forgetting::After(after)), _, Some(tenant)) => tenant.forget_after == *after,
         (Body::AcceptProvider(provider), _, Some(tenant)) => tenant.accepted_providers.contains(provider),
-        (Body::NameHolders(_), _, Some(tenant)) => tenant.recovery_sets.contains_key(&statement.id()),
-        // These name what they change, which happens only once.
-        (Body::Lift(_) | Body::ReshareRoot(_), _, Some(_)) => true,
+        (Body::NameHolders(named), _, Some(tenant)) => {
+            let newest = tenant.newest_recovery_set(&named.root);
+            newest.is_some_and(|(id, _)| *id == statement.id())
+        }
+        // Of several reshares for one epoch, custodians carry out the newest.
+        (Body::ReshareRoot(_), _, Some(_)) => !is_corrected(document, statement),
+        // It names what it changes, which happens only once.
+        (Body::Lift(_), _, Some(_)) => true,
         (_, _, Some(tenant)) => tenant.shows(body) == Some(true),
         _ => false,
     }
+}
+
+/// Returns true if the admins agreed on other custodians for the same epoch after this reshare.
+fn is_corrected(document: &Document, reshare: &CheckedStatement) -> bool {
+    let graph = document.graph();
+    let (Some(Body::ReshareRoot(change)), Some(earlier)) = (reshare.body(), graph.index(&reshare.id())) else {
+        return false;
+    };
+    graph.frame().iter().any(|later| {
+        let statement = &graph.entries()[*later].statement;
+        matches!(statement.body(), Some(Body::ReshareRoot(other)) if other.sharing == change.sharing && other != change)
+            && graph.precedes(earlier, *later)
+            && document.is_in_effect(&statement.id())
+    })
 }
 
 /// Returns the pending proposal that `who` can support instead of proposing `body`. If there are several, returns the

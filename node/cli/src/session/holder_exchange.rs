@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::error::CliError;
 
 /// Maximum size of a request. It contains the admins' statements that prove who the new custodians are.
-const REQUEST_BYTES: usize = 64 * 1024 * 1024;
+pub const REQUEST_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum size of an answer.
 const ANSWER_BYTES: usize = 4 * 1024 * 1024;
 

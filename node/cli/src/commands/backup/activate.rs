@@ -2,14 +2,16 @@
 //!
 //! The new nodes have the same documents and know of nobody else. The statements that name them go directly to them. Nodes
 //! from before the restore learn of it from the new ones, and stop.
+//!
+//! A tenant below level 5 keeps its level if the restore then loses nothing. Otherwise, the restore also upgrades it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::authority::EVERY_DOCUMENT;
-use keymesh_wire::body::{Body, NodeCard, Restore};
+use keymesh_mesh::state::document::RestoreRules;
+use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{MeshId, NodeId, TenantId};
 use keymesh_wire::limits;
 
@@ -17,6 +19,7 @@ use super::previous_nodes::ensure_lost;
 use crate::commands::context::{forget_voters, remember_card};
 use crate::commands::node::{ensure_distinct, read_invite, wait_for_start};
 use crate::commands::tenant::placement;
+use crate::commands::upgrade;
 use crate::error::CliError;
 use crate::report::recovery_sets::{UnrecoverableRoot, unrecoverable_roots};
 use crate::report::restored::{ActivationReport, ContinuedDocument};
@@ -24,6 +27,8 @@ use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::confirm::Consent;
 use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection, Reader};
 use crate::session::env::{Door, Env};
+use crate::session::names::principal_names;
+use crate::session::node_levels::can_begin_at_newest_level;
 use crate::text::output::Output;
 use crate::text::view::Detail;
 
@@ -61,12 +66,13 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
         )));
     }
     let tenants = tenants(env, &doors, mesh);
-    let (irreplaceable, unchecked) = irreplaceable(env, &doors, &tenants)?;
+    let Prospects { irreplaceable, unrecoverable, upgraded, unchecked } = prospects(env, &doors, &tenants, &cards)?;
     if !continues_on(&held.document, &cards) {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
-    let unrecoverable: Vec<UnrecoverableRoot> =
-        irreplaceable.iter().flat_map(|held| unrecoverable_roots(held.tenant())).collect();
+    if let Some(upgrade) = upgraded.values().next().filter(|_| !can_begin_at_newest_level(env, &doors)) {
+        return Err(CliError::usage(format!("the new nodes have to run this version; nothing was changed. {upgrade}")));
+    }
     let state = held.mesh();
     let previous = state.nodes.values().filter(|old| cards.iter().all(|card| card.node != old.node));
     let lost: Vec<String> = previous
@@ -75,7 +81,8 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
     let is_operator = state.admins.contains_key(&signer.principal());
     let warnings = unrecoverable.iter().map(|root| format!("WARNING: {}", root.loss()));
     warnings.for_each(|warning| env.progress(warning));
-    if !lost.is_empty() {
+    upgraded.values().for_each(|upgrade| env.progress(format_args!("NOTE: {upgrade}")));
+    if !lost.is_empty() || !upgraded.is_empty() {
         activate.consent.ask(env, || [lost, vec![NOT_A_TEST.to_owned()]].concat())?;
     }
     // Later commands must not read the old nodes.
@@ -83,17 +90,21 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
     cards.iter().for_each(|card| remember_card(env, card));
     env.save()?;
     forget_voters(env);
-    let mut report = ActivationReport { unrecoverable, unchecked, ..ActivationReport::new(&cards) };
+    let notes = upgraded.values().cloned().collect();
+    let mut report = ActivationReport { unrecoverable, unchecked, upgraded: notes, ..ActivationReport::new(&cards) };
     if is_operator {
         let changes = ChangeSet::on(held, doors.clone(), signer.clone());
-        report.documents.push(continue_on(env, changes, &cards, |card| Body::AdmitNode(card.clone()))?);
+        report
+            .documents
+            .push(continue_on(env, changes, &cards, RestoreRules::Present, |card| Body::AdmitNode(card.clone()))?);
     }
     for tenant in tenants.into_keys() {
         match connect::tenant_document(env, Some(&tenant.to_string()), NodeSelection::All) {
             Ok(FetchedTenant { held, .. }) if !held.tenant().admins.contains_key(&signer.principal()) => {}
             Ok(FetchedTenant { held, .. }) => {
                 let (name, changes) = (name_of(&held.document), ChangeSet::on(held, doors.clone(), signer.clone()));
-                match continue_on(env, changes, &cards, |card| Body::PlaceNode(placement(card, true))) {
+                let rules = if upgraded.contains_key(&tenant) { RestoreRules::Newest } else { RestoreRules::Present };
+                match continue_on(env, changes, &cards, rules, |card| Body::PlaceNode(placement(card, true))) {
                     Ok(document) => report.documents.push(document),
                     Err(error) => drop(report.failed.insert(name, error.to_string())),
                 }
@@ -113,21 +124,53 @@ fn tenants(env: &Env, doors: &[Door], mesh: MeshId) -> BTreeMap<TenantId, String
     documents.map(|held| (held.document.into(), held.name)).collect()
 }
 
-/// Returns the tenants with roots that only the previous nodes can open, and the names of tenants that this key may not check.
-fn irreplaceable(
+/// What the restore means for the tenants.
+#[derive(Default)]
+struct Prospects {
+    /// The tenants with roots that only the previous nodes can open.
+    irreplaceable: Vec<FetchedDocument>,
+    /// These roots.
+    unrecoverable: Vec<UnrecoverableRoot>,
+    /// The tenants that get the rules of this version, each with an explanation.
+    upgraded: BTreeMap<TenantId, String>,
+    /// The names of the tenants that this key may not check.
+    unchecked: Vec<String>,
+}
+
+fn prospects(
     env: &Env,
     doors: &[Door],
     tenants: &BTreeMap<TenantId, String>,
-) -> Result<(Vec<FetchedDocument>, Vec<String>), CliError> {
-    let (reader, mut found, mut unchecked) = (Reader::signed_in(env)?, Vec::new(), Vec::new());
+    cards: &[NodeCard],
+) -> Result<Prospects, CliError> {
+    let (reader, mut prospects) = (Reader::signed_in(env)?, Prospects::default());
     for (tenant, name) in tenants {
-        match reader.all(doors, (*tenant).into(), "the tenant") {
-            Ok(held) if held.tenant().unrecoverable_roots().is_empty() => {}
-            Ok(held) => found.push(held),
-            Err(_) => unchecked.push(if name.is_empty() { tenant.to_string() } else { name.clone() }),
+        let held = match reader.all(doors, (*tenant).into(), "the tenant") {
+            Ok(held) => held,
+            Err(error) if error.is_denied() => {
+                prospects.unchecked.push(if name.is_empty() { tenant.to_string() } else { name.clone() });
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let mut after = None;
+        if !continues_on(&held.document, cards) {
+            let rules = held.document.rules_for_restore(env.now());
+            if rules == RestoreRules::Newest {
+                let effects = upgrade::effects(&held.document, &principal_names(env, held.tenant())).join(". ");
+                let name = name_of(&held.document);
+                let why = "gets the rules of this version, because its earlier ones would lose a part of the backup";
+                prospects.upgraded.insert(*tenant, format!("{name} {why}. {effects}"));
+            }
+            after = held.document.after_restore(rules, env.now());
+        }
+        let roots = unrecoverable_roots(after.as_ref().and_then(Document::tenant).unwrap_or(held.tenant()));
+        if !roots.is_empty() {
+            prospects.unrecoverable.extend(roots);
+            prospects.irreplaceable.push(held);
         }
     }
-    Ok((found, unchecked))
+    Ok(prospects)
 }
 
 /// Returns true if enough admins have agreed before that a document continues on these nodes.
@@ -141,17 +184,16 @@ fn continue_on(
     env: &Env,
     mut changes: ChangeSet,
     cards: &[NodeCard],
+    rules: RestoreRules,
     add: impl Fn(&NodeCard) -> Body,
 ) -> Result<ContinuedDocument, CliError> {
     let document = &changes.held.document;
     let name = name_of(document);
-    let Some(last) = document.blocks().last().filter(|_| document.blocks().level() >= EVERY_DOCUMENT) else {
+    let Some(restore) = document.restore_on(&cards.iter().map(|card| card.node).collect(), rules) else {
         return Err(CliError::usage(format!(
             "{name} cannot continue on new nodes, because its rights were not final at the time of the backup"
         )));
     };
-    let nodes: BTreeSet<NodeId> = cards.iter().map(|card| card.node).collect();
-    let restore = Restore { block: last.proposal, nodes: nodes.into_iter().collect() };
     let members: BTreeSet<NodeId> = match (document.mesh(), document.tenant()) {
         (Some(mesh), _) => mesh.nodes.keys().copied().collect(),
         (_, Some(tenant)) => tenant.nodes.keys().copied().collect(),

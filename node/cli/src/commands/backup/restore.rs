@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keymesh_mesh::state::Document;
 use keymesh_server::runtime::new_data::NewData;
 use keymesh_wire::ids::DocumentId;
 use keymesh_wire::statement::CheckedStatement;
@@ -56,19 +55,20 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, CliError> {
     Ok(Output::of(&restored, Detail::Summary))
 }
 
-/// Writes the data directory, and passes each document to `examine`. Also returns the mesh's genesis.
+/// Writes the data directory, and passes each object to `examine`. Also returns the mesh's genesis.
 pub(super) fn fill(
     data: &Path,
     file: &Path,
     backup: &mut BackupReader,
     now: WallTime,
-    mut examine: impl FnMut(&Document),
+    mut examine: impl FnMut(&Item<'_>),
 ) -> Result<(BackupReport, CheckedStatement), CliError> {
     let beginning = contents::begin(backup)?;
     let mesh = beginning.mesh;
     let mut new = NewData::create(data, mesh)?;
     let (mut genesis, mut last) = (None, DocumentId::from(mesh));
     let documents = contents::documents(backup, |item| {
+        examine(&item);
         match item {
             Item::Document(document) => {
                 last = document.id();
@@ -76,7 +76,6 @@ pub(super) fn fill(
                     genesis = document.graph().entries().first().map(|entry| entry.statement.clone());
                 }
                 new.add_document(document)?;
-                examine(document);
             }
             Item::Ciphertext { hash, bytes } => new.add_ciphertext(last, hash, bytes)?,
         }

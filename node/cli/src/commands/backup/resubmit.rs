@@ -1,11 +1,12 @@
 //! `keymesh backup resubmit`: signs denials again that a restored mesh lacks, because they are newer than its backup.
+//!
+//! [`crate::session::denial_journal::replay`] decides what is missing.
 
 use clap::Args;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::{Document, Restored};
-use keymesh_wire::body::{Body, DenialWaiver, Verdict};
-use keymesh_wire::ids::{PrincipalId, StatementId};
-use keymesh_wire::statement::CheckedStatement;
+use keymesh_mesh::state::{Document, Restored, TenantState};
+use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
+use keymesh_wire::ids::{KeyringId, PrincipalId, StatementId};
 
 use crate::error::{CliError, ErrorKind};
 use crate::report::proposal::summary::describe;
@@ -13,13 +14,18 @@ use crate::report::resubmitted::{ResubmitReport, ResubmittedDenials};
 use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
-use crate::session::denial_journal::{self, SignedDenial};
+use crate::session::denial_journal::replay::{self, Step};
+use crate::session::denial_journal::{self, Decision, Journal};
 use crate::session::env::Env;
 use crate::session::partial_tenant;
 use crate::session::places::{Place, Places};
-use crate::text::names::Names;
+use crate::text::names::{Names, key_path};
 use crate::text::output::Output;
 use crate::text::view::Detail;
+use crate::text::words::subject_words;
+
+/// Number of denials that an error lists.
+const SHOWN_DENIALS: usize = 10;
 
 /// Denials to sign again.
 #[derive(Debug, Args)]
@@ -33,35 +39,37 @@ pub struct Resubmit {
 
 pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
     let signer = env.signer()?;
-    let journal = denial_journal::path(&env.context_path);
-    let denials = denial_journal::signed_by(&env.context_path, &signer.principal())
-        .map_err(|source| CliError::file(&journal, "read", source))?;
+    let journal = Journal::read(&env.context_path, &signer.principal())
+        .map_err(|source| CliError::file(&denial_journal::path(&env.context_path), "read", source))?;
+    let recorded = journal.denials().count();
     let places = match Places::read(env) {
-        Err(error) if error.is_denied() && !denials.is_empty() => return in_part(env, resubmit, &denials),
+        Err(error) if error.is_denied() && recorded > 0 => {
+            return in_part(env, resubmit, &journal).map_err(|error| without_rights(error, &journal));
+        }
         places => places?,
     };
     let unread = places.gaps();
+    let is_unread =
+        |denial: &&Decision| places.read.iter().all(|place| place.document().id() != denial.proposal.document());
+    let unchecked = journal.denials().filter(is_unread).filter(|_| env.tenant_flag().is_none());
+    let unchecked: Vec<String> = unchecked.map(|denial| words(&denial.body)).collect();
     let (mut signed, mut unknown) = (Vec::new(), resubmit.waive.iter().collect::<Vec<_>>());
     for Place { held, doors, names } in places.read {
-        let is_missing = |denial: &&SignedDenial| {
-            let is_here = denial.document == held.document.id();
-            is_here && !has_ended(env, denial) && !has(&held.document, &signer.principal(), denial)
-        };
-        let missing: Vec<&SignedDenial> = denials.iter().filter(is_missing).collect();
+        let mut changes = ChangeSet::on(held, doors, signer.clone()).without_journal();
+        let mut denials = sign_again(env, &mut changes, &journal, &names)?;
+        let held = &changes.held;
         let awaits = awaits_confirmation(&held.document, &signer.principal());
         let waivers = waivers(&held.document, &signer.principal(), &resubmit.waive)?;
         unknown.retain(|name| waivers.iter().all(|(_, known)| known != *name));
-        if !missing.is_empty() || awaits.is_some() || !waivers.is_empty() {
-            let mut changes = ChangeSet::on(held, doors, signer.clone());
-            let mut denials = sign_again(env, &mut changes, &missing, &names)?;
-            if let Some(block) = awaits {
-                changes.add(env, &Body::Resubmitted(block))?;
-                denials.confirmed = true;
-            }
-            for (waiver, name) in waivers {
-                changes.add(env, &Body::WaiveDenials(waiver))?;
-                denials.waived.push(name);
-            }
+        if let Some(block) = awaits {
+            changes.add(env, &Body::Resubmitted(block))?;
+            denials.confirmed = true;
+        }
+        for (waiver, name) in waivers {
+            changes.add(env, &Body::WaiveDenials(waiver))?;
+            denials.waived.push(name);
+        }
+        if !denials.is_empty() {
             signed.push((changes, denials));
         }
     }
@@ -72,9 +80,9 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
     if !signed.is_empty() {
         resubmit.consent.ask(env, || signed.iter().flat_map(|(_, denials)| denials.lines()).collect())?;
     }
-    let mut report = ResubmitReport { recorded: denials.len(), unread, documents: Vec::new() };
+    let mut report = ResubmitReport { recorded, unread, unchecked, documents: Vec::new() };
     for (changes, mut denials) in signed {
-        if !denials.again.is_empty() || denials.confirmed || !denials.waived.is_empty() {
+        if denials.has_statements() {
             denials.sent = changes.send(env, NodeSelection::All)?.report();
         }
         report.documents.push(denials);
@@ -83,53 +91,73 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
 }
 
 /// Does the same for a person whose roles show only a part of the tenant, such as a delegator. No release waits for these.
-fn in_part(env: &Env, resubmit: &Resubmit, recorded: &[SignedDenial]) -> Result<Output, CliError> {
+fn in_part(env: &Env, resubmit: &Resubmit, journal: &Journal) -> Result<Output, CliError> {
     partial_tenant::with(env, NodeSelection::All, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let mut denials = ResubmittedDenials::of(format!("tenant {}", changes.held.tenant().name));
-        let document = changes.document();
         let mut bodies: Vec<&Body> = Vec::new();
-        for denial in recorded.iter().filter(|denial| denial.document == document && !has_ended(env, denial)) {
-            let SignedDenial { statement, body, .. } = denial;
-            if bodies.contains(&body) || changes.held.tenant().follows_from(*statement, body) == Some(true) {
+        for Decision { signature, body, .. } in journal.in_document(changes.document()) {
+            let has_ended =
+                matches!(body, Body::Approve(denied) if denied.verdict == Verdict::Deny && denied.until <= env.now());
+            let is_there = changes.held.tenant().follows_from(signature.id(), body) == Some(true);
+            if !denial_journal::is_denial(body) || has_ended || is_there || bodies.contains(&body) {
                 continue;
             }
             bodies.push(body);
             match changes.add(env, body) {
                 Ok(_) => denials.again.push(body.kind().to_owned()),
-                Err(CliError { kind: ErrorKind::NotEntitled, .. }) => denials.without_effect += 1,
+                Err(CliError { kind: ErrorKind::NotEntitled, .. })
+                    if is_of_newer_keyring(changes.held.tenant(), body) =>
+                {
+                    denials.without_effect += 1;
+                }
+                Err(CliError { kind: ErrorKind::NotEntitled, .. }) => denials.not_signed.push(words(body)),
                 Err(error) => return Err(error),
             }
         }
-        let mut report = ResubmitReport { recorded: recorded.len(), unread: Vec::new(), documents: Vec::new() };
-        if !denials.again.is_empty() {
+        if denials.has_statements() {
             resubmit.consent.ask(env, || denials.lines().collect())?;
             denials.sent = changes.send(env, NodeSelection::All)?.report();
-            report.documents.push(denials);
         }
+        let (recorded, documents) = (journal.denials().count(), (!denials.is_empty()).then_some(denials));
+        let documents = documents.into_iter().collect();
+        let report = ResubmitReport { recorded, unread: Vec::new(), unchecked: Vec::new(), documents };
         Ok(Output::of(&report, Detail::Summary))
     })
 }
 
-/// Returns true for a denied approval whose time is over.
-fn has_ended(env: &Env, denial: &SignedDenial) -> bool {
-    match &denial.body {
-        Body::Approve(decision) => decision.verdict == Verdict::Deny && decision.until <= env.now(),
-        _ => false,
+/// Adds to a refusal which denials the restored tenant may lack, because it does not know their author.
+fn without_rights(error: CliError, journal: &Journal) -> CliError {
+    if !error.is_denied() {
+        return error;
+    }
+    let newest: Vec<String> = journal.denials().map(|denial| words(&denial.body)).collect();
+    let newest = &newest[newest.len().saturating_sub(SHOWN_DENIALS)..];
+    error
+        .hint(format!("the tenant may lack denials of this key; the newest are: {}", newest.join("; ")))
+        .hint("if this key got its rights after the backup, let the admins give them again, and repeat this command")
+}
+
+/// Describes a denial without its document.
+fn words(body: &Body) -> String {
+    match body {
+        Body::Revoke(revocation) => format!("revoke {}", subject_words(&revocation.subject)),
+        Body::SetKeyState(change) => format!("{} of {}", body.kind(), change.key),
+        Body::RevokeClient(gone) => format!("revoke client {}", gone.name),
+        other => other.kind().to_owned(),
     }
 }
 
-/// Returns true if a document has a denial, or an equal one that the person signed later.
-fn has(document: &Document, who: &PrincipalId, denial: &SignedDenial) -> bool {
-    let graph = document.graph();
-    let is_equal = |statement: &CheckedStatement| {
-        let body = match statement.body() {
-            Some(Body::Endorse(proposal)) => graph.get(proposal).and_then(CheckedStatement::body),
-            body => body,
-        };
-        statement.author() == *who && statement.time() >= denial.time && body == Some(&denial.body)
+/// Returns true if a denial is about a keyring that the tenant does not have.
+fn is_of_newer_keyring(tenant: &TenantState, body: &Body) -> bool {
+    let keyring: Option<KeyringId> = match body {
+        Body::SetKeyState(change) => Some(change.keyring),
+        Body::SetExpiry(expiry) => Some(expiry.keyring),
+        Body::RevokeClient(gone) => Some(gone.keyring),
+        Body::Approve(decision) => Some(decision.keyring),
+        _ => None,
     };
-    graph.contains(&denial.statement) || graph.entries().iter().any(|entry| is_equal(&entry.statement))
+    keyring.is_some_and(|keyring| !tenant.keyrings.contains_key(&keyring))
 }
 
 /// Returns the last restore of a document if this is one of its active admins.
@@ -175,30 +203,76 @@ fn waivers(document: &Document, who: &PrincipalId, names: &[String]) -> Result<V
     Ok(waivers)
 }
 
-/// Signs these denials on top of the document. Skips those that have no effect there, such as the suspension of a key that
-/// is newer than the backup.
+/// Signs what the document lacks of the journal.
 fn sign_again(
     env: &Env,
     changes: &mut ChangeSet,
-    missing: &[&SignedDenial],
+    journal: &Journal,
     names: &Names,
 ) -> Result<ResubmittedDenials, CliError> {
     let mut denials = ResubmittedDenials::of(name_of(&changes.held.document));
-    let mut bodies: Vec<&Body> = Vec::new();
-    for SignedDenial { body, .. } in missing {
-        if bodies.contains(&body) {
-            continue;
-        }
-        bodies.push(body);
-        let before = changes.held.document.clone();
-        match changes.add(env, body) {
-            Ok(id) => denials.again.push(describe(&changes.held.document, &id, names)),
-            Err(CliError { kind: ErrorKind::NotEntitled, .. }) => {
-                changes.held.document = before;
-                denials.without_effect += 1;
-            }
-            Err(error) => return Err(error),
+    for step in journal.awaited_endorsements(&changes.held.document) {
+        if let Some(lift) = sign(env, changes, &step)? {
+            denials.lifted.push(describe(&changes.held.document, &lift, names));
         }
     }
+    for decision in journal.in_document(changes.document()) {
+        for step in journal.steps(&changes.held.document, decision, env.now()) {
+            let (signed, document) = (sign(env, changes, &step)?, &changes.held.document);
+            match (signed, &decision.body) {
+                (Some(lift), body) if replay::is_lift(body) => denials.lifted.push(describe(document, &lift, names)),
+                (Some(_), Body::AddAdmin(person)) => denials.later_admins.push(person.name.clone()),
+                (Some(denial), _) => denials.again.push(describe(document, &denial, names)),
+                (None, body) if !denial_journal::is_denial(body) => {}
+                (None, body) => {
+                    let is_admin = document.authority().active_admins().contains(&changes.signer.principal());
+                    match is_admin || document.tenant().is_some_and(|tenant| is_of_newer_keyring(tenant, body)) {
+                        true => denials.without_effect += 1,
+                        false => denials.not_signed.push(words(body)),
+                    }
+                }
+            }
+        }
+    }
+    if denials.has_statements() || awaits_confirmation(&changes.held.document, &changes.signer.principal()).is_some() {
+        denials.not_destroyed = not_destroyed(&changes.held.document, journal);
+    }
     Ok(denials)
+}
+
+/// Signs one step, and returns the statement that it is about. Returns `None` if it would have no effect, such as the
+/// suspension of a key in a keyring that is newer than the backup.
+fn sign(env: &Env, changes: &mut ChangeSet, step: &Step) -> Result<Option<StatementId>, CliError> {
+    let before = changes.held.document.clone();
+    let signed = match step {
+        Step::Sign(body) => changes.add(env, body),
+        Step::SignAt(time, body) => changes.add_at(*time, body),
+        Step::Endorse(twin) => changes.add_at(env.now(), &Body::Endorse(*twin)).map(|_| *twin),
+    };
+    match signed {
+        Err(CliError { kind: ErrorKind::NotEntitled, .. }) => {
+            changes.held.document = before;
+            Ok(None)
+        }
+        signed => signed.map(Some),
+    }
+}
+
+/// Returns the keys that the person wanted to destroy and did not try to save, and that are only suspended.
+fn not_destroyed(document: &Document, journal: &Journal) -> Vec<String> {
+    let Some(tenant) = document.tenant() else { return Vec::new() };
+    let is_cancelled = |destruction: StatementId| {
+        journal
+            .decisions
+            .iter()
+            .any(|later| matches!(&later.body, Body::Lift(targets) if targets.contains(&destruction)))
+    };
+    let keys = journal.in_document(document.id()).filter_map(|decision| match &decision.body {
+        Body::SetKeyState(change) if change.state == KeyState::Destroyed && !is_cancelled(decision.proposal.id()) => {
+            Some(change.key)
+        }
+        _ => None,
+    });
+    let suspended = keys.filter(|key| tenant.keys.get(key).is_some_and(|key| key.state == KeyState::Suspended));
+    suspended.map(|key| key_path(tenant, &key)).collect()
 }

@@ -1,8 +1,9 @@
 //! `keymesh backup test`: tests a restore without any effect on the mesh.
 //!
-//! The first call restores the backup into a temporary directory, as for a new node, and reads it back. Then it writes a
-//! request for the recovery holders in the backup, with a key that was made for this test. The second call evaluates their
-//! answers. Both sign nothing and need no node, so an abandoned test cannot affect the mesh.
+//! The first call restores the backup into a temporary directory, as for a new node, and reads it back. It computes each tenant's
+//! state after the restore with the fold. For each root that keys need in this state, it writes a request for the recovery holders,
+//! with a key that was made for this test. The second call evaluates their answers. Both use no real key and need no node, so an
+//! abandoned test cannot affect the mesh.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,20 +11,25 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_client::system::random_bytes;
-use keymesh_mesh::recovery::HolderTask;
+use keymesh_mesh::recovery::{HolderAnswer, HolderRequest, HolderTask};
 use keymesh_mesh::state::Document;
 use keymesh_server::runtime::new_data::NewData;
+use serde::{Deserialize, Serialize};
 
+use super::prospect::Prospect;
 use super::restore::fill;
+use crate::backup::contents::Item;
 use crate::backup::file::BackupReader;
 use crate::commands::root::drill::new_request;
 use crate::error::CliError;
 use crate::report::backup::BackupReport;
+use crate::report::recovery_sets::unrecoverable_roots;
 use crate::report::restore_test::{HolderTest, NextSigners, RestoreTest, TestRequest};
 use crate::session::env::Env;
 use crate::session::holder;
-use crate::session::holder_exchange::{invalid, other_task, read_answered_request, read_answers, write};
-use crate::session::holder_set_lookup;
+use crate::session::holder_exchange::{
+    REQUEST_BYTES, invalid, other_task, read, read_answered_request, read_answers, write,
+};
 use crate::text::output::{Output, path_text};
 use crate::text::view::Detail;
 use crate::text::words::holder_names;
@@ -40,10 +46,33 @@ pub struct Test {
     /// Evaluate these answers of the recovery holders
     #[arg(long, value_name = "ANSWER", num_args = 1.., conflicts_with = "file")]
     answers: Vec<PathBuf>,
-    /// The file with the request for the recovery holders
+    /// The file with the request for the recovery holders; requests for further roots are next to it, as in test-2.request
     #[arg(long, value_name = "FILE", default_value = "test.request")]
     request: PathBuf,
 }
+
+/// What a request says about its test. Holders ignore it.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct TestPart {
+    /// The number of the request, from 1.
+    number: usize,
+    /// The number of all requests.
+    requests: usize,
+    /// False if the restore would lose something that no answer brings back.
+    is_complete: bool,
+}
+
+/// A request with its part in a test. Requests of earlier versions have none.
+#[derive(Debug, Serialize, Deserialize)]
+struct TestFile<R> {
+    #[serde(flatten)]
+    request: R,
+    test: Option<TestPart>,
+}
+
+/// The fields of a request that [`TestFile`] does not read.
+#[derive(Debug, Deserialize)]
+struct Unread {}
 
 pub fn run(env: &Env, test: &Test) -> Result<Output, CliError> {
     match &test.file {
@@ -60,22 +89,37 @@ fn begin(env: &Env, test: &Test, file: &Path) -> Result<Output, CliError> {
     }
     let secret = holder::read_secret(test.holder.as_deref())?;
     let mut backup = BackupReader::open(file, &secret)?;
-    let (mut signers, mut tenants) = (Vec::new(), Vec::new());
-    let backup = restore_temporarily(env, test, file, &mut backup, |document| {
-        signers.push(NextSigners::of(document));
-        tenants.extend(can_be_tested(document).then(|| document.clone()));
+    let (mut signers, mut prospects) = (Vec::new(), Vec::<Prospect>::new());
+    let mut backup = restore_temporarily(env, test, file, &mut backup, |item| match item {
+        Item::Document(document) => {
+            signers.push(NextSigners::of(document));
+            prospects.extend(Prospect::of(document, env.now()));
+        }
+        Item::Ciphertext { hash, .. } => prospects.iter_mut().for_each(|prospect| prospect.note_ciphertext(hash)),
     })?;
-    let request = match choose(env, &tenants)? {
-        Some(tenant) => Some(request(test, tenant)?),
-        None => None,
+    for prospect in &prospects {
+        let described = backup.documents.iter_mut().filter(|described| described.document == prospect.document.id());
+        described.for_each(|described| described.unrecoverable = unrecoverable_roots(prospect.tenant()));
+    }
+    let tenants: Vec<&Prospect> = prospects.iter().filter(|prospect| can_be_tested(&prospect.document)).collect();
+    let chosen = choose(env, &tenants)?;
+    let mut requests = match chosen {
+        Some(tenant) => requests(test, tenant, backup.complete)?.into_iter(),
+        None => Vec::new().into_iter(),
     };
-    let tested = request.as_ref().map(|request: &TestRequest| request.tenant.clone());
-    let names = tenants.iter().filter_map(|document| Some(document.tenant()?.name.clone()));
-    let untested = names.filter(|name| Some(name) != tested.as_ref()).collect();
-    Ok(Output::of(&RestoreTest { backup, signers, request, untested }, Detail::Summary))
+    let others = tenants.iter().filter(|other| chosen.is_none_or(|chosen| chosen.document.id() != other.document.id()));
+    let report = RestoreTest {
+        backup,
+        signers,
+        after_restore: prospects.iter().map(Prospect::report).collect(),
+        request: requests.next(),
+        further_requests: requests.collect(),
+        untested: others.map(|other| other.tenant().name.clone()).collect(),
+    };
+    Ok(Output::of(&report, Detail::Summary))
 }
 
-/// Returns true if a tenant has recovery holders for a root in use.
+/// Returns true if a tenant has recovery holders for a needed root.
 fn can_be_tested(document: &Document) -> bool {
     document.tenant().is_some_and(|tenant| tenant.newest_recovery_sets().next().is_some())
 }
@@ -86,7 +130,7 @@ fn restore_temporarily(
     test: &Test,
     file: &Path,
     backup: &mut BackupReader,
-    examine: impl FnMut(&Document),
+    examine: impl FnMut(&Item<'_>),
 ) -> Result<BackupReport, CliError> {
     let name = format!("restore-test-{}", data_encoding::HEXLOWER.encode(&random_bytes::<8>()));
     let dir = test.request.with_file_name(name);
@@ -107,15 +151,15 @@ fn restore_temporarily(
 }
 
 /// Returns the tenant whose recovery holders are tested: the one in the flag or context, or the only one with holders.
-fn choose<'t>(env: &Env, tenants: &'t [Document]) -> Result<Option<&'t Document>, CliError> {
+fn choose<'t>(env: &Env, tenants: &[&'t Prospect]) -> Result<Option<&'t Prospect>, CliError> {
     let named = env.tenant_flag();
     let wanted = env.tenant_offline(None).ok().flatten();
-    let is_wanted = |document: &&Document| {
-        let name = document.tenant().map(|tenant| tenant.name.as_str());
-        wanted.is_some_and(|wanted| document.id() == wanted.into()) || (named.is_some() && name == named)
+    let is_wanted = |prospect: &&&Prospect| {
+        let tenant = prospect.tenant();
+        wanted == Some(tenant.tenant) || named == Some(tenant.name.as_str())
     };
     match (tenants.iter().find(is_wanted), named, tenants) {
-        (Some(tenant), ..) | (None, None, [tenant]) => Ok(Some(tenant)),
+        (Some(tenant), ..) | (None, None, [tenant]) => Ok(Some(*tenant)),
         (None, Some(named), _) => {
             Err(CliError::usage(format!("the backup contains no tenant {named} with recovery holders")))
         }
@@ -123,29 +167,63 @@ fn choose<'t>(env: &Env, tenants: &'t [Document]) -> Result<Option<&'t Document>
     }
 }
 
-/// Writes the request for the recovery holders of a tenant.
-fn request(test: &Test, document: &Document) -> Result<TestRequest, CliError> {
-    let Some(tenant) = document.tenant() else { unreachable!("only tenants are chosen") };
-    let (set, named) = holder_set_lookup::find(tenant, None)?;
-    write(&test.request, &new_request(document, set, &BTreeSet::new())?, false)?;
-    Ok(TestRequest {
-        tenant: tenant.name.clone(),
-        holders: holder_names(&named.holders),
-        threshold: named.holders.threshold,
-        file: path_text(&test.request),
-    })
+/// Writes a request for the newest recovery holders of each needed root, beginning with the roots in use.
+fn requests(test: &Test, prospect: &Prospect, is_intact: bool) -> Result<Vec<TestRequest>, CliError> {
+    let tenant = prospect.tenant();
+    let mut roots: Vec<_> = tenant.needed_roots().filter(|root| root.live).collect();
+    roots.sort_by_key(|root| root.replaced_by.is_some());
+    let sets = roots.into_iter().filter_map(|root| tenant.newest_recovery_set(&root.id));
+    let all = sets.map(|(set, _)| new_request(&prospect.document, set, &BTreeSet::new()));
+    let all: Vec<HolderRequest> = all.collect::<Result<_, _>>()?;
+    let is_complete =
+        is_intact && tenant.unrecoverable_roots().is_empty() && prospect.report().lost_machines.is_empty();
+    let mut written = Vec::new();
+    // The first request comes last, because it must not exist without the others.
+    for (place, request) in all.iter().enumerate().rev() {
+        let (number, requests) = (place + 1, all.len());
+        let path = request_path(&test.request, number);
+        write(&path, &TestFile { request, test: Some(TestPart { number, requests, is_complete }) }, number > 1)?;
+        let (root, threshold) = (request.holders.root, request.holders.threshold);
+        let (tenant, holders) = (tenant.name.clone(), holder_names(&request.holders));
+        written.insert(0, TestRequest { tenant, root, holders, threshold, file: path_text(&path) });
+    }
+    Ok(written)
+}
+
+/// Returns the file of the request with this number.
+fn request_path(first: &Path, number: usize) -> PathBuf {
+    let stem = first.file_stem().unwrap_or_default().to_string_lossy();
+    if number == 1 { first.to_owned() } else { first.with_file_name(format!("{stem}-{number}.request")) }
 }
 
 fn evaluate(env: &Env, test: &Test) -> Result<Output, CliError> {
-    let path = &test.request;
-    let request = read_answered_request(path)?;
-    if !matches!(request.task, HolderTask::Drill { .. }) {
-        return Err(other_task(path, "a test"));
+    let first = read_answered_request(&test.request)?;
+    let file: TestFile<Unread> = read(&test.request, REQUEST_BYTES, "a request to recovery holders")?;
+    let part = file.test.unwrap_or(TestPart { number: 1, requests: 1, is_complete: true });
+    if part.number != 1 {
+        return Err(CliError::usage(format!("{} is only for one of several roots", test.request.display()))
+            .hint("name the first request of the test with --request, and the answers to all of them"));
     }
-    let result = request.evaluate_drill(&read_answers(&test.answers)?).map_err(|error| invalid(path, &error))?;
-    let report = HolderTest::of(&request, &result);
+    let mut requests = vec![(test.request.clone(), first)];
+    for path in (2..=part.requests).map(|number| request_path(&test.request, number)) {
+        requests.push((path.clone(), read_answered_request(&path)?));
+    }
+    let answers = read_answers(&test.answers)?;
+    let mut roots = Vec::new();
+    for (path, request) in &requests {
+        if !matches!(request.task, HolderTask::Drill { .. }) {
+            return Err(other_task(path, "a test"));
+        }
+        let is_for_another = |answer: &&HolderAnswer| {
+            requests.iter().any(|(file, other)| file != path && other.hash() == answer.request)
+        };
+        let own: Vec<HolderAnswer> = answers.iter().filter(|answer| !is_for_another(answer)).cloned().collect();
+        let result = request.evaluate_drill(&own).map_err(|error| invalid(path, &error))?;
+        roots.push(HolderTest::of(request, path_text(path), &result));
+    }
+    let report = roots.remove(0).with(roots, part.is_complete);
     if report.passed {
-        for file in test.answers.iter().chain([path]) {
+        for file in test.answers.iter().chain(requests.iter().map(|(path, _)| path)) {
             if let Err(error) = fs::remove_file(file) {
                 env.progress(format_args!("cannot delete {}: {error}", file.display()));
             }

@@ -135,7 +135,9 @@ pub fn key(env: &Env, text: &str) -> Result<Output, CliError> {
     ensure_final_rights(env, tenant)?;
     let id = names::key(tenant, text)?;
     let state = tenant.keys.get(&id).map_or(KeyState::Active, |key| key.state);
-    let statements = statements_of_key(&changes, id, KeyState::Suspended);
+    let mut statements = statements_of_key(&changes, id, KeyState::Destroyed);
+    statements.retain(|destruction| changes.held.document.is_interrupted_destruction(destruction));
+    statements.extend(statements_of_key(&changes, id, KeyState::Suspended));
     let is_resumed = || state == KeyState::Active && are_lifted(&changes.held.document, &statements);
     if state != KeyState::Suspended && !is_resumed() {
         let state = state_word(state);
@@ -152,7 +154,11 @@ pub fn destruction(env: &Env, text: &str) -> Result<Output, CliError> {
     let id = names::key(tenant, text)?;
     let statements = statements_of_key(&changes, id, KeyState::Destroyed);
     if statements.is_empty() {
-        return Err(CliError::usage(format!("there is no proposal to destroy key {text}")));
+        let error = CliError::usage(format!("there is no proposal to destroy key {text}"));
+        return Err(match tenant.keys.get(&id).is_some_and(|key| key.state == KeyState::Suspended) {
+            true => error.hint(format!("the key is suspended; to use it again: keymesh key resume {text}")),
+            false => error,
+        });
     }
     let erased = tenant.keys.get(&id).and_then(|key| key.erase_after);
     let now = clock::now(env)?;

@@ -19,7 +19,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
+use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder::read_card;
 use crate::session::names::{self, principal_names};
 use crate::session::root_lookup;
@@ -70,7 +70,12 @@ pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, CliError> {
         return Err(CliError::usage(what).hint(NEW_CARDS));
     }
     let set = HolderSet { root: root.id, threshold: new.threshold, holders };
-    if !tenant.recovery_sets.values().any(|known| known.holders == set) {
+    let is_known = tenant.recovery_sets.values().any(|known| known.holders == set);
+    let is_newest = tenant.newest_recovery_set(&root.id).is_some_and(|(_, newest)| newest.holders == set);
+    if is_known && !is_newest && !tenant.has(Rule::HOLDERS_CAN_RETURN) {
+        return Err(needs_upgrade(tenant).hint("under its present rules, former holders cannot be named again"));
+    }
+    if !is_known {
         new.consent.ask(env, || {
             let who = list_words(&holder_names(&set));
             vec![

@@ -35,7 +35,7 @@ use crate::session::committee::CommitteeText;
 use crate::session::confirm::Consent;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
+use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder_exchange::{read_answered_request, read_answers, read_request, verified_calls, write};
 use crate::session::holder_set_lookup::{self, NamedSet};
 use crate::session::names::principal_names;
@@ -95,6 +95,9 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_newest_rules(env, tenant)?;
+    if tenant.has_undone_decisions {
+        return Err(needs_upgrade(tenant).hint("under its present rules, the lost custodians undo earlier decisions"));
+    }
     let (set, named) = holder_set_lookup::find(tenant, recover.set.as_deref())?;
     let (set, holders) = (*set, named.holders.clone());
     let root = &tenant.roots[&holders.root];
@@ -386,7 +389,34 @@ fn submit(env: &Env, recover: &Recover) -> Result<Output, CliError> {
         }
         report.recovered = true;
     }
-    Ok(report.outcome(sent).output())
+    let others = if report.recovered { others_to_recover(env, &report.root)? } else { Vec::new() };
+    Ok(report.outcome(sent).warnings(&others).output())
+}
+
+/// Says how to recover the other needed roots of which too many custodians are lost.
+fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, CliError> {
+    let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
+    let tenant = held.tenant();
+    let is_lost = |root: &&Root| {
+        root.committees.iter().any(|committee| {
+            let lost = committee.spec.members.iter().filter(|member| tenant.lost.contains(*member));
+            lost.count() >= committee.spec.quorum().to_lose()
+        })
+    };
+    let advice = |root: &Root| {
+        let remedy = match tenant.newest_recovery_set(&root.id).filter(|_| root.live) {
+            Some((set, _)) => {
+                format!(
+                    "recover it, too: keymesh root recover --set {set} --request recover-{}.request --to ...",
+                    set.short()
+                )
+            }
+            None if tenant.has_undone_decisions => format!("first run: keymesh tenant upgrade {}", tenant.name),
+            None => "no recovery holders can bring it back".to_owned(),
+        };
+        format!("keys also need root {}, whose custodians are lost; {remedy}", root.id)
+    };
+    Ok(tenant.needed_roots().filter(|root| root.id != *recovered).filter(is_lost).map(advice).collect())
 }
 
 /// Returns the outcome of `keymesh root recover --to`. `request` is the file for the holders; absent until the proposals are

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde_json::json;
 
 use crate::commands::tenant::{placement, send_placements};
+use crate::commands::upgrade;
 use crate::error::CliError;
 use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
@@ -71,6 +73,10 @@ pub fn declare(
     let names = principal_names(env, tenant);
     if let Some(reason) = presence::running(env, mesh, gone)?.into_values().next() {
         return Err(CliError::usage(format!("{reason}, so it is not lost. {if_it_answers}")));
+    }
+    let authority = changes.held.document.authority();
+    if authority.losses_undo_decisions(gone) && !authority.is_adopting(Rule::PAST_DECISIONS_STAY.level()) {
+        return upgrade::before_loss(env, changes, gone, consent).map(Some);
     }
     let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
     if let Some(what) = pending_declaration(&changes, &unknown) {

@@ -1,0 +1,228 @@
+//! Decides what a person signs again in a document that lacks a part of the journal.
+//!
+//! The original statements cannot return, because their parents are lost. People sign *twins* of them instead, in any order and
+//! without each other's journals. A twin of a denial that can be lifted, or of a lift, has the time of the original, by which
+//! the others recognise it.
+//!
+//! - A denial returns, unless the document shows that enough admins had lifted it. So deny wins in doubt.
+//! - A lift returns as a proposal, and needs the same endorsements again. It names the original denials and their twins.
+//! - A destruction returns as a suspension, because only a new decision may erase a key (I11).
+
+use std::collections::BTreeSet;
+
+use keymesh_mesh::state::Document;
+use keymesh_wire::body::{Body, KeyState, KeyStateChange, Verdict};
+use keymesh_wire::ids::StatementId;
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
+use keymesh_wire::{limits, rfc3339};
+
+use super::{Decision, Journal};
+
+/// A statement to sign for a decision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// The same content as a new statement, or an endorsement of an equal proposal.
+    Sign(Body),
+    /// A twin with the time of its original.
+    SignAt(WallTime, Body),
+    /// An endorsement of the twin that another admin signed.
+    Endorse(StatementId),
+}
+
+/// Returns true if a statement ends denials.
+pub fn is_lift(body: &Body) -> bool {
+    matches!(body, Body::Lift(_) | Body::Resume(_) | Body::LiftSuspension(_))
+}
+
+/// Returns the denials in a document that a lift ends.
+pub fn ended_by<'d>(document: &'d Document, lift: &'d CheckedStatement) -> impl Iterator<Item = &'d CheckedStatement> {
+    statements(document).filter(move |denial| ends(document, lift, denial))
+}
+
+impl Journal {
+    /// Returns the twins of lifts that wait for this person. They come first, because they can save signing the denials again.
+    pub fn awaited_endorsements(&self, document: &Document) -> Vec<Step> {
+        let lifts = self.in_document(document.id()).filter(|decision| is_lift(&decision.body));
+        lifts.flat_map(|lift| self.lift_again(document, lift)).filter(|step| matches!(step, Step::Endorse(_))).collect()
+    }
+
+    /// Returns what a document lacks of a decision. Earlier decisions must be in it already.
+    pub fn steps(&self, document: &Document, decision: &Decision, now: WallTime) -> Vec<Step> {
+        if is_lift(&decision.body) {
+            return self.lift_again(document, decision);
+        }
+        if document.graph().contains(&decision.signature.id()) || has_equal(document, decision) {
+            return Vec::new();
+        }
+        let original = &decision.proposal;
+        let step = match (&decision.body, twin_body(original)) {
+            (Body::Approve(denied), _) if denied.verdict == Verdict::Deny && denied.until <= now => None,
+            (Body::Withdraw(signature), _) if !document.graph().contains(signature) => None,
+            (Body::AddAdmin(_), _) if self.was_dismissed(document, decision) => None,
+            (body, None) => Some(Step::Sign(body.clone())),
+            (_, Some(_)) if self.has_denial(document, original) => None,
+            // The halts of two admins count together only if both are recent.
+            (Body::Halt(_), Some(twin)) => Some(Step::Sign(twin)),
+            (_, Some(twin)) => Some(Step::SignAt(original.time(), twin)),
+        };
+        step.into_iter().collect()
+    }
+
+    /// Returns true if a document has a denial or its twin, or shows that enough admins had lifted it.
+    fn has_denial(&self, document: &Document, denial: &CheckedStatement) -> bool {
+        let restored = document.followed_restores().filter_map(|restore| document.graph().get(&restore)).last();
+        let is_own = |lift: &CheckedStatement| {
+            self.decisions.iter().any(|own| own.proposal.time() == lift.time() && Some(&own.body) == lift.body())
+        };
+        // The author of a new lift did not know the denial, unless the lift names it.
+        let knew_it = |lift: &CheckedStatement| {
+            matches!(lift.body(), Some(Body::Lift(_)))
+                || restored.is_some_and(|restore| lift.time() < restore.time())
+                || is_own(lift)
+        };
+        let mut lifts = frame(document).filter(|lift| ends(document, lift, denial));
+        document.is_in_effect(&denial.id())
+            || twins(document, denial).next().is_some()
+            || lifts.any(|lift| is_agreed(document, lift) && knew_it(lift))
+    }
+
+    /// Returns what a document lacks of the person's support for a lift.
+    fn lift_again(&self, document: &Document, decision: &Decision) -> Vec<Step> {
+        let (lift, graph) = (&decision.proposal, document.graph());
+        if graph.contains(&decision.signature.id()) {
+            return Vec::new();
+        }
+        let denials = self.known.iter().filter(|denial| ends(document, lift, denial));
+        let returned: BTreeSet<StatementId> = denials.flat_map(|denial| twins(document, denial)).collect();
+        if let Body::Lift(originals) = &decision.body {
+            let targets: Vec<StatementId> = originals.iter().chain(&returned).copied().collect();
+            let lifts = targets.chunks(limits::LIFT_TARGETS).map(|targets| Body::Lift(targets.to_vec()));
+            return lifts.filter_map(|body| support(document, decision, body, |_| true)).collect();
+        }
+        // The other lifts end everything that their author has seen.
+        let is_later = |denial: &&CheckedStatement| denial.time() > lift.time() && !returned.contains(&denial.id());
+        let concerned = frame(document).filter(|denial| concerns(document, lift, denial));
+        if concerned.filter(is_later).any(|denial| document.is_in_effect(&denial.id())) {
+            return Vec::new();
+        }
+        let has_seen_all = |twin: usize| {
+            returned.iter().filter_map(|denial| graph.index(denial)).all(|denial| graph.precedes(denial, twin))
+        };
+        support(document, decision, decision.body.clone(), has_seen_all).into_iter().collect()
+    }
+
+    /// Returns true if the person or the document shows that a new admin was removed or suspended afterwards.
+    fn was_dismissed(&self, document: &Document, addition: &Decision) -> bool {
+        let Body::AddAdmin(person) = &addition.body else { return false };
+        let own = self.in_document(document.id()).map(|decision| &decision.proposal);
+        own.chain(frame(document)).any(|later| match later.body() {
+            Some(Body::RemoveAdmin(who) | Body::SuspendAdmin(who)) => {
+                *who == person.principal && later.time() > addition.proposal.time()
+            }
+            _ => false,
+        })
+    }
+}
+
+/// Returns how the person supports the twin of a lift with this content, unless that is done. `is_enough` selects among the
+/// twins that exist.
+fn support(document: &Document, decision: &Decision, body: Body, is_enough: impl Fn(usize) -> bool) -> Option<Step> {
+    let (graph, time) = (document.graph(), decision.proposal.time());
+    let is_twin = |twin: &&CheckedStatement| {
+        (twin.time(), twin.body()) == (time, Some(&body))
+            && !document.is_invalid(&twin.id())
+            && graph.index(&twin.id()).is_some_and(&is_enough)
+    };
+    let twins: Vec<&CheckedStatement> = frame(document).filter(is_twin).collect();
+    if twins.iter().any(|twin| is_agreed(document, twin)) {
+        return None;
+    }
+    let supporters = |twin: &CheckedStatement| Some(document.authority().support(graph.index(&twin.id())?).persons);
+    let is_of_others = |twin: &&&CheckedStatement| {
+        supporters(twin).is_some_and(|persons| !persons.contains(&decision.signature.author()))
+    };
+    match twins.iter().find(is_of_others) {
+        Some(twin) => Some(Step::Endorse(twin.id())),
+        None => twins.is_empty().then_some(Step::SignAt(time, body)),
+    }
+}
+
+/// Returns the content with which a denial returns, if it can be lifted.
+fn twin_body(denial: &CheckedStatement) -> Option<Body> {
+    match denial.body()? {
+        Body::SetKeyState(change) if matches!(change.state, KeyState::Suspended | KeyState::Destroyed) => {
+            Some(Body::SetKeyState(KeyStateChange { state: KeyState::Suspended, ..change.clone() }))
+        }
+        Body::Halt(halt) => {
+            let mut twin = halt.clone();
+            twin.reason = format!("at {}: {}", rfc3339::format(denial.time()), halt.reason);
+            twin.reason.truncate(twin.reason.floor_char_boundary(limits::TEXT_BYTES));
+            Some(Body::Halt(twin))
+        }
+        body @ (Body::Revoke(_) | Body::SetExpiry(_) | Body::SuspendAdmin(_)) => Some(body.clone()),
+        _ => None,
+    }
+}
+
+/// Returns the twins of a denial that count in a document.
+fn twins<'d>(document: &'d Document, denial: &'d CheckedStatement) -> impl Iterator<Item = StatementId> + 'd {
+    let body = twin_body(denial);
+    let is_twin = move |other: &&CheckedStatement| match &body {
+        Some(body @ Body::Halt(_)) => other.author() == denial.author() && other.body() == Some(body),
+        Some(body) => other.time() == denial.time() && other.body() == Some(body),
+        None => false,
+    };
+    let others = statements(document).filter(is_twin).map(CheckedStatement::id);
+    others.filter(move |id| *id != denial.id() && document.is_in_effect(id))
+}
+
+/// Returns true if a lift ends a denial. Where it names none, the authors' clocks decide.
+fn ends(document: &Document, lift: &CheckedStatement, denial: &CheckedStatement) -> bool {
+    match lift.body() {
+        Some(Body::Lift(targets)) => targets.contains(&denial.id()),
+        _ => denial.time() <= lift.time() && concerns(document, lift, denial),
+    }
+}
+
+/// Returns true if a lift is about the same admin as a suspension, or covers the scope of a halt.
+fn concerns(document: &Document, lift: &CheckedStatement, denial: &CheckedStatement) -> bool {
+    lift.document() == denial.document()
+        && match (lift.body(), denial.body()) {
+            (Some(Body::Resume(scope)), Some(Body::Halt(halt))) => {
+                document.tenant().is_none_or(|tenant| tenant.covers(scope, &halt.scope))
+            }
+            (Some(Body::LiftSuspension(who)), Some(Body::SuspendAdmin(suspended))) => who == suspended,
+            _ => false,
+        }
+}
+
+/// Returns true if the person has signed the same content again, or endorsed it.
+fn has_equal(document: &Document, decision: &Decision) -> bool {
+    let (who, since) = (decision.signature.author(), decision.signature.time());
+    let mut own = statements(document).filter(|statement| statement.author() == who && statement.time() >= since);
+    own.any(|statement| match statement.body() {
+        Some(Body::Endorse(proposal)) => {
+            document.graph().get(proposal).and_then(CheckedStatement::body) == Some(&decision.body)
+        }
+        body => body == Some(&decision.body),
+    })
+}
+
+/// Returns true if a proposal is in effect, or waits only for a block.
+fn is_agreed(document: &Document, proposal: &CheckedStatement) -> bool {
+    let index = document.graph().index(&proposal.id());
+    document.is_in_effect(&proposal.id()) || index.is_some_and(|index| document.authority().is_agreed(index))
+}
+
+fn statements(document: &Document) -> impl Iterator<Item = &CheckedStatement> {
+    document.graph().entries().iter().map(|entry| &entry.statement)
+}
+
+/// Returns the statements that are not about single keys or machines.
+fn frame(document: &Document) -> impl Iterator<Item = &CheckedStatement> {
+    document.graph().frame().iter().map(|index| &document.graph().entries()[*index].statement)
+}
+
+#[cfg(test)]
+mod tests;
