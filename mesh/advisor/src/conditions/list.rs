@@ -39,6 +39,11 @@ pub static CONDITIONS: &[Condition] = &[
              `--waive`",
         )
         .stops(Stops::All),
+    // This comes before the missing custodians, whose advice does not help then.
+    Condition::new("undone-decisions", Critical, Check::Tenant(tenant::undone_decisions))
+        .says("under the rules of an earlier version, its lost custodians undid earlier decisions, so keys may not open")
+        .remedy("erase no node, and do not restore a backup; upgrade all nodes, then run `keymesh tenant upgrade TENANT`")
+        .stops(Stops::Part),
     Condition::new("too-few-custodians", Critical, Check::Tenant(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(
@@ -62,10 +67,6 @@ pub static CONDITIONS: &[Condition] = &[
         .says("custodians agreed on two different epochs, so no keys are released once the current leases end")
         .remedy("replace the root: `keymesh root replace --to \"2 of NODE NODE NODE\" --tenant TENANT`")
         .stops(Stops::AfterLeases),
-    Condition::new("undone-decisions", Critical, Check::Tenant(tenant::undone_decisions))
-        .says("under the rules of an earlier version, its lost custodians undid earlier decisions, so keys may not open")
-        .remedy("erase no node, and do not restore a backup; upgrade all nodes, then run `keymesh tenant upgrade TENANT`")
-        .stops(Stops::Part),
     Condition::new("releases-partly-halted", Critical, Check::Tenant(tenant::partly_halted))
         .says("admins stopped some key releases")
         .remedy("`keymesh halt lift --scope PATH --tenant TENANT`, once the reason is gone")

@@ -1,5 +1,6 @@
 //! Denials that were signed again after a restore.
 
+use keymesh_wire::ids::PrincipalId;
 use serde::Serialize;
 
 use super::outcome::SentReport;
@@ -37,12 +38,15 @@ pub struct ResubmittedDenials {
     /// Descriptions of the lifts of denials that were signed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lifted: Vec<String>,
-    /// The admins who joined after the backup, and whom the key proposed again.
+    /// Descriptions of the new admins whom the key proposed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub later_admins: Vec<String>,
+    pub proposed: Vec<String>,
+    /// The admins who joined after the backup, and whom the document lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub later_admins: Vec<LaterAdmin>,
     /// The keys that are suspended instead of destroyed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub not_destroyed: Vec<String>,
+    pub not_destroyed: Vec<SuspendedKey>,
     /// True if the key confirmed to a restored tenant that it has all denials of this machine.
     pub confirmed: bool,
     /// Admins whose newer denials the key waived.
@@ -50,6 +54,24 @@ pub struct ResubmittedDenials {
     pub waived: Vec<String>,
     #[serde(flatten)]
     pub sent: SentReport,
+}
+
+/// A key that is suspended instead of destroyed.
+#[derive(Debug, Serialize)]
+pub struct SuspendedKey {
+    /// Its path.
+    pub key: String,
+    /// True if a node that answered has its ciphertexts.
+    pub is_stored: bool,
+}
+
+/// An admin who joined after the backup.
+#[derive(Debug, Serialize)]
+pub struct LaterAdmin {
+    pub name: String,
+    pub principal: PrincipalId,
+    /// True if no keys are released without this person's denials.
+    pub is_awaited: bool,
 }
 
 impl ResubmittedDenials {
@@ -60,13 +82,12 @@ impl ResubmittedDenials {
 
     /// Returns true if the key signs anything.
     pub fn has_statements(&self) -> bool {
-        self.confirmed
-            || [&self.again, &self.lifted, &self.later_admins, &self.waived].iter().any(|all| !all.is_empty())
+        self.confirmed || [&self.again, &self.lifted, &self.proposed, &self.waived].iter().any(|all| !all.is_empty())
     }
 
     /// Returns true if there is nothing to report.
     pub fn is_empty(&self) -> bool {
-        !self.has_statements() && self.without_effect == 0 && self.not_signed.is_empty()
+        !self.has_statements() && self.without_effect == 0 && self.not_signed.is_empty() && self.later_admins.is_empty()
     }
 
     /// Describes what is signed.
@@ -74,8 +95,7 @@ impl ResubmittedDenials {
         let confirmed = "confirm that nothing else is missing; has the key also been used on other machines?";
         let confirmed = self.confirmed.then(|| confirmed.to_owned());
         let waived = self.waived.iter().map(|admin| risk(admin));
-        let admins = self.later_admins.iter().map(|admin| format!("make {admin} an admin again"));
-        let again = self.again.iter().chain(&self.lifted).cloned().chain(admins);
+        let again = self.again.iter().chain(&self.lifted).chain(&self.proposed).cloned();
         again.chain(confirmed).chain(waived).map(|what| format!("{}: {what}", self.name))
     }
 }
@@ -122,17 +142,25 @@ fn describe(denials: &ResubmittedDenials) -> String {
         let lifts = count(denials.lifted.len(), "lift");
         text.push_str(&format!("\n  signed {lifts} of denials again; each needs the same endorsements as before"));
     }
-    for admin in &denials.later_admins {
+    for LaterAdmin { name, is_awaited, .. } in &denials.later_admins {
+        let until = match is_awaited {
+            true => format!("No keys are released until then, unless more than half of you add `--waive {name}`"),
+            false => "Releases do not wait for this".to_owned(),
+        };
         text.push_str(&format!(
-            "\n  {admin} became an admin after the backup, and may have signed denials. Once enough admins have run this \
-             command, {admin} is an admin again, and has to run it, too"
+            "\n  WARNING: {name} became an admin after the backup, and may have signed denials. Endorse the proposal to add {name} \
+             again (`keymesh pending`), and let {name} run this command. {until}"
         ));
     }
-    for key in &denials.not_destroyed {
-        text.push_str(&format!(
-            "\n  key {key} is suspended instead of destroyed; decide again: keymesh key destroy {key}, or keymesh key resume \
-             {key}"
-        ));
+    for SuspendedKey { key, is_stored } in &denials.not_destroyed {
+        text.push_str(&format!("\n  key {key} is suspended instead of destroyed"));
+        text.push_str(&match is_stored {
+            true => format!("; decide again: keymesh key destroy {key}, or keymesh key resume {key}"),
+            false => format!(
+                ", but no node that answered has its ciphertext. If it was not in the backup, new backups are incomplete until \
+                 you run: keymesh key destroy {key}"
+            ),
+        });
     }
     if !denials.not_signed.is_empty() {
         text.push_str(&format!(

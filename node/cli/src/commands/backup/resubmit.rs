@@ -6,11 +6,12 @@ use clap::Args;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
-use keymesh_wire::ids::{KeyringId, PrincipalId, StatementId};
+use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 
+use crate::backup::snapshot::Source;
 use crate::error::{CliError, ErrorKind};
 use crate::report::proposal::summary::describe;
-use crate::report::resubmitted::{ResubmitReport, ResubmittedDenials};
+use crate::report::resubmitted::{LaterAdmin, ResubmitReport, ResubmittedDenials, SuspendedKey};
 use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
@@ -57,14 +58,14 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
     for Place { held, doors, names } in places.read {
         let mut changes = ChangeSet::on(held, doors, signer.clone()).without_journal();
         let mut denials = sign_again(env, &mut changes, &journal, &names)?;
-        let held = &changes.held;
-        let awaits = awaits_confirmation(&held.document, &signer.principal());
-        let waivers = waivers(&held.document, &signer.principal(), &resubmit.waive)?;
-        unknown.retain(|name| waivers.iter().all(|(_, known)| known != *name));
-        if let Some(block) = awaits {
+        if let Some(block) = awaits_confirmation(&changes.held.document, &signer.principal()) {
             changes.add(env, &Body::Resubmitted(block))?;
             denials.confirmed = true;
         }
+        let waivers = waivers(&changes.held.document, &signer.principal(), &resubmit.waive)?;
+        unknown.retain(|name| waivers.iter().all(|(_, known)| known != *name));
+        denials.later_admins = later_admins(&changes.held.document, &journal);
+        denials.later_admins.retain(|admin| !resubmit.waive.contains(&admin.name));
         for (waiver, name) in waivers {
             changes.add(env, &Body::WaiveDenials(waiver))?;
             denials.waived.push(name);
@@ -75,7 +76,8 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
     }
     if let Some(name) = unknown.first() {
         return Err(CliError::usage(format!("nothing waits for the denials of {name}, so nothing was signed"))
-            .hint("`keymesh status` names the admins who are missing"));
+            .hint("`keymesh status` names the admins who are missing")
+            .hint("a tenant below level 4 needs no waiver, because more than half of its admins are enough"));
     }
     if !signed.is_empty() {
         resubmit.consent.ask(env, || signed.iter().flat_map(|(_, denials)| denials.lines()).collect())?;
@@ -160,14 +162,15 @@ fn is_of_newer_keyring(tenant: &TenantState, body: &Body) -> bool {
     keyring.is_some_and(|keyring| !tenant.keyrings.contains_key(&keyring))
 }
 
+/// Returns the last restore of a document.
+fn restored(document: &Document) -> Option<&Restored> {
+    let of_mesh = document.mesh().and_then(|mesh| mesh.restored.as_ref());
+    of_mesh.or_else(|| document.tenant()?.restored.as_ref())
+}
+
 /// Returns the last restore of a document if this is one of its active admins.
 fn restored_for<'d>(document: &'d Document, who: &PrincipalId) -> Option<&'d Restored> {
-    let (admins, restored) = match (document.mesh(), document.tenant()) {
-        (Some(mesh), _) => (&mesh.admins, &mesh.restored),
-        (_, Some(tenant)) => (&tenant.admins, &tenant.restored),
-        (None, None) => return None,
-    };
-    restored.as_ref().filter(|_| admins.get(who).is_some_and(|admin| !admin.suspended))
+    restored(document).filter(|_| document.authority().active_admins().contains(who))
 }
 
 /// Returns the last block of the backup from which a document was restored, if this admin has not confirmed yet that all
@@ -179,7 +182,8 @@ fn awaits_confirmation(document: &Document, who: &PrincipalId) -> Option<Stateme
 
 /// Returns a waiver for each of these admins for whom a restored document waits, with the name that the user typed.
 fn waivers(document: &Document, who: &PrincipalId, names: &[String]) -> Result<Vec<(DenialWaiver, String)>, CliError> {
-    let Some(restored) = restored_for(document, who).filter(|_| !names.is_empty()) else { return Ok(Vec::new()) };
+    let waits_for_all = document.blocks().has(Rule::RESTORES_MAY_LACK_DENIALS);
+    let Some(restored) = restored_for(document, who).filter(|_| waits_for_all) else { return Ok(Vec::new()) };
     let mut waivers = Vec::new();
     for name in names {
         let is_meant = |(id, known): &(&PrincipalId, &String)| *known == name || id.to_string() == *name;
@@ -192,13 +196,6 @@ fn waivers(document: &Document, who: &PrincipalId, names: &[String]) -> Result<V
                 return Err(CliError::ambiguous("admin", name, ids));
             }
         }
-    }
-    if !waivers.is_empty() && !document.blocks().has(Rule::RESTORES_MAY_LACK_DENIALS) {
-        return Err(CliError::usage(format!(
-            "{} needs no waiver, because it has older rules: it releases keys once more than half of its admins have run this \
-             command",
-            name_of(document)
-        )));
     }
     Ok(waivers)
 }
@@ -221,7 +218,7 @@ fn sign_again(
             let (signed, document) = (sign(env, changes, &step)?, &changes.held.document);
             match (signed, &decision.body) {
                 (Some(lift), body) if replay::is_lift(body) => denials.lifted.push(describe(document, &lift, names)),
-                (Some(_), Body::AddAdmin(person)) => denials.later_admins.push(person.name.clone()),
+                (Some(proposal), Body::AddAdmin(_)) => denials.proposed.push(describe(document, &proposal, names)),
                 (Some(denial), _) => denials.again.push(describe(document, &denial, names)),
                 (None, body) if !denial_journal::is_denial(body) => {}
                 (None, body) => {
@@ -235,7 +232,7 @@ fn sign_again(
         }
     }
     if denials.has_statements() || awaits_confirmation(&changes.held.document, &changes.signer.principal()).is_some() {
-        denials.not_destroyed = not_destroyed(&changes.held.document, journal);
+        denials.not_destroyed = not_destroyed(env, changes, journal)?;
     }
     Ok(denials)
 }
@@ -258,9 +255,24 @@ fn sign(env: &Env, changes: &mut ChangeSet, step: &Step) -> Result<Option<Statem
     }
 }
 
+/// Returns the admins who joined after the backup and are no admins now, except those that the others waived.
+fn later_admins(document: &Document, journal: &Journal) -> Vec<LaterAdmin> {
+    let restored = restored(document);
+    let lacking = journal.in_document(document.id()).filter(|decision| journal.lacks_admin(document, decision));
+    let admin = |decision: &Decision| match &decision.body {
+        Body::AddAdmin(person) if restored.is_none_or(|restored| !restored.waived.contains(&person.principal)) => {
+            let is_awaited = restored.is_some_and(|restored| restored.admins.contains_key(&person.principal));
+            Some(LaterAdmin { name: person.name.clone(), principal: person.principal, is_awaited })
+        }
+        _ => None,
+    };
+    lacking.filter_map(admin).collect()
+}
+
 /// Returns the keys that the person wanted to destroy and did not try to save, and that are only suspended.
-fn not_destroyed(document: &Document, journal: &Journal) -> Vec<String> {
-    let Some(tenant) = document.tenant() else { return Vec::new() };
+fn not_destroyed(env: &Env, changes: &ChangeSet, journal: &Journal) -> Result<Vec<SuspendedKey>, CliError> {
+    let document = &changes.held.document;
+    let Some(tenant) = document.tenant() else { return Ok(Vec::new()) };
     let is_cancelled = |destruction: StatementId| {
         journal
             .decisions
@@ -273,6 +285,15 @@ fn not_destroyed(document: &Document, journal: &Journal) -> Vec<String> {
         }
         _ => None,
     });
-    let suspended = keys.filter(|key| tenant.keys.get(key).is_some_and(|key| key.state == KeyState::Suspended));
-    suspended.map(|key| key_path(tenant, &key)).collect()
+    let source = Source::all_nodes(env)?;
+    let is_stored = |hash: BlobHash| {
+        let mut readers = changes.doors().iter().filter_map(|door| source.open(document.id(), door).ok());
+        readers.any(|mut reader| reader.ciphertext(hash).is_ok_and(|bytes| BlobHash::of(&bytes) == hash))
+    };
+    let suspended = |id: KeyId| {
+        let key = tenant.keys.get(&id).filter(|key| key.state == KeyState::Suspended)?;
+        let is_stored = key.versions.iter().all(|version| is_stored(version.wrapped.ciphertext));
+        Some(SuspendedKey { key: key_path(tenant, &id), is_stored })
+    };
+    Ok(keys.filter_map(suspended).collect())
 }

@@ -7,6 +7,8 @@
 //! - A denial returns, unless the document shows that enough admins had lifted it. So deny wins in doubt.
 //! - A lift returns as a proposal, and needs the same endorsements again. It names the original denials and their twins.
 //! - A destruction returns as a suspension, because only a new decision may erase a key (I11).
+//! - An admin who is newer than the backup returns only as a proposal, which makes the document wait for this person's denials.
+//!   Endorsing it is a new decision, because one more admin can raise the majority that the rest of the restore needs.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +61,15 @@ impl Journal {
         let step = match (&decision.body, twin_body(original)) {
             (Body::Approve(denied), _) if denied.verdict == Verdict::Deny && denied.until <= now => None,
             (Body::Withdraw(signature), _) if !document.graph().contains(signature) => None,
-            (Body::AddAdmin(_), _) if self.was_dismissed(document, decision) => None,
+            (body @ Body::AddAdmin(_), _) => {
+                let is_again = |other: &CheckedStatement| {
+                    other.body() == Some(body)
+                        && other.time() > decision.signature.time()
+                        && !document.is_invalid(&other.id())
+                };
+                let is_due = self.lacks_admin(document, decision) && !frame(document).any(is_again);
+                is_due.then(|| Step::SignAt(now, body.clone()))
+            }
             (body, None) => Some(Step::Sign(body.clone())),
             (_, Some(_)) if self.has_denial(document, original) => None,
             // The halts of two admins count together only if both are recent.
@@ -112,16 +122,19 @@ impl Journal {
         support(document, decision, decision.body.clone(), has_seen_all).into_iter().collect()
     }
 
-    /// Returns true if the person or the document shows that a new admin was removed or suspended afterwards.
-    fn was_dismissed(&self, document: &Document, addition: &Decision) -> bool {
-        let Body::AddAdmin(person) = &addition.body else { return false };
-        let own = self.in_document(document.id()).map(|decision| &decision.proposal);
-        own.chain(frame(document)).any(|later| match later.body() {
+    /// Returns true if a decision added an admin whom the document lacks, and no removal or suspension of it is known.
+    pub fn lacks_admin(&self, document: &Document, decision: &Decision) -> bool {
+        let Body::AddAdmin(person) = &decision.body else { return false };
+        let dismisses = |later: &CheckedStatement| match later.body() {
             Some(Body::RemoveAdmin(who) | Body::SuspendAdmin(who)) => {
-                *who == person.principal && later.time() > addition.proposal.time()
+                *who == person.principal && later.time() > decision.proposal.time()
             }
             _ => false,
-        })
+        };
+        let own = self.in_document(document.id()).map(|decision| &decision.proposal);
+        !document.graph().contains(&decision.signature.id())
+            && !document.authority().all_admins().contains(&person.principal)
+            && !own.chain(frame(document)).any(dismisses)
     }
 }
 

@@ -159,13 +159,12 @@ fn a_halt_returns_unless_it_was_lifted() {
 }
 
 #[test]
-fn a_new_admin_returns_unless_it_was_removed() {
+fn a_new_admin_is_proposed_again_unless_it_was_removed() {
     let mut past = Past::new();
     let dan = person("dan");
+    let result = |past: &Past| past.result(|tenant| (tenant.is_admin(&dan.principal), tenant.pending.len()));
     past.decide(&["ann", "bob"], &Body::AddAdmin(dan.clone()));
-    assert!(past.result(|tenant| tenant.is_admin(&dan.principal)));
+    assert_eq!(result(&past), (false, 1));
     past.decide(&["ann", "bob", "cem"], &Body::RemoveAdmin(dan.principal));
-    let mut tenant = TestDocument { document: past.backup.clone() };
-    ADMINS.iter().for_each(|admin| past.replay(&mut tenant, admin));
-    assert!(!tenant.state().is_admin(&dan.principal));
+    assert_eq!(result(&past), (false, 0));
 }
