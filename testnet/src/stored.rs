@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,9 +27,14 @@ pub struct StoredMesh {
     pub people: Tool,
     /// `keymesh-agent` with the enrolled agent's configuration.
     pub agent: Tool,
-    _processes: Vec<Process>,
+    nodes: Vec<Process>,
+    _metadata: Process,
     _temporary: TempDir,
+    _ports: MutexGuard<'static, ()>,
 }
+
+/// Held while a stored mesh of this process runs.
+static PORTS: Mutex<()> = Mutex::new(());
 
 impl StoredMesh {
     /// Unpacks `archive` and starts its nodes and its metadata service with `binaries`.
@@ -45,15 +51,17 @@ impl StoredMesh {
     /// As [`StoredMesh::start`].
     pub fn start_with(binaries: &Binaries, archive: &Path, settings: &[(&str, &str)]) -> Result<Self, TestnetError> {
         packages::ensure("cryptsetup", "cryptsetup-bin")?;
+        packages::ensure("xz", "xz-utils")?;
+        let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
         let temporary = tempfile::tempdir().map_err(TestnetError::io("make", "a temporary directory"))?;
         let folder = temporary.path().to_owned();
         let log = folder.join("commands.log");
-        let unpack = ["-xzf".as_ref(), archive.as_os_str(), "-C".as_ref(), folder.as_os_str()];
+        let unpack = ["-xf".as_ref(), archive.as_os_str(), "-C".as_ref(), folder.as_os_str()];
         let unpacked = Tool::new(Path::new("tar"), &log).run(unpack)?;
         if !unpacked.succeeded() {
             return Err(unpacked.failed());
         }
-        let mut processes = vec![metadata(binaries, &folder)?];
+        let (metadata, mut nodes) = (metadata(binaries, &folder)?, Vec::new());
         for name in ["n1", "n2", "n3"] {
             let config = folder.join(name).join("node.toml");
             let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
@@ -61,9 +69,12 @@ impl StoredMesh {
             let text = text.replace("refresh_after_ms = 2592000000", "refresh_after_ms = 0");
             let text = settings.iter().fold(text, |text, (before, now)| text.replace(before, now));
             fs::write(&config, text).map_err(TestnetError::io("write", &config))?;
-            let mut command = Command::new(&binaries.keymesh);
-            command.arg("run").arg("--config").arg(&config);
-            processes.push(Process::spawn(name, command, &folder.join(format!("{name}.log")))?);
+            let passphrase = folder.join(format!("{name}.passphrase"));
+            let unlock = if passphrase.exists() { r#"--passphrase-fd 3 3< "$2""# } else { "" };
+            let mut command = Command::new("sh");
+            command.args(["-c", &format!(r#"exec "$0" run --config "$1" {unlock}"#)]);
+            command.args([&binaries.keymesh, &config, &passphrase]);
+            nodes.push(Process::spawn(name, command, &folder.join(format!("{name}.log")))?);
         }
         let (context, config) = (folder.join("context.toml"), folder.join("agent.toml"));
         let (ann, identity) = (folder.join("ann.key"), folder.join("agent.key"));
@@ -73,9 +84,16 @@ impl StoredMesh {
             people: Tool::new(&binaries.keymesh, &log).with(["--json", RESPONSE_TIME]).with(people),
             agent: Tool::new(&binaries.agent, &log).with(["--wait=60"]).with(agent),
             folder,
-            _processes: processes,
+            nodes,
+            _metadata: metadata,
             _temporary: temporary,
+            _ports: ports,
         })
+    }
+
+    /// Kills all nodes.
+    pub fn lose_nodes(&mut self) {
+        self.nodes.iter_mut().for_each(Process::kill);
     }
 
     /// Waits until each node answers and is connected to the two others.

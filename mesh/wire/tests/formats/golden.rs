@@ -184,6 +184,26 @@ fn only_registrations_that_name_a_key_for_attributes_need_level_4() {
 }
 
 #[test]
+fn a_restore_with_heads_matches_the_golden_file_and_needs_level_5() {
+    let plain = bodies().into_iter().find_map(|body| match body {
+        Body::Restore(restore) => Some(restore),
+        _ => None,
+    });
+    let mut restore = plain.expect("a restore");
+    assert_eq!(Body::Restore(restore.clone()).level(), Level(3));
+    for heads in [Vec::new(), vec![restore.block]] {
+        restore.heads = Some(heads);
+        let body = Body::Restore(restore.clone());
+        assert_eq!(body.level(), Level(5));
+        assert_eq!(codec::decode::<Body>(&codec::encode(&body), limits::STATEMENT_BYTES), Ok(body));
+    }
+    let body = Body::Restore(restore);
+    let golden = assert_matches_golden("statement-v1-restore-heads", statement(&body).bytes());
+    let read = CheckedStatement::from_bytes(&golden).expect("old files must remain readable");
+    assert_eq!(read.content(), &Content::Known(body));
+}
+
+#[test]
 fn only_generations_under_another_root_need_level_3() {
     let plain = bodies().into_iter().find_map(|body| match body {
         Body::OpenGeneration(new) => Some(new),

@@ -1,6 +1,6 @@
-//! Every later release opens the data that `cbd1a4e` and `bcc8842` stored, and scripts written for them keep working.
+//! Every later release opens the data that the earlier ones stored, and scripts written for them keep working.
 //!
-//! `released/RELEASE.tar.gz` is a mesh as that release left it on disk: three nodes with keyrings of both classes,
+//! `released/RELEASE.tar.*` is a mesh as that release left it on disk: three nodes with keyrings of both classes,
 //! rotated keys, a refreshed root, revocations, an enrolled agent, the test keys of its users, and the output of its
 //! command line. `released/RELEASE.jsonl` records the output of its commands ([`keymesh_testnet::outputs`]).
 
@@ -17,9 +17,14 @@ use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::tool::Tool;
 use serde_json::Value;
 
+use crate::manual;
+
 const INSTANCE: &str = "aws:123456789012:i-0abc0abc0abc0abc0";
 /// The setting that makes the nodes vote on new rules a second after they are connected, and the one that prevents it.
 const NO_VOTE: (&str, &str) = ("final_after_ms = 1000", "final_after_ms = 0");
+
+/// The tenants of the stored meshes from the second release on, each with the file that lists its keys.
+const TENANTS: [(&str, &str); 2] = [("acme", "expected-keys.json"), ("other", "expected-keys-other.json")];
 
 /// A stored mesh that runs with today's programs.
 struct Stored(StoredMesh);
@@ -94,7 +99,9 @@ impl Stored {
 
 /// Returns the archive of a release's stored mesh.
 fn archive(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/operators/released").join(format!("{release}.tar.gz"))
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/operators/released");
+    let file = |ending: &str| folder.join(format!("{release}.tar.{ending}"));
+    Some(file("xz")).filter(|file| file.exists()).unwrap_or_else(|| file("gz"))
 }
 
 fn cryptsetup(line: &str, files: &[&Path]) {
@@ -221,8 +228,39 @@ fn the_first_release_is_compatible() {
 #[test]
 fn the_second_release_is_compatible() {
     let binaries = Binaries::build().expect("the programs");
-    let stored = Stored::start(&binaries, "bcc8842");
-    for (tenant, file) in [("acme", "expected-keys.json"), ("other", "expected-keys-other.json")] {
+    drop(opens_completely("bcc8842", &TENANTS));
+    scripts_still_work(&binaries, "bcc8842");
+}
+
+/// Restores `$backup` on three new nodes without the admin cid, and recovers the roots of `$tenants`. The stored agents then use
+/// the new nodes.
+const RESTORE: &str = r#"
+export KEYMESH_CONTEXT=$PWD/context.toml
+for node in 1:aws/a 2:gcp/b 3:azure/c; do
+    keymesh backup restore "$backup" --holder safe.holder-key --dir "r${node%:*}" --name "r${node%:*}" --zone "${node#*:}" \
+        --mesh-listen "127.0.0.1:77${node%:*}0" --door-listen "127.0.0.1:77${node%:*}1"
+    keymesh run --config "r${node%:*}/node.toml" 2> "r${node%:*}.log" &
+done
+for admin in ann bob; do keymesh backup activate r?/invite.json --as $admin.key; done
+for admin in ann bob; do keymesh backup resubmit --waive cid --as $admin.key; done
+for tenant in $tenants; do
+    keymesh --tenant $tenant root recover --to "2 of r1 r2 r3" --request $tenant.request
+    [ -e $tenant.request ] || keymesh --tenant $tenant root recover --to "2 of r1 r2 r3" --request $tenant.request --as bob.key
+    for holder in hanna hugo; do keymesh holder open $tenant.request --holder $holder.holder-key; done
+    keymesh --tenant $tenant root recover --request $tenant.request $tenant-*.answer
+done
+for config in $(find . -name agent.toml); do
+    sed -i 's/127[.]0[.]0[.]1:76\([123]\)1/127.0.0.1:77\11/g' "$config"
+    rm -f "${config%toml}roster" "${config%toml}nodes"
+done
+for volume in data adopted; do keymesh-agent --config agent.toml volume unlock --test --file $volume.img; done
+"#;
+
+/// Asserts that a stored mesh shows its keys and opens its volumes. Returns it without its nodes.
+fn opens_completely(release: &str, tenants: &[(&str, &str)]) -> Stored {
+    let binaries = Binaries::build().expect("the programs");
+    let mut stored = Stored::start(&binaries, release);
+    for (tenant, file) in tenants {
         stored.until_as_before(&["--tenant", tenant, "key", "list"], &stored.expected(file));
     }
     for volume in ["data.img", "adopted.img"] {
@@ -231,8 +269,31 @@ fn the_second_release_is_compatible() {
         let opened = opened.expect("the agent runs");
         assert!(opened.succeeded(), "{volume}: {}", opened.stderr);
     }
-    drop(stored);
-    scripts_still_work(&binaries, "bcc8842");
+    stored.0.lose_nodes();
+    stored
+}
+
+/// Restores a backup of a stored mesh, and then runs `checks`.
+fn restore(stored: &Stored, backup: &str, tenants: &str, checks: &str) {
+    let programs = r#"PATH="$PWD/target/debug:$PATH""#;
+    let folder = stored.0.folder.display();
+    manual::run(20, &format!("{programs}; cd {folder}; backup={backup}; tenants='{tenants}'\n{RESTORE}\n{checks}"));
+}
+
+#[test]
+fn the_third_release_is_compatible_and_its_backup_restores() {
+    let stored = opens_completely("9ccb58a", &TENANTS);
+    restore(&stored, "demo.backup", "acme", "");
+}
+
+#[test]
+fn the_fourth_release_is_compatible_and_its_backup_restores() {
+    let stored = opens_completely("a10ec0a", &[TENANTS[0], TENANTS[1], ("third", "expected-keys-third.json")]);
+    let with_masks = r#"
+for class in leased quorum; do
+    keymesh-agent --config masked/agent.toml --metadata 127.0.0.1:9 key get "$(cat masked/$class.id)" --reveal | cmp - masked/$class.value
+done"#;
+    restore(&stored, "masked.backup", "acme third", with_masks);
 }
 
 #[test]
