@@ -34,7 +34,7 @@ use keymesh_wire::name::new_name;
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::suite::{LEVEL, Suite};
+use keymesh_wire::suite::Suite;
 use keymesh_wire::text;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -51,7 +51,7 @@ use crate::session::confirm::{Consent, is_asked};
 use crate::session::connect;
 use crate::session::env::{Door, Env};
 use crate::session::new_passphrase;
-use crate::session::node_levels::can_begin_at_newest_level;
+use crate::session::node_levels::founders_adoption;
 use crate::text::generated;
 use crate::text::output::{Output, count, path_text};
 use crate::text::view::Detail;
@@ -493,9 +493,9 @@ fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, CliError> 
     let statements = changes.held.document.graph().entries();
     if let Some(genesis) = statements.first().filter(|_| statements.len() == 1)
         && genesis.statement.author() == changes.signer.principal()
-        && can_begin_at_newest_level(env, changes.doors())
+        && let Some(adoption) = founders_adoption(env, changes.doors())
     {
-        changes.add(env, &Body::AdoptLevel(LEVEL))?;
+        changes.add(env, &adoption)?;
     }
     for card in &cards {
         let state = changes.held.mesh();

@@ -27,7 +27,7 @@ use crate::session::connect::{self, NodeSelection};
 use crate::session::env::{Door, Env};
 use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
 use crate::session::names::{self, principal_names};
-use crate::session::node_levels::{can_begin_at_newest_level, founders_choice};
+use crate::session::node_levels::{founders_adoption, founders_choice};
 use crate::session::{author, equal_proposal, tenant_lookup};
 use crate::text::natural_order::natural_key;
 use crate::text::output::{Output, count};
@@ -396,8 +396,8 @@ fn begin(env: &mut Env, create: &Create) -> Result<Output, CliError> {
         placed.iter().flat_map(|(card, _)| connect::doors_of(card)).collect()
     };
     let mut statements = vec![statement.bytes().to_vec()];
-    if can_begin_at_newest_level(env, &doors) {
-        statements.push(founders_choice(env, &statement)?.bytes().to_vec());
+    if let Some(adoption) = founders_adoption(env, &doors) {
+        statements.push(founders_choice(env, &statement, &adoption)?.bytes().to_vec());
     }
     let delivery = connect::deliver(env, &doors, |_| statements.clone(), &[], NodeSelection::All)?;
     // A name that several tenants have is not saved, so that every use looks it up and reports the ambiguity.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keymesh_client::error::ClientError;
+use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::api::NodeInfo;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::NodeId;
@@ -31,17 +32,22 @@ fn levels_at(env: &Env, doors: &[Door]) -> BTreeMap<NodeId, Level> {
     answers.into_iter().filter_map(|(_, info)| info.ok()).map(|info| (info.node, info.level)).collect()
 }
 
-/// Returns true if a new document on the nodes at these doors can begin with the rules of this version, because none of
-/// them runs an earlier one.
-pub fn can_begin_at_newest_level(env: &Env, doors: &[Door]) -> bool {
-    levels_at(env, doors).values().all(|level| *level >= LEVEL)
+/// Returns the highest level that this program and all nodes at these doors support.
+pub fn common_level(env: &Env, doors: &[Door]) -> Level {
+    levels_at(env, doors).into_values().fold(LEVEL, Level::min)
 }
 
-/// Signs the founder's choice of the newest rules for a document that consists only of its genesis.
+/// Returns the statement with which the founder of a new document on the nodes at these doors adopts the newest rules that they
+/// all support. Returns `None` if the document gets these anyway.
+pub fn founders_adoption(env: &Env, doors: &[Door]) -> Option<Body> {
+    Some(common_level(env, doors)).filter(|level| *level > EVERY_DOCUMENT).map(Body::AdoptLevel)
+}
+
+/// Signs the founder's choice of rules for a document that consists only of its genesis.
 ///
 /// # Errors
 /// If the key cannot sign.
-pub fn founders_choice(env: &Env, genesis: &CheckedStatement) -> Result<CheckedStatement, CliError> {
+pub fn founders_choice(env: &Env, genesis: &CheckedStatement, adoption: &Body) -> Result<CheckedStatement, CliError> {
     let (document, parents) = (Some(genesis.document()), vec![genesis.id()]);
-    Ok(CheckedStatement::sign_by(&Body::AdoptLevel(LEVEL), document, parents, env.now(), &*env.signer()?)?)
+    Ok(CheckedStatement::sign_by(adoption, document, parents, env.now(), &*env.signer()?)?)
 }

@@ -14,6 +14,7 @@ use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{MeshId, NodeId, TenantId};
 use keymesh_wire::limits;
+use keymesh_wire::suite::LEVEL;
 
 use super::previous_nodes::ensure_lost;
 use crate::commands::context::{forget_voters, remember_card};
@@ -28,7 +29,7 @@ use crate::session::confirm::Consent;
 use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection, Reader};
 use crate::session::env::{Door, Env};
 use crate::session::names::principal_names;
-use crate::session::node_levels::can_begin_at_newest_level;
+use crate::session::node_levels::common_level;
 use crate::text::output::Output;
 use crate::text::view::Detail;
 
@@ -70,7 +71,7 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
     if !continues_on(&held.document, &cards) {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
-    if let Some(upgrade) = upgraded.values().next().filter(|_| !can_begin_at_newest_level(env, &doors)) {
+    if let Some(upgrade) = upgraded.values().next().filter(|_| common_level(env, &doors) < LEVEL) {
         return Err(CliError::usage(format!("the new nodes have to run this version; nothing was changed. {upgrade}")));
     }
     let state = held.mesh();
