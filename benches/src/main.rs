@@ -18,6 +18,7 @@ use keymesh_benches::{
     dkg, enrol, epochs, gateways, grow, join, many, peers, plot, quorum, refresh, release, spread, start, storm,
     tenants, volumes, wan,
 };
+use keymesh_testnet::process::forbid_default_addresses;
 use keymesh_testnet::topology::THREE_CLOUDS;
 use keymesh_wire::sign::Identity;
 use serde::Serialize;
@@ -331,7 +332,7 @@ fn run(cli: Cli) -> Result<(), BenchError> {
 }
 
 fn main() -> ExitCode {
-    match run(Cli::parse()) {
+    match forbid_default_addresses().map_err(BenchError::from).and_then(|()| run(Cli::parse())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("keymesh-benches: {error}");

@@ -7,6 +7,7 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::thread;
@@ -83,13 +84,14 @@ impl<'p> Machine<'p> {
         program: &'p Path,
         dir: &Path,
         (agent, key): (&Identity, KeyId),
+        metadata: SocketAddr,
     ) -> Result<Self, BenchError> {
         fs::create_dir_all(dir).map_err(BenchError::io("make", dir))?;
         keyfile::create(&dir.join("agent.key"), KeyKind::Agent, agent)
             .map_err(|error| BenchError::Form(error.to_string()))?;
         let config = dir.join("agent.toml");
         let text = format!(
-            "version = 1\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {:?}\nidentity = \"agent.key\"\n",
+            "version = 1\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {:?}\nidentity = \"agent.key\"\nmetadata = \"{metadata}\"\n",
             mesh.mesh,
             tenant.id,
             mesh.net.doors(&mesh.net.all())
@@ -148,10 +150,13 @@ pub fn measure(
     let held = mesh.watch()?.held(tenant.draft.id())?.into_iter().max().unwrap_or_default();
     let ids = KeyMaker::new(&mesh.people, tenant, keys).create_keys(mesh, 0, agents)?;
     mesh.watch()?.wait(tenant.draft.id(), held + agents, TIMEOUT)?;
+    // These machines need no cloud, but a released agent would use the default address of its metadata service.
+    let no_cloud = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(BenchError::io("listen on", "a local port"))?;
+    let metadata = no_cloud.local_addr().map_err(BenchError::io("listen on", "a local port"))?;
     let mut machines = Vec::with_capacity(agents);
     for (number, ((_, agent), key)) in enrol(mesh, tenant, agents)?.agents.into_iter().zip(ids).enumerate() {
         let dir = mesh.net.dir.join("machines").join(number.to_string());
-        let mut machine = Machine::new(mesh, tenant, program, &dir, (&agent, key))?;
+        let mut machine = Machine::new(mesh, tenant, program, &dir, (&agent, key), metadata)?;
         machine.format(each)?;
         machines.push(machine);
     }

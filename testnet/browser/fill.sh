@@ -6,25 +6,30 @@
 set -euo pipefail
 
 cd "${1:?usage: fill.sh MESH-DIRECTORY}"
-export KEYMESH_CONTEXT=$PWD/context.toml
+export KEYMESH_CONTEXT=$PWD/context.toml KEYMESH_NO_DEFAULT_ADDRESSES=1
 aws_1=i-0c1f2a9be47d30615 aws_2=i-04b8d6e2f1a7c5930 gcp=5520817363410278194 azure=3f1b0c52-7a94-4d1e-8c66-92d0e5b7a418
 old=i-09e5a3c7b1d8f6042
 
+# The addresses of the machines' metadata services, which run until this script ends.
+declare -A metadata
+services=()
+trap 'kill "${services[@]}" 2> /dev/null || true' EXIT
+
 # Enrols a machine: CLOUD ACCOUNT REGION ZONE INSTANCE.
 enrol() {
-    local id=$5 signer=(--key-file metadata-signer.pem) port metadata
+    local id=$5 signer=(--key-file metadata-signer.pem) port
     [ "$1" = aws ] || signer=(--cloud "$1" --authority authority)
     keymesh-metadata "${signer[@]}" --account "$2" --region "$3" --zone "$4" --instance "$id" \
         --image ami-0d7e3b1c5a9f24680 > "$id.json" &
-    metadata=$!
+    services+=($!)
     until port=$(grep -o '[0-9]\{4,\}' "$id.json"); do
-        kill -0 "$metadata"
+        kill -0 "${services[-1]}"
         sleep 0.05
     done
+    metadata[$id]=127.0.0.1:$port
     keymesh ticket issue --instance "$1:$2:$id" --as people/ci.key --out "$id.ticket"
     keymesh-agent identity new --identity "$id.key"
-    keymesh-agent enrol --config agent.toml --identity "$id.key" --metadata "127.0.0.1:$port" --ticket "$id.ticket"
-    kill "$metadata"
+    keymesh-agent enrol --config agent.toml --identity "$id.key" --metadata "${metadata[$id]}" --ticket "$id.ticket"
 }
 
 # Requests a key from a node: NODE MACHINE KEY. Some of these requests are refused.
@@ -32,7 +37,7 @@ request() {
     local door
     door=$(sed -n 's/^door = "\(.*\)"/\1/p' "$1/node.toml" | head -n 1)
     keymesh-agent key get "$3" --config agent.toml --identity "$2.key" --node "$door" --wait 1 \
-        --out-fd 3 3> /dev/null || true
+        --metadata "${metadata[$2]}" --out-fd 3 3> /dev/null || true
 }
 
 for name in ann bob cleo lea ci; do keymesh person new "$name" --out "people/$name.key"; done

@@ -169,6 +169,10 @@ struct Place {
 static REMOVE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 fn main() -> ExitCode {
+    if let Err(error) = keymesh_testnet::process::forbid_default_addresses() {
+        eprintln!("keymesh-testnet: {error}");
+        return ExitCode::from(5);
+    }
     let cli = Cli::parse();
     if let Err(error) = on_interrupt() {
         eprintln!("keymesh-testnet: cannot handle interrupts: {error}");

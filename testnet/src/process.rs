@@ -5,6 +5,7 @@
 //! started here, by their ids. Their output goes to a file, whose last lines explain an unexpected end.
 
 use std::collections::BTreeSet;
+use std::env;
 use std::fs::{self, OpenOptions};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_agent::metadata::NO_DEFAULT_ADDRESSES;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
@@ -23,6 +25,20 @@ const TAIL_LINES: usize = 12;
 
 /// Children that are not reaped yet.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+
+/// Sets [`NO_DEFAULT_ADDRESSES`] for this program and all that it starts. Call this first in `main`, because it restarts
+/// the program if the variable is missing: a process cannot change its own environment safely.
+///
+/// # Errors
+/// [`TestnetError::Io`] if the program cannot be restarted.
+pub fn forbid_default_addresses() -> Result<(), TestnetError> {
+    if env::var_os(NO_DEFAULT_ADDRESSES).is_some() {
+        return Ok(());
+    }
+    let program = env::current_exe().map_err(TestnetError::io("find", "this program"))?;
+    let error = Command::new(&program).args(env::args_os().skip(1)).env(NO_DEFAULT_ADDRESSES, "1").exec();
+    Err(TestnetError::io("restart", &program)(error))
+}
 
 /// Kills every child and waits until it has ended. For a process that is about to end without unwinding.
 pub fn kill_all() {

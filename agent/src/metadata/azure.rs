@@ -17,6 +17,7 @@ use keymesh_wire::{certificates, limits};
 use serde_json::{Value, json};
 
 use super::cloud::{Ask, Cloud, MetadataError};
+use super::outside::DefaultAddresses;
 use crate::evidence;
 
 /// The version of the service's API.
@@ -135,9 +136,7 @@ fn fetch(address: &str, within: Duration) -> Result<Vec<u8>, HttpError> {
     let rest = address.trim_start_matches("http://");
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let named = if host.contains(':') { host.to_owned() } else { format!("{host}:80") };
-    if !named.parse::<SocketAddr>().is_ok_and(|literal| literal.ip().is_loopback()) {
-        super::outside::check_permitted()?;
-    }
+    DefaultAddresses::of_environment().check_download(&named)?;
     let unknown = || io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     let socket = named.to_socket_addrs()?.next().ok_or_else(unknown)?;
     let mut stream = DeadlineStream::connect(socket, deadline)?;

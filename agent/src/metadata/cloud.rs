@@ -11,7 +11,7 @@ use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::limits;
 
-use super::{DEFAULT, outside};
+use super::outside::DefaultAddresses;
 
 /// A client of one cloud's metadata service.
 pub(super) trait Cloud: Debug + Send + Sync {
@@ -61,9 +61,7 @@ impl Ask {
     ) -> Result<String, MetadataError> {
         let address = self.address;
         let fail = |source| MetadataError::Http { address, what, source };
-        if address.ip() == DEFAULT.ip() {
-            outside::check_permitted().map_err(|error| fail(error.into()))?;
-        }
+        DefaultAddresses::of_environment().check_metadata(address).map_err(|error| fail(error.into()))?;
         let mut stream =
             DeadlineStream::connect(address, Instant::now() + self.within).map_err(|error| fail(error.into()))?;
         let answer = http::exchange(&mut stream, request, limit).map_err(fail)?;

@@ -2,6 +2,7 @@
 
 mod clients;
 mod demo;
+mod environment;
 mod first_evening;
 mod manual;
 mod monitoring;

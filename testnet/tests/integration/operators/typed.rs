@@ -176,7 +176,9 @@ fn copied_ids_and_paths_are_accepted(fixture: &Fixture) {
 
     // An agent also accepts a path if its configuration contains the key.
     let config = net.dir.join("with-keys.toml").display().to_string();
-    let written = fixture.admin(&["agent", "config", "--out", &config, "--key", "payments/disks/web"]);
+    let metadata = instance.metadata_address().expect("a metadata service").to_string();
+    let written =
+        fixture.admin(&["agent", "config", "--out", &config, "--key", "payments/disks/web", "--metadata", &metadata]);
     assert!(written.succeeded(), "{written:?}");
     let agent = Tool::new(&net.binaries.agent, &net.dir.join("commands.log"));
     let agent = agent.with(["--config", &config, "--zone", "aws/eu-west-1a", "--identity"]).with([&instance.identity]);
