@@ -29,6 +29,7 @@ use super::identity;
 use super::options::{Common, WantedKey, size};
 use super::report::{CommandResult, Report, path, path_json};
 use super::settings::Settings;
+use super::volume::occupied::Overwrite;
 use super::volume::{format, opening};
 
 /// The version of the file that this program reads.
@@ -115,10 +116,10 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     if let (Some(disk), Some(cryptsetup), Some(key)) = (join.disk, cryptsetup, &file.key) {
         let volume = despite_early_refusals(&PAUSES, || match read_token(&cryptsetup, &disk) {
             Ok((_, token)) if token.key == key.id => opening::unlock(common, &disk, None),
-            _ => format::format(common, &disk, &key.wanted(), join.size, false).map_err(without_overwrite),
+            _ => format::format(common, &disk, &key.wanted(), join.size, Overwrite::Never),
         });
         let volume = volume.map_err(why).map_err(|failure| Failure {
-            text: format!("the machine is enrolled, but has no volume yet: {}", failure.text),
+            text: format!("the machine is enrolled, but its disk is not ready: {}", failure.text),
             ..failure
         })?;
         let option =
@@ -145,14 +146,6 @@ fn despite_early_refusals<T>(
         }
     }
     request()
-}
-
-/// Replaces advice for `volume format` that does not apply to this command.
-fn without_overwrite(failure: Failure) -> Failure {
-    Failure {
-        text: failure.text.replace("pass --overwrite", "use `keymesh-agent volume format --overwrite`"),
-        ..failure
-    }
 }
 
 impl JoinFile {

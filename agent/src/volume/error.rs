@@ -16,15 +16,15 @@ pub enum VolumeError {
     Luks(#[from] LuksError),
     #[error("cannot {doing} {volume}: {source}")]
     Io { volume: PathBuf, doing: &'static str, source: io::Error },
-    /// The file or volume exists.
-    #[error("{volume} {what}; pass --overwrite to replace it")]
+    /// The file or volume exists. The advice depends on the command, which adds it.
+    #[error("{volume} {what}")]
     Exists {
         volume: PathBuf,
         /// The kind of conflict.
         what: &'static str,
     },
-    /// The device contains data.
-    #[error("{volume} contains {found}; pass --overwrite to destroy that")]
+    /// The device contains data. The advice depends on the command, which adds it.
+    #[error("{volume} contains {found}")]
     Holds {
         volume: PathBuf,
         /// A description of the data.
@@ -70,9 +70,9 @@ pub enum VolumeError {
     )]
     OtherKey { volume: PathBuf, key: KeyId },
     #[error(
-        "{volume} does not open with the mesh's key, which was tried on {} as bytes and as text; open it with its \
-         recovery passphrase. To add the key again: cryptsetup token remove --token-id {token} {}, then \
-         keymesh-agent volume adopt", slots_in_words(.slots), shell::path(.volume)
+        "{volume} does not open with the mesh's key, which was tried on {} as bytes and as text. If you have a \
+         passphrase that opens it, add the key again: cryptsetup token remove --token-id {token} {}, then \
+         keymesh-agent volume adopt. Otherwise keep the token, and try `keymesh-agent volume header restore`", slots_in_words(.slots), shell::path(.volume)
     )]
     WrongKey {
         volume: PathBuf,

@@ -111,8 +111,9 @@ pub fn adoptable(cryptsetup: &Cryptsetup, volume: &Path) -> Result<Header, Volum
         }
         Err(LuksError::Header { source: HeaderError::NotLuks, .. }) => {
             return not(
-                "is not a LUKS volume; a volume with a detached header cannot be adopted. `keymesh-agent volume \
-                 format` creates a new volume, and `cryptsetup reencrypt --encrypt` encrypts existing data"
+                "is not a LUKS volume; if it was one, try `keymesh-agent volume header restore` before anything else. A \
+                 volume with a detached header cannot be adopted. `keymesh-agent volume format` creates a new volume, \
+                 and `cryptsetup reencrypt --encrypt` encrypts existing data"
                     .to_owned(),
             );
         }

@@ -26,14 +26,18 @@ impl<'a> Forms<'a> {
         Self { key, text: Passphrase::of(key) }
     }
 
-    /// Returns a key slot of the volume that one of the forms opens, and that form. Slots of passphrases are skipped,
-    /// because keymesh creates none whose derivation takes seconds.
+    /// Returns a key slot of the volume that one of the forms opens, and that form. Slots whose derivation takes seconds
+    /// belong to passphrases and are skipped, unless a token names them for the key: `cryptsetup reencrypt` creates such slots.
     ///
     /// # Errors
     /// [`VolumeError::WrongKey`] if there is none, others if that cannot be determined.
     pub fn opening(&self, cryptsetup: &Cryptsetup, volume: &Path) -> Result<(u8, Credential<'_>), VolumeError> {
         let header = cryptsetup.header(volume)?;
-        let slots: Vec<u8> = header.slots.iter().filter(|(_, slot)| slot.is_quick).map(|(number, _)| *number).collect();
+        let tokens = token::in_header(volume, &header).unwrap_or_default();
+        let named: Vec<u8> =
+            tokens.iter().filter_map(|(_, token)| token.slot()).chain(Roles::read(&header).text).collect();
+        let slots = header.slots.iter().filter(|(number, slot)| slot.is_quick || named.contains(number));
+        let slots: Vec<u8> = slots.map(|(number, _)| *number).collect();
         for slot in &slots {
             for form in [Credential::from(self.key), Credential::from(&self.text)] {
                 if opens(cryptsetup, volume, &form, *slot)? {

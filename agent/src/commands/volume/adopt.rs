@@ -13,7 +13,7 @@ use keymesh_client::recovery::{Mistyped, Passphrase};
 use keymesh_wire::secret::SecretBytes;
 use serde_json::json;
 
-use super::header::{keep_copy, remove_replaced};
+use super::header::{keep_copy, older_backups_warning, remove_replaced};
 use super::opener::{checked_key, fields};
 use crate::commands::failure::Failure;
 use crate::commands::key::{get, release_json};
@@ -75,6 +75,8 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
         }
     }
     slots.install(&(&opening).into(), &got.key, fields(&settings, key, &got)?)?;
+    let earlier = tokens.iter().find(|(_, token)| token.key_version != got.version);
+    settings.warn(earlier.map(|(_, earlier)| older_backups_warning(file, earlier)));
     let mut json = release_json(key, &got);
     json["file"] = path_json(file);
     json["changed"] = true.into();

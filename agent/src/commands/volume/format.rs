@@ -9,6 +9,7 @@ use keymesh_agent::volume::{NewVolume, Token, disk};
 use serde_json::json;
 
 use super::header::keep_copy;
+use super::occupied::{Overwrite, with_advice};
 use super::opener::{checked_key, fields};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
@@ -20,19 +21,20 @@ pub(in crate::commands) fn format(
     file: &Path,
     wanted: &WantedKey,
     size: u64,
-    overwrite: bool,
+    overwrite: Overwrite,
 ) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     cryptsetup.check()?;
     let key = checked_key(&mut settings, wanted)?;
-    let place = NewVolume::prepare(file, size, overwrite)?;
+    let advise = |error| with_advice(error, &cryptsetup, key, overwrite);
+    let place = NewVolume::prepare(file, size, overwrite == Overwrite::Requested).map_err(advise)?;
     let got = match get(&mut settings, key, wanted) {
         Ok(got) => got,
         Err(failure) => return Err(place.abandon(failure)),
     };
     let token = Token::new(fields(&settings, key, &got)?);
-    place.format(&cryptsetup, &got.key, &token)?;
+    place.format(&cryptsetup, &got.key, &token).map_err(advise)?;
     disk::record_size(&cryptsetup, file);
     let uuid = cryptsetup.header(file)?.uuid;
     let (shown_file, version, class) = (file.display(), got.version, got.class());

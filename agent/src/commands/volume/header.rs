@@ -13,6 +13,7 @@ use keymesh_agent::shell;
 use keymesh_agent::volume::Token;
 use keymesh_agent::volume::header_copy::HeaderCopy;
 use keymesh_agent::volume::header_copy::nodes::CopyStore;
+use keymesh_agent::volume::roles::Roles;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
 use serde_json::json;
@@ -67,6 +68,13 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
             token.key
         ),
     };
+    if !removes && Roles::read(&cryptsetup.header(&file)?).text.is_none() {
+        settings.warn(Some(format!(
+            "the volume has no key slot for prompts, as after `cryptsetup reencrypt`, so the mesh's key cannot open it at \
+             boot; add one with `keymesh-agent volume rotate --file {}`",
+            shell::path(&file)
+        )));
+    }
     settings.warn(got.warnings);
     let json = json!({ "file": path_json(&file), "key": token.key, "header_copy": !removes, "changed": changed });
     Ok(Report::new(text, json, settings.warnings))
@@ -86,6 +94,26 @@ pub(super) fn keep_copy(settings: &mut Settings, file: &Path, key: KeyId, got: &
         failure.text
     )));
     false
+}
+
+/// Returns the warning for a volume whose key slots for `earlier` were just removed. They cannot wait for the next backup,
+/// because removing them also ends a thief's access.
+pub(super) fn older_backups_warning(file: &Path, earlier: &Token) -> String {
+    format!(
+        "backups of the mesh that are older than the new key version no longer open {}; ask an admin to run `keymesh backup \
+         create` now. {}",
+        path(file),
+        way_back(file, earlier.key)
+    )
+}
+
+/// Says what opens a volume after the mesh was restored from a backup that has only earlier versions of `key`.
+pub(super) fn way_back(file: &Path, key: KeyId) -> String {
+    format!(
+        "After a restore from such a backup, use the volume's recovery passphrase, or `keymesh-agent volume header restore \
+         --file {} --key {key}`, which needs the header's copy in that backup",
+        shell::path(file)
+    )
 }
 
 /// Removes the copy under a key that will no longer open the volume, because it would let that key open the data. `copy`

@@ -5,6 +5,7 @@ mod encrypt_root;
 pub(super) mod format;
 mod grow;
 mod header;
+pub(super) mod occupied;
 mod open_checked;
 pub(super) mod opener;
 pub(super) mod opening;
@@ -20,6 +21,7 @@ use keymesh_agent::quorum::RootPin;
 
 use crate::commands::options::{Common, VolumeKey, size};
 use crate::commands::report::CommandResult;
+use occupied::Overwrite;
 use opening::OpenVolume;
 
 /// The commands of `keymesh-agent volume`.
@@ -159,7 +161,10 @@ pub enum Volume {
 
 pub fn run(common: &Common, command: Volume) -> CommandResult {
     match command {
-        Volume::Format { file, key, size, overwrite } => format::format(common, &file, &key.into(), size, overwrite),
+        Volume::Format { file, key, size, overwrite } => {
+            let overwrite = if overwrite { Overwrite::Requested } else { Overwrite::Possible };
+            format::format(common, &file, &key.into(), size, overwrite)
+        }
         Volume::Adopt { file, key, key_file, remove_old, replace } => {
             let options = adopt::Options { key_file, remove_old, replace };
             adopt::adopt(common, &file, &key.into(), &options)

@@ -13,6 +13,7 @@ use keymesh_agent::volume::checked::{self, CheckedHeader};
 use keymesh_wire::request::Receipt;
 use serde_json::json;
 
+use super::occupied::{Overwrite, with_advice};
 use super::opener::{checked_key, fields};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::key::{get, release_json};
@@ -55,14 +56,15 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
     let mut wanted = WantedKey { key, key_version: None, class, root_public, receipt: Receipt::default() };
     let key = checked_key(&mut settings, &wanted)?;
     let memory = settings.folder_in_memory()?;
-    let is_new = checked::is_empty(&file).map_err(|error| without_advice(error.into()))?;
+    let advise = |error| with_advice(error, &cryptsetup, key, Overwrite::Never);
+    let is_new = checked::is_empty(&file).map_err(advise)?;
     let (header, got) = if is_new {
         if !format {
             return Err(refused(&file, "is empty; pass --format to create a volume on it".to_owned()));
         }
         let got = get(&mut settings, key, &wanted)?;
         let token = Token::new(fields(&settings, key, &got)?);
-        (CheckedHeader::create(&cryptsetup, &file, &memory, &got.key, &token)?, got)
+        (CheckedHeader::create(&cryptsetup, &file, &memory, &got.key, &token).map_err(advise)?, got)
     } else {
         let header = CheckedHeader::read(&cryptsetup, &file, &memory)?;
         // The host can write any token, so it chooses nothing but the version.
@@ -96,12 +98,4 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
 
 fn refused(file: &Path, what: String) -> Failure {
     Failure::new(Status::Refused, format!("{} {what}", path(file)))
-}
-
-/// Replaces advice for `volume format` that does not apply to this command.
-fn without_advice(failure: Failure) -> Failure {
-    Failure {
-        text: failure.text.replace("pass --overwrite to destroy that", "attach an empty disk, or erase this one"),
-        ..failure
-    }
 }

@@ -8,9 +8,11 @@ use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::receipt::History;
 use keymesh_agent::volume::{self, Token, TokenFields};
 use keymesh_client::names::Candidate;
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::request::Receipt;
 
+use super::header::way_back;
 use crate::commands::failure::{Failure, Status};
 use crate::commands::key::get;
 use crate::commands::options::WantedKey;
@@ -32,9 +34,26 @@ impl Opener {
         let (number, token) = volume::read_token(cryptsetup, file)?;
         configure(settings, file, &token)?;
         let receipt = next_receipt(settings, file);
-        let got = get(settings, token.key, &WantedKey { receipt, ..wanted(&token) })?;
+        let got = get(settings, token.key, &WantedKey { receipt, ..wanted(&token) });
+        let got = got.map_err(|failure| with_needed_version(failure, file, &token))?;
         Ok(Self { number, token, got })
     }
+}
+
+/// Adds to a refusal which version the volume needs. Nodes do not tell a machine whether that version exists.
+pub(super) fn with_needed_version(failure: Failure, file: &Path, token: &Token) -> Failure {
+    if failure.code != Some(Code::Refused) {
+        return failure;
+    }
+    let text = format!(
+        "{}\n{} needs version {} of its key. An admin sees the reason with `keymesh why`. If that permits the release, the \
+         mesh may have been restored from a backup that is older than this version. {}",
+        failure.text,
+        file.display(),
+        token.key_version,
+        way_back(file, token.key)
+    );
+    Failure { text, ..failure }
 }
 
 /// Returns the next receipt in the history of the volume at `file`, to be sent with the request for its key. Call this

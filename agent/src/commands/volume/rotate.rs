@@ -5,11 +5,11 @@ use std::path::Path;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::quorum::RootPin;
 use keymesh_agent::volume::key_slots::{self, KeySlotEditor};
-use keymesh_agent::volume::read_token;
 use keymesh_agent::volume::slots::Forms;
+use keymesh_agent::volume::{read_token, token};
 
-use super::header::keep_copy;
-use super::opener::{configure, fields, next_receipt, wanted};
+use super::header::{keep_copy, older_backups_warning};
+use super::opener::{configure, fields, next_receipt, wanted, with_needed_version};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path, path_json};
@@ -49,7 +49,10 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     // After an interrupted change, the new key may already open a slot. Otherwise the old key is needed to add one.
     let old = match slots.opens_with(&got.key)? {
         true => None,
-        false => Some(get(&mut settings, token.key, &WantedKey { receipt, ..wanted(&token) })?),
+        false => {
+            let old = get(&mut settings, token.key, &WantedKey { receipt, ..wanted(&token) });
+            Some(old.map_err(|failure| with_needed_version(failure, file, &token))?)
+        }
     };
     let forms = Forms::of(old.as_ref().map_or(&got.key, |old| &old.key));
     let (_, by) = forms.opening(&cryptsetup, file)?;
@@ -60,6 +63,9 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     slots.install(&by, &got.key, nodes)?;
     json["header_copy"] = keep_copy(&mut settings, file, token.key, &got).into();
     let text = format!("{} is opened by {}, version {}", path(file), token.key, got.version);
+    // After an interruption, the header can have tokens for both versions.
+    let earlier = token::in_header(file, &header)?.into_iter().find(|(_, token)| token.key_version != got.version);
+    settings.warn(earlier.map(|(_, earlier)| older_backups_warning(file, &earlier)));
     settings.warn(old.into_iter().flat_map(|old| old.warnings));
     settings.warn(got.warnings);
     Ok(Report::new(text, json, settings.warnings))

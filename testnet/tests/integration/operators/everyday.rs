@@ -116,6 +116,7 @@ fn a_new_machine_weakens_no_rule_unasked(fixture: &Fixture) {
     let uuid = header();
     fixture.run(&agent, 0, "join @db-1.join --disk @db-1/data.img");
     assert_eq!(header(), uuid, "a repetition keeps the volume");
+    join_names_the_way_to_keep_a_volume(fixture, &agent);
     let key = joined["key"].as_str().expect("an id");
     for name in ["db-1", &key[..12]] {
         assert_eq!(fixture.run(&agent, 0, &format!("key get {name} --reveal"))["key"], key);
@@ -255,4 +256,22 @@ fn a_backup_says_whether_it_was_checked(fixture: &Fixture) {
     assert!(unchecked["holder"].is_null() && unchecked["verified"].is_null(), "{unchecked}");
     fixture.admin(0, "backup verify @second.backup --holder @offline");
     assert_eq!(fixture.admin(0, "backup --out @third.backup --holder @offline")["verified"]["complete"], true);
+}
+
+fn join_names_the_way_to_keep_a_volume(fixture: &Fixture, agent: &Tool) {
+    let (volume, other) = (fs::read(fixture.path("db-1/data.img")).expect("a volume"), fixture.path("other.img"));
+    let expect = |advice: &str| {
+        let error = fixture.run(agent, 1, "join @db-1.join --disk @other.img")["error"].to_string();
+        assert!(error.contains(advice) && !error.contains("--overwrite"), "{error}");
+    };
+    for damaged in [0..1 << 20, 4096..32 * 1024] {
+        let mut bytes = volume.clone();
+        bytes[damaged].fill(0);
+        fs::write(&other, bytes).expect("written");
+        expect("volume header restore");
+    }
+    fs::write(&other, volume).expect("written");
+    let removed = Command::new("cryptsetup").args(["token", "remove", "--token-id=0", &other]).status();
+    assert!(removed.expect("it runs").success());
+    expect("volume adopt");
 }

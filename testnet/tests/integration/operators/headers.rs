@@ -76,6 +76,8 @@ fn a_destroyed_header_is_rebuilt_from_the_mesh() {
     let fixture = Fixture { mesh, folder: tempfile::tempdir().expect("a directory") };
     an_empty_volume_is_found_by_its_id(&fixture);
     a_removed_or_replaced_copy_restores_nothing(&fixture);
+    a_volume_that_was_formatted_by_mistake_returns(&fixture);
+    a_reencrypted_volume_keeps_its_header_and_gets_a_new_copy(&fixture);
     // This comes last, because it revokes the machine.
     a_disk_is_restored_on_another_machine_but_not_on_a_revoked_one(&fixture);
 }
@@ -120,6 +122,40 @@ fn a_removed_or_replaced_copy_restores_nothing(fixture: &Fixture) {
     }
 }
 
+fn a_volume_that_was_formatted_by_mistake_returns(fixture: &Fixture) {
+    let (file, passphrase) = (fixture.volume_with_data("mistake.img"), fixture.path("passphrase"));
+    let (key, machine) = (fixture.mesh.leased.to_string(), &fixture.mesh.instance);
+    let uuid = || fixture.succeeds(&["status"], &file).text("/volumes/0/uuid").expect("an id");
+    fixture.succeeds(&["adopt", "--key", &key, "--key-file", &passphrase], &file);
+    let right = uuid();
+    fixture.succeeds(&["format", "--key", &key, "--overwrite"], &file);
+    let wrong = uuid();
+    fixture.is_not_restored(machine, &["--key", &key], &file, "luksHeaderBackup");
+    // The data selects the right copy. The user can select any, even if another one fits the data.
+    for (options, expected) in [(&[][..], &right), (&["--uuid", &wrong], &wrong), (&["--uuid", &right], &right)] {
+        fixture.succeeds(&[&["header", "restore", "--key", &key, "--overwrite"], options].concat(), &file);
+        assert_eq!(uuid(), *expected, "{options:?}");
+    }
+}
+
+fn a_reencrypted_volume_keeps_its_header_and_gets_a_new_copy(fixture: &Fixture) {
+    let (file, key, key_file) = (fixture.path("again.img"), fixture.mesh.leased.to_string(), fixture.path("key"));
+    let uuid = fixture.succeeds(&["format", "--key", &key, "--size", "17M"], &file).text("/uuid").expect("an id");
+    let got = fixture.mesh.instance.agent_plain().run(["key", "get", &key, "--out-fd", "1"]).expect("it runs");
+    fs::write(&key_file, got.stdout).expect("written");
+    let mut command = Command::new("cryptsetup");
+    command.args(["reencrypt", "--batch-mode", "--force-offline-reencrypt", "--disable-locks", "--key-slot=0"]);
+    command.args(["--pbkdf=pbkdf2", "--pbkdf-force-iterations=1500", "--key-file", &key_file, &file]);
+    assert!(command.status().expect("it runs").success());
+    let restore = ["header", "restore", "--key", &key, "--uuid", &uuid, "--overwrite"];
+    assert_eq!(fixture.succeeds(&restore, &file).value["changed"], false, "the copy has the earlier key for the data");
+    let stored = fixture.succeeds(&["header", "store"], &file).value;
+    assert!(stored["changed"] == true && stored["warnings"].to_string().contains("volume rotate"), "{stored}");
+    let rotated = fixture.succeeds(&["rotate"], &file).value;
+    assert!(rotated["changed"] == true && !rotated["warnings"].to_string().contains("backup"), "{rotated}");
+    assert!(!fixture.succeeds(&["header", "store"], &file).value["warnings"].to_string().contains("volume rotate"));
+}
+
 fn a_disk_is_restored_on_another_machine_but_not_on_a_revoked_one(fixture: &Fixture) {
     let ReadyMesh { net, tenant, instance, quorum, .. } = &fixture.mesh;
     let (key, passphrase) = (quorum.to_string(), fixture.path("passphrase"));
@@ -129,12 +165,16 @@ fn a_disk_is_restored_on_another_machine_but_not_on_a_revoked_one(fixture: &Fixt
     net.run_as_admin(tenant, &["key", "rotate", "payments/vault/web"]).expect("rotated");
     let rotated = fixture.succeeds(&["rotate"], &file).value;
     assert_ne!(rotated["key_version"], adopted[0].value["key_version"]);
+    let warnings = rotated["warnings"].to_string();
+    assert!(warnings.contains("keymesh backup create") && warnings.contains("volume header restore"), "{warnings}");
     let uuid = fixture.succeeds(&["status"], &file).value["volumes"][0]["uuid"].clone();
     let data = fs::read(&file).expect("read").split_off(HEADER);
     overwrite(&file, 0, HEADER);
 
     net.run_as_admin(tenant, &["instance", "revoke", &instance.subject, "--reason", "replaced"]).expect("revoked");
     fixture.is_not_restored(instance, &["--key", &key], &file, "refused");
+    let refused = fixture.run(instance, &["unlock", "--test"], &other).printed().text("/error").expect("an error");
+    assert!(refused.contains(&adopted[1].text("/key_version").expect("a version")), "{refused}");
     let (id, nodes) = ("i-0ccccccccccccccc3", net.all());
     let launch = Launch { name: "next", id, zone: "eu-west-1a", launcher: "deploy", tenant: &tenant.id, nodes: &nodes };
     let next = Instance::launch(net, launch).expect("another machine");

@@ -74,11 +74,11 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
     }
     disk::refuse_raid_member(&file)?;
     let mut found = copy_store(&mut settings, key, Times::default().total)?.find_all().map_err(failure)?;
-    let mut candidates = open_copies(&mut settings, key, &wanted, &disk, &mut found)?;
+    let mut candidates = open_copies(&mut settings, key, &wanted, &disk, uuid.as_deref(), &mut found)?;
     // The sort is stable, so the newest of equally good copies stays the first.
     candidates.sort_by_key(|candidate| std::cmp::Reverse(candidate.evidence));
     let is_chosen = |candidate: &&Candidate| match &uuid {
-        Some(uuid) => candidate.copy.facts.layout.uuid.eq_ignore_ascii_case(uuid),
+        Some(uuid) => has_uuid(&candidate.copy, uuid),
         None => candidate.evidence > Match::None,
     };
     let Some(Candidate { copy, evidence, got, .. }) = candidates.iter().find(is_chosen) else {
@@ -87,13 +87,23 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
 
     let id = &copy.facts.layout.uuid;
     let works = read_token(&cryptsetup, &file).is_ok_and(|(_, token)| token.key == key)
-        && Forms::of(&got.key).opening(&cryptsetup, &file).is_ok();
+        && Forms::of(&got.key).opening(&cryptsetup, &file).is_ok()
+        && !HeaderCopy::read(&cryptsetup, &file, &got.key).is_ok_and(|present| {
+            // The key also opens a header that was created by mistake, and that has another key for the data.
+            let is_named = uuid.as_ref().is_some_and(|uuid| !has_uuid(&present, uuid));
+            is_named || (*evidence == Match::Data && disk.matches(&present) != Match::Data)
+        });
     let mut json = release_json(key, got);
     (json["file"], json["uuid"], json["changed"]) = (path_json(&file), json!(id), json!(!works));
     json["data_confirmed"] = json!(*evidence == Match::Data);
     settings.warn(got.warnings.clone());
     if works {
-        let text = format!("{key} opens the header of {} already; nothing was changed", path(&file));
+        let mut text = format!("{key} opens the header of {} already; nothing was changed", path(&file));
+        let is_earlier = |other: &&Candidate| other.copy.facts.path == copy.facts.path && !has_uuid(&other.copy, id);
+        let earlier = list(candidates.iter().filter(is_earlier));
+        if !earlier.is_empty() {
+            let _ = write!(text, "\nif it was formatted by mistake, choose another volume with --uuid:{earlier}");
+        }
         return Ok(Report::new(text, json, settings.warnings));
     }
     if !overwrite {
@@ -124,12 +134,18 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
     Ok(Report::new(text, json, settings.warnings))
 }
 
-/// Opens copies, version by version, until one decrypts the disk's data. Each version is a release.
+fn has_uuid(copy: &HeaderCopy, uuid: &str) -> bool {
+    copy.facts.layout.uuid.eq_ignore_ascii_case(uuid)
+}
+
+/// Opens copies, version by version, until one decrypts the disk's data and has the `uuid` that the user chose, if any.
+/// Each version is a release.
 fn open_copies(
     settings: &mut Settings,
     key: KeyId,
     wanted: &WantedKey,
     disk: &Disk,
+    uuid: Option<&str>,
     Found { copies, gaps }: &mut Found,
 ) -> Result<Vec<Candidate>, Failure> {
     let sealed = copies.iter().filter_map(|stored| Some((stored.change.time, SealedHeader::read(&stored.ciphertext)?)));
@@ -151,8 +167,9 @@ fn open_copies(
         for (stored, sealed) in of_version {
             let Some(copy) = HeaderCopy::open(&sealed, &key, &got.key) else { continue };
             let evidence = disk.matches(&copy);
+            let is_found = evidence == Match::Data && uuid.is_none_or(|uuid| has_uuid(&copy, uuid));
             candidates.push(Candidate { copy, stored, evidence, got: got.clone() });
-            if evidence == Match::Data {
+            if is_found {
                 return Ok(candidates);
             }
         }
@@ -180,9 +197,15 @@ fn ensure_nothing_is_lost(
         return Ok(());
     };
     let size = copy.facts.layout.data_offset.div_ceil(1 << 20);
+    // A copy from before `cryptsetup reencrypt` has the volume's id, but only the present header has the key for its data.
+    let unconfirmed = if evidence == Match::Id { ", and the copy decrypts no data on it" } else { "" };
+    let save = match cryptsetup.header(file) {
+        Ok(_) => "save its header with `cryptsetup luksHeaderBackup`, then ",
+        Err(_) => "",
+    };
     Err(Failure::new(
         Status::Refused,
-        format!("{problem}; pass --overwrite to replace its first {size} MiB, which are then lost"),
+        format!("{problem}{unconfirmed}; {save}pass --overwrite to replace its first {size} MiB, which are then lost"),
     ))
 }
 
@@ -198,13 +221,20 @@ fn no_copy(file: &Path, key: KeyId, candidates: &[Candidate], gaps: &[String]) -
             candidates.len()
         ),
     };
-    for Candidate { copy, stored, .. } in candidates.iter().take(LISTED) {
-        let facts = &copy.facts;
-        let (id, was, time) = (facts.layout.uuid.escape_debug(), facts.path.escape_debug(), rfc3339::format(*stored));
-        let _ = write!(text, "\n  {id}  {} MiB  was {was} at {time}", facts.size >> 20);
-    }
+    text.push_str(&list(candidates.iter()));
     for gap in gaps {
         let _ = write!(text, "\nthere may be more copies, because {gap}");
     }
     Failure::new(Status::Refused, text)
+}
+
+/// Describes some of these copies, each after a line break.
+fn list<'c>(candidates: impl Iterator<Item = &'c Candidate>) -> String {
+    let mut text = String::new();
+    for Candidate { copy, stored, .. } in candidates.take(LISTED) {
+        let facts = &copy.facts;
+        let (id, was, time) = (facts.layout.uuid.escape_debug(), facts.path.escape_debug(), rfc3339::format(*stored));
+        let _ = write!(text, "\n  {id}  {} MiB  was {was} at {time}", facts.size >> 20);
+    }
+    text
 }
