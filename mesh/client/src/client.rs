@@ -22,7 +22,7 @@ use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId, RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
-use keymesh_wire::membership::{MEMBERSHIP_BYTES, Members, RosterPin};
+use keymesh_wire::membership::{ConfirmedRoster, MEMBERSHIP_BYTES, Members, RosterError, RosterPin};
 use keymesh_wire::request::{EXPORTER_LABEL, Receipt, SessionProof, session_info};
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sealing::{ENCAPSULATED, SealingSecret, SessionOpener};
@@ -112,6 +112,10 @@ impl Client {
             Trust::Remembered(file) => {
                 let pin = file.read();
                 let (members, newest, shown) = client.follow(file, pin.as_ref())?;
+                if pin.is_some() && members.node(&node).is_none() && claims_membership(file.mesh(), node, &shown) {
+                    let (source, file) = (RosterError::Unconfirmed, file.path().to_owned());
+                    return Err(ClientError::Roster { address, node, source, file });
+                }
                 client.admit(Arc::new(members.with_addresses(&shown.addresses)))?;
                 if let Some(newest) = newest.filter(|newest| pin.as_ref() != Some(newest)) {
                     file.write(&newest);
@@ -445,6 +449,13 @@ impl Client {
 fn printable(text: &str) -> String {
     let plain = |c: char| if c.is_control() && c != '\n' { '\u{fffd}' } else { c };
     text.chars().take(limits::TEXT_BYTES).map(plain).collect()
+}
+
+/// Returns true if the last roster that a node sent contains that node, as after a restore. This only selects the error for
+/// a node that is refused.
+fn claims_membership(mesh: MeshId, node: NodeId, shown: &Membership) -> bool {
+    let last = shown.rosters.last().and_then(|sent| ConfirmedRoster::verify(mesh, sent));
+    last.is_some_and(|last| last.roster.nodes.iter().any(|card| card.node == node))
 }
 
 fn connecting(address: SocketAddr, within: Duration, error: io::Error) -> ClientError {

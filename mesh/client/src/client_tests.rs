@@ -133,6 +133,10 @@ fn a_client_follows_new_rosters_and_refuses_old_ones() {
     let by_one = fake::roster(mesh, 7, &[1, 2, 5], &[1, 5]);
     let node = FakeNode::with_rosters(&identity(5), &statements, &[before, by_one]);
     let error = Client::connect(node.address, &trust, TIMEOUT).expect_err("one of three voters is too few");
+    // Restored nodes look the same, so the error names the file.
+    assert!(matches!(error, ClientError::Roster { source: RosterError::Unconfirmed, .. }), "{error}");
+    let stranger = FakeNode::with_rosters(&identity(9), &statements, std::slice::from_ref(&after));
+    let error = Client::connect(stranger.address, &trust, TIMEOUT).expect_err("no roster contains it");
     assert!(matches!(error, ClientError::NotAMember { .. }), "{error}");
     let node = FakeNode::with_rosters(&identity(5), &statements, &[after]);
     let client = Client::connect(node.address, &trust, TIMEOUT).expect("a member that no founder admitted");
