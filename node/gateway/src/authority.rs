@@ -1,7 +1,8 @@
 //! The gateway's own certificate authority, for `certificate = "auto"`.
 //!
 //! It exists only for this gateway. Clients trust `ca.pem`, and the gateway issues its certificates from it, and again
-//! before they end ([`IssuedCertificate`]). So admins have nothing to renew for ten years.
+//! before they end ([`IssuedCertificate`]). So admins have nothing to renew for ten years. Then they replace the
+//! authority. The gateway cannot do that alone, because its clients have to trust the new one.
 //!
 //! A new authority is limited to the names that the gateway has when it creates it. Some clients, such as Java, ignore limits
 //! in the certificate that they trust. So another key signs the limited certificate and `ca.pem`, and is then forgotten. The
@@ -20,7 +21,8 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use keymesh_client::keyfile::{self, KeyFileError};
 use keymesh_client::system::wall;
-use keymesh_wire::time::WallTime;
+use keymesh_wire::rfc3339;
+use keymesh_wire::time::{Millis, WallTime};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData as _,
@@ -30,7 +32,7 @@ use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-pub use self::issued::{IssuedCertificate, RENEWAL_MARGIN, time_of};
+pub use self::issued::{IssuedCertificate, RENEWAL_MARGIN, end_of};
 pub use self::permitted_names::LOCAL_NAMES;
 use self::permitted_names::PermittedNames;
 
@@ -43,6 +45,8 @@ const DAY: u64 = 24 * 3600;
 const AUTHORITY_DAYS: u64 = 3650;
 /// Days for which an issued certificate is valid.
 const ISSUED_DAYS: u64 = 90;
+/// Time before the end of the authority from which the gateway warns. It issues several certificates in this time.
+const WARNING_MARGIN: Millis = Millis::seconds(180 * DAY);
 /// The longest common name (RFC 5280, appendix A).
 const SUBJECT_BYTES: usize = 64;
 
@@ -56,6 +60,9 @@ pub enum AuthorityError {
     #[error("the authority's key {path} is damaged; restore it from a copy, or remove it to create another \
              authority, which every client must then trust", path = path.display())]
     Damaged { path: PathBuf },
+    #[error("the gateway's authority ended at {}; unless this machine's clock is wrong, replace it: {}",
+            rfc3339::format(*end), replacement(state))]
+    Ended { end: WallTime, state: PathBuf },
     /// A name that no certificate can contain.
     #[error("cannot create a certificate: {0}; check `names`")]
     Names(rcgen::Error),
@@ -69,6 +76,8 @@ pub struct Authority {
     certificate: Option<CertificateDer<'static>>,
     /// The names to which it is limited.
     permitted: Option<PermittedNames>,
+    /// The state directory.
+    state: PathBuf,
 }
 
 impl Authority {
@@ -77,11 +86,10 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError`].
     pub fn open(state: &Path, names: &[String]) -> Result<Self, AuthorityError> {
-        let path = state.join(KEY_FILE);
-        if !path.exists() {
+        if !state.join(KEY_FILE).exists() {
             create(state, names)?;
         }
-        let authority = Self::read(&path)?;
+        let authority = Self::read(state)?;
         let trusted = state.join(CERTIFICATE_FILE);
         if authority.certificate.is_none() && !trusted.exists() {
             write_trusted(&trusted, &certified(&authority.params(), &authority.key)?)?;
@@ -89,14 +97,34 @@ impl Authority {
         Ok(authority)
     }
 
-    fn read(path: &Path) -> Result<Self, AuthorityError> {
-        let damaged = || AuthorityError::Damaged { path: path.to_owned() };
-        let file = keyfile::read(path)?;
+    fn read(state: &Path) -> Result<Self, AuthorityError> {
+        let path = state.join(KEY_FILE);
+        let damaged = || AuthorityError::Damaged { path: path.clone() };
+        let file = keyfile::read(&path)?;
         let text = file.expose_str().ok_or_else(damaged)?;
         let key = KeyPair::from_pem(text).map_err(|_| damaged())?;
         let certificate = CertificateDer::from_pem_slice(text.as_bytes()).ok();
         let permitted = certificate.as_ref().and_then(PermittedNames::of);
-        Ok(Self { key, certificate, permitted })
+        Ok(Self { key, certificate, permitted, state: state.to_owned() })
+    }
+
+    /// Returns the time from which clients reject the authority.
+    fn end(&self) -> Option<WallTime> {
+        let trusted = || CertificateDer::from_pem_file(self.state.join(CERTIFICATE_FILE)).ok();
+        end_of(&self.certificate.clone().or_else(trusted)?)
+    }
+
+    /// Returns an error if the authority has ended, and a warning if it ends soon.
+    fn check_end(&self, now: WallTime) -> Result<Option<String>, AuthorityError> {
+        match self.end() {
+            Some(end) if end <= now => Err(AuthorityError::Ended { end, state: self.state.clone() }),
+            Some(end) if end <= now.plus(WARNING_MARGIN) => Ok(Some(format!(
+                "the gateway's authority ends at {}, and clients then reject its certificates; before that, {}",
+                rfc3339::format(end),
+                replacement(&self.state)
+            ))),
+            Some(_) | None => Ok(None),
+        }
     }
 
     /// Returns the parameters on which the certificates that it issues depend.
@@ -111,6 +139,9 @@ impl Authority {
 
     /// Issues a certificate for these host names and addresses. Returns its new key and the certificate, in PEM.
     fn issue(&self, names: &[String], now: WallTime) -> Result<Zeroizing<String>, AuthorityError> {
+        if let Some(warning) = self.check_end(now)? {
+            tracing::warn!("{warning}");
+        }
         let mut params = CertificateParams::new(names).map_err(AuthorityError::Names)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, subject_of(names));
@@ -178,16 +209,30 @@ fn write_trusted(path: &Path, certificate: &str) -> Result<(), AuthorityError> {
 
 /// Returns a warning if the authority in the state directory cannot certify some of `names`.
 pub fn warning_about(state: &Path, names: &[String]) -> Option<String> {
-    let permitted = Authority::read(&state.join(KEY_FILE)).ok()?.permitted?;
+    let permitted = Authority::read(state).ok()?.permitted?;
     let others: Vec<&str> = names.iter().map(String::as_str).filter(|name| !permitted.permits(name)).collect();
     (!others.is_empty()).then(|| {
         format!(
             "clients cannot verify this gateway as {}, because its authority was created for other names; to create another \
-             one, remove {}, restart the gateway, and give its clients the new {CERTIFICATE_FILE}",
+             one, {}",
             others.join(", "),
-            state.join(KEY_FILE).display()
+            replacement(state)
         )
     })
+}
+
+/// Returns a warning if the authority in the state directory ends soon.
+///
+/// # Errors
+/// [`AuthorityError::Ended`].
+pub fn check_end(state: &Path, now: WallTime) -> Result<Option<String>, AuthorityError> {
+    Authority::read(state).map_or(Ok(None), |authority| authority.check_end(now))
+}
+
+/// Says how to replace the authority.
+fn replacement(state: &Path) -> String {
+    let key = state.join(KEY_FILE);
+    format!("remove {}, restart the gateway, and give its clients the new {CERTIFICATE_FILE}", key.display())
 }
 
 /// Makes a certificate valid from yesterday, because clients' clocks can be behind.
@@ -286,5 +331,22 @@ mod tests {
         keyfile::create_with(&folder.path().join(KEY_FILE), b"no key").expect("written");
         let error = Authority::open(folder.path(), &[]).expect_err("damaged");
         assert!(matches!(error, AuthorityError::Damaged { .. }), "{error}");
+    }
+
+    #[test]
+    fn an_authority_warns_before_its_end_and_issues_nothing_afterwards() {
+        let (limited, earlier) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        keyfile::create_with(&earlier.path().join(KEY_FILE), key.serialize_pem().as_bytes()).expect("written");
+        let after = |days: u64| wall().plus(Millis::seconds(days * DAY));
+        for state in [limited.path(), earlier.path()] {
+            let issued = IssuedCertificate::new(open(state), state, "kmip", names(&OWN));
+            assert!(matches!(check_end(state, after(AUTHORITY_DAYS - 181)), Ok(None)));
+            assert!(matches!(check_end(state, after(AUTHORITY_DAYS - 179)), Ok(Some(_))));
+            issued.load(after(AUTHORITY_DAYS - 70)).expect("issued");
+            assert!(issued.authority_end().is_some_and(|end| end > after(AUTHORITY_DAYS - 1)));
+            let ended = issued.load(after(AUTHORITY_DAYS + 1));
+            assert!(matches!(ended, Err(AuthorityError::Ended { .. })), "{:?}", ended.err());
+        }
     }
 }

@@ -5,7 +5,7 @@ mod listeners;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use keymesh_agent::machine_key::{CheckError, MachineKey};
 use keymesh_agent::node_pool::{NodePool, Times};
 use keymesh_client::client::Trust;
 use keymesh_client::keyfile::KeyFileError;
+use keymesh_client::system::wall;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::listeners::{Listeners, certificates, certified_names};
@@ -90,7 +91,15 @@ pub fn check(config: &Config) -> Result<String, GatewayError> {
     // Files that root creates in the state directory would be unreadable for the service.
     let folder = tempfile::tempdir();
     let folder = folder.map_err(|source| GatewayError::File { path: std::env::temp_dir(), source })?;
-    let warning = authority::warning_about(&config.state, &certified_names(config));
+    let names = certified_names(config);
+    let ending = if names.is_empty() { None } else { authority::check_end(&config.state, wall())? };
+    let warnings = authority::warning_about(&config.state, &names).into_iter().chain(ending);
+    // The service trusts only nodes that follow from the roster that it remembers.
+    let [remembered, copy] =
+        [config.state.as_path(), folder.path()].map(|state| address_cache(config, state).roster_file());
+    if let Some(pin) = remembered.read() {
+        copy.write(&pin);
+    }
     let config = Config { state: folder.path().to_owned(), ..config.clone() };
     block_on(async {
         let service = open_service(&config)?;
@@ -99,7 +108,8 @@ pub fn check(config: &Config) -> Result<String, GatewayError> {
         match service.health() {
             Health::Serving => {}
             Health::Unreachable { reason } | Health::Rejected { reason } => {
-                return Err(GatewayError::NotServed(reason));
+                let [copy, remembered] = [&copy, &remembered].map(|file| file.path().display().to_string());
+                return Err(GatewayError::NotServed(reason.replace(&copy, &remembered)));
             }
         }
         let names: Vec<String> =
@@ -112,12 +122,7 @@ pub fn check(config: &Config) -> Result<String, GatewayError> {
                 format!("The configuration is valid and custodians serve this gateway.\nClients: {}", names.join(", "))
             }
         };
-        Ok(warning
-            .into_iter()
-            .map(|warning| format!("WARNING: {warning}"))
-            .chain([summary])
-            .collect::<Vec<_>>()
-            .join("\n"))
+        Ok(warnings.map(|warning| format!("WARNING: {warning}")).chain([summary]).collect::<Vec<_>>().join("\n"))
     })
 }
 
@@ -128,6 +133,10 @@ fn block_on<T>(work: impl Future<Output = Result<T, GatewayError>>) -> Result<T,
     // Do not wait for requests whose callers are gone.
     runtime.shutdown_background();
     done
+}
+
+fn address_cache(config: &Config, state: &Path) -> AddressCache {
+    AddressCache::beside(&state.join("gateway.key"), config.mesh).with_names(config.names.clone())
 }
 
 fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
@@ -143,7 +152,7 @@ fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
     let state = config.state.as_path();
     let unusable = |source| GatewayError::File { path: state.to_owned(), source };
     fs::create_dir_all(state).map_err(unusable)?;
-    let memory = AddressCache::beside(&state.join("gateway.key"), config.mesh).with_names(config.names.clone());
+    let memory = address_cache(config, state);
     let pool = NodePool {
         candidates: config.nodes.clone(),
         trust: Trust::Mesh(config.mesh),

@@ -19,9 +19,8 @@ use rustls::server::{ClientHello, NoClientAuth, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
-use x509_cert::der::Decode as _;
 
-use crate::authority::{AuthorityError, IssuedCertificate, RENEWAL_MARGIN, time_of};
+use crate::authority::{AuthorityError, IssuedCertificate, RENEWAL_MARGIN, end_of};
 
 /// Interval at which files are checked.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -65,18 +64,19 @@ struct Loaded {
 impl CertificateSource {
     fn load(&self) -> Result<Loaded, CertificateError> {
         let changed = self.changed();
-        let (path, chain, key) = match self {
+        let (path, chain, key, limit) = match self {
             Self::Authority(issued) => {
                 let (chain, key) = issued.load(wall())?;
-                (PathBuf::new(), chain, key)
+                (PathBuf::new(), chain, key, issued.authority_end())
             }
             Self::Files { certificate, key } => {
                 let (chain, key) = pem::read(certificate, key)?;
-                (certificate.clone(), chain, key)
+                (certificate.clone(), chain, key, None)
             }
         };
         let unusable = |what: String| CertificateError::Unusable { path: path.clone(), what };
         let until = chain.first().and_then(end_of).ok_or_else(|| unusable("it is damaged".to_owned()))?;
+        let until = limit.map_or(until, |limit| limit.min(until));
         let certified = CertifiedKey::from_der(chain, key, &provider());
         let certified = certified.map_err(|error| unusable(error.to_string()))?;
         Ok(Loaded { key: Arc::new(certified), until, changed })
@@ -93,12 +93,6 @@ impl CertificateSource {
     }
 }
 
-/// Returns the end of a certificate's validity.
-fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
-    let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
-    Some(time_of(parsed.tbs_certificate.validity.not_after))
-}
-
 impl ListenerCertificate {
     /// Loads a certificate.
     ///
@@ -113,7 +107,7 @@ impl ListenerCertificate {
         self.loaded.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the end of the certificate's validity.
+    /// Returns the end of the certificate's validity, or of the gateway's authority if that is earlier.
     pub fn until(&self) -> WallTime {
         self.loaded().until
     }
@@ -135,7 +129,7 @@ impl ListenerCertificate {
                 *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
             }
             Err(error) => {
-                tracing::warn!("the changed certificate cannot be used, so the previous one stays: {error}");
+                tracing::warn!("there is no usable new certificate, so the previous one stays: {error}");
                 // Try again after the next change.
                 self.loaded.write().unwrap_or_else(PoisonError::into_inner).changed = self.source.changed();
             }

@@ -9,10 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::clients::{CLUSTER_CLIENT, ClientSite};
 use keymesh_testnet::gateways::GatewayMachine;
 use keymesh_testnet::process::Process;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
+use keymesh_testnet::topology::{Place, THREE_NODES};
 
 /// The time in which all gateways have to answer.
 const START: Duration = Duration::from_secs(300);
@@ -50,4 +52,30 @@ fn a_gateway_does_not_start_with_the_key_of_another_machine() {
     fs::write(&copy.instance.config, settings.replace(&own, &cloud)).expect("written");
     let error = copy.start(net, "kubernetes").expect_err("it is a copy").to_string();
     assert!(error.contains(&copy.instance.subject), "{error}");
+}
+
+#[test]
+fn a_running_gateway_follows_its_root_to_new_nodes() {
+    let ReadyMesh { net, tenant, .. } =
+        &mut ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
+    let mut site = ClientSite::start(net, tenant).expect("gateways");
+    let vault = site.settings.vault_client().expect("a client");
+    site.wait_answering(net).expect("the gateways answer");
+    vault.write("moves", "first").expect("written");
+
+    let old = net.all();
+    for place in [Place { name: "n4", zone: THREE_NODES[0].zone }, Place { name: "n5", zone: THREE_NODES[1].zone }] {
+        net.join(place, "founder").expect("admitted");
+        net.wait_connected(&net.all(), TIMEOUT).expect("connected");
+        net.run_as_admin(tenant, &["tenant", "place", place.name]).expect("placed");
+    }
+    net.run_as_admin(tenant, &["root", "reshare", "--to", "2 of n3 n4 n5", "--wait"]).expect("reshared");
+    net.wait_equal(&net.all(), TIMEOUT).expect("the nodes agree");
+    net.stop(&old[..2], TIMEOUT);
+    let read = || Ok(vault.read("moves").map(drop).map_err(|error| error.to_string()));
+    net.wait("a secret from the new custodians", TIMEOUT, read).expect("the gateway finds them");
+
+    // Its configuration names only nodes that are gone.
+    net.stop(&old[2..], TIMEOUT);
+    site.gateways[0].start(net, CLUSTER_CLIENT).expect("the gateway remembers the new nodes");
 }

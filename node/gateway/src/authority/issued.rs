@@ -45,7 +45,7 @@ impl IssuedCertificate {
     /// Returns the stored certificate, or a new one if that cannot be used any longer.
     ///
     /// # Errors
-    /// [`AuthorityError::Names`].
+    /// [`AuthorityError::Names`], [`AuthorityError::Ended`].
     pub fn load(&self, now: WallTime) -> Result<Chain, AuthorityError> {
         let stored = keyfile::read(&self.path).ok().and_then(|file| self.parse(file.expose_secret()));
         if let Some(stored) = stored.filter(|(chain, _)| self.is_current(&chain[0], now)) {
@@ -61,6 +61,11 @@ impl IssuedCertificate {
             }
         }
         self.parse(issued.as_bytes()).ok_or(AuthorityError::Names(rcgen::Error::CouldNotParseCertificate))
+    }
+
+    /// Returns the time from which clients reject all certificates of the authority.
+    pub fn authority_end(&self) -> Option<WallTime> {
+        self.authority.end()
     }
 
     /// Returns true if a certificate need not be replaced yet.
@@ -104,8 +109,14 @@ fn is_named(name: &Name, common_name: &str) -> bool {
     name.0.iter().flat_map(|part| part.0.iter()).any(|field| field.value.value() == common_name.as_bytes())
 }
 
+/// Returns the end of a certificate's validity.
+pub fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
+    let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
+    Some(time_of(parsed.tbs_certificate.validity.not_after))
+}
+
 /// Converts a time in a certificate.
-pub fn time_of(time: Time) -> WallTime {
+fn time_of(time: Time) -> WallTime {
     WallTime(u64::try_from(time.to_unix_duration().as_millis()).unwrap_or(u64::MAX))
 }
 

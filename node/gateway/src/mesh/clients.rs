@@ -22,7 +22,7 @@ use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 use super::connections::Connections;
-use super::custodians::Custodians;
+use super::custodians::{Custodians, Custody};
 use crate::service::{RegisteredClient, ServiceError};
 
 /// Interval at which the clients are read.
@@ -141,11 +141,19 @@ impl GatewayClients {
     /// # Errors
     /// [`ServiceError::Refused`]; [`ServiceError::Unavailable`], also if too few custodians answered to open keys.
     pub async fn refresh(&self) -> Result<(), ServiceError> {
-        let custody = self.custodians.refresh().await?;
+        let read = async { self.read(&*self.custodians.refresh().await?).await };
+        read.await.inspect_err(|_| self.custodians.doubt())
+    }
+
+    async fn read(&self, custody: &Custody) -> Result<(), ServiceError> {
+        // These clients stay registered, so that they get a temporary error. They can use no key without their keyring.
+        let mut waiting = self.lock().list.clients.clone();
+        waiting.retain(|entry| custody.unconfirmed.contains(&entry.client.keyring));
         let quorums: BTreeMap<KeyringId, &RootQuorums> =
             custody.keyrings.iter().map(|(id, keyring)| (*id, &keyring.root.quorums)).collect();
         if quorums.is_empty() {
-            return Err(ServiceError::Refused);
+            let unconfirmed = custody.unconfirmed.first().and_then(|id| custody.keyring(id).err());
+            return Err(unconfirmed.unwrap_or(ServiceError::Refused));
         }
         let members: BTreeSet<NodeId> = quorums.values().flat_map(|quorums| quorums.members()).collect();
         let path = format!("/v1/documents/{}/clients", self.document);
@@ -178,8 +186,11 @@ impl GatewayClients {
             let entry = agreed(shown.collect(), |nodes| quorums.can_vouch(nodes)).cloned();
             clients.extend(entry.filter(|entry| entry.client.gateways.contains(&own)));
         }
+        let unconfirmed = waiting.first().map(|entry| custody.keyring(&entry.client.keyring));
+        clients.extend(waiting);
         let names = self.names(&clients, &quorums).await;
         self.replace(ClientList { document: Some(self.document), confirmed: wall(), clients, names }).await;
+        unconfirmed.transpose()?;
         if can_serve(&answers.nodes()) { Ok(()) } else { Err(answers.error(&members, can_serve)) }
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use keymesh_agent::node_pool::NodePool;
+use keymesh_agent::node_pool::{Candidate, NodePool};
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_wire::ids::{NodeId, TenantId};
@@ -25,8 +25,8 @@ use crate::service::ServiceError;
 pub const THREADS: usize = 128;
 /// Maximum number of requests that are in progress or wait for a thread.
 const MAX_QUEUED: usize = 2048;
-/// Time after which the members of the mesh are read again.
-const MEMBERS_AGE: Duration = Duration::from_secs(600);
+/// Time for which the members of the mesh are not read again.
+const MEMBERS_AGE: Duration = Duration::from_secs(1);
 /// Time for which a session may be idle. Nodes close them later.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of idle sessions with one node.
@@ -49,6 +49,8 @@ struct Shared {
     /// Finds the first node, which shows the others.
     pool: NodePool,
     members: Mutex<Option<(Instant, Arc<Members>)>>,
+    /// Held while the members are read.
+    reading: Mutex<()>,
     nodes: Mutex<BTreeMap<NodeId, KnownNode>>,
     threads: Arc<Semaphore>,
     queue: Arc<Semaphore>,
@@ -102,6 +104,7 @@ impl Connections {
             tenant,
             pool,
             members: Mutex::default(),
+            reading: Mutex::default(),
             nodes: Mutex::default(),
             threads: Arc::new(Semaphore::new(THREADS)),
             queue: Arc::new(Semaphore::new(MAX_QUEUED)),
@@ -112,12 +115,12 @@ impl Connections {
         &self.0.identity
     }
 
-    /// Returns the members of the mesh.
+    /// Reads the members of the mesh. Requests reach only the nodes that this returned last.
     ///
     /// # Errors
     /// [`RequestError`] if no node shows them.
     pub async fn members(&self, within: Duration) -> Result<Arc<Members>, RequestError> {
-        self.on_thread(within, |shared, _| shared.members()).await
+        self.on_thread(within, |shared, _| shared.read_members()).await
     }
 
     /// Runs `work` in a session with a node. It runs a second time if the first session turns out to be closed.
@@ -250,32 +253,46 @@ impl Shared {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn known_members(&self) -> Option<Arc<Members>> {
-        // While another thread reads the members, this order is not worth waiting for.
-        let known = self.members.try_lock().ok()?;
-        known.as_ref().map(|(_, members)| members.clone())
+    fn last_members(&self) -> MutexGuard<'_, Option<(Instant, Arc<Members>)>> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn members(&self) -> Result<Arc<Members>, RequestError> {
+    fn known_members(&self) -> Option<Arc<Members>> {
+        self.last_members().as_ref().map(|(_, members)| members.clone())
+    }
+
+    fn read_members(&self) -> Result<Arc<Members>, RequestError> {
         // Other threads wait for the result, so that they need no connections of their own.
-        let mut known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((read, members)) = &*known
+        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.last_members().clone();
+        if let Some((read, members)) = &known
             && read.elapsed() < MEMBERS_AGE
         {
             return Ok(members.clone());
         }
-        let shown = self
-            .pool
+        // All configured nodes may have been replaced since.
+        let mut pool = self.pool.clone();
+        let others = known.iter().flat_map(|(_, members)| candidates(members));
+        pool.candidates
+            .extend(others.filter(|other| self.pool.candidates.iter().all(|own| own.address != other.address)));
+        let shown = pool
             .ask(|client: Client| client.members().cloned().ok_or(ClientError::Closed { address: client.address() }));
-        let members = match (shown, &*known) {
-            (Ok(shown), _) => shown.value,
+        let members = match (shown, known) {
+            (Ok(shown), _) => {
+                // The cache then leads to them after a restart, too.
+                if let Some(memory) = &pool.memory {
+                    memory.learn(&shown.value, &candidates(&shown.value).collect::<Vec<_>>());
+                }
+                shown.value
+            }
             (Err(error), None) => return Err(error.into()),
             (Err(error), Some((_, members))) => {
                 tracing::warn!("cannot read the members of the mesh; using those known before: {error}");
-                members.clone()
+                members
             }
         };
-        Ok(known.insert((Instant::now(), members)).1.clone())
+        *self.last_members() = Some((Instant::now(), members.clone()));
+        Ok(members)
     }
 
     fn run<T>(
@@ -329,7 +346,7 @@ impl Shared {
     }
 
     fn open(&self, node: NodeId, until: Instant) -> Result<Session, RequestError> {
-        let members = self.members()?;
+        let members = self.known_members().map_or_else(|| self.read_members(), Ok)?;
         let mut last = RequestError::NoAddress(node);
         for address in members.doors(&node) {
             let within = until.saturating_duration_since(Instant::now()).min(CONNECT_TIMEOUT);
@@ -349,4 +366,11 @@ impl Shared {
         }
         Err(last)
     }
+}
+
+/// Returns the addresses of all members.
+fn candidates(members: &Members) -> impl Iterator<Item = Candidate> {
+    members.nodes().flat_map(|card| {
+        members.doors(&card.node).into_iter().map(|address| Candidate { address, zone: Some(card.zone.clone()) })
+    })
 }

@@ -3,8 +3,8 @@
 //! Guarantee: it only advances. A gateway that starts without a connection, or reads from nodes that are behind, continues
 //! with the version that it used last. Kubernetes would otherwise encrypt everything again.
 //!
-//! The only exception is a version whose author lost the right to create it. A thief could have dated it far ahead, and no
-//! later version would then replace it.
+//! There are two exceptions. One is a version whose author lost the right to create it: a thief could have dated it far ahead,
+//! and no later version would then replace it. The other is a version that no custodian has any more, as after a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -65,9 +65,9 @@ impl CurrentVersions {
     }
 
     /// Forgets the present version of a key if it is one of these.
-    pub fn leave(&self, key: &KeyId, late: &BTreeSet<VersionId>) {
+    pub fn leave(&self, key: &KeyId, ended: &BTreeSet<VersionId>) {
         let mut known = self.lock();
-        if known.get(key).is_some_and(|(.., version)| late.contains(version)) {
+        if known.get(key).is_some_and(|(.., version)| ended.contains(version)) {
             known.remove(key);
         }
     }

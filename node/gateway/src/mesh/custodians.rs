@@ -5,6 +5,7 @@
 //! of these are dishonest, they can open the root anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -76,6 +77,8 @@ impl Keyring {
 pub struct Custody {
     pub roots: BTreeMap<RootId, Arc<Root>>,
     pub keyrings: BTreeMap<KeyringId, Arc<Keyring>>,
+    /// Keyrings that a node shows, but whose custodians did not answer or agree, as while a root moves.
+    pub unconfirmed: BTreeSet<KeyringId>,
     /// The nodes of the tenant, each of which forwards requests to the custodians.
     pub nodes: BTreeSet<NodeId>,
 }
@@ -89,8 +92,24 @@ impl Custody {
         for (id, keyring) in other.keyrings {
             self.keyrings.entry(id).or_insert(keyring);
         }
+        self.unconfirmed.extend(other.unconfirmed);
+        self.unconfirmed.retain(|id| !self.keyrings.contains_key(id));
         self.nodes.extend(other.nodes);
         self
+    }
+
+    /// Returns a keyring.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unavailable`] if it is unconfirmed, because clients treat a refusal as final; [`ServiceError::Refused`].
+    pub fn keyring(&self, id: &KeyringId) -> Result<Arc<Keyring>, ServiceError> {
+        match self.keyrings.get(id) {
+            Some(keyring) => Ok(keyring.clone()),
+            None if self.unconfirmed.contains(id) => {
+                Err(ServiceError::Unavailable(format!("too few custodians of {id} answer or agree")))
+            }
+            None => Err(ServiceError::Refused),
+        }
     }
 
     /// Returns true if it has all keyrings of `other`.
@@ -107,6 +126,7 @@ pub struct Custodians {
     /// The only root that this gateway may use, if the configuration names one.
     pin: Option<RootPin>,
     known: std::sync::Mutex<Option<(Instant, Arc<Custody>)>>,
+    is_doubted: AtomicBool,
     /// Held while they are read.
     reading: Mutex<()>,
     /// The envelopes for the roots' sets.
@@ -127,6 +147,7 @@ impl Custodians {
             tenant,
             pin,
             known: Default::default(),
+            is_doubted: AtomicBool::new(false),
             reading: Mutex::default(),
             authors: Authors::default(),
         }
@@ -144,13 +165,19 @@ impl Custodians {
         }
     }
 
-    /// Reads the custodians again if that was long ago.
+    /// Notes that the known custodians did not serve this gateway. The root may have moved to other nodes.
+    pub fn doubt(&self) {
+        self.is_doubted.store(true, Ordering::Relaxed);
+    }
+
+    /// Reads the custodians again if that was long ago, or after [`Custodians::doubt`].
     ///
     /// # Errors
     /// As [`Custodians::all`].
     pub async fn refresh(&self) -> Result<Arc<Custody>, ServiceError> {
         self.authors.forget_old(wall());
-        self.younger_than(MAX_AGE).await
+        let is_doubted = self.is_doubted.swap(false, Ordering::Relaxed);
+        self.younger_than(if is_doubted { MAX_AGE_IF_UNKNOWN } else { MAX_AGE }).await
     }
 
     /// Returns a keyring.
@@ -161,8 +188,7 @@ impl Custodians {
         if let Some(keyring) = self.all().await?.keyrings.get(id) {
             return Ok(keyring.clone());
         }
-        let newer = self.younger_than(MAX_AGE_IF_UNKNOWN).await?;
-        newer.keyrings.get(id).cloned().ok_or(ServiceError::Refused)
+        self.younger_than(MAX_AGE_IF_UNKNOWN).await?.keyring(id)
     }
 
     /// Returns a root.
@@ -231,6 +257,9 @@ impl Custodians {
             self.connections.gather(candidates.members(), TIMEOUT, |nodes| candidates.are_read_by(nodes), read).await;
         let mut custody = candidates.agreed(&answers);
         custody.nodes = overview.nodes.iter().map(|placement| placement.node).collect();
+        let shown = overview.keyrings.iter().filter(|keyring| keyring.class == CustodyClass::Quorum);
+        custody.unconfirmed =
+            shown.map(|keyring| keyring.keyring).filter(|id| !custody.keyrings.contains_key(id)).collect();
         if custody.roots.is_empty() && !candidates.quorums.is_empty() {
             return Err(ServiceError::Unavailable(format!("custodians of the roots: {}", answers.failures())));
         }
@@ -424,10 +453,16 @@ mod tests {
                 (keyring.id, Arc::new(keyring))
             };
             let keyrings = names.iter().map(keyring).collect();
-            Custody { roots: BTreeMap::from([(id, root.clone())]), keyrings, nodes: BTreeSet::from([node]) }
+            Custody { roots: BTreeMap::from([(id, root.clone())]), keyrings, ..Custody::default() }
         };
         let (whole, part) = (custody(&[3, 4]), custody(&[3]));
         assert!(whole.has_keyrings_of(&part) && !part.has_keyrings_of(&whole));
-        assert!(part.joined(whole.clone()).has_keyrings_of(&whole));
+        assert!(part.clone().joined(whole.clone()).has_keyrings_of(&whole));
+
+        let id = KeyringId::from_bytes([4; 32]);
+        assert_eq!(part.keyring(&id).err(), Some(ServiceError::Refused));
+        let moving = Custody { unconfirmed: BTreeSet::from([id]), ..part };
+        assert!(matches!(moving.keyring(&id), Err(ServiceError::Unavailable(_))));
+        assert!(moving.joined(whole).unconfirmed.is_empty());
     }
 }

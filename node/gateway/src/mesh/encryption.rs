@@ -1,9 +1,9 @@
 //! Encrypts and decrypts data under the keys of clients.
 //!
 //! Encrypting needs no custodian once this gateway has the version's value. A new version of a key is used only after the
-//! custodians have decrypted something with it, and the gateway never returns to an earlier one.
+//! custodians have decrypted something with it, and the gateway returns to an earlier one only if the mesh has lost it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -65,6 +65,23 @@ impl Encryption {
         self.current.get(&key).ok_or(ServiceError::NotFound)
     }
 
+    /// Returns the version that encrypts new data, with its root.
+    ///
+    /// # Errors
+    /// Those of [`Encryption::current`] and [`Objects::version`].
+    pub async fn wanted(self: &Arc<Self>, caller: &Caller, key: KeyId) -> Result<WantedVersion, ServiceError> {
+        let version = self.current(caller, key).await?;
+        let keyring = self.objects.custodians.keyring(&caller.client.keyring).await?;
+        match self.objects.version(caller, &keyring, key, Some(version)).await {
+            // The key may exist without this version.
+            Err(ServiceError::NotFound) => {
+                self.advance(caller, key).await?;
+                self.objects.version(caller, &keyring, key, Some(self.current(caller, key).await?)).await
+            }
+            wanted => wanted,
+        }
+    }
+
     fn is_due(&self, key: KeyId) -> bool {
         let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = checked.get(&key).is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
@@ -106,11 +123,29 @@ impl Encryption {
         let newest = stored.newest_settled();
         self.current.leave(&key, &stored.late);
         if !self.current.is_newer(&key, &newest) {
-            return Ok(());
+            match self.current.get(&key).filter(|present| stored.version(Some(*present)).is_none()) {
+                Some(missing) => self.leave_if_lost(&keyring, key, missing).await?,
+                None => return Ok(()),
+            }
         }
         let wanted = self.objects.wanted(&keyring, key, &newest).await?;
         self.try_out(caller, &wanted).await?;
         self.switch(key, newest).await
+    }
+
+    /// Forgets the present version of a key, which a survey did not show, if no custodian has it.
+    async fn leave_if_lost(&self, keyring: &Keyring, key: KeyId, version: VersionId) -> Result<(), ServiceError> {
+        if !self.objects.is_lost(keyring, key, version).await {
+            return Err(ServiceError::Unavailable(format!(
+                "some custodians lack {version}, which encrypts new data; retry when all custodians answer and agree"
+            )));
+        }
+        tracing::warn!(
+            %key, %version,
+            "no custodian has this version any more, as after a restore; data that was encrypted under it cannot be decrypted"
+        );
+        self.current.leave(&key, &BTreeSet::from([version]));
+        Ok(())
     }
 
     /// Returns the value of a version that encrypts or decrypts data.
@@ -162,16 +197,14 @@ impl Encryption {
     /// Encrypts data under a key.
     ///
     /// # Errors
-    /// Those of [`Encryption::current`] and [`Encryption::value`].
+    /// Those of [`Encryption::wanted`] and [`Encryption::value`].
     pub async fn encrypt(
         self: &Arc<Self>,
         caller: &Caller,
         key: KeyId,
         items: Vec<Item>,
     ) -> Result<Vec<Encrypted>, ServiceError> {
-        let version = self.current(caller, key).await?;
-        let keyring = self.objects.custodians.keyring(&caller.client.keyring).await?;
-        let wanted = self.objects.version(caller, &keyring, key, Some(version)).await?;
+        let wanted = self.wanted(caller, key).await?;
         let value = self.value(caller, &wanted).await?;
         self.seal(&wanted, value, items).await
     }

@@ -17,7 +17,7 @@ use keymesh_wire::entries::{KeyEntry, KeyQuery, Page};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{DocumentId, KeyId, KeyringId, NodeId, VersionId};
 
-use super::connections::Connections;
+use super::connections::{Answers, Connections};
 use super::creations::OpenCreations;
 use super::current::CurrentVersions;
 use super::custodians::{Custodians, Keyring};
@@ -27,7 +27,7 @@ use super::records::{Record, index_version};
 use super::requests::{Requests, WantedVersion};
 use super::stored::Stored;
 use super::submissions::Submissions;
-use super::survey::{Survey, SurveyedVersion};
+use super::survey::{Survey, SurveyedVersion, is_lost};
 use super::values::Values;
 use crate::service::{Caller, Object, ServiceError};
 
@@ -337,13 +337,32 @@ impl Objects {
         enough: impl Fn(&BTreeSet<NodeId>) -> bool + Send + Sync,
     ) -> Result<Survey, ServiceError> {
         let (quorums, members) = (&keyring.root.quorums, keyring.root.quorums.members());
-        let (path, first) = (format!("/v1/documents/{}/keys", self.document), asked.clone());
-        let read = move |session: &mut Session| read_pages(session, &path, &first);
-        let answers = self.connections.gather(members.clone(), within, enough, read).await;
+        let answers = self.ask(members.clone(), asked, within, enough).await;
         match quorums.can_survey(&answers.nodes()) {
             true => Ok(Survey::of(&answers.shown, quorums)),
             false => Err(answers.error(&members, |nodes| quorums.can_survey(nodes))),
         }
+    }
+
+    /// Returns true if every custodian says that it does not have this version of a key.
+    pub(super) async fn is_lost(&self, keyring: &Keyring, key: KeyId, version: VersionId) -> bool {
+        let (quorums, members) = (&keyring.root.quorums, keyring.root.quorums.members());
+        let asked = KeyQuery { keyring: Some(keyring.id), id: Some(key.to_string()), ..KeyQuery::default() };
+        let answers = self.ask(members.clone(), &asked, TIMEOUT, |nodes| *nodes == members).await;
+        is_lost(&version, &answers.shown, quorums)
+    }
+
+    /// Sends a query to these nodes, until `enough` have answered.
+    async fn ask(
+        &self,
+        nodes: BTreeSet<NodeId>,
+        asked: &KeyQuery,
+        within: Duration,
+        enough: impl Fn(&BTreeSet<NodeId>) -> bool + Send + Sync,
+    ) -> Answers<Vec<KeyEntry>> {
+        let (path, first) = (format!("/v1/documents/{}/keys", self.document), asked.clone());
+        let read = move |session: &mut Session| read_pages(session, &path, &first);
+        self.connections.gather(nodes, within, enough, read).await
     }
 
     /// Opens the records of surveyed keys.

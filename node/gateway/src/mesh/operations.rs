@@ -167,15 +167,14 @@ impl MeshService {
         item: Item,
     ) -> Result<FixedSize, ServiceError> {
         check_length("the additional data", item.additional.len(), ADDITIONAL_BYTES)?;
-        let keyring = self.permitted_keyring(caller, &[ClientOperation::Encrypt]).await?;
+        self.ensure_permitted(caller, &[ClientOperation::Encrypt])?;
         self.ensure_key_permitted(caller, &key)?;
-        let version = self.encryption.current(caller, key).await?;
-        let wanted = self.objects.version(caller, &keyring, key, Some(version)).await?;
+        let wanted = self.encryption.wanted(caller, key).await?;
         let value = self.encryption.value(caller, &wanted).await?;
         let derived = self.derived.new_key(caller, &wanted).await?;
         let input = self.objects.requests.derivation_input(&wanted, &derived.selector);
         let selected = SelectedKey::new(&value, derived.secret.expose_secret(), &input);
-        Ok(selected.encrypt(Metadata::new(&version, derived.selector), &item.additional, &item.data))
+        Ok(selected.encrypt(Metadata::new(&wanted.version, derived.selector), &item.additional, &item.data))
     }
 
     pub(super) async fn decrypt_fixed_for(

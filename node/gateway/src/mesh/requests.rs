@@ -106,7 +106,7 @@ impl Requests {
         let work = move |session: &mut Session| signed.exchange(session, &combine);
         let result = self.connections.first(nodes, within, work).await.map_err(ServiceError::from);
         self.doubts.note(&caller.client, &result);
-        result
+        result.inspect_err(|_| self.custodians.doubt())
     }
 
     fn sign(&self, caller: &Caller, wanted: &WantedVersion, task: GatewayTask) -> Signed {

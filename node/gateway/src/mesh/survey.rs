@@ -158,6 +158,14 @@ impl Facts<'_> {
     }
 }
 
+/// Returns true if all custodians have answered, and none has this version. A quorum is not enough, because a node that was
+/// rolled back and one that is behind could form it.
+pub fn is_lost(version: &VersionId, shown: &BTreeMap<NodeId, Vec<KeyEntry>>, quorums: &RootQuorums) -> bool {
+    let mut versions = shown.values().flatten().flat_map(|entry| &entry.versions);
+    quorums.members().iter().all(|member| shown.contains_key(member))
+        && versions.all(|known| known.wrapped.version != *version)
+}
+
 /// Returns the id of the version that withdraws another one.
 pub fn withdrawal_of(version: &VersionId) -> VersionId {
     let hash = Sha256::new_with_prefix(b"keymesh withdrawn version v1").chain_update(version.as_bytes()).finalize();
@@ -299,6 +307,21 @@ mod tests {
         assert_eq!(records(&open), (vec![b"right".to_vec(), b"wrong".to_vec()], false));
         let others_lost_it = [right, with(None), with(None), with(None)];
         assert_eq!(records(&others_lost_it), (vec![b"right".to_vec()], true));
+    }
+
+    #[test]
+    fn a_version_is_lost_only_if_every_custodian_lacks_it() {
+        let members: Vec<NodeId> = (0..3).map(|byte| NodeId::from_bytes([byte; 32])).collect();
+        let quorums = RootQuorums::new(vec![CommitteeSpec { members: members.clone(), threshold: 2, faults: 0 }]);
+        let quorums = quorums.expect("sound");
+        let lost = |shown: &[&[VersionId]]| {
+            let entries = shown.iter().map(|versions| vec![entry(versions, KeyState::Active)]);
+            is_lost(&version(2), &members.iter().copied().zip(entries).collect(), &quorums)
+        };
+        let (old, new) = (&[version(1)][..], &[version(1), version(2)][..]);
+        assert!(lost(&[old, old, old]));
+        assert!(!lost(&[old, old, new]), "one node was rolled back, and one is behind");
+        assert!(!lost(&[old, old]), "the third one may have it");
     }
 
     #[test]
