@@ -202,6 +202,18 @@ impl Agent {
         at: u64,
         rng: &mut impl CryptoRng,
     ) -> BlindRelease {
+        self.asks_for(tenant, (key, None), receipt, at, rng)
+    }
+
+    /// Like [`Agent::asks_with`], for a certain version instead of the newest one.
+    pub fn asks_for(
+        &self,
+        tenant: TenantId,
+        (key, version): (KeyId, Option<VersionId>),
+        receipt: Receipt,
+        at: u64,
+        rng: &mut impl CryptoRng,
+    ) -> BlindRelease {
         let recipient = OneTimeKeys::hybrid(rng);
         let request = recipient.request();
         let signed = Verified::sign(
@@ -212,7 +224,7 @@ impl Agent {
                 agent: self.id(),
                 issued: WallTime(EPOCH + at),
                 key,
-                version: None,
+                version,
                 recipient: recipient.recipient(),
                 receipt,
             },

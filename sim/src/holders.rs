@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use keymesh_custody::epochs::holder;
 use keymesh_custody::{MemberIndex, Ristretto};
-use keymesh_mesh::recovery::{HolderRequest, choose_deals};
+use keymesh_mesh::recovery::{HolderRequest, HolderTask, RecoveryCall, choose_deals};
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{DrillPassed, Holder, HolderSet};
+use keymesh_wire::body::{Body, CommitteeSpec, DrillPassed, EpochRef, Holder, HolderSet, Reshare};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::sealing::hybrid::HybridSecret;
 use keymesh_wire::secret::Secret32;
@@ -73,4 +73,43 @@ pub fn drill(document: &Document, set: &StatementId, holders: &[u8], rng: &mut i
         }
         false_deals.extend(result.false_deals);
     }
+}
+
+/// Returns the proposal that a set of holders gives a sharing to new custodians, or `None` if there are not enough deals.
+pub fn recovery(
+    document: &Document,
+    set: &StatementId,
+    (sharing, spec): (EpochRef, CommitteeSpec),
+    false_deals: &BTreeSet<StatementId>,
+) -> Option<Reshare> {
+    let tenant = document.tenant()?;
+    let named = tenant.recovery_sets.get_key_value(set)?;
+    let deals = choose_deals(document, tenant.mesh, named, sharing.committee, |id| !false_deals.contains(id)).ok()?;
+    Some(Reshare { sharing, spec, recovery: Some(deals.sharing((tenant.mesh, tenant.tenant), named).ok()?) })
+}
+
+/// Lets holders answer a call of new custodians, and returns what an admin submits for them. Returns `None` until the
+/// custodians have also asked for the set secrets, if there are any.
+pub fn answers(
+    document: &Document,
+    call: &RecoveryCall,
+    holders: &[u8],
+    rng: &mut impl CryptoRng,
+) -> Option<Vec<Body>> {
+    let tenant = document.tenant()?;
+    let calls = [call.verify(tenant.tenant).ok()?];
+    let (sharing, recovery) = (calls[0].reshare.sharing, calls[0].reshare.recovery.as_ref()?);
+    let named = tenant.recovery_sets.get_key_value(&recovery.set)?;
+    let deals = choose_deals(document, tenant.mesh, named, sharing.committee, |id| recovery.deals.contains(id)).ok()?;
+    let task = HolderTask::Recover { proof: Vec::new(), calls: vec![call.clone()] };
+    let request =
+        HolderRequest::new(tenant.mesh, tenant, named, vec![deals], task).with_set_secrets(document, &calls)?;
+    let mut bodies = Vec::new();
+    for holder in holders {
+        let answer = request.answer(&seed(*holder), &calls, rng).ok()?;
+        let answer = request.answer_for_sets(answer, &hybrid(*holder), &calls, rng).ok()?;
+        bodies.extend(request.set_shares(&answer, &calls).ok()?.into_iter().map(Body::SendSetShares));
+        bodies.extend(request.verify_deals(&answer, &calls).ok()?.into_iter().map(Body::DealForRecovery));
+    }
+    Some(bodies)
 }

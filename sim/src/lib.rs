@@ -7,7 +7,7 @@
 //! two runs of it end with the same [`trace::Trace`] hash.
 //!
 //! Named checks ([`checks`]) verify I2 to I9 against an independent oracle ([`model`]). Planted secrets ([`canary`])
-//! cover I1 and I10 as far as leaks of them can show.
+//! cover I1 and I10 as far as leaks of them can show, and the disasters at the end of a run cover I11.
 //! Not simulated: transports and their handshakes, encryption at rest, TLS, and queue sizes.
 //!
 //! When a run fails, [`replay`] compares two runs, [`shrink`] finds a smaller scenario that fails the same check, and

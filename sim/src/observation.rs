@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::GenerationRef;
 use keymesh_wire::gateway::GatewayRequest;
-use keymesh_wire::ids::{DocumentId, KeyId, KeyringId, NodeId, PrincipalId, RequestId, StatementId, TenantId};
+use keymesh_wire::ids::{
+    DocumentId, KeyId, KeyringId, NodeId, PrincipalId, RequestId, StatementId, TenantId, VersionId,
+};
 use keymesh_wire::time::{BootTime, Now, WallTime};
 
 use crate::world::{Denied, Handle};
@@ -76,6 +78,8 @@ pub enum Observation<'a> {
         agent: PrincipalId,
         tenant: TenantId,
         key: KeyId,
+        /// The version, if the agent does not want the newest one.
+        version: Option<VersionId>,
     },
     /// A node made an audit record durable.
     Recorded { node: usize, record: &'a AuditRecord },

@@ -18,8 +18,8 @@ impl World {
     /// An agent asks a node for a key of a leased keyring.
     pub fn release(&mut self, node: usize, request: ReleaseRequest) -> Handle {
         let handle = self.handle();
-        let ReleaseRequest { agent, tenant, key, request: id, .. } = request;
-        self.observe(Observation::Asked { node, handle, request: id, agent, tenant, key });
+        let ReleaseRequest { agent, tenant, key, version, request: id, .. } = request;
+        self.observe(Observation::Asked { node, handle, request: id, agent, tenant, key, version });
         if self.nodes[node].running.is_none() {
             self.released(node, handle, Err(Denied::Down));
             return handle;

@@ -65,6 +65,7 @@ fn through(scenario: Scenario, options: Options) -> Report {
     let mut run = Run::begin(scenario, options);
     run.acts();
     run.recover();
+    run.disasters();
     run.world.check_shares();
     run.world.check_secrets();
     let world = &run.world;

@@ -64,6 +64,21 @@ pub struct Mix {
     pub faults: u64,
 }
 
+/// Something that happens to the first tenant after the other faults have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Disaster {
+    /// A committee loses as many members as it can continue without.
+    LoseCustodians,
+    /// A committee loses all members, so that recovery holders are needed.
+    LoseCommittee,
+    /// Another root replaces the one in use, which is usually retired at once.
+    ReplaceRoot,
+    UseMasks,
+    /// All nodes are destroyed, and new ones restore a backup. Nothing follows it.
+    LoseEverything,
+}
+
 /// All parameters of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scenario {
@@ -87,6 +102,8 @@ pub struct Scenario {
     pub byzantine: BTreeSet<usize>,
     /// True if an admin of the first tenant is dishonest.
     pub bribed: bool,
+    #[serde(default)]
+    pub disasters: Vec<Disaster>,
     /// Numbers of the acts to leave out.
     #[serde(default)]
     pub skip: BTreeSet<u64>,
@@ -122,6 +139,9 @@ pub struct Pins {
     /// Make at most this many nodes Byzantine, limited by what the committees tolerate
     #[arg(long = "liars", value_name = "LIARS", value_parser = clap::value_parser!(u8).range(0..=8))]
     pub byzantine: Option<u8>,
+    /// End with this many disasters, the last of which destroys all nodes
+    #[arg(long, value_parser = clap::value_parser!(u8).range(0..=12))]
+    pub disasters: Option<u8>,
 }
 
 const PROVIDERS: [&str; 4] = ["aws", "gcp", "azure", "onprem"];
@@ -175,6 +195,9 @@ impl Scenario {
         let mix = Mix { people, agents: 100 - faults - people, faults };
         let byzantine = byzantine(&tenants, count, pins.byzantine, rng);
         let bribed = draw::chance(rng, 250);
+        let drawn = if draw::chance(rng, 300) { draw::between(rng, 2, 5) } else { 0 };
+        let has_root = !tenants[0].committees.is_empty();
+        let disasters = disasters(if has_root { pins.disasters.map_or(drawn, u64::from) } else { 0 }, rng);
         Self {
             seed,
             nodes,
@@ -187,6 +210,7 @@ impl Scenario {
             mix,
             byzantine,
             bribed,
+            disasters,
             skip: BTreeSet::new(),
         }
     }
@@ -214,6 +238,9 @@ impl Scenario {
                     number + 1
                 ));
             }
+        }
+        if self.disasters.iter().rev().skip(1).any(|disaster| *disaster == Disaster::LoseEverything) {
+            return Err("only the last disaster can destroy all nodes".to_owned());
         }
         match self.byzantine.iter().find(|attacker| **attacker >= nodes) {
             Some(attacker) => Err(format!("the Byzantine node n{} does not exist", attacker + 1)),
@@ -316,6 +343,14 @@ fn byzantine(tenants: &[TenantPlan], count: usize, pinned: Option<u8>, rng: &mut
     byzantine
 }
 
+/// Draws `count` disasters. The last one is a restore, which shows what the others have done to backups.
+fn disasters(count: u64, rng: &mut ChaCha20Rng) -> Vec<Disaster> {
+    use Disaster::*;
+    let choices = [LoseCustodians, LoseCustodians, LoseCustodians, LoseCommittee, ReplaceRoot, UseMasks];
+    let draw = |number| if number == count { LoseEverything } else { choices[draw::place(rng, choices.len())] };
+    (1..=count).map(draw).collect()
+}
+
 /// Returns up to `count` elements of a list in random order.
 pub(crate) fn some_of(list: &[usize], count: usize, rng: &mut ChaCha20Rng) -> Vec<usize> {
     let mut left = list.to_vec();
@@ -356,10 +391,25 @@ impl fmt::Display for Scenario {
         if self.bribed {
             write!(f, ", and an admin of tenant 1")?;
         }
+        if !self.disasters.is_empty() {
+            write!(f, "\ndisasters {}", self.disasters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))?;
+        }
         if !self.skip.is_empty() {
             write!(f, "\nskipped   {} of the acts", self.skip.len())?;
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for Disaster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LoseCustodians => "custodians are lost",
+            Self::LoseCommittee => "a committee is lost",
+            Self::ReplaceRoot => "the root is replaced",
+            Self::UseMasks => "masks are turned on",
+            Self::LoseEverything => "all nodes are lost",
+        })
     }
 }
 

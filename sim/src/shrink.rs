@@ -3,7 +3,7 @@
 //! It first removes acts by delta debugging (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing
 //! input", 2002): halves, quarters, and so on down to single acts. Each act has its own stream of the seed, so removing
 //! one does not change the draws of the others. Then it removes everything else that makes a run hard to read: time,
-//! Byzantine nodes, network faults, clock errors, and tenants. A smaller scenario counts only if it fails the same
+//! disasters, Byzantine nodes, network faults, clock errors, and tenants. A smaller scenario counts only if it fails the same
 //! check. Whether it fails for the same reason is up to the reader to decide.
 
 use std::collections::BTreeSet;
@@ -121,6 +121,9 @@ impl<T: FnMut(&Scenario) -> Trial, P: FnMut(&Shrunk)> Search<T, P> {
     fn simplify(&mut self) {
         let last = self.best.acts.last().copied();
         self.change(|scenario| scenario.span = last.map_or(0, |act| begins(scenario, act)).min(scenario.span));
+        for number in (0..self.best.scenario.disasters.len()).rev() {
+            self.change(|scenario| _ = scenario.disasters.remove(number));
+        }
         for attacker in self.best.scenario.byzantine.clone() {
             let mut scenario = self.best.scenario.clone();
             scenario.byzantine.remove(&attacker);

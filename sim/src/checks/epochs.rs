@@ -18,6 +18,7 @@ use keymesh_wire::statement::CheckedStatement;
 
 use super::{CheckContext, place_of};
 use crate::model::Model;
+use crate::model::epochs::is_agreed;
 use crate::model::statement_log::StatementLog;
 use crate::observation::Observation;
 
@@ -57,6 +58,7 @@ struct EpochOnDisk<'m> {
     log: &'m StatementLog,
     sharing: EpochRef,
     before: CommitteeSpec,
+    lost: BTreeSet<NodeId>,
 }
 
 impl<'m> EpochOnDisk<'m> {
@@ -77,8 +79,7 @@ impl<'m> EpochOnDisk<'m> {
         });
         let who: BTreeSet<NodeId> = votes.map(|(who, _)| who).collect();
         let spec = &self.voters(value);
-        let votes = spec.members.iter().filter(|member| who.contains(*member)).count();
-        2 * votes > spec.members.len() + usize::from(spec.faults) && votes >= usize::from(spec.threshold)
+        is_agreed(spec, spec.threshold, &who, &self.lost)
     }
 
     /// Returns true if t + f of the recipients, or all of them, reported that they can take their shares.
@@ -485,5 +486,5 @@ fn epoch_on_disk<'m>(
     let facts = model.facts(node, &document)?;
     let part = facts.roots.get(&sharing.root)?.committees.get(usize::from(sharing.committee))?;
     let before = part.sharings.get(sharing.epoch.checked_sub(1)? as usize)?.clone();
-    Some(EpochOnDisk { model, node, document, log: model.log(&document)?, sharing, before })
+    Some(EpochOnDisk { model, node, document, log: model.log(&document)?, sharing, before, lost: facts.lost.clone() })
 }

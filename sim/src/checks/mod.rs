@@ -11,7 +11,8 @@
 //! - `agree`: I2 and I3, nodes derive the same state as the oracle;
 //! - `tally`: no check, but a count of situations in which the rules are hard to apply.
 //!
-//! The canaries of [`crate::world`] check I1 and the parts of I10 that a simulation can show.
+//! The canaries of [`crate::world`] check I1 and the parts of I10 that a simulation can show. The world also checks
+//! that no epoch goes back, and the workload that keys open after a disaster (I11).
 
 pub mod agree;
 mod blocks;
@@ -151,11 +152,11 @@ impl Checks {
     }
 }
 
-/// I1: only nodes on which a tenant was placed store its data.
+/// I1: only nodes on which a tenant was placed receive its data, which begins with the genesis. Restored nodes have it from
+/// their backup.
 fn check_place(context: &mut CheckContext<'_>, node: usize, statement: &CheckedStatement) {
     let document = statement.document();
-    let is_tenant = context.model.log(&document).and_then(|log| log.body(0));
-    if matches!(is_tenant, Some(Body::TenantGenesis(_)))
+    if matches!(statement.body(), Some(Body::TenantGenesis(_)))
         && !context.model.id(node).is_some_and(|id| context.model.was_ever_placed(&document, &id))
     {
         context.wrong.push(format!("I1: n{} stores a statement of {document}, which never placed it there", node + 1));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::{CustodyClass, GenerationRef};
-use keymesh_wire::ids::{KeyringId, NodeId, RequestId, TenantId};
+use keymesh_wire::ids::{KeyringId, NodeId, RequestId, TenantId, VersionId};
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
 use super::CheckContext;
@@ -20,6 +20,7 @@ pub(super) struct RequestedRelease {
     pub node: usize,
     pub wish: ReleaseAttempt,
     pub request: RequestId,
+    version: Option<VersionId>,
 }
 
 #[derive(Debug, Default)]
@@ -63,9 +64,9 @@ impl Releases {
             self.first.entry(*request).or_insert(context.at);
         }
         match *observation {
-            Observation::Asked { node, handle, request, agent, tenant, key } => {
+            Observation::Asked { node, handle, request, agent, tenant, key, version } => {
                 let wish = ReleaseAttempt { agent, tenant, key, blind: false };
-                self.asked.insert(handle, RequestedRelease { node, wish, request });
+                self.asked.insert(handle, RequestedRelease { node, wish, request, version });
             }
             Observation::Clock { node, .. } => {
                 self.tampered.insert(node, context.at);
@@ -90,7 +91,11 @@ impl Releases {
                 let wish = ReleaseAttempt { agent, tenant, key, blind };
                 decided(context, node, &wish, now, release);
                 if let Some(handle) = handle {
-                    self.decided.insert(handle, context.model.newest(node, &wish).map(<[u8]>::to_vec));
+                    let data = match self.asked.get(&handle).and_then(|asked| asked.version) {
+                        Some(version) => context.model.data(&key, &version),
+                        None => context.model.newest(node, &wish),
+                    };
+                    self.decided.insert(handle, data.map(<[u8]>::to_vec));
                 }
             }
             Observation::Answered { node, handle, now, result } => {

@@ -97,7 +97,7 @@ impl Lane {
 }
 
 fn lanes(scenario: &Scenario, entries: &[Entry], end: u64) -> Vec<Lane> {
-    // Indices beyond the scenario's nodes are clones.
+    // Indices beyond the scenario's nodes are clones, and nodes that replace lost ones.
     let copies =
         entries.iter().filter_map(|entry| if let EntryKind::Up { node } = entry.what { Some(node + 1) } else { None });
     let count = copies.max().unwrap_or_default().max(scenario.nodes.len());
@@ -304,7 +304,7 @@ pub fn draw(scenario: &Scenario, entries: &[Entry]) -> String {
     let mut known = BTreeSet::new();
     let wrong = entries.iter().filter_map(|entry| Some((entry.at, entry.what.wrong()?)));
     let wrong: Vec<(u64, &str)> = wrong.filter(|(_, text)| known.insert(*text)).collect();
-    let zone = |node: &usize| scenario.nodes.get(*node).map_or("clones", |location| location.zone.as_str());
+    let zone = |node: &usize| scenario.nodes.get(*node).map_or("added", |location| location.zone.as_str());
     let mut order: Vec<usize> = (0..lanes.len()).collect();
     order.sort_by_key(|node| (zone(node), *node));
     let groups: Vec<&[usize]> = order.chunk_by(|a, b| zone(a) == zone(b)).collect();

@@ -5,7 +5,9 @@
 
 mod thief;
 
-use keymesh_mesh::recovery::{HolderRequest, HolderTask, RecoveryCall, choose_deals};
+use std::collections::BTreeSet;
+
+use keymesh_mesh::recovery::RecoveryCall;
 use keymesh_mesh::state::layout::lone_provider;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, MaskScope, Reshare};
@@ -240,38 +242,16 @@ impl Company {
             let members: Vec<_> = self.alive.iter().map(|node| self.fixture.world.node(*node).id()).collect();
             spec = CommitteeSpec { threshold: members.len() as u8, members, faults: 0 };
         }
-        let (tenant, mesh) = (self.state(), self.fixture.mesh);
-        let named = tenant.recovery_sets.get_key_value(&self.holders).expect("named");
-        let deals = choose_deals(self.document(), mesh, named, 0, |_| true).expect("enough deals");
-        let recovery = Some(deals.sharing((mesh, tenant.tenant), named).expect("valid deals"));
-        let change = self.submit(&Body::ReshareRoot(Reshare { sharing, spec, recovery }));
-        let ask = |company: &Self| {
-            let (document, tenant) = (company.document(), company.state());
-            let call = RecoveryCall::newest(document, &change)?;
-            let calls = [call.verify(tenant.tenant).ok()?];
-            let (named, task) = (
-                tenant.recovery_sets.get_key_value(&company.holders)?,
-                HolderTask::Recover { proof: Vec::new(), calls: vec![call] },
-            );
-            Some((
-                HolderRequest::new(mesh, tenant, named, vec![deals.clone()], task)
-                    .with_set_secrets(document, &calls)?,
-                calls,
-            ))
-        };
-        let mut attempts = (0..PATIENCE / 500).map(|_| {
+        let reshare = holders::recovery(self.document(), &self.holders, (sharing, spec), &BTreeSet::new());
+        let change = self.submit(&Body::ReshareRoot(reshare.expect("enough deals")));
+        let mut rng = self.fixture.world.rng.clone();
+        let answers = (0..PATIENCE / 500).find_map(|_| {
             self.fixture.world.run(500);
-            ask(self)
+            holders::answers(self.document(), &RecoveryCall::newest(self.document(), &change)?, &[3, 1], &mut rng)
         });
-        let (request, calls) = attempts.find_map(|asked| asked).expect("the new custodians call for shares");
-        for holder in [3, 1] {
-            let rng = &mut self.fixture.world.rng;
-            let answer = request.answer(&holders::seed(holder), &calls, rng).expect("a holder");
-            let answer = request.answer_for_sets(answer, &holders::hybrid(holder), &calls, rng).expect("a signed plan");
-            let shares = request.set_shares(&answer, &calls).expect("its shares").into_iter().map(Body::SendSetShares);
-            let deals =
-                request.verify_deals(&answer, &calls).expect("its deals").into_iter().map(Body::DealForRecovery);
-            shares.chain(deals).for_each(|body| _ = self.fixture.admin_submits(self.alive[0], &body));
+        self.fixture.world.rng = rng;
+        for body in answers.expect("the new custodians call for shares") {
+            self.fixture.admin_submits(self.alive[0], &body);
         }
         self.await_epoch(sharing);
     }

@@ -16,7 +16,8 @@ use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
 use super::epochs::is_agreed;
-use super::facts::Facts;
+use super::facts::{Facts, Root};
+use super::restores::{self, Restored};
 use super::rights::{Memory, Rights, widens};
 use super::statement_log::{Set, StatementLog};
 
@@ -50,6 +51,7 @@ pub struct Settled {
     pub voters: Vec<CommitteeSpec>,
     /// The custodians of all roots, who vote for machines.
     pub enrollers: BTreeSet<NodeId>,
+    pub restored: Option<Restored>,
     /// The proposal of each block, with its time.
     blocks: Vec<(usize, WallTime)>,
     /// The time that ends signatures under changes that replace voters: that of the last block, or of the one before while a
@@ -94,26 +96,32 @@ impl Settled {
         self.members().any(|member| member == node)
     }
 
-    /// Returns the voters that the next block does not need, because more than half of the admins declared them lost.
-    fn lost(&self, log: &StatementLog, known: &Set) -> BTreeSet<NodeId> {
+    /// Returns the nodes that a restore replaced.
+    pub fn left_behind(&self) -> impl Iterator<Item = &NodeId> {
+        self.restored.iter().flat_map(|restored| &restored.left_behind)
+    }
+
+    /// Returns true if more than half of the admins support a change that replaces voters.
+    pub(super) fn has_majority(&self, log: &StatementLog, known: &Set, place: usize) -> bool {
         let is_withdrawn = |place: usize| log.withdrawals(place).any(|w| self.counting.contains_key(&w));
-        let behind = |place: usize| {
-            let voices = log.endorsements(place).filter(|voice| known.has(*voice)).chain([place]);
-            let voices = voices.filter(|voice| self.is_recent(log, *voice) && !is_withdrawn(*voice));
-            let voices: BTreeSet<PrincipalId> = voices.map(|voice| log.author(voice)).collect();
-            voices.iter().filter(|who| self.admins.get(who) == Some(&false)).count()
-        };
+        let voices = log.endorsements(place).filter(|voice| known.has(*voice)).chain([place]);
+        let voices = voices.filter(|voice| self.is_recent(log, *voice) && !is_withdrawn(*voice));
+        let voices: BTreeSet<PrincipalId> = voices.map(|voice| log.author(voice)).collect();
+        let behind = voices.iter().filter(|who| self.admins.get(who) == Some(&false)).count();
+        let is_abandoned = self.is_at_level_4 && self.admins.get(&log.author(place)) != Some(&false);
+        !is_withdrawn(place) && !is_abandoned && 2 * behind > self.admins.len()
+    }
+
+    /// Returns the voters that the next block does not need, because more than half of the admins declared them lost or
+    /// replaced them in a restore.
+    fn lost(&self, log: &StatementLog, known: &Set) -> BTreeSet<NodeId> {
         let said = log.of_kind("declare-lost").filter(|place| known.has(*place));
-        let said = said.filter(|place| {
-            let is_abandoned = self.is_at_level_4 && self.admins.get(&log.author(*place)) != Some(&false);
-            let is_agreed = || !is_withdrawn(*place) && !is_abandoned && 2 * behind(*place) > self.admins.len();
-            self.effect.contains_key(place) || is_agreed()
-        });
+        let said = said.filter(|place| self.effect.contains_key(place) || self.has_majority(log, known, *place));
         let named = said.filter_map(|place| match log.body(place) {
             Some(Body::DeclareLost(nodes)) => Some(nodes),
             _ => None,
         });
-        named.flatten().copied().collect()
+        named.flatten().chain(self.left_behind()).copied().collect()
     }
 
     /// Returns the committees that could agree on the next block, as its proposal shows them: the usual ones, and those that
@@ -162,13 +170,19 @@ pub fn last(log: &StatementLog, before: &RefCell<Memory>, known: &Set, trust: Tr
     let mut last: Option<Rc<Settled>> = None;
     while let Some(block) = next(log, before, known, last.as_ref(), trust) {
         let number = last.as_ref().map_or(0, |last| last.number()) + 1;
-        let remembered = before.borrow().settled(number, block);
-        let next = remembered.unwrap_or_else(|| {
-            let next = Rc::new(settle(log, block, last.as_ref()));
-            before.borrow_mut().remember(number, block, next.clone());
-            next
+        let cached = |step: usize, make: &dyn Fn() -> Settled| {
+            let remembered = before.borrow().settled(number, step);
+            remembered.unwrap_or_else(|| {
+                let next = Rc::new(make());
+                before.borrow_mut().remember(number, step, next.clone());
+                next
+            })
+        };
+        let next = cached(block, &|| settle(log, block, last.as_ref()));
+        last = Some(match restores::due(log, known, &next) {
+            Some(restore) => cached(restore.0, &|| restores::follow(log, &next, restore)),
+            None => next,
         });
-        last = Some(next);
     }
     last
 }
@@ -370,7 +384,13 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settl
     let place = |root: RootId| log.place(&StatementId::from(root)).and_then(|place| next.since.get(&place));
     let (voters, enrollers) = after(log, &next, |rights| {
         let roots = Facts::roots_of(log, rights);
-        let live = roots.iter().filter(|(_, root)| root.live);
+        let is_left_behind = |root: &Root| {
+            root.committees.iter().map(|committee| committee.spec()).any(|spec| {
+                let left = spec.members.iter().filter(|member| !next.left_behind().any(|gone| gone == *member));
+                left.count() < usize::from(spec.threshold)
+            })
+        };
+        let live = roots.iter().filter(|(_, root)| root.live && !is_left_behind(root));
         let first = live.min_by_key(|(id, root)| (root.decided.retired, place(**id), **id));
         let voters = match first {
             Some((_, root)) => root.committees.iter().map(|committee| committee.spec().clone()).collect(),
@@ -386,7 +406,7 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settl
 }
 
 /// Calls `ask` as if only the final statements were known.
-fn after<T>(log: &StatementLog, settled: &Settled, ask: impl FnOnce(&Rights<'_>) -> T) -> T {
+pub(super) fn after<T>(log: &StatementLog, settled: &Settled, ask: impl FnOnce(&Rights<'_>) -> T) -> T {
     let (memory, settled) = (RefCell::new(Memory::default()), Rc::new(settled.clone()));
     let known = settled.finals.clone();
     ask(&Rights::on(log, &memory, &known, Some(settled)))

@@ -96,7 +96,7 @@ impl<'s> EpochVotes<'s> {
 
 /// Returns true if votes decide for a committee: more than (n + f) / 2 of them and at least `least`, or those of all
 /// members that are not lost, provided that every set of the former size contains more than f of these.
-pub(super) fn is_agreed(spec: &CommitteeSpec, least: u8, votes: &BTreeSet<NodeId>, lost: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn is_agreed(spec: &CommitteeSpec, least: u8, votes: &BTreeSet<NodeId>, lost: &BTreeSet<NodeId>) -> bool {
     let (n, f, least) = (spec.members.len(), usize::from(spec.faults), usize::from(least));
     let usual = least.max((n + f) / 2 + 1);
     let rest: Vec<&NodeId> = spec.members.iter().filter(|member| !lost.contains(*member)).collect();

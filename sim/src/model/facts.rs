@@ -387,7 +387,7 @@ impl Reading<'_, '_> {
             });
             // A later admission that follows the removal counts separately, so superseded admissions need no special
             // treatment.
-            if !gone {
+            if !gone && !self.rights.is_left_behind(self.rights.now(), &card.node) {
                 members.insert(card.node);
             }
         }
@@ -452,7 +452,10 @@ impl Reading<'_, '_> {
                 self.log.author(other.0) == who && (other.1.agent, other.1.key) == (approval.agent, approval.key)
             };
             let best = approvals.iter().filter(same).map(|(place, approval)| rank(*place, approval)).max();
-            if best == Some(rank(*place, approval)) && approval.until > self.rights.clock() {
+            let restore = self.rights.restored().filter(|restored| restored.ends_approvals);
+            let has_ended = approval.until <= self.rights.clock()
+                || (approval.verdict == Verdict::Approve && restore.is_some_and(|of| !self.saw(*place, of.place)));
+            if best == Some(rank(*place, approval)) && !has_ended {
                 all.entry((approval.agent, approval.key)).or_default().insert(who, approval.verdict);
             }
         }

@@ -10,9 +10,10 @@
 
 pub mod blocks;
 mod certificates;
-mod epochs;
+pub(crate) mod epochs;
 pub mod facts;
 pub mod generations;
+pub mod restores;
 pub mod rights;
 pub mod roles;
 pub mod statement_log;
@@ -42,6 +43,7 @@ use sha2::{Digest, Sha256};
 use crate::node::EPOCH;
 use blocks::{Settled, Trust};
 use facts::Facts;
+use generations::Generation;
 use rights::{Memory, Rights};
 use statement_log::{NoPart, Set, StatementLog};
 
@@ -507,8 +509,9 @@ impl Model {
         // The node knew every attestation that the author knew, and a generation that is usable now was usable then.
         let known = self.meaning(&document, past);
         let better = known.as_ref().and_then(|known| known.generations.get(&keyring)).is_some_and(|known| {
-            let fit =
-                |id: &GenerationRef| facts.generations[&keyring].get(id).is_some_and(generations::Generation::is_fit);
+            let present = facts.keyrings.get(&keyring).map(|keyring| keyring.root);
+            let can_be_used = |known: &Generation| known.is_fit() && !known.is_copy && Some(known.root) == present;
+            let fit = |id: &GenerationRef| facts.generations[&keyring].get(id).is_some_and(can_be_used);
             known.iter().any(|(id, other)| other.is_attested() && fit(id))
         });
         if better && !generation.is_attested() {
@@ -519,8 +522,12 @@ impl Model {
 
     /// Returns the data of a key's newest version according to a node's disk, if it was registered.
     pub fn newest(&self, node: usize, wish: &ReleaseAttempt) -> Option<&[u8]> {
-        let planted = self.planted.get(&wish.key)?;
         let facts = self.facts(node, &wish.tenant.into())?;
-        planted.get(&facts.keys.get(&wish.key)?.newest?).map(Vec::as_slice)
+        self.data(&wish.key, &facts.keys.get(&wish.key)?.newest?)
+    }
+
+    /// Returns the data of a key's version, if it was registered.
+    pub fn data(&self, key: &KeyId, version: &VersionId) -> Option<&[u8]> {
+        self.planted.get(key)?.get(version).map(Vec::as_slice)
     }
 }

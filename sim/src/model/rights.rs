@@ -27,6 +27,7 @@ use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
 use super::blocks::{Settled, replaces_voters};
+use super::restores::Restored;
 use super::roles::RoleAssignment;
 use super::statement_log::{STRANGE, Set, StatementLog};
 
@@ -458,8 +459,19 @@ impl<'s> Rights<'s> {
             _ => None,
         })
         .flatten()
+        .chain(self.settled.iter().flat_map(|settled| settled.left_behind()))
         .copied()
         .collect()
+    }
+
+    /// Returns true if a restore has replaced a node.
+    pub(super) fn is_left_behind(&self, _from: Viewpoint<'s>, node: &NodeId) -> bool {
+        self.restored().is_some_and(|restored| restored.left_behind.contains(node))
+    }
+
+    /// Returns the restore that the document followed.
+    pub fn restored(&self) -> Option<&Restored> {
+        self.settled.as_ref()?.restored.as_ref()
     }
 
     /// Returns the reshares in effect in which recovery holders deal, the last decision at the end.
@@ -762,7 +774,11 @@ impl<'s> Rights<'s> {
             });
             let displaced = gone.iter().any(|(d, whom)| *whom == node && !saw(gave, *d));
             let rank = gave.map(|gave| self.log.id(gave));
-            if !replaced && !displaced && best.get(&node).is_none_or(|(known, _)| *known <= rank) {
+            if !replaced
+                && !displaced
+                && !self.is_left_behind(from, &node)
+                && best.get(&node).is_none_or(|(known, _)| *known <= rank)
+            {
                 best.insert(node, (rank, placement));
             }
         }

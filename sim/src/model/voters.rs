@@ -16,7 +16,7 @@ use super::rights::{Rights, Viewpoint};
 const SEATS: usize = 7;
 
 /// Returns the committee of voters who hold no shares. Up to a third of them may be dishonest.
-fn without_shares(members: Vec<NodeId>) -> CommitteeSpec {
+pub(super) fn without_shares(members: Vec<NodeId>) -> CommitteeSpec {
     let faults = (members.len().max(1) - 1) / 3;
     CommitteeSpec { members, threshold: 0, faults: faults as u8 }
 }
@@ -37,7 +37,7 @@ impl<'s> Rights<'s> {
             let Some(Body::AdmitNode(card)) = self.log.body(place) else { continue };
             let is_gone =
                 |(removal, node): &(usize, NodeId)| *node == card.node && !self.log.ancestors(place).has(*removal);
-            if removals.iter().any(is_gone) {
+            if removals.iter().any(is_gone) || self.is_left_behind(from, &card.node) {
                 continue;
             }
             let first = members.entry(card.node).or_insert(place);
@@ -66,7 +66,10 @@ impl<'s> Rights<'s> {
         if self.first_nodes.is_empty() {
             return without_shares(self.seats(settled, lost));
         }
-        let first: Vec<NodeId> = self.first_nodes.iter().map(|placement| placement.node).take(SEATS).collect();
+        let first: Vec<NodeId> = match &settled.restored {
+            Some(restored) => restored.nodes.clone(),
+            None => self.first_nodes.iter().map(|placement| placement.node).take(SEATS).collect(),
+        };
         if !first.iter().all(|node| lost.contains(node)) {
             return without_shares(first);
         }

@@ -63,7 +63,7 @@ impl Run {
     }
 
     /// Enrols another machine with a ticket for a one-time key.
-    fn enrol_new(&mut self, tenant: usize) {
+    pub(super) fn enrol_new(&mut self, tenant: usize) {
         let Some(node) = self.holder(tenant) else { return };
         let instance = Instance::ALL[self.place(Instance::ALL.len())];
         let agent = Agent::new(instance, &mut self.world.rng);
@@ -117,7 +117,8 @@ impl Run {
         let tenancy = &self.tenants[tenant];
         let handle = self.world.enrol(node, tenancy.id, &agent, &tenancy.launcher);
         self.wait(handle, PendingRequest::Enrolment);
-        self.tenants[tenant].agents[lost] = agent;
+        let former = std::mem::replace(&mut self.tenants[tenant].agents[lost], agent);
+        self.tenants[tenant].former_agents.push(former);
         self.count("lost keys replaced");
     }
 

@@ -344,7 +344,7 @@ impl Run {
         CommitteeSpec { members, threshold: *threshold, faults: *faults }
     }
 
-    fn plan(&self, spec: &CommitteeSpec) -> CommitteePlan {
+    pub(super) fn plan(&self, spec: &CommitteeSpec) -> CommitteePlan {
         let members = spec.members.iter().filter_map(|member| self.world.index_of(member)).collect();
         CommitteePlan { members, threshold: spec.threshold, faults: spec.faults }
     }

@@ -13,24 +13,28 @@
 //! - limited approvals to `approvals`,
 //! - changes of custody to `custody`, recovery holders to `recovery`, requests of agents to `agents`, and faults to
 //!   `faults`,
-//! - the setup of a scenario and the recovery at its end to `phases`.
+//! - the setup of a scenario and the recovery at its end to `phases`, and what happens after that to `disasters`.
 
 mod abuse;
 mod agents;
 mod approvals;
+mod backups;
 mod client_uses;
 mod clients;
 mod conflicts;
 mod custody;
 mod describe;
+mod disasters;
 mod faults;
 mod generations;
 mod halts;
 mod header_copies;
+mod losses;
 mod operators;
 mod outcomes;
 mod people;
 mod phases;
+mod promises;
 mod recovery;
 mod teams;
 
@@ -57,6 +61,8 @@ use crate::world::{Handle, World};
 
 /// First stream of the seed that acts use.
 const ACT_STREAMS: u64 = 1 << 40;
+/// Number of acts after which admins name missing holders and take a backup, if disasters follow.
+const ACTS_PER_PRECAUTION: u64 = 16;
 
 /// A key and the data of its versions.
 #[derive(Debug, Clone)]
@@ -89,6 +95,8 @@ pub(crate) struct Tenancy {
     pub(crate) keyrings: Vec<KnownKeyring>,
     pub(crate) keys: Vec<KnownKey>,
     pub(crate) agents: Vec<Agent>,
+    /// Agents that were replaced, which older backups still know.
+    pub(crate) former_agents: Vec<Agent>,
     /// For each agent and key, the last receipt on the original volume, followed by those on its copies.
     pub(crate) volumes: BTreeMap<(PrincipalId, KeyId), Vec<Option<Receipt>>>,
     pub(crate) tickets: Vec<Verified<Ticket>>,
@@ -220,6 +228,7 @@ pub(crate) struct Run {
     pub(crate) spoiled: BTreeSet<usize>,
     /// Total jump of each node's wall clock, in milliseconds.
     pub(crate) jumped: BTreeMap<usize, i64>,
+    pub(crate) backups: Vec<backups::Backup>,
 }
 
 impl Run {
@@ -273,6 +282,9 @@ impl Run {
             self.agents(tenant);
         } else {
             self.fault();
+        }
+        if !self.scenario.disasters.is_empty() && number.is_multiple_of(ACTS_PER_PRECAUTION) {
+            self.take_precautions();
         }
         self.world.trace.acted();
     }

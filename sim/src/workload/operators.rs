@@ -50,7 +50,7 @@ impl Run {
             (6, _, Some(drawn)) => Body::AdmitNode(self.world.node(drawn).card.clone()),
             (7..=9, ..) => self.other_operators(node),
             (10..=12, ..) if has_voters => Body::NameVoters(self.new_voters(node)),
-            // Real nodes are not declared lost, because one that continues to run could still vote.
+            // Real nodes are declared lost only after a disaster has destroyed them.
             (13, ..) if has_voters => {
                 let mut id = [0; 32];
                 self.world.rng.fill_bytes(&mut id);

@@ -269,7 +269,7 @@ impl Run {
         self.tenants[tenant].made.insert(made.id, (statements, made.blobs));
     }
 
-    fn add_version(&mut self, tenant: usize, node: usize) {
+    pub(super) fn add_version(&mut self, tenant: usize, node: usize) {
         if let Some(known) = self.key_at(tenant, node).filter(|_| self.knows_root(node, tenant)) {
             self.add_version_to(tenant, node, &known);
         }
@@ -307,7 +307,7 @@ impl Run {
     }
 
     fn edit(&mut self, tenant: usize, node: usize) {
-        // Tenants are not restored here, so this only must not change anything.
+        // No block has this id, so this must not change anything.
         if self.place(4) == 0 && self.state(node, tenant).is_some_and(TenantState::is_at_level_3) {
             let mut id = [0; 32];
             self.world.rng.fill_bytes(&mut id);
@@ -431,7 +431,7 @@ impl Run {
     }
 
     /// Lifts denials, changes the number of endorsements or a quota, or declares a node lost that never existed. Real
-    /// custodians are not declared lost, because one that continues to run could keep a share.
+    /// custodians are declared lost only after a disaster has destroyed them.
     fn lift_or_limit(&mut self, tenant: usize, node: usize) {
         let Some(state) = self.state(node, tenant) else { return };
         let denials: Vec<StatementId> = state.denials_from(Bound::Unbounded).map(|denial| denial.statement).collect();

@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::DocumentState;
+use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::releasable;
 use keymesh_wire::body::{Body, CommitteeSpec, MeshGenesis, NewNamespace, NewPolicy, Role, Scope, TenantGenesis};
-use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, MeshId, NodeId, RootId, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, MeshId, NodeId, RootId, StatementId, TenantId};
 use keymesh_wire::suite::{LEVEL, Level};
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::custody::ShareHolders;
+use super::disasters::TENANT;
 use super::people::{APPROVED, CLOSED, ELSEWHERE, FAULTY, role_given};
 use super::{Run, Tenancy};
 use crate::agents::{Agent, Instance, evidence_root};
@@ -52,17 +53,18 @@ impl Run {
         world.refresh_after = draw::chance(&mut schedule, 500).then_some(period);
         // A separate stream, so that these draws do not affect any others.
         let mut rng = super::stream(&scenario, u64::from(u32::MAX) - 3);
-        if draw::chance(&mut rng, 250) {
+        let has_disasters = !scenario.disasters.is_empty();
+        if draw::chance(&mut rng, 250) && !has_disasters {
             world.earlier = (0..world.size()).filter(|_| draw::chance(&mut rng, 400)).collect();
             world.monitor.coverage.count("meshes of two versions");
         }
         // In half of the runs, rights become final: usually at once, and otherwise some time after all nodes support
         // blocks, as for documents that are older than the software. In some runs, the nodes first agree on blocks of an
-        // earlier level.
+        // earlier level. Disasters need the newest rules.
         let mut rng = super::stream(&scenario, u64::from(u32::MAX) - 4);
         let after = Millis(draw::between(&mut rng, 1_000, 120_000));
-        world.blocks_after = draw::chance(&mut rng, 500).then_some(after);
-        if !world.earlier.is_empty() || draw::chance(&mut rng, 300) {
+        world.blocks_after = (draw::chance(&mut rng, 500) || has_disasters).then_some(after);
+        if !world.earlier.is_empty() || (draw::chance(&mut rng, 300) && !has_disasters) {
             world.level_since = WallTime(u64::MAX);
             world.level = match draw::between(&mut rng, 0, 9) {
                 0..=4 => Level(2),
@@ -116,6 +118,7 @@ impl Run {
             outside,
             spoiled: BTreeSet::new(),
             jumped: BTreeMap::new(),
+            backups: Vec::new(),
         };
         for number in 0..run.scenario.tenants.len() {
             run.begin_tenant(number);
@@ -158,6 +161,7 @@ impl Run {
             keyrings: Vec::new(),
             keys: Vec::new(),
             agents: agents.into(),
+            former_agents: Vec::new(),
             volumes: BTreeMap::new(),
             tickets: Vec::new(),
             questions: Vec::new(),
@@ -374,7 +378,7 @@ impl Run {
 
     /// Copies the mesh document to nodes that were admitted and do not know it yet, as operators do with `keymesh node
     /// admit`. Tenants' documents must reach their nodes without this help.
-    fn copy_mesh_document(&mut self, core: &BTreeSet<usize>) {
+    pub(super) fn copy_mesh_document(&mut self, core: &BTreeSet<usize>) {
         self.pass(2_000);
         let document = self.mesh.into();
         let members = self.holders_of(core).remove(&document).unwrap_or_default();
@@ -417,7 +421,7 @@ impl Run {
 
     /// Returns the nodes of `core` that should host each document, according to the node that has most of its
     /// statements.
-    fn holders_of(&self, core: &BTreeSet<usize>) -> BTreeMap<DocumentId, Vec<usize>> {
+    pub(super) fn holders_of(&self, core: &BTreeSet<usize>) -> BTreeMap<DocumentId, Vec<usize>> {
         let mut most: BTreeMap<DocumentId, (usize, usize)> = BTreeMap::new();
         for node in core {
             let Some(replica) = self.world.node(*node).replica() else { continue };
@@ -459,7 +463,7 @@ impl Run {
 
     /// Returns true if all nodes of `core` hold the same data of every document that they should host, including
     /// ciphertexts.
-    fn agree(&self, core: &BTreeSet<usize>) -> bool {
+    pub(super) fn agree(&self, core: &BTreeSet<usize>) -> bool {
         self.holders_of(core).into_iter().all(|(document, holders)| {
             let all = holders.clone();
             let mut digests = holders.into_iter().map(|node| {
@@ -584,9 +588,7 @@ impl Run {
             .iter()
             .filter(|known| {
                 let closed = state.policies.contains_key(&Scope::Keyring(known.keyring));
-                let accused = state.keyrings.get(&known.keyring).is_none_or(|keyring| !keyring.accusers().is_empty());
-                let false_public =
-                    self.tenants[tenant].keyrings.iter().any(|k| k.id == known.keyring && k.false_public);
+                let is_genuine = self.is_genuine(tenant, state, &known.keyring);
                 let there = |hash: &BlobHash| {
                     let replica = self.world.node(node).replica();
                     replica.is_some_and(|replica| replica.blob(&self.tenants[tenant].document(), hash).is_some())
@@ -598,7 +600,7 @@ impl Run {
                 // Too few voters may be left to end a halt.
                 let is_halted = self.is_halted(node, state, &known.keyring);
                 let is_for_clients = state.is_gateway_of(&known.keyring, &id);
-                alive && !has_expired && !is_halted && !is_for_clients && !closed && !accused && !false_public
+                alive && !has_expired && !is_halted && !is_for_clients && !closed && is_genuine
             })
             .map(|known| (known.key, known.leased))
             .collect();
@@ -618,6 +620,12 @@ impl Run {
         if let Some((node, key)) = asked.zip(blind) {
             self.must_open(tenant, node, key);
         }
+    }
+
+    /// Returns true if a keyring's creator published the true public half, and no lessee claims otherwise.
+    pub(super) fn is_genuine(&self, tenant: usize, state: &TenantState, keyring: &KeyringId) -> bool {
+        state.keyrings.get(keyring).is_some_and(|keyring| keyring.accusers().is_empty())
+            && !self.tenants[tenant].keyrings.iter().any(|known| known.id == *keyring && known.false_public)
     }
 
     /// Tries three times, because an epoch may change while partials are collected.
@@ -651,7 +659,9 @@ impl Run {
     }
 }
 
-/// Returns true if the founder of a document chooses the rules of the newest level for it, as in most documents.
+/// Returns true if the founder of a document chooses the rules of the newest level for it, as in most documents, and
+/// in the tenant that disasters hit.
 fn begins_at_newest_level(scenario: &Scenario, document: usize) -> bool {
-    draw::chance(&mut super::stream(scenario, u64::from(u32::MAX) - 5 - document as u64), 700)
+    (document == TENANT + 1 && !scenario.disasters.is_empty())
+        || draw::chance(&mut super::stream(scenario, u64::from(u32::MAX) - 5 - document as u64), 700)
 }

@@ -1,5 +1,6 @@
 //! Recovery holders of tenants, and their drills.
 
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::StatementId;
 
@@ -15,14 +16,20 @@ impl Run {
         match known {
             Some(set) => self.drill(tenant, node, set),
             None => {
-                self.say(tenant, node, &Body::NameHolders(holders::set(root)), Vec::new(), FollowUp::Nothing);
+                let set = if state.has(Rule::MASKS) { holders::hybrid_set(root) } else { holders::set(root) };
+                self.say(tenant, node, &Body::NameHolders(set), Vec::new(), FollowUp::Nothing);
             }
         }
     }
 
-    fn drill(&mut self, tenant: usize, node: usize, set: StatementId) {
+    /// Draws two of the three holders.
+    pub(super) fn present_holders(&mut self) -> Vec<u8> {
         let absent = self.place(3) as u8 + 1;
-        let present: Vec<u8> = (1..=3).filter(|holder| *holder != absent).collect();
+        (1..=3).filter(|holder| *holder != absent).collect()
+    }
+
+    fn drill(&mut self, tenant: usize, node: usize, set: StatementId) {
+        let present = self.present_holders();
         let id = self.tenants[tenant].document();
         let mut rng = self.world.rng.clone();
         let document = self.world.node(node).replica().and_then(|replica| replica.document(&id));

@@ -147,7 +147,7 @@ impl World {
     }
 
     /// I8: for every committee of a live root, the disks of honest nodes hold a threshold of shares of one agreed
-    /// sharing.
+    /// sharing. Shares that were destroyed with their node count, because no custodian erased them.
     pub fn check_thresholds(&mut self) {
         let mut wrong = Vec::new();
         for document in self.monitor.model.tenants() {
@@ -164,7 +164,9 @@ impl World {
                         };
                         let places = spec.members.iter().filter_map(|member| self.index_of(member));
                         let honest = places.filter(|place| !self.is_byzantine(*place));
-                        let held = honest.filter(|place| self.nodes[*place].disk.slots().any(lies_here)).count();
+                        let held = honest
+                            .filter(|at| self.is_destroyed(*at) || self.nodes[*at].disk.slots().any(lies_here))
+                            .count();
                         held >= usize::from(spec.threshold)
                     });
                     if !whole {

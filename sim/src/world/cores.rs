@@ -186,6 +186,7 @@ impl World {
             Effect::Reply { to, result } => self.replied(node, to, result),
             Effect::Publish(view) => {
                 self.leases_seen(node, &view);
+                self.check_epochs(node, &view);
                 if let Some(running) = &mut self.nodes[node].running {
                     running.view = Some(view);
                 }

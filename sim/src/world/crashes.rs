@@ -60,8 +60,7 @@ impl World {
     /// [`World::repair_disk`]; one with a full disk is retried.
     pub fn start(&mut self, node: usize) {
         let Some(mesh) = self.mesh.filter(|_| self.nodes[node].running.is_none()) else { return };
-        if self.nodes[node].disk.is_empty() {
-            // A retired clone.
+        if self.is_destroyed(node) {
             return;
         }
         let at = self.at;

@@ -121,7 +121,8 @@ impl World {
         true
     }
 
-    fn rolled_back(&mut self, node: usize, kind: &str, what: &str) {
+    pub(super) fn rolled_back(&mut self, node: usize, kind: &str, what: &str) {
+        self.epochs.retain(|(of, ..), _| *of != node);
         self.observe(Observation::RolledBack { node });
         self.disk_seen(node, kind, format!("n{} {what}", node + 1));
         self.stop_expecting(node);

@@ -17,7 +17,7 @@ use keymesh_wire::api::Submitted;
 use keymesh_wire::body::{Body, CustodianAccusation};
 use keymesh_wire::error::WireError;
 use keymesh_wire::header_copy::StoreHeaderCopy;
-use keymesh_wire::ids::{DocumentId, KeyId, MeshId, NodeId, RequestId, StatementId, TenantId};
+use keymesh_wire::ids::{DocumentId, KeyId, MeshId, NodeId, RequestId, RootId, StatementId, TenantId};
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
@@ -48,6 +48,7 @@ mod cores;
 mod crashes;
 mod disks;
 mod links;
+mod losses;
 mod machines;
 mod repairs;
 mod secrets;
@@ -208,6 +209,8 @@ pub struct World {
     routes: BTreeMap<(usize, NodeId), usize>,
     /// Nodes that lost shares through no fault of their own.
     lost_shares: BTreeSet<usize>,
+    /// The epoch of each committee of a root that a node showed last.
+    epochs: BTreeMap<(usize, RootId, u8), u32>,
     /// Age of a sharing at which custodians request a new epoch.
     pub refresh_after: Option<Millis>,
     /// Time for which all nodes of a tenant must run software that supports blocks before there are any; `None` for
@@ -281,6 +284,7 @@ impl World {
             earlier: BTreeSet::new(),
             has_relays: false,
             lost_shares: BTreeSet::new(),
+            epochs: BTreeMap::new(),
             refresh_after: None,
             blocks_after: None,
             level_since: WallTime(0),

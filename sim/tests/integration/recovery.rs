@@ -1,13 +1,15 @@
 //! Recovery of a root by its holders after the loss of all custodians, between real cores.
 
-use keymesh_mesh::recovery::{HolderRequest, HolderTask, RecoveryCall, choose_deals};
+use std::collections::BTreeSet;
+
+use keymesh_mesh::recovery::RecoveryCall;
 use keymesh_mesh::state::Document;
 use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::disk::Reach;
 use keymesh_sim::fixture::Fixture;
 use keymesh_sim::holders;
 use keymesh_sim::world::{Plan, World};
-use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, RecoveryDeal, Reshare};
+use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
 use keymesh_wire::ids::{KeyId, NodeId, RootId, StatementId};
 use keymesh_wire::time::Millis;
 
@@ -74,34 +76,21 @@ impl Vault {
         self.wait("the loss is not in a block", |document| {
             document.tenant().is_some_and(|tenant| tenant.lost.len() == FORMER.len())
         });
-        let (document, mesh) = (self.document(), self.fixture.mesh);
-        let tenant = document.tenant().expect("a tenant");
-        let named = tenant.recovery_sets.get_key_value(&self.set).expect("named");
-        let deals = choose_deals(document, mesh, named, 0, |_| true).expect("enough deals");
-        let recovery = deals.sharing((mesh, tenant.tenant), named).expect("valid deals");
-        let sharing =
-            EpochRef { root: self.root, committee: 0, epoch: tenant.roots[&self.root].committees[0].epoch + 1 };
-        let spec = CommitteeSpec { members, threshold: 2, faults: 0 };
-        self.fixture.admins_submit(OTHERS[0], &Body::ReshareRoot(Reshare { sharing, spec, recovery: Some(recovery) }))
+        let epoch = self.fixture.state(OTHERS[0]).roots[&self.root].committees[0].epoch + 1;
+        let next =
+            (EpochRef { root: self.root, committee: 0, epoch }, CommitteeSpec { members, threshold: 2, faults: 0 });
+        let reshare = holders::recovery(self.document(), &self.set, next, &BTreeSet::new()).expect("enough deals");
+        self.fixture.admins_submit(OTHERS[0], &Body::ReshareRoot(reshare))
     }
 
-    /// Returns the deals of these holders for the newest call.
-    fn deals(&mut self, call: RecoveryCall, holders: &[u8]) -> Vec<RecoveryDeal> {
+    /// Submits the answers of these holders to a call.
+    fn answer(&mut self, call: &RecoveryCall, holders: &[u8]) {
         let mut rng = self.fixture.world.rng.clone();
-        let (document, mesh) = (self.document(), self.fixture.mesh);
-        let tenant = document.tenant().expect("a tenant");
-        let named = tenant.recovery_sets.get_key_value(&self.set).expect("named");
-        let deals = choose_deals(document, mesh, named, 0, |_| true).expect("enough deals");
-        let calls = [call.verify(tenant.tenant).expect("a valid call")];
-        let task = HolderTask::Recover { proof: Vec::new(), calls: vec![call] };
-        let request = HolderRequest::new(mesh, tenant, named, vec![deals], task);
-        let dealt = holders.iter().flat_map(|holder| {
-            let answer = request.answer(&holders::seed(*holder), &calls, &mut rng).expect("a holder");
-            request.verify_deals(&answer, &calls).expect("valid deals")
-        });
-        let dealt = dealt.collect();
+        let answers = holders::answers(self.document(), call, holders, &mut rng).expect("a valid call");
         self.fixture.world.rng = rng;
-        dealt
+        for body in answers {
+            self.fixture.admin_submits(OTHERS[0], &body);
+        }
     }
 
     /// Lets holders answer each new call until the new custodians have their shares.
@@ -114,10 +103,8 @@ impl Vault {
             }
             let call = RecoveryCall::newest(self.document(), &change);
             if let Some(call) = call.filter(|call| answered.as_ref() != Some(call)) {
-                answered = Some(call.clone());
-                for deal in self.deals(call, holders) {
-                    self.fixture.admin_submits(OTHERS[0], &Body::DealForRecovery(deal));
-                }
+                self.answer(&call, holders);
+                answered = Some(call);
             }
             self.fixture.world.run(500);
         }
@@ -157,9 +144,7 @@ fn one_holder_is_not_enough() {
     let change = vault.lose_custodians();
     vault.wait("no call", |document| RecoveryCall::newest(document, &change).is_some());
     let call = RecoveryCall::newest(vault.document(), &change).expect("a call");
-    for deal in vault.deals(call, &[2]) {
-        vault.fixture.admin_submits(OTHERS[0], &Body::DealForRecovery(deal));
-    }
+    vault.answer(&call, &[2]);
     vault.fixture.world.run(60_000);
     assert_eq!(vault.fixture.state(OTHERS[0]).roots[&vault.root].committees[0].epoch, 0);
     // It continues as soon as another holder answers.
