@@ -3,7 +3,7 @@
 //! A block consists of one statement and all its ancestors. Statements in a block are evaluated by earlier blocks and
 //! by what their authors had seen. What widens rights takes effect in a block and needs the admins of that time.
 //!
-//! A block can raise the document to level 3, and to level 4 if its admins adopted that. Its own statements are still
+//! A block can raise the document to level 3, and to a higher one if its admins adopted that. Its own statements are still
 //! evaluated by the earlier rules.
 
 use std::cell::RefCell;
@@ -47,6 +47,7 @@ pub struct Settled {
     pub is_at_level_3: bool,
     /// The same for level 4.
     pub is_at_level_4: bool,
+    pub is_at_level_5: bool,
     /// The committees that agree on the next block.
     pub voters: Vec<CommitteeSpec>,
     /// The custodians of all roots, who vote for machines.
@@ -101,27 +102,42 @@ impl Settled {
         self.restored.iter().flat_map(|restored| &restored.left_behind)
     }
 
-    /// Returns true if more than half of the admins support a change that replaces voters.
-    pub(super) fn has_majority(&self, log: &StatementLog, known: &Set, place: usize) -> bool {
+    /// Returns the height of the signature with which more than half of the admins support a change that replaces voters.
+    pub(super) fn majority_since(&self, log: &StatementLog, known: &Set, place: usize) -> Option<u64> {
         let is_withdrawn = |place: usize| log.withdrawals(place).any(|w| self.counting.contains_key(&w));
+        let is_active = |place: usize| self.admins.get(&log.author(place)) == Some(&false);
+        if is_withdrawn(place) || (self.is_at_level_4 && !is_active(place)) {
+            return None;
+        }
         let voices = log.endorsements(place).filter(|voice| known.has(*voice)).chain([place]);
-        let voices = voices.filter(|voice| self.is_recent(log, *voice) && !is_withdrawn(*voice));
-        let voices: BTreeSet<PrincipalId> = voices.map(|voice| log.author(voice)).collect();
-        let behind = voices.iter().filter(|who| self.admins.get(who) == Some(&false)).count();
-        let is_abandoned = self.is_at_level_4 && self.admins.get(&log.author(place)) != Some(&false);
-        !is_withdrawn(place) && !is_abandoned && 2 * behind > self.admins.len()
+        let mut voices: Vec<usize> =
+            voices.filter(|voice| self.is_recent(log, *voice) && !is_withdrawn(*voice) && is_active(*voice)).collect();
+        voices.sort_by_key(|voice| log.height(*voice));
+        let mut behind = BTreeSet::new();
+        let last = voices.into_iter().find(|voice| {
+            behind.insert(log.author(*voice));
+            2 * behind.len() > self.admins.len()
+        });
+        last.map(|voice| log.height(voice))
     }
 
-    /// Returns the voters that the next block does not need, because more than half of the admins declared them lost or
-    /// replaced them in a restore.
+    /// Returns the voters that the next block does not need: first those that blocks and restores name, and then also those
+    /// of each further declaration that more than half of the admins support.
+    fn losses(&self, log: &StatementLog, known: &Set) -> Vec<BTreeSet<NodeId>> {
+        let (settled, open): (Vec<usize>, Vec<usize>) = log
+            .of_kind("declare-lost")
+            .filter(|place| known.has(*place))
+            .partition(|place| self.effect.contains_key(place));
+        let first = settled.into_iter().flat_map(|place| declared(log, place)).chain(self.left_behind());
+        let agreed =
+            open.into_iter().filter_map(|place| Some((self.majority_since(log, known, place)?, log.id(place), place)));
+        let agreed: BTreeSet<(u64, StatementId, usize)> = agreed.collect();
+        growing(log, first.copied().collect(), agreed.into_iter().map(|(.., place)| place))
+    }
+
+    /// Returns the last of [`Settled::losses`].
     fn lost(&self, log: &StatementLog, known: &Set) -> BTreeSet<NodeId> {
-        let said = log.of_kind("declare-lost").filter(|place| known.has(*place));
-        let said = said.filter(|place| self.effect.contains_key(place) || self.has_majority(log, known, *place));
-        let named = said.filter_map(|place| match log.body(place) {
-            Some(Body::DeclareLost(nodes)) => Some(nodes),
-            _ => None,
-        });
-        named.flatten().chain(self.left_behind()).copied().collect()
+        self.losses(log, known).pop().unwrap_or_default()
     }
 
     /// Returns the committees that could agree on the next block, as its proposal shows them: the usual ones, and those that
@@ -149,6 +165,27 @@ impl Settled {
         let signed = self.since.get(&place).map_or(claimed, |block| self.time_after(Some(*block)).min(claimed));
         WallTime(signed.0.saturating_add(RECENT))
     }
+}
+
+/// Returns the nodes that a statement declares lost.
+pub(super) fn declared(log: &StatementLog, place: usize) -> &[NodeId] {
+    match log.body(place) {
+        Some(Body::DeclareLost(nodes)) => nodes,
+        _ => &[],
+    }
+}
+
+/// Returns the nodes that are lost at `first`, and after each of these declarations.
+pub(super) fn growing(
+    log: &StatementLog,
+    first: BTreeSet<NodeId>,
+    declarations: impl Iterator<Item = usize>,
+) -> Vec<BTreeSet<NodeId>> {
+    let mut losses = vec![first];
+    for place in declarations {
+        losses.push(losses.iter().flatten().chain(declared(log, place)).copied().collect());
+    }
+    losses
 }
 
 /// Returns true for changes that take votes from nodes without a block.
@@ -253,15 +290,17 @@ fn agreed(
     }
     let blocks: BTreeSet<StatementId> = match last {
         Some(last) => {
-            let lost = last.lost(log, known);
-            let agreed_by = |voters: &[CommitteeSpec]| -> BTreeSet<StatementId> {
-                let agree = |nodes: &BTreeSet<NodeId>| voters.iter().all(|spec| decides(spec, nodes, &lost));
-                let agreed = votes.iter().filter(|(_, nodes)| !voters.is_empty() && agree(nodes));
-                agreed.map(|((_, block), _)| *block).collect()
-            };
-            // What the usual voters agreed on counts, even if they were declared lost later.
-            let usual = agreed_by(&last.voters);
-            if usual.len() == 1 { usual } else { agreed_by(&present_voters(log, last, &lost)) }
+            // A later loss undoes nothing that the voters agreed on before it.
+            let mut each = last.losses(log, known).into_iter().map(|lost| {
+                let agreed_by = |voters: &[CommitteeSpec]| -> BTreeSet<StatementId> {
+                    let agree = |nodes: &BTreeSet<NodeId>| voters.iter().all(|spec| decides(spec, nodes, &lost));
+                    let agreed = votes.iter().filter(|(_, nodes)| !voters.is_empty() && agree(nodes));
+                    agreed.map(|((_, block), _)| *block).collect()
+                };
+                let usual = agreed_by(&last.voters);
+                if usual.len() == 1 { usual } else { agreed_by(&present_voters(log, last, &lost)) }
+            });
+            each.find(|blocks| blocks.len() == 1).unwrap_or_default()
         }
         None => {
             let rights = Rights::on(log, before, known, None);
@@ -381,6 +420,8 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settl
     // Above level 3, the admins decide.
     next.is_at_level_4 |=
         raised(log, block) >= Some(Level(4)) && after(log, &next, |rights| rights.has_adopted(Level(4)));
+    next.is_at_level_5 |=
+        raised(log, block) >= Some(Level(5)) && after(log, &next, |rights| rights.has_adopted(Level(5)));
     let place = |root: RootId| log.place(&StatementId::from(root)).and_then(|place| next.since.get(&place));
     let (voters, enrollers) = after(log, &next, |rights| {
         let roots = Facts::roots_of(log, rights);

@@ -5,6 +5,8 @@
 //! to the same transcript in the same ballot. Authority does not matter; only these statements count. Two such
 //! transcripts freeze the committee.
 //!
+//! From level 5 on, votes that were enough after one loss of custodians stay enough after the next.
+//!
 //! If recovery holders deal, the new members decide instead, as long as the admins' proposal is in effect.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +27,9 @@ pub(super) struct EpochVotes<'s> {
     erased: BTreeMap<EpochRef, BTreeSet<NodeId>>,
     /// Nodes whose shares are permanently lost.
     lost: BTreeSet<NodeId>,
+    /// See [`Rights::losses`].
+    losses: Vec<BTreeSet<NodeId>>,
+    is_at_level_5: bool,
     /// The reshares in effect in which recovery holders deal, the last decision at the end.
     recoveries: BTreeSet<(u64, StatementId)>,
     /// For each proposed change, its sharing and, for a reshare, the new members.
@@ -34,7 +39,13 @@ pub(super) struct EpochVotes<'s> {
 impl<'s> EpochVotes<'s> {
     /// Collects all known statements, regardless of their authors' rights.
     pub(super) fn of(log: &'s StatementLog, rights: &Rights<'s>) -> Self {
-        let mut words = Self { lost: rights.lost(), recoveries: rights.recoveries(), ..Self::default() };
+        let mut words = Self {
+            lost: rights.lost(),
+            losses: rights.losses(),
+            is_at_level_5: rights.is_at_level_5(),
+            recoveries: rights.recoveries(),
+            ..Self::default()
+        };
         let kinds =
             ["refresh-shares", "reshare-root", "commit-epoch", "propose-transcript", "call-deals", "erase-share"];
         for place in kinds.into_iter().flat_map(|kind| rights.known_of(kind)) {
@@ -66,7 +77,9 @@ impl<'s> EpochVotes<'s> {
     /// recovery.
     fn certified(&self, sharing: &EpochRef, before: &CommitteeSpec) -> BTreeSet<BlobHash> {
         let votes = || self.commits.get(sharing).into_iter().flatten();
-        let enough = |spec: &CommitteeSpec, who: &BTreeSet<NodeId>| is_agreed(spec, spec.threshold, who, &self.lost);
+        let enough = |spec: &CommitteeSpec, who: &BTreeSet<NodeId>| {
+            self.losses.iter().any(|lost| is_agreed(spec, spec.threshold, who, lost))
+        };
         for (_, change) in self.recoveries.iter().rev() {
             let Some((of, Some(spec))) = self.changes.get(change) else { continue };
             let counts = |id: &BlobHash| of == sharing && self.change(sharing, *id) == Some(*change);
@@ -136,6 +149,9 @@ pub(super) fn follow(
         spec.members.len() + usize::from(spec.faults) - erased < usize::from(spec.threshold)
     };
     let unclosed = (0..epoch).filter(|epoch| !is_closed(epoch)).collect();
-    let is_erased = is_closed(&epoch);
+    // From level 5 on, lost members count for the current sharing only after an honest one has erased its share.
+    let (spec, erased) = (&sharings[epoch as usize], votes.erased.get(&EpochRef { root, committee: number, epoch }));
+    let erased = erased.into_iter().flatten().filter(|node| spec.members.contains(node)).count();
+    let is_erased = is_closed(&epoch) && (!votes.is_at_level_5 || erased > usize::from(spec.faults));
     Committee { epoch, sharings, unclosed, frozen, is_erased }
 }

@@ -26,7 +26,7 @@ use keymesh_wire::ids::{KeyringId, NamespaceId, NodeId, PrincipalId, StatementId
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
-use super::blocks::{Settled, replaces_voters};
+use super::blocks::{Settled, declared, growing, replaces_voters};
 use super::restores::Restored;
 use super::roles::RoleAssignment;
 use super::statement_log::{STRANGE, Set, StatementLog};
@@ -247,6 +247,11 @@ impl<'s> Rights<'s> {
         self.settled.as_ref().is_some_and(|settled| settled.is_at_level_4)
     }
 
+    /// Returns true if a block or a restore has raised the document to level 5.
+    pub(super) fn is_at_level_5(&self) -> bool {
+        self.settled.as_ref().is_some_and(|settled| settled.is_at_level_5)
+    }
+
     /// Returns the number of blocks.
     pub fn blocks(&self) -> usize {
         self.settled.as_ref().map_or(0, |settled| settled.number())
@@ -449,24 +454,30 @@ impl<'s> Rights<'s> {
     /// Returns the custodians whose shares are permanently lost. Once there are blocks, only declarations in a block
     /// count.
     pub fn lost(&self) -> BTreeSet<NodeId> {
-        let counts = |place: &usize| match &self.settled {
-            Some(settled) => settled.effect.contains_key(place),
-            None => self.counts(*place),
-        };
-        let said = self.known_of("declare-lost").filter(counts);
-        said.filter_map(|place| match self.log.body(place) {
-            Some(Body::DeclareLost(nodes)) => Some(nodes),
-            _ => None,
-        })
-        .flatten()
-        .chain(self.settled.iter().flat_map(|settled| settled.left_behind()))
-        .copied()
-        .collect()
+        let named = self.declarations().flat_map(|place| declared(self.log, place));
+        named.chain(self.settled.iter().flat_map(|settled| settled.left_behind())).copied().collect()
     }
 
-    /// Returns true if a restore has replaced a node.
-    pub(super) fn is_left_behind(&self, _from: Viewpoint<'s>, node: &NodeId) -> bool {
-        self.restored().is_some_and(|restored| restored.left_behind.contains(node))
+    fn declarations(&self) -> impl Iterator<Item = usize> {
+        self.known_of("declare-lost").filter(|place| match &self.settled {
+            Some(settled) => settled.effect.contains_key(place),
+            None => self.counts(*place),
+        })
+    }
+
+    /// Returns the sets of lost custodians with which votes on epochs and machines may be counted: the present one and, from
+    /// level 5 on, the one after each earlier declaration.
+    pub fn losses(&self) -> Vec<BTreeSet<NodeId>> {
+        let mut earlier: Vec<usize> = self.declarations().filter(|_| self.is_at_level_5()).collect();
+        earlier.sort_by_key(|place| (self.in_effect_since(*place), self.log.height(*place), self.log.id(*place)));
+        [growing(self.log, BTreeSet::new(), earlier.into_iter()), vec![self.lost()]].concat()
+    }
+
+    /// Returns true if a restore has replaced a node. For the statements that it keeps, it has not.
+    pub(super) fn is_left_behind(&self, from: Viewpoint<'s>, node: &NodeId) -> bool {
+        self.restored().is_some_and(|restored| {
+            restored.left_behind.contains(node) && !from.act.is_some_and(|act| restored.kept.has(act))
+        })
     }
 
     /// Returns the restore that the document followed.

@@ -9,6 +9,9 @@ use keymesh_wire::time::WallTime;
 use super::{Key, Keyring, Reading, Root};
 use crate::model::generations::{self, Generation, KeyringCreation};
 
+/// An hour in milliseconds.
+const HOUR: u64 = 3_600_000;
+
 /// The generation that a version is sealed to, and the version's author.
 type Made = (GenerationRef, PrincipalId);
 
@@ -52,15 +55,25 @@ impl Reading<'_, '_> {
         let lifts: Vec<usize> = lifts.collect();
         match self.log.body(place) {
             Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
-                let endorsing = self.log.endorsements(place).filter(|voice| self.rights.is_counted(*voice));
-                let signed = endorsing.chain([place]).map(|voice| self.log.at(voice).time().0);
-                let agreed = signed.chain(self.rights.confirmed(place).map(|at| at.0)).max().unwrap_or(0);
-                let last = agreed + 23 * 3_600_000;
-                lifts.iter().any(|lift| self.rights.took_effect(*lift).is_some_and(|at| at.0 <= last))
+                let is_in_time = |at: WallTime| at.0 + HOUR <= self.erased_after(place) || self.is_interrupted(place);
+                lifts.iter().any(|lift| self.rights.took_effect(*lift).is_some_and(is_in_time))
             }
             Some(Body::SetKeyState(change)) => change.state == KeyState::Suspended && !lifts.is_empty(),
             _ => !lifts.is_empty(),
         }
+    }
+
+    /// Returns the time after which nodes erase a destroyed key: a day after the admins agreed.
+    fn erased_after(&self, destruction: usize) -> u64 {
+        let endorsing = self.log.endorsements(destruction).filter(|voice| self.rights.is_counted(*voice));
+        let signed = endorsing.chain([destruction]).map(|voice| self.log.at(voice).time().0);
+        signed.chain(self.rights.confirmed(destruction).map(|at| at.0)).max().unwrap_or(0) + 24 * HOUR
+    }
+
+    /// Returns true if a destruction still waited in a restored backup, which may lack its cancellation.
+    fn is_interrupted(&self, destruction: usize) -> bool {
+        let restored = self.rights.restored().filter(|restored| !self.saw(destruction, restored.place));
+        restored.and_then(|restored| restored.returned_to).is_some_and(|time| self.erased_after(destruction) > time.0)
     }
 
     pub(super) fn keys(&self) -> BTreeMap<KeyId, Key> {
@@ -95,7 +108,8 @@ impl Reading<'_, '_> {
             }
             let moved = changes.iter().filter_map(|place| match self.log.body(*place) {
                 Some(Body::SetKeyState(change)) if change.key == id && lies_in.contains(&change.keyring) => {
-                    Some(change.state)
+                    let is_held = change.state == KeyState::Destroyed && self.is_interrupted(*place);
+                    Some(if is_held { KeyState::Suspended } else { change.state })
                 }
                 _ => None,
             });

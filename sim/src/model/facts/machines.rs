@@ -6,7 +6,7 @@ use keymesh_wire::body::{Body, CommitteeSpec, Forgetting, FurtherFacts, Instance
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::time::WallTime;
 
-use super::{Denial, Reading, Root, is_effective};
+use super::{Committee, Denial, Reading, Root, is_effective};
 use crate::model::epochs;
 
 impl Reading<'_, '_> {
@@ -45,9 +45,9 @@ impl Reading<'_, '_> {
                 (*root, kinds.flat_map(|kind| self.counting(kind)).filter(of).collect())
             })
             .collect();
-        let lost = self.rights.lost();
+        let losses = self.rights.losses();
         let suffice = |root: &Root, votes: &BTreeSet<NodeId>| {
-            let enough = |spec: &CommitteeSpec| epochs::is_agreed(spec, 0, votes, &lost);
+            let enough = |spec: &CommitteeSpec| losses.iter().any(|lost| epochs::is_agreed(spec, 0, votes, lost));
             root.committees.iter().all(|committee| committee.sharings.iter().any(enough))
         };
         let denied = |agent: &PrincipalId| denials.values().any(|denial| denial.subject == Subject::Agent(*agent));
@@ -152,6 +152,20 @@ impl Reading<'_, '_> {
         revoked.filter_map(subject).collect()
     }
 
+    /// Returns the number of witnesses of a revocation that may be dishonest. From level 5 on, later committees and roots do not
+    /// raise it.
+    fn faults_of_witnesses(&self, roots: &BTreeMap<RootId, Root>) -> usize {
+        let faults = if self.rights.is_at_level_5() {
+            let ever = |committee: &Committee| committee.sharings.iter().map(|spec| spec.faults).min();
+            let made = roots.values().filter(|root| root.is_made);
+            made.filter_map(|root| root.committees.iter().filter_map(ever).max()).min()
+        } else {
+            let committees = roots.values().filter(|root| root.live).flat_map(|root| &root.committees);
+            committees.map(|committee| committee.spec().faults).max()
+        };
+        usize::from(faults.unwrap_or(0))
+    }
+
     pub(super) fn denials(&self, roots: &BTreeMap<RootId, Root>) -> BTreeMap<StatementId, Denial> {
         let mut witnesses: BTreeMap<StatementId, BTreeSet<NodeId>> = BTreeMap::new();
         for place in self.counting("witness") {
@@ -169,8 +183,7 @@ impl Reading<'_, '_> {
             let witnesses = witnesses.get(&id).cloned().unwrap_or_default();
             // At level 3, one of them must be honest. Otherwise, a removed admin and one dishonest custodian could revoke
             // every machine.
-            let faults = roots.values().filter(|root| root.live).flat_map(|root| &root.committees);
-            let faults = faults.map(|committee| usize::from(committee.spec().faults)).max().unwrap_or(0);
+            let faults = self.faults_of_witnesses(roots);
             let needed = if self.rights.is_at_level_3() { faults.max(1) + 1 } else { 1 };
             if self.rights.is_late(place) && witnesses.len() < needed {
                 continue;
