@@ -238,7 +238,7 @@ impl Run {
         let statements = self.world.sign_together(node, document, &self.signers(node, document), body);
         let id = statements.first().ok_or_else(|| format!("I11: no one may sign {}", body.kind()))?.id();
         self.submit_all(node, &statements)?;
-        self.wait_for(&format!("{} {id} is in effect", body.kind()), |run| {
+        self.wait_for(&format!("{} {id} is in effect in {document}", body.kind()), |run| {
             run.world.document(node, document).is_some_and(|held| !is_pending(held, &id))
         })?;
         Ok(id)

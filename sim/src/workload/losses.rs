@@ -28,6 +28,8 @@ impl Run {
         let mut victims = draw(self);
         if victims.is_none() && is_recoverable(self.tenant_at(node)?) {
             self.add_host(node)?;
+            // A node can vote in the mesh once a later block shows that it has the mesh's document.
+            self.decide(node, self.mesh.into(), &Body::NameVoters(Vec::new()))?;
             victims = draw(self);
         }
         let Some(victims) = victims else {
@@ -73,10 +75,18 @@ impl Run {
             victims.extend(left(part, &victims));
         }
         let needs_holders = committees.iter().any(|(_, part)| left(part, &victims).is_empty());
-        let can_continue = self.hosts(self.document()).iter().any(|host| !victims.contains(host))
-            && (!needs_holders || is_recoverable(state));
+        let can_continue =
+            self.hosts(self.document()).iter().any(|host| !victims.contains(host) && self.can_vote_in_mesh(*host))
+                && (!needs_holders || is_recoverable(state));
         self.world.rng = rng;
         can_continue.then_some(victims)
+    }
+
+    /// Returns true if a block of the mesh contains a statement of a node, so that it can take the seat of a lost voter.
+    fn can_vote_in_mesh(&self, node: usize) -> bool {
+        let (model, mesh, id) = (&self.world.monitor.model, self.mesh.into(), self.world.node(node).id());
+        let settled = model.log(&mesh).zip(model.blocks(&mesh));
+        settled.is_some_and(|(log, settled)| settled.finals.places().any(|place| log.author(place) == id))
     }
 
     /// Returns the Byzantine and damaged nodes, and those that may have to vote but cannot.
@@ -214,7 +224,9 @@ impl Run {
         self.decide(node, self.mesh.into(), &Body::AdmitNode(self.world.node(new).card.clone()))?;
         self.world.copy_document(self.mesh.into(), node, new);
         self.decide(node, self.document(), &Body::PlaceNode(self.world.node(new).placement()))?;
-        self.wait_for(&format!("n{} hosts the tenant", new + 1), |run| run.hosts(run.document()).contains(&new))?;
+        self.wait_for(&format!("n{} hosts the tenant", new + 1), |run| {
+            run.hosts(run.document()).contains(&new) && run.agree(&run.survivors())
+        })?;
         Ok(new)
     }
 }

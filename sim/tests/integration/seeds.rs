@@ -10,7 +10,7 @@ use std::thread;
 use keymesh_sim::coverage::Coverage;
 use keymesh_sim::kinds::{INPUTS, SHARING_ACTS, STATEMENTS};
 use keymesh_sim::run::run;
-use keymesh_sim::scenario::{Pins, Scenario};
+use keymesh_sim::scenario::{CommitteePlan, Disaster, Pins, Scenario};
 
 fn small() -> Pins {
     Pins { virtual_minutes: Some(2), ..Pins::default() }
@@ -93,6 +93,30 @@ fn the_mesh_recovers_from_random_scenarios() {
     ];
     everything_is_exercised(&coverage, &seldom);
     assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");
+}
+
+/// The first loss leaves too few custodians for a usual quorum, so every later one could undo their reshare.
+#[test]
+fn no_key_is_lost_in_a_series_of_disasters() {
+    use Disaster::*;
+    let pins = Pins { nodes: Some(5), providers: Some(3), tenants: Some(1), byzantine: Some(0), ..Pins::default() };
+    let disasters = vec![LoseCustodians, UseMasks, ReplaceRoot, LoseCommittee, LoseEverything];
+    let mut scenario = Scenario { span: 0, late: 0, disasters, ..Scenario::draw(0, &pins) };
+    let members: Vec<usize> = (0..5).collect();
+    scenario.tenants[0].placed.clone_from(&members);
+    scenario.tenants[0].committees = vec![CommitteePlan { members, threshold: 3, faults: 1 }];
+    let report = run(scenario);
+    assert_eq!(report.violations, [] as [String; 0]);
+    for what in [
+        "reshares without lost custodians",
+        "roots with masks",
+        "roots replaced",
+        "committees recovered by holders",
+        "backups restored",
+        "versions opened after a disaster",
+    ] {
+        assert!(report.coverage.of(what) > 0, "no {what}: {:#?}", report.timeline);
+    }
 }
 
 #[test]
