@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::document::RestoreRules;
 use keymesh_mesh::state::{DocumentState, Restored};
-use keymesh_wire::body::{Body, DenialWaiver, Restore};
+use keymesh_wire::body::{Body, DenialWaiver};
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId};
 use keymesh_wire::suite::LEVEL;
 
@@ -70,11 +71,10 @@ impl Run {
     /// Lets a document continue on restored nodes, like `keymesh backup activate`.
     fn activate(&mut self, nodes: &[usize], document: DocumentId) -> Step {
         let first = nodes[0];
-        let held = self.world.document(first, document);
-        let last = held.and_then(|held| held.blocks().last());
-        let block = last.ok_or_else(|| format!("I11: restored nodes have no block of {document}"))?.proposal;
         let ids: BTreeSet<NodeId> = nodes.iter().map(|node| self.world.node(*node).id()).collect();
-        let restore = Body::Restore(Restore { block, nodes: ids.iter().copied().collect() });
+        let restore =
+            self.world.document(first, document).and_then(|held| held.restore_on(&ids, RestoreRules::Present));
+        let restore = Body::Restore(restore.ok_or_else(|| format!("I11: restored nodes cannot continue {document}"))?);
         let added = nodes.iter().map(|node| match document == self.document() {
             true => Body::PlaceNode(self.world.node(*node).placement()),
             false => Body::AdmitNode(self.world.node(*node).card.clone()),

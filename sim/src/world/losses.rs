@@ -50,9 +50,10 @@ impl World {
                 let bytes = self.monitor.model.statement(&id)?.bytes().to_vec();
                 writes.push(Write::Statement { document, id, bytes });
             }
-            for hash in held.tenant().map(TenantState::wanted_blobs).unwrap_or_default() {
+            let needed = |tenant: &TenantState| tenant.wanted_blobs().into_iter().chain(tenant.revocable_blobs());
+            for hash in held.tenant().into_iter().flat_map(needed) {
                 let bytes = replica.blob(&document, &hash);
-                writes.extend(bytes.map(|bytes| Write::Blob { document, hash, bytes: bytes.to_vec().into() }));
+                writes.extend(bytes.map(|bytes| Write::Blob { document, hash, bytes }));
             }
             let first = held.blocks().first().filter(|_| held.mesh().is_some());
             writes.extend(first.map(|first| Write::FirstBlock(first.proposal)));
