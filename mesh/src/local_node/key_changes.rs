@@ -56,9 +56,17 @@ fn without_right(document: &Document, tenant: &TenantState, new: &[&CheckedState
     document.first_invalid(new)
 }
 
-/// Returns the reason for a refusal if a statement that no gateway signed replaces the value of a client.
+/// Returns the reason for a refusal if a statement that no gateway signed replaces the value of a client, or would
+/// lock out its machines. Earlier command lines do not check the latter.
 fn replaces_value_of_client(tenant: &TenantState, statement: &CheckedStatement) -> Option<String> {
     let Some(Body::AddVersion(new)) = statement.body() else { return None };
+    if tenant.rotation_ends_bindings(&new.key) {
+        return Some(format!(
+            "a version of {} under another root would lock out the machines of its Tang client; bind them to a new client, \
+             and revoke this one first",
+            new.key
+        ));
+    }
     (tenant.belongs_to_client(&new.key) && !tenant.is_gateway_of(&new.keyring, &statement.author()))
         .then(|| format!("{} belongs to a client of gateways; replace its value through that client", new.key))
 }

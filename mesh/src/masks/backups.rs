@@ -50,7 +50,7 @@ impl Editions {
             self.backups.remove(&(of, *holders));
             return true;
         }
-        let Some(keys) = named.holders.hybrid_keys().filter(|_| custody.root.replaced_by.is_none()) else {
+        let Some(keys) = named.holders.hybrid_keys().filter(|_| custody.tenant.needs_root(custody.root)) else {
             return false;
         };
         let keys: Vec<&[u8]> = keys.iter().map(|key| key.as_bytes()).collect();

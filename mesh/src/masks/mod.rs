@@ -95,7 +95,7 @@ impl Editions {
             }
             let custody = Custody { tenant, root, masks };
             self.await_shares(node, custody, cx);
-            if root.has_custodian(&node.me) && !root.retired {
+            if root.has_custodian(&node.me) && !tenant.may_erase_root(root) {
                 self.offer(node, custody, cx);
                 custody.editions().for_each(|edition| self.continue_edition(node, custody, edition, cx));
                 needed.extend(custody.editions().map(|edition| custody.name(edition)));

@@ -111,9 +111,11 @@ pub(super) fn erase_unneeded(node: &mut LocalNode, tenant: &TenantState, root: &
         });
         root.live && has_enough && !lacking.iter().any(is_active)
     };
-    let is_over =
-        if root.has_custodian(&node.me) { tenant.may_erase_root(root) } else { root.retired || is_handed_over() };
-    if !has_share && is_over {
+    let is_over = || match root.has_custodian(&node.me) {
+        true => tenant.may_erase_root(root),
+        false => tenant.may_erase_root(root) || (root.retired && !root.live) || is_handed_over(),
+    };
+    if !has_share && is_over() {
         for offer in node.set_secrets.remove(&root.id).unwrap_or_default().into_keys() {
             cx.step.batch.writes.push(Write::EraseShare { slot: Slot::Sets(offer).to_string() });
         }

@@ -102,7 +102,7 @@ pub(crate) fn deal_to_holders(node: &mut LocalNode, id: DocumentId, tenant: &Ten
     let mut deals = Vec::new();
     for (set, named) in &tenant.recovery_sets {
         let root = tenant.roots.get(&named.holders.root);
-        let Some(root) = root.filter(|root| root.live && root.replaced_by.is_none()) else { continue };
+        let Some(root) = root.filter(|root| root.live && tenant.needs_root(root)) else { continue };
         for (place, committee) in (0u8..).zip(&root.committees) {
             let sharing = EpochRef { root: root.id, committee: place, epoch: committee.epoch };
             let held =

@@ -294,8 +294,7 @@ impl Repairs {
 /// Returns the shares of current epochs that this node should hold but lacks.
 pub(crate) fn missing_shares(node: &LocalNode, tenant: &TenantState) -> Vec<EpochRef> {
     let mut lacks = Vec::new();
-    // The custodians of a retired root have erased their shares.
-    for root in tenant.roots.values().filter(|root| root.live && !root.retired) {
+    for root in tenant.kept_roots() {
         for (place, committee) in (0u8..).zip(&root.committees) {
             let slot = Slot::of_share(root.id, place, committee, committee.epoch);
             let has = slot.is_none_or(|slot| node.shares.contains_key(&slot));

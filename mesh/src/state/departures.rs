@@ -83,11 +83,16 @@ impl Document {
         removed.into_iter().filter_map(|(node, time)| Some(((*cards.get(&node)?).clone(), time))).collect()
     }
 
-    /// Returns the nodes that this document needs: those that vote on its changes, and those with shares of a root in use.
+    /// Returns the nodes that this document needs: those that vote on its changes, those with shares of a root that has to be
+    /// kept, and former custodians with secrets that no present one has taken over.
     pub fn needed_nodes(&self) -> BTreeSet<NodeId> {
-        let voters = self.voters().into_iter().flat_map(|committee| committee.members);
-        let roots = self.tenant().into_iter().flat_map(|tenant| tenant.roots.values());
-        let committees = roots.filter(|root| root.live && !root.retired).flat_map(|root| &root.committees);
-        voters.chain(committees.flat_map(|committee| committee.spec.members.iter().copied())).collect()
+        let mut needed: BTreeSet<NodeId> = self.voters().into_iter().flat_map(|committee| committee.members).collect();
+        let Some(tenant) = self.tenant() else { return needed };
+        for root in tenant.kept_roots() {
+            needed.extend(root.custodians());
+            let with_secrets = tenant.masks.editions(&root.id).iter().flat_map(|edition| edition.held.keys());
+            needed.extend(with_secrets.filter(|node| !tenant.lost.contains(node) && tenant.has_last_set_secret(node)));
+        }
+        needed
     }
 }

@@ -50,10 +50,27 @@ impl CommitteeHealth {
 
 /// Returns the committees of the roots in use, with the custodians that can contribute.
 pub fn committees(state: &TenantState, around: &Surroundings) -> Vec<CommitteeHealth> {
+    health_of(roots_in_use(state), state, around)
+}
+
+/// Returns the roots that releases of keys' newest versions depend on.
+pub(super) fn roots_in_use(state: &TenantState) -> impl Iterator<Item = &Root> {
+    state.kept_roots().filter(|root| !has_only_old_versions(state, root))
+}
+
+/// Returns true if a root is retired, and the newest versions of all keys open without it.
+fn has_only_old_versions(state: &TenantState, root: &Root) -> bool {
+    root.retired && state.usage_of(&root.id).is_over(true)
+}
+
+fn health_of<'s>(
+    roots: impl Iterator<Item = &'s Root>,
+    state: &TenantState,
+    around: &Surroundings,
+) -> Vec<CommitteeHealth> {
     let is_up =
         |node: &NodeId| state.nodes.contains_key(node) && !state.lost.contains(node) && around.up.contains(node);
-    let committees =
-        roots(state).flat_map(|root| (1..).zip(&root.committees).map(move |(number, of)| (root.id, number, of)));
+    let committees = roots.flat_map(|root| (1..).zip(&root.committees).map(move |(number, of)| (root.id, number, of)));
     let health = |(root, number, committee): (RootId, usize, &RootCommittee)| {
         // While a new epoch begins, custodians still have their earlier shares.
         let has_share = |node: &NodeId| !committee.past.is_empty() || !around.without_share.contains(&(*node, root));
@@ -63,10 +80,6 @@ pub fn committees(state: &TenantState, around: &Surroundings) -> Vec<CommitteeHe
     committees.map(health).collect()
 }
 
-fn roots(state: &TenantState) -> impl Iterator<Item = &Root> {
-    state.live_roots().filter(|root| !root.retired)
-}
-
 /// Too few custodians answer to open keys.
 pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<String> {
     let mut committees = committees(state, around).into_iter();
@@ -74,9 +87,16 @@ pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<Stri
     Some(describe(state, around, short.able, short.custodians, short.threshold))
 }
 
+/// Too few custodians answer to open the older versions under a retired root.
+pub(super) fn closed_old_versions(state: &TenantState, around: &Surroundings) -> Option<String> {
+    let roots = state.kept_roots().filter(|root| has_only_old_versions(state, root));
+    let short = health_of(roots, state, around).into_iter().find(|committee| committee.spare().is_none())?;
+    Some(describe(state, around, short.able, short.custodians, short.threshold))
+}
+
 /// The keys of a hardware term are out of reach.
 pub(super) fn no_hardware_term(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let mut terms = roots(state).flat_map(|root| &root.hardware);
+    let mut terms = roots_in_use(state).flat_map(|root| &root.hardware);
     let can_use = |node: &NodeId| around.up.contains(node) && !around.without_token.contains(node);
     let silent = terms.find(|served| !state.servers_of(served).iter().any(can_use))?;
     Some(format!("hardware term {}", silent.term.name))
@@ -110,7 +130,7 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
             (members.len() > threshold && safe <= threshold).then_some((safe, members.len(), threshold))
         })
     };
-    let (safe, members, threshold) = roots(state).find_map(of_root)?;
+    let (safe, members, threshold) = roots_in_use(state).find_map(of_root)?;
     Some(describe(state, around, safe, members, threshold))
 }
 
@@ -140,13 +160,13 @@ pub(super) fn missing_set_secrets(state: &TenantState, around: &Surroundings) ->
         }
         (!awaited.is_empty()).then(|| format!("waiting for {}", around.name_all(&awaited)))
     };
-    some_of(state.live_roots().filter(|root| !root.retired).filter_map(of_root).collect())
+    some_of(state.kept_roots().filter_map(of_root).collect())
 }
 
 /// Describes how many custodians can contribute, and names the nodes that do not answer.
 fn describe(state: &TenantState, around: &Surroundings, able: usize, members: usize, needed: usize) -> String {
     let custodians: BTreeSet<&NodeId> =
-        roots(state).flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members).collect();
+        state.kept_roots().flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members).collect();
     let silent: Vec<&NodeId> = custodians.into_iter().filter(|node| !around.up.contains(*node)).collect();
     let numbers = format!("{able} of {} can contribute, and {needed} are needed", count(members, "custodian"));
     if silent.is_empty() { numbers } else { format!("{numbers}; missing: {}", around.name_all(silent)) }

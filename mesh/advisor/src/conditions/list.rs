@@ -242,6 +242,13 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("missing-denials", Warning, Check::Tenant(tenant::missing_denials))
         .says("it was restored from a backup, and machines may get keys again that these admins revoked since then")
         .remedy("these admins run `keymesh backup resubmit --tenant TENANT`"),
+    Condition::new("closed-old-versions", Warning, Check::Tenant(custody::closed_old_versions))
+        .says("too few custodians of a retired root answer, so volumes and other data with older versions of keys do not open")
+        .remedy(
+            "start its custodians, or place them again, and keep their disks; `keymesh root replace --status --tenant \
+             TENANT` names the keys",
+        )
+        .after(10),
     Condition::new("unrecoverable-root", Warning, Check::Tenant(tenant::unrecoverable_roots))
         .says("if too many custodians are lost, so are all keys, because no recovery holders can replace them")
         .remedy(

@@ -33,7 +33,7 @@ impl NodeCustody {
                 custody.newer += 1;
                 continue;
             }
-            let roots = tenant.roots.values().filter(|root| root.live && !root.retired);
+            let roots = tenant.kept_roots();
             let own =
                 roots.flat_map(|root| &root.hardware).filter(|served| tenant.servers_of(served).contains(&view.me));
             custody.own_terms.extend(own.map(|served| served.term.name.clone()));
@@ -66,7 +66,7 @@ fn missing_shares_of(view: &View, tenant: &TenantState) -> usize {
         let has = |epoch| view.held(&tenant.tenant, root.id, place).iter().any(|share| share.epoch == epoch);
         !committee.frozen && committee.spec.members.contains(&view.me) && !has(committee.epoch)
     };
-    let roots = tenant.roots.values().filter(|root| root.live && !root.retired);
+    let roots = tenant.kept_roots();
     let missing = roots.map(|root| {
         (0u8..).zip(&root.committees).filter(|(place, committee)| is_missing(root, *place, committee)).count()
     });

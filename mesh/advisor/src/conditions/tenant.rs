@@ -6,7 +6,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole, Root};
 use keymesh_wire::body::{Scope, Subject, VerifiedBackup};
-use keymesh_wire::ids::{NodeId, PrincipalId};
+use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::printable::list_words;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::rfc3339;
@@ -14,6 +14,7 @@ use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::Surroundings;
+use super::custody::roots_in_use;
 use crate::paths::scope_path;
 
 const DAY: Millis = Millis::seconds(24 * 3600);
@@ -58,7 +59,11 @@ pub(super) fn missing_denials(tenant: &TenantState, _: &Surroundings) -> Option<
 
 /// Nobody could give a root to new custodians.
 pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    some_of(tenant.unrecoverable_roots().keys().map(|root| format!("root {root}")).collect())
+    let describe = |root: RootId| match tenant.roots.get(&root).and_then(|root| root.replaced_by) {
+        Some(_) => format!("a replaced root that keys still need (add `--root {root}`)"),
+        None => format!("root {root}"),
+    };
+    some_of(tenant.unrecoverable_roots().into_keys().map(describe).collect())
 }
 
 /// Custodians cannot choose between two epochs, or between two outcomes of key generation.
@@ -101,7 +106,7 @@ pub(super) fn cloned_machines(tenant: &TenantState, _: &Surroundings) -> Option<
 
 /// Custodians that still have no share of the newest epoch.
 pub(super) fn unfinished_epochs(tenant: &TenantState, around: &Surroundings) -> Option<String> {
-    let committees = tenant.live_roots().filter(|root| !root.retired).flat_map(|root| &root.committees);
+    let committees = tenant.kept_roots().flat_map(|root| &root.committees);
     let lacking = committees.flat_map(|committee| {
         committee.spec.members.iter().filter(|member| committee.epoch > 0 && !committee.holders.contains(*member))
     });
@@ -128,15 +133,20 @@ pub(super) fn backup(tenant: &TenantState, around: &Surroundings) -> Option<Stri
 }
 
 pub(super) fn drills(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    let are_several = tenant.newest_recovery_sets().count() > 1;
     let overdue = tenant.newest_recovery_sets().filter_map(|set| {
         let holders: Vec<String> = set.holders.holders.iter().map(|holder| holder.name.clone()).collect();
-        match set.last_drill(around.now) {
-            None => Some(format!("{} never passed one", list_words(&holders))),
+        let what = match set.last_drill(around.now) {
+            None => format!("{} never passed one", list_words(&holders)),
             Some(drill) if around.now > drill.time.plus(DRILL_AGE) => {
-                Some(format!("the last one was at {}", rfc3339::format(drill.time)))
+                format!("the last one was at {}", rfc3339::format(drill.time))
             }
-            Some(_) => None,
-        }
+            Some(_) => return None,
+        };
+        Some(match tenant.newest_recovery_set(&set.holders.root).filter(|_| are_several) {
+            Some((id, _)) => format!("{what} for root_{}… (add `--set {id}`)", set.holders.root.short()),
+            None => what,
+        })
     });
     some_of(overdue.collect())
 }
@@ -145,7 +155,7 @@ pub(super) fn drills(tenant: &TenantState, around: &Surroundings) -> Option<Stri
 pub(super) fn one_zone(tenant: &TenantState, _: &Surroundings) -> Option<String> {
     let zone = |node: &NodeId| tenant.nodes.get(node).map(|placement| placement.zone.as_str());
     let zones: BTreeSet<&str> = tenant.nodes.values().map(|placement| placement.zone.as_str()).collect();
-    let committees = || tenant.live_roots().filter(|root| !root.retired).flat_map(|root| &root.committees);
+    let committees = || roots_in_use(tenant).flat_map(|root| &root.committees);
     let stops = |lost: &&str| {
         committees().any(|committee| {
             let left =

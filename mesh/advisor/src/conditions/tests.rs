@@ -3,8 +3,9 @@ use std::{env, fs};
 
 use keymesh_documents::*;
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::tenant::{Key, KeyVersion, Root};
 use keymesh_wire::api::DO_NOT_STOP;
-use keymesh_wire::body::{Scope, VerifiedBackup};
+use keymesh_wire::body::{CommitteeSpec, CustodyClass, Scope, VerifiedBackup, WrappedVersion};
 
 use super::*;
 use crate::test_tenant::{NOW, TestTenant, folded};
@@ -69,6 +70,29 @@ fn the_manual_has_the_same_list() {
         "run this test with KEYMESH_UPDATE=1 to update the table in the manual"
     );
     fs::write(&page, [before, title, &table, &rest[end..]].concat()).expect("written");
+}
+
+#[test]
+fn missing_custodians_of_a_retired_root_are_reported_while_older_versions_need_it() {
+    let TestTenant { tenant, keyring, key } = TestTenant::new();
+    let mut tenant = state(&tenant);
+    let mut old = tenant.live_root().expect("a root").clone();
+    let mut new = Root { id: RootId::from_bytes([9; 32]), ..old.clone() };
+    new.committees[0].spec = CommitteeSpec { members: vec![who("n1"), who("n2")], threshold: 2, faults: 0 };
+    (old.replaced_by, old.retired) = (Some(new.id), true);
+    let moved = tenant.keyrings.get_mut(&keyring).expect("a keyring");
+    (moved.class, moved.root, moved.first_root) = (CustodyClass::Quorum, new.id, Some(old.id));
+    let (mut rotated, opened) = (Key::clone(&tenant.keys[&key]), Some(new.id.into()));
+    let wrapped = WrappedVersion { opened, ..version("again") };
+    rotated.versions.push(KeyVersion { wrapped, time: NOW, ..rotated.versions[0].clone() });
+    tenant.put_key(key, Some(rotated));
+    tenant.roots.insert(new.id, new);
+    for ends_versions in [false, true] {
+        tenant.roots.insert(old.id, Root { ends_versions, ..old.clone() });
+        let found = codes(&of_tenant(&tenant, &reaching(&["n1", "n2"], NOW)));
+        assert_eq!(found.contains(&"closed-old-versions"), !ends_versions, "{found:?}");
+        assert!(!found.contains(&"too-few-custodians"), "the newest versions are released");
+    }
 }
 
 #[test]

@@ -104,6 +104,13 @@ impl TenantState {
         clients.any(|client| client.new.protocol == ClientProtocol::Tang && client.new.keys.contains(key))
     }
 
+    /// Returns true if a new version of a key would lock out the machines of a Tang client. Their keys follow from the root of
+    /// the newest version, and a new one would belong to another root.
+    pub fn rotation_ends_bindings(&self, id: &KeyId) -> bool {
+        let Some(key) = self.keys.get(id).filter(|key| self.is_for_tang(&key.keyring, id)) else { return false };
+        key.newest().is_some_and(|newest| self.replaced_root_of(key, newest).is_some())
+    }
+
     /// Folds the clients.
     pub(super) fn fold_clients(&mut self, graph: &Graph, valid: &[Index]) {
         let mut named: BTreeMap<(KeyringId, &str), Statements<'_>> = BTreeMap::new();

@@ -32,6 +32,8 @@ pub(super) struct Indexes {
     unsettled: OrdSet<KeyId>,
     /// Number of versions of live keys that are sealed to each generation.
     sealed: OrdMap<GenerationRef, u32>,
+    /// Number of live keys whose newest version is sealed to each generation.
+    newest: OrdMap<GenerationRef, u32>,
     /// Number of keys in each keyring, without destroyed ones.
     counts: OrdMap<KeyringId, u32>,
     names: OrdSet<(NameHash, KeyId)>,
@@ -62,6 +64,12 @@ impl Indexes {
 
     pub(super) fn is_sealed_to(&self, generation: &GenerationRef) -> bool {
         self.sealed.contains_key(generation)
+    }
+
+    /// Returns how many versions of live keys are sealed to a generation: the newest ones of their keys, and older ones.
+    pub(super) fn versions_in(&self, generation: &GenerationRef) -> (usize, usize) {
+        let count = |counts: &OrdMap<GenerationRef, u32>| counts.get(generation).map_or(0, |count| *count as usize);
+        (count(&self.newest), count(&self.sealed) - count(&self.newest))
     }
 
     /// Returns the number of keys in each keyring, without destroyed ones.
@@ -141,6 +149,9 @@ impl Indexes {
         }
         if key.state < KeyState::Destroyed {
             add_one(&mut self.counts, key.keyring);
+            if let Some(newest) = key.newest() {
+                add_one(&mut self.newest, newest.wrapped.sealed_to(key.keyring));
+            }
         }
         for name in &key.names {
             self.names.insert((name_hash(key.keyring, name), id));
@@ -170,6 +181,9 @@ impl Indexes {
         self.withheld.remove(&(id, key.state));
         if key.state < KeyState::Destroyed {
             take_one(&mut self.counts, &key.keyring);
+            if let Some(newest) = key.newest() {
+                take_one(&mut self.newest, &newest.wrapped.sealed_to(key.keyring));
+            }
         }
         for name in &key.names {
             self.names.remove(&(name_hash(key.keyring, name), id));

@@ -96,7 +96,7 @@ impl TenantState {
 
     /// Returns true if a former custodian has a secret that no present custodian has taken over.
     pub fn has_last_set_secret(&self, node: &NodeId) -> bool {
-        self.live_roots().filter(|root| !root.retired && !root.has_custodian(node)).any(|root| {
+        self.kept_roots().filter(|root| !root.has_custodian(node)).any(|root| {
             self.masks.editions(&root.id).iter().any(|edition| {
                 let present = edition.held.iter().filter(|(holder, _)| root.has_custodian(holder));
                 let taken = plan::union(present.map(|(_, sets)| sets));

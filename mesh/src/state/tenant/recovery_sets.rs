@@ -84,7 +84,7 @@ pub enum Unrecoverable {
 }
 
 impl TenantState {
-    /// Returns the roots in use that nobody could give to new custodians, even with a backup.
+    /// Returns the needed roots that no one could give to new custodians, even with a backup.
     pub fn unrecoverable_roots(&self) -> BTreeMap<RootId, Unrecoverable> {
         let reason = |root: &Root| {
             let mut sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == root.id).peekable();
@@ -98,13 +98,13 @@ impl TenantState {
             };
             (!sets.any(is_usable)).then_some(Unrecoverable::NotDealt)
         };
-        let in_use = self.live_roots().filter(|root| root.replaced_by.is_none() && !root.retired);
-        in_use.filter_map(|root| Some((root.id, reason(root)?))).collect()
+        let needed = self.needed_roots().filter(|root| root.live);
+        needed.filter_map(|root| Some((root.id, reason(root)?))).collect()
     }
 
-    /// Returns the newest set of recovery holders of each live root that has any. Leaves out replaced roots.
+    /// Returns the newest set of recovery holders of each needed root that has any.
     pub fn newest_recovery_sets(&self) -> impl Iterator<Item = &RecoverySet> {
-        let roots = self.live_roots().filter(|root| root.replaced_by.is_none());
+        let roots = self.needed_roots().filter(|root| root.live);
         roots.filter_map(|root| Some(self.newest_recovery_set(&root.id)?.1))
     }
 

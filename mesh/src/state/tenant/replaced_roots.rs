@@ -10,11 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_wire::body::{CustodyClass, GenerationRef, KeyState};
-use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, NodeId, RootId};
+use keymesh_wire::body::{CustodyClass, GenerationRef};
+use keymesh_wire::ids::{BlobHash, KeyId, NodeId, RootId};
 use keymesh_wire::time::Millis;
 
-use super::{DESTROY_DELAY, GenerationState, Keyring, Root, TenantState};
+use super::{DESTROY_DELAY, GenerationState, Key, KeyVersion, Keyring, Root, TenantState};
 
 /// The numbers of objects that still need a root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -202,7 +202,6 @@ impl TenantState {
     /// Returns what still needs a root.
     pub fn usage_of(&self, root: &RootId) -> RootUsage {
         let mut usage = RootUsage::default();
-        let mut quorum: BTreeSet<KeyringId> = BTreeSet::new();
         for sealed_to in self.indexes.sealed() {
             let Some(keyring) = self.keyrings.get(&sealed_to.keyring) else { continue };
             match keyring.class {
@@ -211,25 +210,21 @@ impl TenantState {
                     usage.generations += usize::from(is_used);
                 }
                 CustodyClass::Quorum if keyring.root_of(sealed_to) == Some(*root) => {
-                    quorum.insert(sealed_to.keyring);
+                    let (newest, older) = self.indexes.versions_in(sealed_to);
+                    usage.keys += newest;
+                    usage.old_versions += older;
                 }
                 CustodyClass::Quorum => {}
             }
         }
-        if quorum.is_empty() {
-            return usage;
-        }
-        let keys = self.keys.values().filter(|key| key.state < KeyState::Destroyed && quorum.contains(&key.keyring));
-        for key in keys {
-            let keyring = self.keyrings.get(&key.keyring);
-            let is_used = |sealed_to| keyring.and_then(|keyring| keyring.root_of(&sealed_to)) == Some(*root);
-            let versions =
-                key.versions.iter().filter(|version| is_used(version.wrapped.sealed_to(key.keyring))).count();
-            let has_newest = key.newest().is_some_and(|newest| is_used(newest.wrapped.sealed_to(key.keyring)));
-            usage.keys += usize::from(has_newest);
-            usage.old_versions += versions - usize::from(has_newest);
-        }
         usage
+    }
+
+    /// Returns the root of a version in a quorum keyring, if another one replaced it. Nothing else opens that version.
+    pub fn replaced_root_of(&self, key: &Key, version: &KeyVersion) -> Option<&Root> {
+        let keyring = self.keyrings.get(&key.keyring).filter(|keyring| keyring.class == CustodyClass::Quorum)?;
+        let root = keyring.root_of(&version.wrapped.sealed_to(key.keyring)).filter(|root| *root != keyring.root)?;
+        self.roots.get(&root)
     }
 
     /// Returns true if data may depend on a root (I11). The mesh cannot see offline disks, so every version counts as in use
@@ -246,6 +241,11 @@ impl TenantState {
     /// Returns the roots that exist and that data may depend on, including retired ones.
     pub fn needed_roots(&self) -> impl Iterator<Item = &Root> {
         self.roots.values().filter(|root| root.is_made() && self.needs_root(root))
+    }
+
+    /// Returns the roots whose custodians have to keep their shares. A retired root is one of them while it is needed.
+    pub fn kept_roots(&self) -> impl Iterator<Item = &Root> {
+        self.live_roots().filter(|root| !self.may_erase_root(root))
     }
 
     /// Returns true if the custodians of a root may erase their shares: the admins retired it, and nothing needs it.

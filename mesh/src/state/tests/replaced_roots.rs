@@ -244,6 +244,30 @@ fn a_retired_root_ends_when_nothing_needs_it_and_its_custodians_erased_their_sha
 }
 
 #[test]
+fn a_retired_root_needs_its_custodians_and_recovery_holders_until_its_older_versions_end() {
+    let mut tenant = Tenant::new();
+    tenant.replace();
+    let copy = tenant.copy("n1");
+    tenant.builder.sign("n2", &Body::AttestGeneration(copy));
+    let keyring = tenant.state().keys[&tenant.quorum].keyring;
+    let version = WrappedVersion { opened: Some(tenant.new.into()), ..version("seal, again") };
+    tenant.builder.sign("ann", &Body::AddVersion(NewVersion { key: tenant.quorum, keyring, version }));
+    for ends_versions in [false, true] {
+        let retirement = RootRetirement { root: tenant.old, ends_versions };
+        tenant.builder.propose_and_endorse(&["ann", "bob"], &Body::RetireRoot(retirement));
+        tenant.block += 1;
+        // The custodians of the new root vote once the old one is retired.
+        let voters: &[&str] = if ends_versions { &OTHERS } else { &NODES };
+        agree(&mut tenant.builder, tenant.block, voters);
+        let (state, is_needed) = (tenant.state(), !ends_versions);
+        assert!(state.roots[&tenant.old].retired);
+        assert_eq!(document(&tenant.builder).needed_nodes().contains(&who("n1")), is_needed);
+        assert_eq!(state.unrecoverable_roots().contains_key(&tenant.old), is_needed);
+        assert_eq!(state.kept_roots().any(|root| root.id == tenant.old), is_needed);
+    }
+}
+
+#[test]
 fn a_retired_root_stays_until_those_who_read_the_originals_have_opened_the_copies() {
     let mut tenant = Tenant::new();
     tenant.replace();

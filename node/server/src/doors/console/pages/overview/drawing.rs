@@ -73,7 +73,7 @@ fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Markup {
 
 fn node(overview: &Overview<'_>, id: &NodeId) -> Markup {
     let is_up = overview.up.contains(id);
-    let is_custodian = overview.state.live_roots().any(|root| !root.retired && root.has_custodian(id));
+    let is_custodian = overview.state.kept_roots().any(|root| root.has_custodian(id));
     html! {
         li.node .down[!is_up] {
             (if is_up { Icon::Check } else { Icon::Cross })
