@@ -149,6 +149,11 @@ impl<C: Suite> Capsule<C> {
         Ok(VerifiedCapsule { capsule: self, context, head })
     }
 
+    /// Returns the length of the payload, which is not secret.
+    pub(crate) fn payload_len(&self) -> usize {
+        self.ciphertext.len() - TAG_LEN
+    }
+
     /// Returns the canonical bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         // Parsing and sealing reject the identity, the only point without bytes.

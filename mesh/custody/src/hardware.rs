@@ -246,6 +246,12 @@ impl StoredCapsule {
         self.verify(last, publics, terms)
     }
 
+    /// Returns the length of the payload, which is not secret. It includes [`crate::mask::CAPSULE_OVERHEAD`] if the capsule
+    /// has a mask.
+    pub fn payload_len(&self) -> usize {
+        self.capsule.payload_len().saturating_sub(if self.part.is_some() { TAG_LEN } else { 0 })
+    }
+
     /// Returns the canonical bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
         let capsule = self.capsule.to_bytes();

@@ -30,11 +30,17 @@ use sha2::Sha256;
 use crate::capsule::{CapsuleError, VerifiedCapsule};
 use crate::hardware::{HardwareTerms, StoredCapsule, TermKey};
 use crate::hash::FramedHash;
+use crate::schedule::TAG_LEN;
 use crate::share::RootPublic;
 use crate::suite::Ristretto;
 
 pub use envelope::{Author, Envelope, Secret, open_version, public_key, set_secret};
 pub use values::{SetValues, Unmasked};
+
+/// Number of bytes that [`Author::seal`] adds to a payload.
+pub const CAPSULE_OVERHEAD: usize = 1 + cipher::COMMITTING + TAG_LEN;
+/// Number of bytes that [`Author::seal_version`] adds to a version.
+pub const VERSION_OVERHEAD: usize = cipher::NONCE + TAG_LEN;
 
 /// The digest to which the values for one capsule are bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

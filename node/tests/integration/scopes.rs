@@ -141,6 +141,9 @@ fn an_auditor_of_dev_learns_nothing_about_prod_from_any_route() {
         assert!(keys.entries.is_empty());
         let hidden = teams.part::<Value>(&mut session, &format!("/keys?keyring={of_prod}")).expect_err("hidden");
         assert_eq!(hidden.code(), Some(Code::NotFound));
+        let mut length = |key: KeyId| teams.part::<Value>(&mut session, &format!("/keys/{key}/length"));
+        assert_eq!(length(dev_key).expect("a length")["bytes"], 32);
+        assert_eq!(length(prod_key).expect_err("hidden").code(), Some(Code::NotFound));
         let usage: Usage = teams.part(&mut session, "/usage").expect("counts");
         assert_eq!(usage.keyrings.iter().map(|usage| usage.keyring).collect::<Vec<_>>(), [of_dev]);
 

@@ -15,6 +15,7 @@ pub mod clients;
 pub mod custody;
 pub mod document_query;
 pub mod instances;
+pub mod key_lengths;
 pub mod keys;
 pub mod overview;
 pub mod revocations;

@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::{Caller, Reader, served};
 use crate::entries::document_query::DocumentQuery;
+use crate::entries::key_lengths::{self, KeyLength};
 use crate::entries::{self, overview};
 use crate::node::entries::Trust;
 use crate::node::{Command, Node, unavailable};
@@ -162,6 +163,23 @@ impl Node {
     /// As [`Node::overview`].
     pub async fn usage(&self, caller: Option<&Caller>, document: DocumentId) -> Result<Usage, WireError> {
         self.search_part(caller, document, |seen| entries::keys::usage_of(seen.whole(), seen.tenant())).await
+    }
+
+    /// Returns the length of a key.
+    ///
+    /// # Errors
+    /// As [`Node::overview`]; [`Code::NotFound`] if the caller does not see the key, or this node lacks its ciphertexts.
+    pub async fn key_length(
+        &self,
+        caller: Option<&Caller>,
+        document: DocumentId,
+        key: KeyId,
+    ) -> Result<KeyLength, WireError> {
+        let length = self.search_part(caller, document, move |seen| {
+            let key = seen.whole().keys.get(&key).filter(|key| seen.tenant().keyrings.contains_key(&key.keyring))?;
+            key_lengths::of_key(seen.whole(), key, |hash| seen.blobs().get(hash))
+        });
+        length.await?.ok_or_else(|| WireError::new(Code::NotFound, "this node has no ciphertext of such a key"))
     }
 
     /// Returns a page of instances. An auditor of a namespace or keyring sees those whose launcher had its role there.

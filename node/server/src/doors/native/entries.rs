@@ -20,6 +20,7 @@ use super::Shared;
 use super::answer::{Json, Refused};
 use super::routes::Route;
 use super::session::Connection;
+use crate::entries::key_lengths::KeyLength;
 
 type Answer<T> = Result<Json<T>, Refused>;
 type Node = State<Arc<Shared>>;
@@ -32,6 +33,7 @@ pub(super) fn routes() -> Vec<Route> {
         ("get", "/v1/documents/{document}/frame", get(overview)),
         ("get", "/v1/documents/{document}/custody", get(custody)),
         ("get", "/v1/documents/{document}/keys", get(keys)),
+        ("get", "/v1/documents/{document}/keys/{key}/length", get(key_length)),
         ("get", "/v1/documents/{document}/clients", get(clients)),
         ("get", "/v1/documents/{document}/usage", get(usage)),
         ("get", "/v1/documents/{document}/instances", get(instances)),
@@ -111,6 +113,14 @@ async fn statements(
 
 async fn progress(State(shared): Node, Path((name, statement)): Path<(String, String)>) -> Answer<StatementProgress> {
     Ok(Json(shared.node.progress(id(&name)?, id(&statement)?).await?))
+}
+
+async fn key_length(
+    State(shared): Node,
+    Extension(connection): Conn,
+    Path((name, key)): Path<(String, String)>,
+) -> Answer<KeyLength> {
+    Ok(Json(shared.node.key_length(connection.caller(&shared.node).as_ref(), id(&name)?, id(&key)?).await?))
 }
 
 async fn ciphertexts(
