@@ -14,6 +14,7 @@ use keymesh_wire::time::WallTime;
 
 use crate::error::CliError;
 use crate::report::layout::provider_power;
+use crate::report::old_versions;
 use crate::session::audit_log::releases;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::env::Env;
@@ -49,6 +50,10 @@ pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<Stri
             format!("Roots may then have enough shares at {provider} alone. With these, {}", provider_power(provider)),
             "This cannot be undone.".to_owned(),
         ],
+        Body::RetireRoot(retirement) if retirement.ends_versions => {
+            let losses = old_versions::losses(changes.held.tenant(), &retirement.root);
+            permanent_effect(proposal).into_iter().map(str::to_owned).chain(losses).collect()
+        }
         other => permanent_effect(other).into_iter().map(str::to_owned).collect(),
     }
 }

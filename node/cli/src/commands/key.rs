@@ -5,6 +5,7 @@
 
 pub mod adopt;
 pub mod expire;
+mod left_out;
 pub mod max_age;
 pub mod of_clients;
 pub mod rotate;
@@ -34,6 +35,7 @@ use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::generation::{self, Caution, Recipient};
+use crate::session::key_lengths;
 use crate::session::key_material::{self, Encoding};
 use crate::session::names::{self, principal_names};
 use crate::session::paging::PageArgs;
@@ -99,9 +101,11 @@ Examples:
 
 --due rotates every key that has reached its maximum age (`keymesh key max-age`), and every key that an expelled node or
 person could read: a node that was displaced, left the mesh or lost the right to lease, or an admin who was removed. If
-necessary, it first opens a new generation and waits until a lessee has attested it. You can interrupt and repeat it. Old
-versions remain, for data that was encrypted with them. Keys that clients of gateways stored are only listed, because only
-these clients can replace them.")]
+necessary, it first opens a new generation and waits until a lessee has attested it. You can interrupt and repeat it. It only
+lists imported keys, keys that clients of gateways stored, and keys of Tang clients whose root was replaced.
+
+Old versions remain, and volumes keep using theirs. But a program that uses a key as a password gets the new version, unless
+it names one: keymesh-agent key get KEY --key-version VERSION")]
     Rotate(Rotate),
     /// Propose a maximum age of keys; reports, metrics and `keymesh status` name keys that reach it
     #[command(after_help = "\
@@ -213,12 +217,14 @@ pub struct Rotate {
     /// With --due or --older-than: show what would be done, without doing it
     #[arg(long, requires = "several", conflicts_with = "key")]
     dry_run: bool,
-    /// Generate data keys of this length, in bytes
-    #[arg(long, default_value = "32")]
-    bytes: KeyBytes,
+    /// Generate data keys of this length, in bytes [default: each key's present length]
+    #[arg(long)]
+    bytes: Option<KeyBytes>,
     /// Seal to an unattested generation if there is no attested one
     #[arg(long, conflicts_with_all = ["due", "older_than"])]
     unattested: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// A key that already exists.
@@ -286,13 +292,14 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
         }
         Command::Rotate(Rotate { key: Some(key), import, encoding, bytes, unattested, .. }) => {
             let material = match import {
-                Some(from) => Material::Imported(key_material::read(&from, encoding)?),
-                None => Material::Generated(bytes),
+                Some(from) => Some(Material::Imported(key_material::read(&from, encoding)?)),
+                None => bytes.map(Material::Generated),
             };
-            rotate(env, &key, &material, caution(unattested))
+            rotate(env, &key, material, caution(unattested))
         }
-        Command::Rotate(Rotate { older_than, namespace, keyring, dry_run, bytes, .. }) => {
-            rotate::several(env, &Which { older_than, namespace, keyring, newest: None }, bytes, dry_run)
+        Command::Rotate(Rotate { older_than, namespace, keyring, dry_run, bytes, consent, .. }) => {
+            let which = Which { older_than, namespace, keyring, newest: None };
+            if dry_run { rotate::dry_run(env, &which) } else { rotate::several(env, &which, bytes, consent) }
         }
         Command::MaxAge(limit) => max_age::run(env, &limit),
         Command::Expire { key, end } => expire::key(env, &key, end),
@@ -393,7 +400,8 @@ fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Resul
     Ok(created(sent.report(), tenant, (keyring, class), path, new).output())
 }
 
-fn rotate(env: &Env, text: &str, material: &Material, caution: Caution) -> Result<Output, CliError> {
+/// Adds a version to one key. Without `material`, generates one of the key's length.
+fn rotate(env: &Env, text: &str, material: Option<Material>, caution: Caution) -> Result<Output, CliError> {
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
     let id = changes.held.find_key(text)?;
     let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.versions.len() + 1));
@@ -402,13 +410,21 @@ fn rotate(env: &Env, text: &str, material: &Material, caution: Caution) -> Resul
         return Err(CliError::usage(format!("key {text} is {}", state_word(state))).hint("create a new key instead"));
     }
     of_clients::check_rotation(&mut changes.held, &id)?;
+    let previous = changes.held.tenant().keys.get(&id).and_then(|key| key.newest()).map(|old| old.wrapped.version);
+    let as_before = || key_lengths::read(env, &changes, &[id]).remove(&id).map(Material::Generated);
+    let material = material.or_else(as_before).ok_or_else(|| {
+        CliError::usage(format!("the nodes do not show how long key {text} is"))
+            .hint("try again, or pass --bytes 32 or --bytes 64")
+    })?;
     let (mut changes, Recipient { generation, .. }) = generation::ready(env, changes, &keyring.to_string(), caution)?;
-    let version = wrap(env, &mut changes, (keyring, generation), id, material)?;
+    let version = wrap(env, &mut changes, (keyring, generation), id, &material)?;
     let version_id = version.version;
     let time = after_all_versions(env, changes.held.tenant(), &id);
     changes.add_at(time, &Body::AddVersion(NewVersion { key: id, keyring, version }))?;
     let sent = changes.send(env, NodeSelection::First)?.report();
-    Ok(rotated(sent, text, (id, version_id), versions).output())
+    let note =
+        previous.map(|previous| format!("{}: keymesh-agent key get {text} --key-version {previous}", rotate::PROGRAMS));
+    Ok(rotated(sent, text, (id, version_id), versions).lines(note).output())
 }
 
 fn end(env: &Env, ending: &Ending, state: KeyState) -> Result<Output, CliError> {

@@ -241,13 +241,7 @@ fn with_root<T: PartialEq>(
 
 fn renew(env: &Env, text: &str) -> Result<Output, CliError> {
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
-    let keyring = names::keyring(changes.held.tenant(), text)?;
-    let root = changes.held.tenant().keyrings.get(&keyring).map(|known| known.root);
-    let is_it = |tenant: &TenantState| names::keyring(tenant, text).is_ok_and(|found| found == keyring);
-    if let Some(root) = root {
-        changes.held.agree_on_root(root, is_it)?;
-    }
-    let opened = generation::open(env, &mut changes, keyring)?;
+    let opened = generation::renew(env, &mut changes, text)?;
     let sent = changes.send(env, NodeSelection::First)?.report();
     Ok(renewed(sent, text, opened).output())
 }

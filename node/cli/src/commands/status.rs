@@ -310,12 +310,12 @@ fn former_nodes(mesh: &Document, nodes: &[NodeReport]) -> Vec<String> {
     former.map(|node| node.name.clone()).collect()
 }
 
-/// Returns the last drill of the newest recovery holders of each root in use.
+/// Returns the last drill of the newest recovery holders of each needed root.
 fn drills(env: &Env, tenants: &[FetchedTenant]) -> Vec<LastDrill> {
     let mut drills = Vec::new();
     for tenant in tenants.iter().map(|read| read.held.tenant()) {
         let names = principal_names(env, tenant);
-        for root in tenant.roots.values().filter(|root| root.live && root.replaced_by.is_none()) {
+        for root in tenant.needed_roots().filter(|root| root.live) {
             let newest = recovery_sets(tenant, root, &names, env.now()).into_iter().next();
             if let Some(last_drill) = newest.and_then(|newest| newest.last_drill) {
                 drills.push(LastDrill { tenant: tenant.name.clone(), root: root.id, last_drill });

@@ -1,5 +1,6 @@
 //! `keymesh tenant`: creates tenants, places them on nodes, describes them, and reports who could open their keys.
 
+mod displace;
 mod post_quantum;
 pub mod team;
 pub mod trust_basis;
@@ -7,7 +8,7 @@ pub mod trust_basis;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
-use keymesh_mesh::state::{Document, MeshState};
+use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
 use keymesh_wire::name::new_name;
@@ -28,7 +29,7 @@ use crate::session::env::{Door, Env};
 use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
 use crate::session::names::{self, principal_names};
 use crate::session::node_levels::{founders_adoption, founders_choice};
-use crate::session::{author, equal_proposal, tenant_lookup};
+use crate::session::{author, tenant_lookup};
 use crate::text::natural_order::natural_key;
 use crate::text::output::{Output, count};
 use crate::text::view::Detail;
@@ -146,11 +147,7 @@ only if no one else controls it. For a single cloud, see `keymesh root accept-pr
     },
     /// Propose to remove the tenant from a node
     #[command(after_help = "Example:\n  keymesh tenant displace n2 --tenant acme --as ann.key")]
-    Displace {
-        /// Node, by name or id
-        #[arg(value_name = "NODE")]
-        who: String,
-    },
+    Displace(displace::Displace),
 }
 
 /// A tenant to create.
@@ -186,14 +183,6 @@ pub struct Create {
 #[derive(Debug, Serialize)]
 struct Placed {
     node: NodeId,
-}
-
-/// What `keymesh tenant displace` adds to the JSON of its statement.
-#[derive(Debug, Serialize)]
-struct Displaced {
-    node: NodeId,
-    /// The number of roots with a share on the node.
-    shares: usize,
 }
 
 /// What `keymesh tenant set` adds to the JSON of its statement.
@@ -259,39 +248,8 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
             let placed = Placed { node: card.node };
             Ok(sent.outcome(format!("proposed to place {}", card.name)).facts(placed).line(next).output())
         }
-        Command::Displace { who } => {
-            let mut changes = ChangeSet::on_tenant(env)?;
-            let names = principal_names(env, changes.held.tenant());
-            let node = match names::placed_node(changes.held.tenant(), &names, &who) {
-                Err(unknown) => displaced_before(env, &changes.held.document, &who).ok_or(unknown)?,
-                placed => placed?,
-            };
-            let roots = changes.held.tenant().roots.values();
-            let kept = roots.filter(|root| root.committees.iter().any(|c| c.spec.members.contains(&node))).count();
-            let has_last_secret = changes.held.tenant().has_last_set_secret(&node).then(|| {
-                "WARNING: the present custodians have not taken over all its set secrets. Keep its disk until `keymesh \
-                 tenant post-quantum` waits for no one, or protected keys can be lost"
-                    .to_owned()
-            });
-            changes.add(env, &Body::DisplaceNode(node))?;
-            let sent = changes.send(env, NodeSelection::All)?;
-            let displaced = Displaced { node, shares: kept };
-            let warning = (kept > 0).then(|| {
-                let roots = count(kept, "root");
-                format!(
-                    "WARNING: this node is a custodian of {roots}; once this takes effect, its share cannot be used"
-                )
-            });
-            let what = format!("proposed to displace {}", names.name(&node));
-            Ok(sent.outcome(what).facts(displaced).lines(warning).lines(has_last_secret).output())
-        }
+        Command::Displace(command) => displace::run(env, &command),
     }
-}
-
-/// Returns a member of the mesh that was displaced from the tenant, by its name or id.
-fn displaced_before(env: &Env, tenant: &Document, text: &str) -> Option<NodeId> {
-    let node = names::node(env.mesh_state()?, text).ok()?.node;
-    equal_proposal::done(tenant, &Body::DisplaceNode(node)).map(|_| node)
 }
 
 /// Sends statements that place nodes. Nodes that hold the tenant's data forward it to the new ones. A node of an
@@ -510,7 +468,7 @@ mod tests {
     fn changes_of_tenants() {
         let node = NodeId::from_bytes([1; 32]);
         assert_json_matches("tenant-place", &Placed { node });
-        assert_json_matches("tenant-displace", &Displaced { node, shares: 1 });
+        assert_json_matches("tenant-displace", &displace::Displaced { node, shares: 1 });
         assert_json_matches("tenant-set", &Settings { endorsements: 2 });
     }
 }

@@ -22,6 +22,7 @@ pub mod lifetimes;
 pub mod lockout;
 pub mod minimal_quorums;
 pub mod nodes;
+pub mod old_versions;
 pub mod outcome;
 pub mod pending;
 pub mod plan;

@@ -28,7 +28,7 @@ pub struct RecoverySetReport {
     pub last_drill: Option<PassedDrill>,
     /// True if the admins named other holders later. These can still recover the root.
     pub replaced: bool,
-    /// True if the root is retired. Nothing erases the holders' shares.
+    /// True if the root is retired and no longer needed. Nothing erases the holders' shares.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
 }
@@ -143,7 +143,7 @@ pub fn recovery_sets(tenant: &TenantState, root: &Root, names: &Names, now: Wall
                 .collect(),
             last_drill,
             replaced: place > 0,
-            retired: root.retired,
+            retired: root.retired && !(root.live && tenant.needs_root(root)),
         }
     };
     sets.into_iter().enumerate().map(report).collect()

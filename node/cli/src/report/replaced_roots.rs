@@ -8,6 +8,7 @@ use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
+use super::old_versions::{OldVersions, old_versions};
 use crate::text::Render;
 use crate::text::ids::short;
 use crate::text::names::Names;
@@ -37,7 +38,7 @@ impl RootDecisions {
         let by = short(&self.replaced_by?);
         Some(match (self.retired, live) {
             (false, _) => format!("replaced by {by}"),
-            (true, true) => format!("replaced by {by}; its custodians are erasing it"),
+            (true, true) => format!("replaced by {by} and retired; its custodians erase it once nothing needs it"),
             (true, false) => format!("replaced by {by} and erased"),
         })
     }
@@ -68,6 +69,12 @@ pub struct ReplacedRoot {
     pub quorum_keys_to_rotate: usize,
     /// Older versions in quorum keyrings, which can be opened only with the old root.
     pub older_versions: usize,
+    /// The keys that have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub older_versions_of: Vec<OldVersions>,
+    /// True if the admins gave them up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ends_older_versions: bool,
     /// Nodes that could read the old generations and have not checked the copies yet. Custodians keep their shares until then.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub copies_unchecked_by: Vec<String>,
@@ -153,6 +160,8 @@ impl ReplacedRoot {
             keys_to_rotate: exposed,
             quorum_keys_to_rotate: usage.keys,
             older_versions: usage.old_versions,
+            older_versions_of: if root.live { old_versions(tenant, &root.id) } else { Vec::new() },
+            ends_older_versions: root.ends_versions,
             copies_unchecked_by: names.sorted(&unchecked_by),
             shares_left_at: names.sorted(&with_shares),
             erase_after: root.erase_after.filter(|_| progress != Progress::Erased),
@@ -191,10 +200,15 @@ impl ReplacedRoot {
         }
         if self.older_versions > 0 && self.progress != Progress::Erased {
             let versions = count(self.older_versions, "older version");
-            steps.push(format!(
-                "{versions} in quorum keyrings can be opened only with {old}; when all volumes use the new versions, \
-                 retire it with --end-old-versions"
-            ));
+            let fate = if self.ends_older_versions { "END with it" } else { "keep it in use" };
+            steps.push(format!("only {old} opens {versions} in quorum keyrings, which {fate}:"));
+            steps.extend(self.older_versions_of.iter().map(|keys| format!("  {}", keys.describe())));
+            if !self.ends_older_versions {
+                steps.push(format!(
+                    "keymesh cannot see whether such data exists. Keep {old}, unless its owners confirm that they need none \
+                     of it; --end-old-versions destroys it"
+                ));
+            }
         }
         if self.progress == Progress::Moved {
             steps.push(format!("nothing needs {old} any more: keymesh root replace {old} --retire"));
@@ -300,6 +314,8 @@ pub(crate) mod tests {
             keys_to_rotate: 0,
             quorum_keys_to_rotate: 0,
             older_versions: 0,
+            older_versions_of: Vec::new(),
+            ends_older_versions: false,
             copies_unchecked_by: Vec::new(),
             shares_left_at: Vec::new(),
             erase_after: None,

@@ -4,17 +4,23 @@
 //! Versions are sealed only to a generation that a lessee other than its creator attested. Lessees attest automatically
 //! as soon as they reach enough custodians; until then, commands wait a while and say for what. In a partition without
 //! a quorum, no lessee can attest; to create keys there, pass `--unattested`.
+//!
+//! During a halt, no lessee can attest either, but keys have to be replaced before it is lifted. Commands then seal to a
+//! generation that their own signer opened. An attestation protects against a dishonest creator, and this one knows the new
+//! versions anyway. No machine gets them before a lessee has opened the generation.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Body, CustodyClass, GenerationRef, MaskScope, NewGeneration};
-use keymesh_wire::ids::{KeyringId, RootId};
+use keymesh_wire::body::{Body, CustodyClass, GenerationRef, MaskScope, NewGeneration, Role, Scope};
+use keymesh_wire::ids::{KeyringId, PrincipalId, RootId};
 use keymesh_wire::masks::SetKeys;
 use keymesh_wire::sealing::hybrid::HybridPublic;
+use keymesh_wire::time::WallTime;
 
 use super::change_set::{BaseState, ChangeSet};
+use super::connect::NodeSelection;
 use super::env::Env;
 use super::partial_tenant::PartialTenant;
 use super::{names, sealing};
@@ -34,20 +40,66 @@ impl Members {
     }
 }
 
+/// The signer of new versions, with everything outside the tenant that decides which generations it can use.
+#[derive(Debug)]
+pub struct Sealer {
+    pub who: PrincipalId,
+    pub members: Members,
+    /// The start of the command.
+    pub now: WallTime,
+    is_mesh_halted: bool,
+}
+
+impl Sealer {
+    pub fn of<G>(env: &Env, changes: &ChangeSet<G>) -> Self {
+        let (now, halt) = (env.now(), env.mesh_state().and_then(|mesh| mesh.halt.as_ref()));
+        let is_mesh_halted = halt.is_some_and(|halt| halt.is_active(now));
+        Self { who: changes.signer.principal(), members: Members::of_mesh(env), now, is_mesh_halted }
+    }
+
+    /// Returns true if a halt keeps lessees from opening, and so from attesting, a keyring's generations.
+    pub fn is_halted(&self, tenant: &TenantState, keyring: &KeyringId) -> bool {
+        self.is_mesh_halted || tenant.halt_of(keyring, self.now).is_some()
+    }
+
+    /// Returns true if the signer may open a generation of a keyring.
+    pub fn may_open(&self, tenant: &TenantState, keyring: &KeyringId) -> bool {
+        tenant.may(&self.who, Role::KeyringMaker, Scope::Keyring(*keyring))
+    }
+
+    /// Returns a keyring's readiness for this signer, which differs during a halt: see the [module](self).
+    pub fn readiness(&self, tenant: &TenantState, id: &KeyringId, usual: Readiness) -> Readiness {
+        let (Readiness::Awaited(awaited), Some(keyring)) = (&usual, tenant.keyrings.get(id)) else { return usual };
+        // Nodes accept an unattested generation only if they know no better one.
+        if !self.is_halted(tenant, id) || keyring.current(|_| true).is_some() {
+            usual
+        } else if keyring.generation(awaited).is_some_and(|generation| generation.creator == self.who) {
+            Readiness::Current(*awaited)
+        } else if self.may_open(tenant, id) {
+            Readiness::None
+        } else {
+            usual
+        }
+    }
+}
+
 /// Waits until the keyrings have a generation to seal to, and returns a change set on the tenant's new state. Call this
-/// first, because it drops earlier statements. When the time is over, it returns even if some keyrings have none.
+/// first, because it drops earlier statements. When the time is over, it returns even if some keyrings have none. It does not
+/// wait for halted keyrings.
 pub fn await_attested<G: BaseState>(
     env: &Env,
     mut changes: ChangeSet<G>,
     keyrings: &[KeyringId],
-    members: &Members,
+    sealer: &Sealer,
 ) -> Result<ChangeSet<G>, CliError> {
     let until = Instant::now() + ATTESTATION_TIMEOUT;
     let mut was_shown = false;
     loop {
         let waits = |changes: &ChangeSet<G>| {
-            let known = keyrings.iter().filter_map(|id| changes.held.tenant().keyrings.get(id));
-            let best = known.map(|ring| best_readiness(changes.held.tenant(), ring, members));
+            let tenant = changes.held.tenant();
+            let known =
+                keyrings.iter().filter(|id| !sealer.is_halted(tenant, id)).filter_map(|id| tenant.keyrings.get(id));
+            let best = known.map(|ring| best_readiness(tenant, ring, &sealer.members));
             best.filter(|readiness| matches!(readiness, Some(Readiness::Awaited(_)))).count()
         };
         let waiting = waits(&changes);
@@ -91,10 +143,10 @@ pub struct Recipient {
 
 impl Recipient {
     /// Determines the recipient from one state of the tenant. Returns `None` while there is none that `caution` allows.
-    fn of(tenant: &TenantState, keyring: &str, members: &Members, caution: Caution) -> Option<Self> {
+    fn of(tenant: &TenantState, keyring: &str, sealer: &Sealer, caution: Caution) -> Option<Self> {
         let id = names::keyring(tenant, keyring).ok()?;
         let known = tenant.keyrings.get(&id)?;
-        let generation = match readiness(known, members) {
+        let generation = match readiness(known, &sealer.members).map(|usual| sealer.readiness(tenant, &id, usual)) {
             None => None,
             Some(Readiness::Current(generation)) => Some(generation),
             Some(Readiness::Awaited(generation)) if caution == Caution::Unattested => Some(generation),
@@ -116,24 +168,35 @@ impl Recipient {
 }
 
 /// Returns the recipient of a new version in a keyring, named by path or id. Custodians that could open the root have
-/// to agree on it.
+/// to agree on it. If no generation is usable, opens one, provided that the signer may.
 pub fn ready(
     env: &Env,
-    changes: ChangeSet<PartialTenant>,
+    mut changes: ChangeSet<PartialTenant>,
     named: &str,
     caution: Caution,
 ) -> Result<(ChangeSet<PartialTenant>, Recipient), CliError> {
-    let members = Members::of_mesh(env);
+    let sealer = Sealer::of(env, &changes);
     let keyring = names::keyring(changes.held.tenant(), named)?;
-    let mut changes = match caution {
-        Caution::Attested => await_attested(env, changes, &[keyring], &members)?,
-        Caution::Unattested => changes,
-    };
-    let Some(known) = changes.held.tenant().keyrings.get(&keyring) else {
-        unreachable!("a keyring that was found is there")
+    let state = |tenant: &TenantState| {
+        let usual = readiness(tenant.keyrings.get(&keyring)?, &sealer.members)?;
+        Some(sealer.readiness(tenant, &keyring, usual))
     };
     let path = keyring_path(changes.held.tenant(), &keyring);
-    match readiness(known, &members) {
+    if state(changes.held.tenant()) == Some(Readiness::None) && sealer.may_open(changes.held.tenant(), &keyring) {
+        env.progress(format!("opening a new generation of {path}"));
+        let opened = renew(env, &mut changes, named)?;
+        changes = send_generation(env, changes, &opened)?;
+    }
+    if caution == Caution::Attested {
+        changes = await_attested(env, changes, &[keyring], &sealer)?;
+    }
+    let is_halted = sealer.is_halted(changes.held.tenant(), &keyring);
+    match state(changes.held.tenant()) {
+        Some(Readiness::Awaited(generation)) if caution == Caution::Attested && is_halted => {
+            let what = format!("no lessee can attest generation {} of {path} during the halt", generation.number);
+            let hint = "let the person who opened it run this command, or repeat it after `keymesh halt lift`";
+            return Err(CliError::new(ErrorKind::Unattested, what).hint(hint));
+        }
         Some(Readiness::Awaited(generation)) if caution == Caution::Attested => {
             let what = format!(
                 "no lessee attested generation {} of {path} within {} s, and keys are sealed only to attested generations",
@@ -149,7 +212,7 @@ pub fn ready(
         None | Some(Readiness::Current(_) | Readiness::Awaited(_)) => {}
     }
     let what = format!("the recipient of new versions in keyring {path}");
-    let recipient = changes.held.decide(&what, |tenant| Recipient::of(tenant, named, &members, caution))?;
+    let recipient = changes.held.decide(&what, |tenant| Recipient::of(tenant, named, &sealer, caution))?;
     let recipient = recipient.ok_or_else(|| CliError::no_root(&changes.held.tenant().name))?;
     warn_if_exposed(env, changes.held.tenant(), &recipient, &path);
     Ok((changes, recipient))
@@ -173,6 +236,35 @@ fn warn_if_exposed(env: &Env, tenant: &TenantState, recipient: &Recipient, path:
             "warning: this version is not protected against quantum computers yet; `keymesh tenant post-quantum` shows why",
         );
     }
+}
+
+/// Like [`open`], for a keyring named by path or id in a tenant that was read in part. Custodians that could open the root
+/// have to agree on it.
+pub fn renew(env: &Env, changes: &mut ChangeSet<PartialTenant>, named: &str) -> Result<GenerationRef, CliError> {
+    let keyring = names::keyring(changes.held.tenant(), named)?;
+    let root = changes.held.tenant().keyrings.get(&keyring).map(|known| known.root);
+    let is_it = |tenant: &TenantState| names::keyring(tenant, named).is_ok_and(|found| found == keyring);
+    if let Some(root) = root {
+        changes.held.agree_on_root(root, is_it)?;
+    }
+    open(env, changes, keyring)
+}
+
+/// Sends a new generation, and returns a change set on a state that has it, unless the nodes do not show it in time.
+fn send_generation(
+    env: &Env,
+    changes: ChangeSet<PartialTenant>,
+    opened: &GenerationRef,
+) -> Result<ChangeSet<PartialTenant>, CliError> {
+    let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
+    let mut changes = ChangeSet::on(changes.send(env, NodeSelection::All)?.held, doors, signer);
+    let until = Instant::now() + ATTESTATION_TIMEOUT;
+    let has_it = |tenant: &TenantState| tenant.keyrings.get(&opened.keyring)?.generation(opened).map(drop);
+    while has_it(changes.held.tenant()).is_none() && Instant::now() < until {
+        thread::sleep(POLL_INTERVAL);
+        changes.reread(env)?;
+    }
+    Ok(changes)
 }
 
 /// Adds a statement that opens a new generation of a keyring.

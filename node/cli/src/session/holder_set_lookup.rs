@@ -14,7 +14,7 @@ use crate::text::words::holder_names;
 /// A set with the statement that named it.
 pub type NamedSet<'t> = (&'t StatementId, &'t RecoverySet);
 
-/// Finds a set by its id or a unique start of it. Without one, returns the newest set, if only one root has any.
+/// Finds a set by its id or a unique start of it. Without one, returns the newest set, if only one needed root has any.
 pub fn find<'t>(tenant: &'t TenantState, text: Option<&str>) -> Result<NamedSet<'t>, CliError> {
     let is_usable = |set: &RecoverySet| tenant.roots.get(&set.holders.root).is_some_and(|root| root.live);
     let sets: Vec<NamedSet<'t>> = tenant.recovery_sets.iter().filter(|(_, set)| is_usable(set)).collect();
@@ -23,6 +23,8 @@ pub fn find<'t>(tenant: &'t TenantState, text: Option<&str>) -> Result<NamedSet<
         let found = found.and_then(|found| sets.iter().find(|(id, _)| **id == found).copied());
         return found.ok_or_else(|| unknown(tenant, &format!("no recovery holders {text}"), &sets));
     }
+    let is_needed = |set: &RecoverySet| tenant.roots.get(&set.holders.root).is_some_and(|root| tenant.needs_root(root));
+    let sets: Vec<NamedSet<'t>> = sets.into_iter().filter(|(_, set)| is_needed(set)).collect();
     let roots: BTreeSet<RootId> = sets.iter().map(|(_, set)| set.holders.root).collect();
     if roots.len() > 1 {
         return Err(unknown(tenant, "recovery holders for several roots; choose a set with --set", &sets));

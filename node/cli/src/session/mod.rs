@@ -27,6 +27,7 @@ pub mod hardware_key;
 pub mod holder;
 pub mod holder_exchange;
 pub mod holder_set_lookup;
+pub mod key_lengths;
 pub mod key_material;
 pub mod merged_page;
 pub mod names;

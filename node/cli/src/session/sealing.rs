@@ -29,6 +29,17 @@ pub enum KeyBytes {
     Long,
 }
 
+impl KeyBytes {
+    /// Returns `None` for a length that keymesh does not generate.
+    pub fn of(bytes: usize) -> Option<Self> {
+        match bytes {
+            32 => Some(Self::Short),
+            64 => Some(Self::Long),
+            _ => None,
+        }
+    }
+}
+
 /// The plaintext of a new version.
 #[derive(Debug)]
 pub enum Material {
@@ -142,7 +153,7 @@ pub fn no_generation(keyring: &str) -> CliError {
         "no generation of {keyring} accepts new key versions, because a reader was expelled, a lessee reported a false \
          public key, or the root was replaced (`keymesh keyring show`)"
     );
-    let hint = format!("open a new one with `keymesh key rotate --due` or `keymesh keyring renew {keyring}`");
+    let hint = format!("an admin or a keyring-maker opens a new one with `keymesh keyring renew {keyring}`");
     CliError::new(ErrorKind::NoGeneration, what).hint(hint)
 }
 

@@ -19,6 +19,7 @@ mod policies;
 mod released;
 mod repair;
 mod rights;
+mod rotation;
 mod services;
 mod typed;
 mod upkeep;

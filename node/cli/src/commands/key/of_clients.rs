@@ -16,13 +16,23 @@ use crate::text::names::key_path;
 pub const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
                             `keymesh client add --new-secret` for an access key";
 
-/// Returns an error if only a client may replace the value of this key.
+/// The way to move the machines of a Tang client to another root.
+pub const REBIND: &str = "register another client with `keymesh client add`, bind the disks to it, and then run `keymesh \
+                          client revoke` for this one";
+
+/// Returns an error if only a client may replace the value of this key, or if a new version would lock out its machines.
 pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), CliError> {
     part.load_owner(id)?;
+    let path = key_path(part.tenant(), id);
+    if part.tenant().rotation_ends_bindings(id) {
+        let what = format!(
+            "the root of key {path} was replaced, so a rotation would lock out the machines of its Tang client"
+        );
+        return Err(CliError::usage(what).hint(REBIND));
+    }
     if !part.tenant().belongs_to_client(id) {
         return Ok(());
     }
-    let path = key_path(part.tenant(), id);
     Err(CliError::usage(format!("key {path} belongs to a client of gateways, which could not use another value"))
         .hint(OWN_WAYS))
 }

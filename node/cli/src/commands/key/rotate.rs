@@ -7,8 +7,7 @@
 //! repeated at any point: keys that already have a new version are not due any more. Old versions remain and are released by
 //! their ids. In the terms of NIST SP 800-57 they are deactivated: they decrypt existing data but encrypt nothing new.
 //!
-//! Keys with imported material and keys of gateways' clients are only listed, because only their owners can provide another
-//! version.
+//! New versions have the length of the previous ones. Some keys are only listed: see [`LeftOut`].
 
 use std::collections::BTreeMap;
 
@@ -19,20 +18,23 @@ use keymesh_wire::ids::{KeyId, KeyringId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Serialize, Serializer};
 
-use crate::commands::key::{self, of_clients};
+use super::left_out::{LeftOut, ListedKey};
+use crate::commands::key;
 use crate::error::CliError;
-use crate::report::generations::{self, Members, Readiness};
+use crate::report::generations::{self, Readiness};
 use crate::report::keys::DueReport;
 use crate::session::author::with_former;
 use crate::session::change_set::ChangeSet;
+use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::generation;
+use crate::session::generation::{self, Sealer};
+use crate::session::key_lengths;
 use crate::session::names::{self, principal_names};
 use crate::session::sealing::{KeyBytes, Material};
 use crate::text::Render;
 use crate::text::names::{Names, key_path, keyring_path};
-use crate::text::output::{Output, count};
+use crate::text::output::{Output, abridged, count};
 use crate::text::time::moment;
 use crate::text::view::{Detail, View};
 
@@ -40,6 +42,12 @@ use crate::text::view::{Detail, View};
 const BATCH_SIZE: usize = 64;
 /// Number of submissions after which the document is read again, because another admin may be rotating keys, too.
 const BATCHES_UNTIL_REREAD: usize = 16;
+/// Maximum number of keys whose previous versions the text names.
+const MAX_NAMED: usize = 10;
+
+/// The effect of a rotation on programs. The mesh cannot tell what they use a key for.
+pub const PROGRAMS: &str = "Volumes keep their versions. Programs that use `key get` or `key load` without --key-version get \
+                            the new one, and need the previous one for their existing data";
 
 /// Selects the keys to rotate.
 #[derive(Debug, Clone, Default)]
@@ -68,34 +76,33 @@ struct Plan {
     keyrings: BTreeMap<KeyringId, Vec<(KeyId, Reasons)>>,
     /// The number of other keys, in keyrings that the signer may not change.
     others: usize,
-    /// Other keys, whose material was imported.
-    imported: Vec<KeyId>,
-    /// Other keys, which belong to clients of gateways.
-    of_clients: Vec<KeyId>,
+    left_out: LeftOut,
+    /// Selected keyrings without a generation for new versions, in which the signer may open one. They need not have keys.
+    to_renew: Vec<KeyringId>,
 }
 
 impl Plan {
-    /// Selects keys. `now` stays the same during a rotation, so that no key is rotated twice.
-    fn new(changes: &ChangeSet, which: &Which, members: &Members, now: WallTime) -> Result<Self, CliError> {
-        let tenant = changes.held.tenant();
+    /// Selects keys. The sealer's time stays the same during a rotation, so that no key is rotated twice.
+    fn new(tenant: &TenantState, which: &Which, sealer: &Sealer) -> Result<Self, CliError> {
+        let Sealer { who, members, now, .. } = sealer;
         let namespace = which.namespace.as_deref().map(|text| names::namespace(tenant, text)).transpose()?;
         let only = which.keyring.as_deref().map(|text| names::keyring(tenant, text)).transpose()?;
         let is_selected = |id: &KeyringId| {
             let is_inside = |namespace| tenant.covers(&Scope::Namespace(namespace), &Scope::Keyring(*id));
             only.is_none_or(|only| only == *id) && namespace.is_none_or(is_inside)
         };
-        let who = changes.signer.principal();
         // For each keyring, whether the signer may rotate its keys, and their maximum age.
         let selected = tenant.keyrings.keys().filter(|id| is_selected(id)).map(|id| {
             let age = which.older_than.or_else(|| tenant.max_age(id));
-            (*id, (tenant.may(&who, Role::KeyMaker, Scope::Keyring(*id)), age))
+            (*id, (tenant.may(who, Role::KeyMaker, Scope::Keyring(*id)), age))
         });
         let selected: BTreeMap<KeyringId, (bool, Option<Millis>)> = selected.collect();
         let mut plan = Self::default();
         for (id, key) in &tenant.keys {
             let Some((is_mine, age)) = selected.get(&key.keyring) else { continue };
             let exposed = tenant.due(id, |node| members.has(node)).filter(|_| which.older_than.is_none());
-            let aged = age.and_then(|age| outlived(key, age, now)).filter(|_| tenant.expired_since(id, now).is_none());
+            let aged =
+                age.and_then(|age| outlived(key, age, *now)).filter(|_| tenant.expired_since(id, *now).is_none());
             let is_asked = match &which.newest {
                 Some(newest) => newest
                     .get(id)
@@ -107,15 +114,33 @@ impl Plan {
             }
             if !is_mine {
                 plan.others += 1;
-            } else if tenant.belongs_to_client(id) {
-                plan.of_clients.push(*id);
-            } else if key.newest().is_some_and(|newest| newest.wrapped.origin.is_some()) {
-                plan.imported.push(*id);
-            } else {
+            } else if !plan.left_out.takes(tenant, id, key) {
                 plan.keyrings.entry(key.keyring).or_default().push((*id, Reasons { exposed, aged }));
             }
         }
-        Ok(plan)
+        let is_lacking = |id: &&KeyringId| match plan.keyrings.contains_key(*id) {
+            true => readiness(tenant, id, sealer) == Some(Readiness::None),
+            // Otherwise, those who may only create keys could not use the keyring.
+            false => {
+                let readiness = tenant.keyrings.get(*id).and_then(|known| generations::readiness(known, members));
+                which.older_than.is_none() && which.newest.is_none() && readiness == Some(Readiness::None)
+            }
+        };
+        let to_renew = selected.keys().filter(is_lacking).filter(|id| sealer.may_open(tenant, id)).copied().collect();
+        Ok(Self { to_renew, ..plan })
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &KeyId> {
+        self.keyrings.values().flatten().map(|(id, _)| id)
+    }
+
+    /// Leaves out the keys whose length is unknown.
+    fn require_lengths(&mut self, tenant: &TenantState, is_known: impl Fn(&KeyId) -> bool) {
+        for keys in self.keyrings.values_mut() {
+            let unknown = keys.extract_if(.., |(id, _)| !is_known(id));
+            self.left_out.unknown_length.extend(unknown.map(|(id, _)| ListedKey::of(tenant, &id)));
+        }
+        self.keyrings.retain(|_, keys| !keys.is_empty());
     }
 
     fn keys(&self) -> usize {
@@ -123,10 +148,10 @@ impl Plan {
     }
 
     /// Returns the next keys that can be rotated now, with the generations to seal to. Quorum keyrings have none.
-    fn next_batch(&self, tenant: &TenantState, members: &Members) -> Vec<(KeyringId, Option<GenerationRef>, KeyId)> {
+    fn next_batch(&self, tenant: &TenantState, sealer: &Sealer) -> Vec<(KeyringId, Option<GenerationRef>, KeyId)> {
         let mut batch = Vec::new();
         for (id, keys) in &self.keyrings {
-            let generation = match readiness(tenant, id, members) {
+            let generation = match readiness(tenant, id, sealer) {
                 None => None,
                 Some(Readiness::Current(generation)) => Some(generation),
                 Some(Readiness::Awaited(_) | Readiness::None) => continue,
@@ -138,10 +163,6 @@ impl Plan {
     }
 }
 
-fn listed(keys: &[KeyId], tenant: &TenantState) -> Vec<ListedKey> {
-    keys.iter().map(|key| ListedKey { key: *key, path: key_path(tenant, key) }).collect()
-}
-
 /// Returns the time at which the newest version of a key reached an age, if it did before `now`.
 fn outlived(key: &Key, age: Millis, now: WallTime) -> Option<WallTime> {
     let newest = key.newest().filter(|_| key.state < KeyState::Deactivated)?;
@@ -149,52 +170,84 @@ fn outlived(key: &Key, age: Millis, now: WallTime) -> Option<WallTime> {
 }
 
 /// Returns the readiness of a keyring for new versions; `None` for a quorum keyring, which is always ready.
-fn readiness(tenant: &TenantState, keyring: &KeyringId, members: &Members) -> Option<Readiness> {
-    tenant.keyrings.get(keyring).and_then(|known| generations::best_readiness(tenant, known, members))
+fn readiness(tenant: &TenantState, keyring: &KeyringId, sealer: &Sealer) -> Option<Readiness> {
+    let best = generations::best_readiness(tenant, tenant.keyrings.get(keyring)?, &sealer.members)?;
+    Some(sealer.readiness(tenant, keyring, best))
 }
 
-/// Rotates the selected keys, or shows what would be done.
-pub fn several(env: &Env, which: &Which, bytes: KeyBytes, dry_run: bool) -> Result<Output, CliError> {
+/// Shows what [`several`] would do.
+pub fn dry_run(env: &Env, which: &Which) -> Result<Output, CliError> {
     let changes = ChangeSet::on_tenant(env)?;
-    if dry_run {
-        let members = Members::of_mesh(env);
-        let names = with_former(principal_names(env, changes.held.tenant()), &changes.held.document);
-        let planned = Plan::new(&changes, which, &members, env.now())?;
-        let plan = foreseen(changes.held.tenant(), &planned, &members, &names);
-        return Ok(Output::of(&plan, Detail::Summary));
+    let (tenant, sealer) = (changes.held.tenant(), Sealer::of(env, &changes));
+    let names = with_former(principal_names(env, tenant), &changes.held.document);
+    Ok(Output::of(&foreseen(tenant, Plan::new(tenant, which, &sealer)?, &sealer, &names), Detail::Summary))
+}
+
+/// Rotates the selected keys, after a user at a terminal has seen them.
+pub fn several(env: &Env, which: &Which, bytes: Option<KeyBytes>, consent: Consent) -> Result<Output, CliError> {
+    let changes = ChangeSet::on_tenant(env)?;
+    if consent.is_asked(env) {
+        let tenant = changes.held.tenant();
+        let plan = Plan::new(tenant, which, &Sealer::of(env, &changes))?;
+        let paths: Vec<String> = plan.ids().map(|id| key_path(tenant, id)).collect();
+        if !paths.is_empty() {
+            let what = format!("rotate {}: {} (--dry-run lists all)", count(paths.len(), "key"), abridged(&paths));
+            consent.ask(env, || vec![what, format!("{PROGRAMS}.")])?;
+        }
     }
     Ok(Output::of(&rotate(env, changes, which, bytes)?, Detail::Summary))
 }
 
-/// Rotates the selected keys of a tenant.
-pub fn rotate(env: &Env, mut changes: ChangeSet, which: &Which, bytes: KeyBytes) -> Result<RotationReport, CliError> {
-    let (members, now) = (Members::of_mesh(env), env.now());
-    let planned = Plan::new(&changes, which, &members, now)?;
-    let is_lacking = |id: &&KeyringId| readiness(changes.held.tenant(), id, &members) == Some(Readiness::None);
-    let lacking: Vec<KeyringId> = planned.keyrings.keys().filter(is_lacking).copied().collect();
+/// Rotates the selected keys of a tenant. Without `bytes`, each key keeps its length.
+pub fn rotate(
+    env: &Env,
+    mut changes: ChangeSet,
+    which: &Which,
+    bytes: Option<KeyBytes>,
+) -> Result<RotationReport, CliError> {
+    let sealer = Sealer::of(env, &changes);
+    let planned = Plan::new(changes.held.tenant(), which, &sealer)?;
     let mut opened = Vec::new();
-    if !lacking.is_empty() {
-        for keyring in &lacking {
+    for keyrings in planned.to_renew.chunks(BATCH_SIZE) {
+        for keyring in keyrings {
             opened.push(generation::open(env, &mut changes, *keyring)?);
         }
-        env.progress(format!("opening {}", count(opened.len(), "generation")));
+        env.progress(format!("opening {}", count(keyrings.len(), "generation")));
         let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
         changes = ChangeSet::on(changes.send(env, NodeSelection::First)?.held, doors, signer);
     }
     let keyrings: Vec<KeyringId> = planned.keyrings.keys().copied().collect();
-    changes = generation::await_attested(env, changes, &keyrings, &members)?;
-    let material = Material::Generated(bytes);
+    changes = generation::await_attested(env, changes, &keyrings, &sealer)?;
+    // `None` for keys whose length no node showed.
+    let mut lengths: BTreeMap<KeyId, Option<KeyBytes>> = BTreeMap::new();
     let (mut rotated, mut batches) = (Vec::new(), 0);
     let left = loop {
-        let plan = Plan::new(&changes, which, &members, now)?;
-        let batch = plan.next_batch(changes.held.tenant(), &members);
+        let mut plan = Plan::new(changes.held.tenant(), which, &sealer)?;
+        let new: Vec<KeyId> = plan.ids().filter(|id| bytes.is_none() && !lengths.contains_key(id)).copied().collect();
+        if !new.is_empty() {
+            let found = key_lengths::read(env, &changes, &new);
+            lengths.extend(new.iter().map(|id| (*id, found.get(id).copied())));
+        }
+        let length_of = |id: &KeyId| bytes.or_else(|| *lengths.get(id)?);
+        plan.require_lengths(changes.held.tenant(), |id| length_of(id).is_some());
+        let batch = plan.next_batch(changes.held.tenant(), &sealer);
         if batch.is_empty() {
             break plan;
         }
         for (keyring, generation, id) in batch {
+            let Some(material) = length_of(&id).map(Material::Generated) else { unreachable!("its length is known") };
+            let tenant = changes.held.tenant();
+            let previous = tenant.keys.get(&id).and_then(|key| key.newest()).map(|old| old.wrapped.version);
+            let path = key_path(tenant, &id);
             let version = key::wrap(env, &mut changes, (keyring, generation), id, &material)?;
             let time = key::after_all_versions(env, changes.held.tenant(), &id);
-            rotated.push(NewKeyVersion { key: id, version: version.version, generation: version.generation });
+            rotated.push(NewKeyVersion {
+                key: id,
+                version: version.version,
+                generation: version.generation,
+                previous,
+                path,
+            });
             changes.add_at(time, &Body::AddVersion(NewVersion { key: id, keyring, version }))?;
         }
         let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
@@ -213,14 +266,13 @@ pub fn rotate(env: &Env, mut changes: ChangeSet, which: &Which, bytes: KeyBytes)
         opened,
         left: left.keys(),
         due_for_others: left.others,
-        waiting: waiting(tenant, &left, &members),
-        imported: listed(&left.imported, tenant),
-        of_clients: listed(&left.of_clients, tenant),
+        waiting: waiting(tenant, &left, &sealer),
+        left_out: left.left_out,
     })
 }
 
 /// Returns what a rotation would do.
-fn foreseen(tenant: &TenantState, plan: &Plan, members: &Members, names: &Names) -> RotationPlan {
+fn foreseen(tenant: &TenantState, plan: Plan, sealer: &Sealer, names: &Names) -> RotationPlan {
     let key = |(key, reasons): &(KeyId, Reasons)| PlannedKey {
         key: *key,
         path: key_path(tenant, key),
@@ -230,7 +282,7 @@ fn foreseen(tenant: &TenantState, plan: &Plan, members: &Members, names: &Names)
     let keyrings = plan.keyrings.iter().map(|(id, keys)| PlannedKeyring {
         keyring: *id,
         path: keyring_path(tenant, id),
-        action: readiness(tenant, id, members),
+        action: readiness(tenant, id, sealer),
         keys: keys.iter().map(key).collect(),
     });
     RotationPlan {
@@ -238,8 +290,13 @@ fn foreseen(tenant: &TenantState, plan: &Plan, members: &Members, names: &Names)
         due: plan.keys(),
         due_for_others: plan.others,
         keyrings: keyrings.collect(),
-        imported: listed(&plan.imported, tenant),
-        of_clients: listed(&plan.of_clients, tenant),
+        to_renew: plan
+            .to_renew
+            .iter()
+            .filter(|id| !plan.keyrings.contains_key(id))
+            .map(|id| keyring_path(tenant, id))
+            .collect(),
+        left_out: plan.left_out,
     }
 }
 
@@ -252,10 +309,11 @@ struct RotationPlan {
     /// The number of keys that are due in keyrings that the signer may not change.
     due_for_others: usize,
     keyrings: Vec<PlannedKeyring>,
+    /// The paths of other keyrings that would get a new generation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    imported: Vec<ListedKey>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    of_clients: Vec<ListedKey>,
+    to_renew: Vec<String>,
+    #[serde(flatten)]
+    left_out: LeftOut,
 }
 
 /// A keyring with keys that are due.
@@ -288,31 +346,6 @@ impl PlannedKey {
     }
 }
 
-/// A key that is due and whose next version only its owner can provide.
-#[derive(Debug, Serialize)]
-struct ListedKey {
-    key: KeyId,
-    path: String,
-}
-
-/// Returns a line about keys that need new material from their owner, if there are any.
-fn describe_imported(imported: &[ListedKey]) -> Option<String> {
-    let first = imported.first()?;
-    Some(format!(
-        "{} due, but only you can provide the material: keymesh key rotate {} --import FILE{}",
-        count(imported.len(), "imported key"),
-        first.path,
-        if imported.len() > 1 { "; --json lists all" } else { "" }
-    ))
-}
-
-/// Returns a line about keys that only clients of gateways can replace, if there are any.
-fn describe_of_clients(keys: &[ListedKey]) -> Option<String> {
-    let (first, due) = (&keys.first()?.path, count(keys.len(), "key"));
-    let more = if keys.len() > 1 { "; --json lists all" } else { "" };
-    Some(format!("{due} of gateways' clients due, such as {first}; {}{more}", of_clients::OWN_WAYS))
-}
-
 /// Serialises what a rotation does first in a keyring.
 fn as_action<S: Serializer>(readiness: &Option<Readiness>, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(match readiness {
@@ -337,11 +370,11 @@ impl Render for RotationPlan {
             lines.push(format!("{path}: {} would be rotated{target}", count(keys.len(), "key")));
             lines.extend(keys.iter().map(|key| format!("  {}: {}", key.path, key.describe())));
         }
-        if lines.is_empty() && self.imported.is_empty() && self.of_clients.is_empty() {
+        if lines.is_empty() && self.left_out.is_empty() {
             lines.push("no key is due".to_owned());
         }
-        lines.extend(describe_imported(&self.imported));
-        lines.extend(describe_of_clients(&self.of_clients));
+        lines.extend(self.to_renew.iter().map(|path| format!("{path} would get a generation for new keys")));
+        lines.extend(self.left_out.lines());
         lines.extend(due_for_others(self.due_for_others));
         lines.join("\n")
     }
@@ -365,10 +398,8 @@ pub struct RotationReport {
     /// The keyrings of the keys that are still due.
     #[serde(serialize_with = "as_ids")]
     waiting: Vec<WaitingKeyring>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    imported: Vec<ListedKey>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    of_clients: Vec<ListedKey>,
+    #[serde(flatten)]
+    left_out: LeftOut,
 }
 
 /// A key's new version.
@@ -378,6 +409,11 @@ struct NewKeyVersion {
     version: VersionId,
     /// 0 in a quorum keyring.
     generation: u32,
+    /// The version that was the newest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous: Option<VersionId>,
+    #[serde(skip)]
+    path: String,
 }
 
 /// A keyring with keys that are still due.
@@ -389,6 +425,8 @@ struct WaitingKeyring {
     keys: usize,
     /// `None` for a quorum keyring.
     readiness: Option<Readiness>,
+    /// True if a halt keeps lessees from attesting its generation.
+    is_halted: bool,
 }
 
 /// Serialises only the ids of keyrings.
@@ -397,12 +435,13 @@ fn as_ids<S: Serializer>(waiting: &[WaitingKeyring], serializer: S) -> Result<S:
 }
 
 /// Returns the keyrings with keys that are still due.
-fn waiting(tenant: &TenantState, left: &Plan, members: &Members) -> Vec<WaitingKeyring> {
+fn waiting(tenant: &TenantState, left: &Plan, sealer: &Sealer) -> Vec<WaitingKeyring> {
     let waiting = left.keyrings.iter().map(|(id, keys)| WaitingKeyring {
         keyring: *id,
         path: keyring_path(tenant, id),
         keys: keys.len(),
-        readiness: readiness(tenant, id, members),
+        readiness: readiness(tenant, id, sealer),
+        is_halted: sealer.is_halted(tenant, id),
     });
     waiting.collect()
 }
@@ -415,40 +454,55 @@ impl RotationReport {
 
     /// Returns true if no selected key is left.
     pub fn is_complete(&self) -> bool {
-        self.left == 0 && self.due_for_others == 0 && !self.waits_for_owners()
+        self.left == 0 && self.due_for_others == 0 && self.left_out.is_empty()
     }
 
-    /// Returns true if keys are left whose next version only their owners can provide.
-    fn waits_for_owners(&self) -> bool {
-        !self.imported.is_empty() || !self.of_clients.is_empty()
+    /// Says how programs get the versions that they used until now.
+    fn previous_versions(&self) -> Vec<String> {
+        let command = |new: &NewKeyVersion| {
+            new.previous.map(|previous| format!("  keymesh-agent key get {} --key-version {previous}", new.path))
+        };
+        let mut lines: Vec<String> = self.rotated.iter().filter_map(command).take(MAX_NAMED).collect();
+        if !lines.is_empty() {
+            lines.insert(0, format!("{PROGRAMS}:"));
+        }
+        if self.rotated.len() > MAX_NAMED {
+            lines.push("  and so on; `keymesh key show KEY` lists the versions of a key".to_owned());
+        }
+        lines
     }
 }
 
 impl Render for RotationReport {
     fn text(&self, _: &View) -> String {
         let (rotated, opened) = (self.rotated.len(), self.opened.len());
-        let mut lines = vec![match (rotated, self.waiting.is_empty() && !self.waits_for_owners()) {
+        let mut lines = vec![match (rotated + opened, self.waiting.is_empty() && self.left_out.is_empty()) {
             (0, true) => "no key is due".to_owned(),
             _ => format!("{} rotated, {} opened", count(rotated, "key"), count(opened, "generation")),
         }];
-        for WaitingKeyring { path, keys, readiness, .. } in &self.waiting {
+        for WaitingKeyring { path, keys, readiness, is_halted, .. } in &self.waiting {
             let why = match readiness {
                 None | Some(Readiness::Current(_)) => "were not rotated yet; run this again",
+                Some(Readiness::Awaited(_)) if *is_halted => {
+                    "need a generation that no lessee can attest during the halt; run this again after `keymesh halt lift`"
+                }
                 Some(Readiness::Awaited(_)) => {
                     "wait until a lessee has attested the new generation; run this again afterwards"
                 }
-                Some(Readiness::None) => "have no usable generation (`keymesh keyring show`)",
+                Some(Readiness::None) => {
+                    "have no usable generation; an admin or a keyring-maker opens one with `keymesh keyring renew`"
+                }
             };
             lines.push(format!("  {} of {path} {why}", count(*keys, "key")));
         }
-        lines.extend(describe_imported(&self.imported).map(|line| format!("  {line}")));
-        lines.extend(describe_of_clients(&self.of_clients).map(|line| format!("  {line}")));
+        lines.extend(self.left_out.lines().iter().map(|line| format!("  {line}")));
         lines.extend(due_for_others(self.due_for_others).map(|line| format!("  {line}")));
+        lines.extend(self.previous_versions());
         lines.join("\n")
     }
 
     fn is_bad(&self) -> bool {
-        self.left > 0 || self.waits_for_owners()
+        self.left > 0 || !self.left_out.is_empty()
     }
 }
 
@@ -489,9 +543,8 @@ mod tests {
         };
         let actions = [Readiness::Current(generation(2)), Readiness::Awaited(generation(2)), Readiness::None];
         let keyrings = actions.map(keyring).into();
-        let imported = Vec::new();
-        let plan =
-            RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, imported, of_clients: Vec::new() };
+        let (to_renew, left_out) = (Vec::new(), LeftOut::default());
+        let plan = RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, to_renew, left_out };
         assert_matches("key-rotate-plan", &plan);
     }
 
@@ -505,9 +558,15 @@ mod tests {
             action: None,
             keys: vec![PlannedKey { key, path: path.clone(), rotate_due: None, too_old_since }],
         };
-        let (keyrings, imported) = (vec![keyring], vec![ListedKey { key, path }]);
-        let plan =
-            RotationPlan { dry_run: true, due: 1, due_for_others: 0, keyrings, imported, of_clients: Vec::new() };
+        let left_out = LeftOut { imported: vec![ListedKey { key, path }], ..LeftOut::default() };
+        let plan = RotationPlan {
+            dry_run: true,
+            due: 1,
+            due_for_others: 0,
+            keyrings: vec![keyring],
+            to_renew: Vec::new(),
+            left_out,
+        };
         assert_matches("key-rotate-old-plan", &plan);
     }
 
@@ -518,16 +577,22 @@ mod tests {
             path: "payments/disks".into(),
             keys: 2,
             readiness: Some(Readiness::Awaited(generation(2))),
+            is_halted: false,
         };
         let report = RotationReport {
             dry_run: false,
-            rotated: vec![NewKeyVersion { key: KEY, version: VersionId::from_bytes([8; 16]), generation: 2 }],
+            rotated: vec![NewKeyVersion {
+                key: KEY,
+                version: VersionId::from_bytes([8; 16]),
+                generation: 2,
+                previous: None,
+                path: "payments/disks/web".into(),
+            }],
             opened: vec![generation(2)],
             left: 2,
             due_for_others: 1,
             waiting: vec![waiting],
-            imported: Vec::new(),
-            of_clients: Vec::new(),
+            left_out: LeftOut::default(),
         };
         assert!(report.is_bad());
         assert_matches("key-rotate-due", &report);

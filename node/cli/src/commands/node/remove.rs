@@ -111,11 +111,20 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
     for name in env.context.tenants.keys() {
         // The command reports tenants that it cannot read.
         let Ok(read) = connect::tenant_document(env, Some(name), NodeSelection::First) else { continue };
-        let roots = read.held.tenant().roots.values().filter(|root| root.live && !root.retired);
-        let mut committees = roots.flat_map(|root| &root.committees).map(|committee| &committee.spec);
-        if committees.any(|spec| stops(&spec.members, gone, &running, |_| spec.quorum().to_agree())) {
-            return Err(CliError::usage(format!("too few custodians of tenant {name} would be left"))
-                .hint(format!("first give its root to other nodes: keymesh root reshare --tenant {name}")));
+        let tenant = read.held.tenant();
+        for root in tenant.kept_roots() {
+            // The custodians of a retired root only open keys.
+            let needed = |quorum: Quorum| if root.retired { quorum.to_open() } else { quorum.to_agree() };
+            let mut committees = root.committees.iter().map(|committee| &committee.spec);
+            if committees.any(|spec| stops(&spec.members, gone, &running, |_| needed(spec.quorum()))) {
+                let hint = match root.replaced_by {
+                    Some(_) => {
+                        format!("its replaced root still needs them: keymesh root replace --status --tenant {name}")
+                    }
+                    None => format!("first give its root to other nodes: keymesh root reshare --tenant {name}"),
+                };
+                return Err(CliError::usage(format!("too few custodians of tenant {name} would be left")).hint(hint));
+            }
         }
     }
     Ok(())
@@ -177,7 +186,7 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
         };
         let tenant = read.held.tenant();
         let names = principal_names(env, tenant);
-        for root in tenant.roots.values().filter(|root| root.live && !root.retired) {
+        for root in tenant.kept_roots() {
             for (place, mut committee) in trust_report::layout_of(root, tenant, &names).into_iter().enumerate() {
                 let Some(member) = committee.members.iter_mut().find(|member| member.node == card.node) else {
                     continue;
@@ -185,13 +194,20 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
                 member.placed = false;
                 let of =
                     if root.committees.len() > 1 { format!(" --of-committee {}", place + 1) } else { String::new() };
+                let remedy = match root.replaced_by.is_some() {
+                    true => format!(
+                        "See what still needs this replaced root: keymesh root replace --status --tenant {name}"
+                    ),
+                    false => format!(
+                        "Move the share to another node while the others are running: keymesh root reshare --tenant {name} \
+                         --to \"{}\"{of}",
+                        waiting_for::replaced(&committee, std::slice::from_ref(&card.name)),
+                    ),
+                };
+                let (node, tolerance) = (&card.name, fault_tolerance::line(&committee, &[]));
                 shares.push(format!(
-                    "{} holds a share of root {} of tenant {name}. Without it, {}. Move the share to another node \
-                     while the others are running: keymesh root reshare --tenant {name} --to \"{}\"{of}",
-                    card.name,
-                    root.id,
-                    fault_tolerance::line(&committee, &[]),
-                    waiting_for::replaced(&committee, std::slice::from_ref(&card.name)),
+                    "{node} holds a share of root {} of tenant {name}. Without it, {tolerance}. {remedy}",
+                    root.id
                 ));
             }
         }

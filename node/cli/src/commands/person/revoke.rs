@@ -26,7 +26,6 @@ use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::places::{Place, Places};
-use crate::session::sealing::KeyBytes;
 use crate::text::names::Names;
 use crate::text::output::Output;
 use crate::text::view::Detail;
@@ -118,7 +117,7 @@ fn end(env: &Env, open: Vec<OpenPlace>, subject: &Subject) -> Vec<PlaceOutcome> 
             outcome.keys_later = later;
             if !now.is_empty() {
                 let which = Which { newest: Some(now), ..Which::default() };
-                match rotate::rotate(env, changes, &which, KeyBytes::Short) {
+                match rotate::rotate(env, changes, &which, None) {
                     Ok(rotated) => outcome.keys = Some(rotated),
                     Err(error) => outcome.error = Some(format!("the keys were not rotated: {error}")),
                 }

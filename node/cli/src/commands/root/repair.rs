@@ -81,11 +81,11 @@ pub fn repair(env: &Env, command: &Repair) -> Result<Output, CliError> {
     }
 }
 
-/// Collects the nodes' reports on missing shares for the custodians of live roots that are not retired. A custodian without
+/// Collects the nodes' reports on missing shares for the custodians that have to keep theirs. A custodian without
 /// a report has lost the tenant's data, so it lacks its share, too.
 fn collect_reports(tenant: &TenantState, lacking: &BTreeMap<NodeId, Option<Vec<EpochRef>>>) -> ShareReports {
     let mut reports = ShareReports::default();
-    for root in tenant.roots.values().filter(|root| root.live && !root.retired) {
+    for root in tenant.kept_roots() {
         for (place, committee) in (0u8..).zip(&root.committees) {
             for member in &committee.spec.members {
                 match lacking.get(member) {

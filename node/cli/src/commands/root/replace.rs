@@ -3,25 +3,29 @@
 //! The tenant's document shows how far the replacement is. The command can therefore be interrupted, and repeated by the
 //! same or another admin: it continues with the next step, and endorses what others have proposed. Lessees copy the keys'
 //! generations without a command.
+//!
+//! A repetition looks like the wish to replace the new root, too. The command then changes nothing, and says how to name that
+//! root. Once the replacement is too old for a repetition, this is an error.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Keyring, Root, ServedTerm};
-use keymesh_wire::body::{Body, Role, RootReplacement, RootRetirement, RootSpec, Scope};
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, KeyState, Role, RootReplacement, RootRetirement, RootSpec, Scope};
 use keymesh_wire::ids::{KeyringId, RootId};
-use keymesh_wire::time::Millis;
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
 use super::hardware::{self, TermFile};
 use super::{resolved_layout, warnings};
 use crate::error::CliError;
 use crate::report::generations::{Members, Readiness, readiness};
-use crate::report::hardware_terms;
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
+use crate::report::{hardware_terms, old_versions};
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::confirm::Consent;
@@ -31,14 +35,17 @@ use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names::principal_names;
 use crate::session::{generation, root_lookup};
 use crate::text::ids::short;
-use crate::text::output::{Output, count, list_words};
-use crate::text::time::parse_span;
+use crate::text::names::key_path;
+use crate::text::output::{Output, abridged, count, list_words};
+use crate::text::time::{moment, parse_span};
 use crate::text::view::Detail;
 
 /// Number of generations in one submission.
 const BATCH_SIZE: usize = 64;
 /// Time between two looks at a root that is being created.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Time after a replacement in which the same command counts as a repetition.
+const REPETITION_TIME: Millis = Millis::seconds(24 * 3600);
 
 /// The root to replace, and by what.
 #[derive(Debug, Args)]
@@ -62,7 +69,7 @@ pub struct Replace {
     /// Let the custodians erase the old root as soon as nothing needs it
     #[arg(long)]
     retire: bool,
-    /// Give up older versions of keys that can be opened only with the old root
+    /// Give up older versions of keys that only the old root opens, and all data that they protect
     #[arg(long, conflicts_with_all = ["to", "with", "status"])]
     end_old_versions: bool,
     /// Wait at most this long until the new root is live
@@ -101,6 +108,8 @@ fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Outpu
     if known == Some(old) {
         return Err(CliError::usage(format!("root {old} cannot replace itself")));
     }
+    ensure_replaceable(tenant, old, known)?;
+    let done = known.and_then(|by| decided_at(&changes.held.document, RootReplacement { root: old, by }));
     let mut report = Replacement { warnings: warnings(&committees), ..Replacement::default() };
     let new = match known {
         Some(new) => new,
@@ -137,7 +146,44 @@ fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Outpu
         }
     }
     (report.generations_opened, changes) = open_generations(env, changes, new)?;
-    Ok(report.output(env, &changes, &format!("root {old} is replaced by {new}")))
+    let Some(time) = done else { return Ok(report.output(env, &changes, &format!("root {old} is replaced by {new}"))) };
+    let what = format!("root {old} was already replaced by {new}, at {}", moment(time));
+    let is_retired = changes.held.tenant().roots.get(&old).is_some_and(|root| root.retired);
+    let is_named = given.is_some() || command.with.is_some();
+    if !is_named && (is_retired || env.now() > time.plus(REPETITION_TIME)) {
+        return Err(CliError::usage(what).hint(how_to_replace(&new)));
+    }
+    Ok(report.output(env, &changes, &format!("{what}; {}", how_to_replace(&new))))
+}
+
+/// Returns an error if the statement that replaces `old` would not do what the admins want.
+fn ensure_replaceable(tenant: &TenantState, old: RootId, new: Option<RootId>) -> Result<(), CliError> {
+    // The keyrings that were created under its successor would stay there.
+    if let Some(successor) = tenant.roots.get(&old).and_then(|root| root.replaced_by).filter(|by| Some(*by) != new) {
+        let what = format!("root {old} was already replaced by {successor}");
+        return Err(CliError::usage(what).hint(how_to_replace(&successor)));
+    }
+    let is_done = tenant.roots.get(&old).is_some_and(|root| root.replaced_by.is_some());
+    match new.and_then(|new| tenant.roots.get(&new)).filter(|new| new.retired && !is_done) {
+        Some(new) => Err(CliError::usage(format!("root {} is retired", new.id)).hint("create a new one with --to")),
+        None => Ok(()),
+    }
+}
+
+fn how_to_replace(root: &RootId) -> String {
+    let root = short(root);
+    format!("to replace {root} as well, name it: keymesh root replace {root} --to \"T of NODE ...\"")
+}
+
+/// Returns the time of the last signature for a replacement, if it is in effect.
+fn decided_at(document: &Document, replacement: RootReplacement) -> Option<WallTime> {
+    document.tenant()?.roots.get(&replacement.root).filter(|root| root.replaced_by == Some(replacement.by))?;
+    let (graph, proposal) = (document.graph(), Body::ReplaceRoot(replacement));
+    let is_for_it = |statement: &&CheckedStatement| match statement.body() {
+        Some(Body::Endorse(id)) => graph.get(id).and_then(CheckedStatement::body) == Some(&proposal),
+        body => body == Some(&proposal),
+    };
+    graph.entries().iter().map(|entry| &entry.statement).filter(is_for_it).map(|statement| statement.time()).max()
 }
 
 /// Lets the custodians of a replaced root erase their shares.
@@ -148,11 +194,23 @@ fn retire(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output
         Some(text) => root_lookup::by_id(tenant, text, &names)?.id,
         None => {
             let replaced: Vec<&Root> = tenant.roots.values().filter(|root| root.replaced_by.is_some()).collect();
-            if !replaced.is_empty() && replaced.iter().all(|root| root.retired) {
-                return Ok(Replacement::default().output(env, &changes, "every replaced root is retired"));
+            let left: Vec<&Root> = replaced.iter().copied().filter(|root| !root.retired).collect();
+            let live: Vec<&Root> = replaced.iter().copied().filter(|root| root.live).collect();
+            match live[..] {
+                _ if replaced.is_empty() || !left.is_empty() => {
+                    only(&left, "no root was replaced yet; see `keymesh root replace --help`")?
+                }
+                [root] => root.id,
+                // A repetition must not end the versions of a root that was retired earlier.
+                _ => {
+                    let kept = live.iter().find(|root| command.end_old_versions && !root.ends_versions);
+                    let what = kept.map_or_else(String::new, |root| {
+                        format!("; the older versions under {} do not end unless you name it", short(&root.id))
+                    });
+                    let what = format!("every replaced root is retired{what}");
+                    return Ok(Replacement::default().output(env, &changes, &what));
+                }
             }
-            let left: Vec<&Root> = replaced.into_iter().filter(|root| !root.retired).collect();
-            only(&left, "no root was replaced yet; see `keymesh root replace --help`")?
         }
     };
     let known = tenant.roots.get(&old);
@@ -163,17 +221,41 @@ fn retire(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output
     if known.is_some_and(|root| root.retired && (root.ends_versions || !command.end_old_versions)) {
         return Ok(Replacement::default().output(env, &changes, &format!("root {old} is retired")));
     }
+    let mut losses = Vec::new();
+    if command.end_old_versions {
+        ensure_rotated(tenant, old)?;
+        losses = old_versions::losses(tenant, &old);
+    }
     command.consent.ask(env, || {
-        let ended = if command.end_old_versions { tenant.usage_of(&old).old_versions } else { 0 };
-        let versions = format!("{} of keys can never be opened again.", count(ended, "older version"));
         let first = format!("The custodians will erase root {old} as soon as nothing needs it. Nothing restores it.");
-        std::iter::once(first).chain((ended > 0).then_some(versions)).collect()
+        std::iter::once(first).chain(losses.iter().cloned()).collect()
     })?;
     let retirement = RootRetirement { root: old, ends_versions: command.end_old_versions };
     changes.add(env, &Body::RetireRoot(retirement))?;
     let (sent, changes) = send(env, changes, NodeSelection::All)?;
     let verb = if sent.is_effective() { "retired" } else { "proposed to retire" };
-    Ok(Replacement { sent, ..Replacement::default() }.output(env, &changes, &format!("{verb} root {old}")))
+    Ok(Replacement { sent, losses, ..Replacement::default() }.output(env, &changes, &format!("{verb} root {old}")))
+}
+
+/// Returns an error if keys can still be rotated away from a root. Their present versions would end with that rotation, before
+/// any data could move to the new ones.
+fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), CliError> {
+    let left = tenant.keys.iter().filter(|(_, key)| {
+        let of_newest = key.newest().and_then(|newest| tenant.replaced_root_of(key, newest));
+        key.state < KeyState::Deactivated && of_newest.is_some_and(|of| of.id == root)
+    });
+    let paths: Vec<String> = left.map(|(id, _)| key_path(tenant, id)).collect();
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let what = format!(
+        "the present versions of these keys are under root {}, and would end as soon as they are rotated: {}",
+        short(&root),
+        abridged(&paths)
+    );
+    Err(CliError::usage(what).hint(
+        "first run `keymesh key rotate --due` and move their data to the new versions, or omit --end-old-versions",
+    ))
 }
 
 /// Describes the hardware terms that only one of two roots has.
@@ -193,17 +275,18 @@ fn changed_terms(tenant: &TenantState, old: RootId, new: RootId) -> Vec<String> 
 }
 
 /// Returns the root that an earlier run of the command created: it has these committees and hardware terms, and no keyrings
-/// except those that moved there.
+/// except those that moved there from `old`.
 fn created_for(tenant: &TenantState, spec: &RootSpec, old: Option<RootId>) -> Option<RootId> {
     let fits = |root: &&Root| {
         let first = root.committees.iter().map(|committee| committee.specs.first());
         let is_used = || tenant.keyrings.values().any(|keyring| keyring.root == root.id);
-        let has_replaced = || tenant.roots.values().any(|other| other.replaced_by == Some(root.id));
+        let replaced = || tenant.roots.values().filter(|other| other.replaced_by == Some(root.id));
+        let is_fresh = replaced().next().is_none() && !is_used();
         Some(root.id) != old
             && root.replaced_by.is_none()
             && first.eq(spec.committees.iter().map(Some))
             && root.hardware.iter().map(|served| &served.term).eq(&spec.hardware)
-            && (has_replaced() || !is_used())
+            && (is_fresh || replaced().any(|other| old.is_none_or(|old| old == other.id)))
     };
     tenant.roots.values().find(fits).map(|root| root.id)
 }
@@ -211,10 +294,10 @@ fn created_for(tenant: &TenantState, spec: &RootSpec, old: Option<RootId>) -> Op
 /// Returns the root to replace if the user named none: the one that `new` has replaced already, or the only other one in
 /// use.
 fn old_root(tenant: &TenantState, new: Option<RootId>) -> Result<RootId, CliError> {
-    let replaced: Vec<&Root> =
-        tenant.roots.values().filter(|root| new.is_some() && root.replaced_by == new && !root.retired).collect();
-    let others = || tenant.live_roots().filter(|root| root.replaced_by.is_none() && Some(root.id) != new).collect();
-    let found: Vec<&Root> = if replaced.is_empty() { others() } else { replaced };
+    let replaced = tenant.roots.values().filter(|root| new.is_some() && root.replaced_by == new);
+    let (retired, replaced): (Vec<&Root>, Vec<&Root>) = replaced.partition(|root| root.retired);
+    let others = tenant.live_roots().filter(|root| root.replaced_by.is_none() && Some(root.id) != new).collect();
+    let found = [replaced, others, retired].into_iter().find(|roots| !roots.is_empty()).unwrap_or_default();
     only(&found, "the tenant has no other live root; `keymesh root status` shows why")
 }
 
@@ -283,6 +366,8 @@ struct Replacement {
     warnings: Vec<String>,
     /// The number of generations that were opened under the new root.
     generations_opened: usize,
+    /// The data that ends with a proposed retirement.
+    losses: Vec<String>,
 }
 
 impl Replacement {
@@ -297,9 +382,9 @@ impl Replacement {
         let outcome = ChangeOutcome::new(self.sent, what).warnings(&self.warnings).facts(facts);
         match is_effective {
             true => outcome.lines(replaced_roots.iter().flat_map(ReplacedRoot::lines)),
-            false => {
-                outcome.line("Once this is in effect, run the same command again; it continues with the next step")
-            }
+            false => outcome
+                .lines(&self.losses)
+                .line("Once this is in effect, run the same command again; it continues with the next step"),
         }
     }
 }
@@ -323,7 +408,8 @@ mod tests {
         }];
         let report = |status| {
             let warnings = vec!["the loss of aws/a alone keeps revocations pending".into()];
-            let replacement = Replacement { sent: sent("replace-root", status), warnings, generations_opened: 1 };
+            let replacement =
+                Replacement { sent: sent("replace-root", status), warnings, generations_opened: 1, losses: Vec::new() };
             replacement.outcome("root a is replaced by b", &roots)
         };
         assert_matches("root-replace-proposed", &report(StatementStatus::Waits { have: 1, required: 2 }));

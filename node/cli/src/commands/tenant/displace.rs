@@ -1,0 +1,111 @@
+//! `keymesh tenant displace`: removes a tenant from a node, and says what that means for the node's shares.
+//!
+//! It refuses to displace a running custodian without which a needed root could not be opened.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::NodeId;
+use serde::Serialize;
+
+use crate::error::CliError;
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names::{self, principal_names};
+use crate::session::{equal_proposal, presence};
+use crate::text::ids::short;
+use crate::text::output::Output;
+
+/// The node to displace.
+#[derive(Debug, Args)]
+pub struct Displace {
+    /// Node, by name or id
+    #[arg(value_name = "NODE")]
+    who: String,
+    /// Displace it even if keys cannot be opened without its share, for example because it was stolen
+    #[arg(long)]
+    force: bool,
+}
+
+/// What the command adds to the JSON of its statement.
+#[derive(Debug, Serialize)]
+pub(super) struct Displaced {
+    pub node: NodeId,
+    /// The number of roots with a share on the node.
+    pub shares: usize,
+}
+
+pub fn run(env: &Env, command: &Displace) -> Result<Output, CliError> {
+    let mut changes = ChangeSet::on_tenant(env)?;
+    let tenant = changes.held.tenant();
+    let names = principal_names(env, tenant);
+    let node = match names::placed_node(tenant, &names, &command.who) {
+        Err(unknown) => displaced_before(env, &changes.held.document, &command.who).ok_or(unknown)?,
+        placed => placed?,
+    };
+    let name = names.name(&node);
+    if !command.force {
+        ensure_roots_open(env, tenant, &node, &name)?;
+    }
+    let mut warnings: Vec<String> = Vec::new();
+    for root in tenant.kept_roots().filter(|root| root.has_custodian(&node)) {
+        warnings.push(match opens(tenant, root, |member| *member != node) || !tenant.needs_root(root) {
+            true => format!("{name} is a custodian of {}; once this takes effect, its share cannot be used", root.id),
+            false => format!(
+                "without {name}, too few custodians are left to open the keys under {}. Do not erase their disks",
+                root.id
+            ),
+        });
+    }
+    let displaced = Displaced { node, shares: warnings.len() };
+    warnings.extend(tenant.has_last_set_secret(&node).then(|| {
+        "the present custodians have not taken over all its set secrets. Keep its disk until `keymesh tenant \
+         post-quantum` waits for no one, or protected keys can be lost"
+            .to_owned()
+    }));
+    changes.add(env, &Body::DisplaceNode(node))?;
+    let outcome = changes.send(env, NodeSelection::All)?.outcome(format!("proposed to displace {name}"));
+    Ok(outcome.facts(displaced).lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).output())
+}
+
+/// Returns an error if a needed root can be opened now, but not without this node.
+fn ensure_roots_open(env: &Env, tenant: &TenantState, node: &NodeId, name: &str) -> Result<(), CliError> {
+    for root in tenant.needed_roots().filter(|root| root.live && root.has_custodian(node)) {
+        // A custodian that is only stopped can return, so it counts.
+        if !opens(tenant, root, |_| true) || opens(tenant, root, |member| member != node) {
+            continue;
+        }
+        // Admins have to be able to displace nodes that were destroyed.
+        if presence::running(env, env.mesh_document()?, &BTreeSet::from([*node]))?.is_empty() {
+            return Ok(());
+        }
+        let remedy = match root.replaced_by {
+            Some(_) => "keep it while `keymesh root replace --status` shows keys that need this root",
+            None => "first give its share to another node with `keymesh root reshare`",
+        };
+        let what =
+            format!("without {name}, too few custodians would be left to open the keys under {}", short(&root.id));
+        return Err(CliError::usage(what).hint(format!("{remedy}; if {name} was stolen, pass --force")));
+    }
+    Ok(())
+}
+
+/// Returns true if the tenant has enough custodians that `stay` to open a root.
+fn opens(tenant: &TenantState, root: &Root, stay: impl Fn(&NodeId) -> bool) -> bool {
+    let is_able =
+        |member: &&NodeId| tenant.nodes.contains_key(*member) && !tenant.lost.contains(*member) && stay(member);
+    let has_enough = |RootCommittee { spec, .. }: &RootCommittee| {
+        spec.members.iter().filter(is_able).count() >= spec.quorum().to_open()
+    };
+    root.committees.iter().all(has_enough)
+}
+
+/// Returns a member of the mesh that was displaced from the tenant, by its name or id.
+fn displaced_before(env: &Env, tenant: &Document, text: &str) -> Option<NodeId> {
+    let node = names::node(env.mesh_state()?, text).ok()?.node;
+    equal_proposal::done(tenant, &Body::DisplaceNode(node)).map(|_| node)
+}
