@@ -45,7 +45,7 @@ use keymesh_wire::time::{Millis, WallTime};
 
 pub use custody::{CommitteeHealth, committees};
 pub use list::CONDITIONS;
-pub use node::{DiskFacts, NodeFacts};
+pub use node::{DiskFacts, NodeFacts, is_cut_off};
 pub use node_custody::{NodeCustody, lacks_a_share, missing_shares};
 pub use releases::{Releases, Stops, answer};
 pub use survey::Survey;

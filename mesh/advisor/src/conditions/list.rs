@@ -10,6 +10,11 @@ use super::{Audience, Check, Condition, Stops, custody, keys, mesh, node, survey
 pub const NOT_SERVING: &str = "not-serving";
 /// The code under which a node counts the events in its status.
 pub const REPORTED: &str = "reported-problems";
+/// The code of a node that does not catch up with its peers.
+pub const BEHIND: &str = "missing-statements";
+
+const NEW_BACKUP: &str =
+    "`keymesh backup create FILE --to HOLDER --tenant TENANT`, then `keymesh backup verify FILE --holder HOLDER-KEY`";
 
 /// All conditions, the most urgent first.
 pub static CONDITIONS: &[Condition] = &[
@@ -129,6 +134,9 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("start them; if one is lost, follow the manual's page about disaster recovery")
         .after(60)
         .details_for(Audience::Everyone),
+    Condition::new("forgotten-denials", Warning, Check::Survey(survey::forgotten))
+        .says("the nodes lack revocations or other denials that you signed, for example because all started from old copies")
+        .remedy("you and the other admins sign them again with `keymesh backup resubmit`"),
     Condition::new("pending-revocation", Warning, Check::Tenant(tenant::pending_revocations))
         .says("a revocation is not effective everywhere yet")
         .remedy("start the missing nodes; until then, see `keymesh revocation status --tenant TENANT`")
@@ -210,7 +218,7 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("missing-data", Warning, Check::Survey(survey::without_data))
         .says("tenants are placed on nodes that have none of their data")
         .remedy("if that lasts, run `keymesh tenant place NODE` again"),
-    Condition::new("missing-statements", Warning, Check::Node(node::behind))
+    Condition::new(BEHIND, Warning, Check::Node(node::behind))
         .says("its peers have more statements, and it does not catch up")
         .remedy("see its log for the reason")
         .after(60),
@@ -255,6 +263,9 @@ pub static CONDITIONS: &[Condition] = &[
             "name recovery holders: `keymesh root holders ann.holder bob.holder carl.holder --threshold 2 --tenant \
              TENANT`",
         ),
+    Condition::new("backup-without-shares", Warning, Check::Tenant(tenant::backup_without_shares))
+        .says("the newest verified backup lacks the shares of the recovery holders, so they cannot recover keys from it")
+        .remedy(NEW_BACKUP),
     Condition::new("missing-set-secrets", Warning, Check::Tenant(custody::missing_set_secrets))
         .says("custodians lack secrets for the protection against quantum computers, so it is weaker, or fewer of them can fail")
         .remedy("see what they wait for: `keymesh tenant post-quantum --tenant TENANT`")
@@ -268,10 +279,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("`keymesh backup create FILE --to HOLDER`, then `keymesh backup verify FILE --holder HOLDER-KEY`"),
     Condition::new("old-backup", Warning, Check::Tenant(tenant::backup))
         .says("no backup was verified within a week")
-        .remedy(
-            "`keymesh backup create FILE --to HOLDER --tenant TENANT`, then `keymesh backup verify FILE --holder \
-             HOLDER-KEY`",
-        ),
+        .remedy(NEW_BACKUP),
     Condition::new("ending-clients", Warning, Check::Keys(keys::ending_clients))
         .says("clients of gateways stop working within 30 days, or have stopped")
         .remedy("register them again: `keymesh client list --tenant TENANT`"),

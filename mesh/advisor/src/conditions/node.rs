@@ -192,7 +192,7 @@ pub(super) fn events(facts: &NodeFacts) -> Option<String> {
 
 /// Returns true if a node that misses `missing` of the mesh's `nodes` is on the smaller side of a partition. The larger
 /// side is healthy, although it misses the same connections.
-fn is_cut_off(nodes: usize, missing: usize) -> bool {
+pub fn is_cut_off(nodes: usize, missing: usize) -> bool {
     missing > 0 && nodes.saturating_sub(missing) * 2 <= nodes
 }
 

@@ -20,6 +20,8 @@ pub struct Survey {
     pub former: Vec<String>,
     /// Which tenants need which nodes that the mesh removed.
     pub needed: Vec<String>,
+    /// The documents that lack denials which the user signed on this computer, with their number.
+    pub forgotten: Vec<String>,
     /// The versions of the software that nodes run.
     pub versions: Vec<String>,
 }
@@ -54,6 +56,10 @@ pub(super) fn former(survey: &Survey) -> Vec<String> {
 
 pub(super) fn needed(survey: &Survey) -> Vec<String> {
     survey.needed.clone()
+}
+
+pub(super) fn forgotten(survey: &Survey) -> Vec<String> {
+    joined(&survey.forgotten)
 }
 
 pub(super) fn versions(survey: &Survey) -> Vec<String> {

@@ -132,6 +132,19 @@ pub(super) fn backup(tenant: &TenantState, around: &Surroundings) -> Option<Stri
     overdue_backup(tenant.backup, around.now)
 }
 
+/// The newest verified backup is older than the shares that custodians gave to the newest recovery holders of a needed root.
+pub(super) fn backup_without_shares(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    let backup = tenant.backup?;
+    let lacking = |root: &Root| {
+        let (_, set) = tenant.newest_recovery_set(&root.id)?;
+        let first = |(committee, _)| set.dealt_by(committee).filter_map(|dealt| dealt.completed).min();
+        let times: Option<Vec<WallTime>> = (0u8..).zip(&root.committees).map(first).collect();
+        let dealt = times?.into_iter().max().filter(|dealt| *dealt > backup.created)?;
+        Some(format!("those of root_{}… are from {}", root.id.short(), rfc3339::format(dealt)))
+    };
+    some_of(tenant.needed_roots().filter_map(lacking).collect())
+}
+
 pub(super) fn drills(tenant: &TenantState, around: &Surroundings) -> Option<String> {
     let are_several = tenant.newest_recovery_sets().count() > 1;
     let overdue = tenant.newest_recovery_sets().filter_map(|set| {

@@ -5,7 +5,10 @@ use keymesh_documents::*;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, Root};
 use keymesh_wire::api::DO_NOT_STOP;
-use keymesh_wire::body::{CommitteeSpec, CustodyClass, Scope, VerifiedBackup, WrappedVersion};
+use keymesh_wire::body::{
+    BlockMessage, BlockStatement, Body, CommitteeSpec, CustodyClass, EpochRef, Holder, HolderDeal, HolderSet, Scope, VerifiedBackup, WrappedVersion,
+};
+use keymesh_wire::suite::LEVEL;
 
 use super::*;
 use crate::test_tenant::{NOW, TestTenant, folded};
@@ -158,6 +161,42 @@ fn a_backup_is_reported_until_one_is_verified_and_again_after_a_week() {
     tenant.backup = Some(VerifiedBackup { created: NOW, tenants: 1 });
     assert!(!has(&tenant, NOW.plus(DAY)));
     assert!(has(&tenant, NOW.plus(Millis(7 * DAY.0 + 1))));
+}
+
+#[test]
+fn a_backup_is_reported_if_it_is_older_than_the_shares_of_the_recovery_holders() {
+    let mut builder = TestTenant::new().tenant;
+    let root = state(&builder).live_root().expect("a root").id;
+    for number in [1, 2] {
+        // Only a tenant with the rules of this version has recovery holders.
+        let act = BlockMessage::Raise { ballot: 0, level: LEVEL };
+        let act = if number == 1 { act } else { BlockMessage::Propose { ballot: 0, block: None, prepared: None } };
+        let block = builder.sign("n1", &Body::Block(BlockStatement { number, act }));
+        for node in NODES {
+            builder.sign(node, &Body::Block(BlockStatement { number, act: BlockMessage::Commit { ballot: 0, block } }));
+        }
+        let holder =
+            |name: &str| Holder { name: name.into(), sealing: *who(name).as_bytes(), key: name.into(), hybrid: None };
+        let holders = HolderSet { root, threshold: 2, holders: ["dan", "eve"].map(holder).to_vec() };
+        if number == 1 {
+            builder.propose_and_endorse(&["ann", "bob"], &Body::NameHolders(holders));
+        }
+    }
+    let set = *state(&builder).newest_recovery_set(&root).expect("named").0;
+    let sharing = EpochRef { root, committee: 0, epoch: 0 };
+    let mut times = Vec::new();
+    for custodian in NODES {
+        builder.wait(DAY);
+        builder.sign(custodian, &Body::DealToHolders(HolderDeal { set, sharing, deal: b"deal".to_vec() }));
+        times.extend(builder.statements().last().map(|deal| deal.time()));
+    }
+    let mut tenant = state(&builder);
+    let mut is_reported = |created| {
+        tenant.backup = Some(VerifiedBackup { created, tenants: 1 });
+        codes(&of_tenant(&tenant, &reaching(&NODES, NOW))).contains(&"backup-without-shares")
+    };
+    assert!(is_reported(times[2]), "the holders are named, but one of three deals may be false");
+    assert!(!is_reported(times[3]));
 }
 
 #[test]

@@ -38,6 +38,10 @@ pub struct DealtSharing {
     pub public: Vec<u8>,
     /// The deal of each custodian.
     pub deals: BTreeMap<NodeId, StatementId>,
+    /// The time at which the deals became enough, according to their authors. Not in the JSON, which nodes of different
+    /// versions compare.
+    #[serde(skip)]
+    pub completed: Option<WallTime>,
 }
 
 /// A drill in which holders used their shares.
@@ -151,7 +155,10 @@ impl TenantState {
             let Some(set) = self.recovery_sets.get_mut(&set).filter(|set| set.holders.root == sharing.root) else {
                 continue;
             };
-            set.dealt.push(DealtSharing { sharing, spec: spec.clone(), public: public.clone(), deals });
+            let mut times: Vec<WallTime> = deals.values().filter_map(|id| Some(graph.get(id)?.time())).collect();
+            times.sort_unstable();
+            let completed = times.get(spec.quorum().to_open_safely().saturating_sub(1)).copied();
+            set.dealt.push(DealtSharing { sharing, spec: spec.clone(), public: public.clone(), deals, completed });
         }
         self.recovery_sets.values_mut().for_each(|set| set.drills.sort());
         self.drop_repeated_sets();

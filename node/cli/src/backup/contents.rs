@@ -102,6 +102,7 @@ pub fn describe(
         last_block: document.blocks().last().map(|block| block.proposal),
         time: document.blocks().last().map(|block| block.time),
         same_state,
+        outdated: None,
         unrecoverable: document.tenant().map(unrecoverable_roots).unwrap_or_default(),
     }
 }

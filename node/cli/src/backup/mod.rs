@@ -3,5 +3,6 @@
 
 pub mod contents;
 pub mod file;
+pub mod freshness;
 pub mod last_backups;
 pub mod snapshot;

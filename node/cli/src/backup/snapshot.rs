@@ -4,7 +4,7 @@
 //! the snapshot begins, are exactly what it has at that time, however many arrive while they are read. Ciphertexts are on
 //! its disk before the statements that name them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,7 +22,9 @@ use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId};
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::Signer;
 
+use super::freshness;
 use crate::error::CliError;
+use crate::report::backup::Outdated;
 use crate::session::connect;
 use crate::session::env::{Door, Env};
 use crate::session::folding::fold;
@@ -44,6 +46,8 @@ pub struct Snapshot {
     pub digest: String,
     pub audit: Option<AuditHead>,
     pub reader: DocumentReader,
+    /// The reason why the node may lack changes that others have.
+    pub outdated: Option<Outdated>,
 }
 
 /// A connection to a node that may read one document.
@@ -105,17 +109,19 @@ impl<'e> Source<'e> {
         Ok(sorted.collect())
     }
 
-    /// Reads a document from the first of these doors that returns it. Returns `None` if the key may not read it.
+    /// Reads a document from the first of these doors whose node is up to date, or else from the first that returns it.
+    /// Returns `None` if the key may not read it.
     pub fn read(&self, document: DocumentId, doors: &[Door]) -> Result<Option<Snapshot>, CliError> {
-        let mut errors = Vec::new();
+        let (mut errors, mut outdated) = (Vec::new(), None);
         for door in doors {
             match self.read_from(document, door) {
-                Ok(snapshot) => return Ok(Some(snapshot)),
-                Err(error) if error.code() == Some(Code::Refused) => return Ok(None),
+                Ok(snapshot) if snapshot.outdated.is_none() => return Ok(Some(snapshot)),
+                Ok(snapshot) => outdated = outdated.or(Some(snapshot)),
+                Err(error) if error.code() == Some(Code::Refused) => return Ok(outdated),
                 Err(error) => errors.push(error),
             }
         }
-        Err(CliError::no_node_succeeded(format!("no node showed {document}"), errors))
+        outdated.map(Some).ok_or_else(|| CliError::no_node_succeeded(format!("no node showed {document}"), errors))
     }
 
     fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {
@@ -123,7 +129,7 @@ impl<'e> Source<'e> {
         let client = reader.client();
         let status: Status = client.get_json("/v1/status")?;
         let malformed = |what: String| ClientError::Malformed { address: door.address, what };
-        let held = status.documents.into_iter().find(|held| held.document == id);
+        let held = status.documents.iter().find(|held| held.document == id);
         let held = held.ok_or_else(|| malformed(format!("it no longer has {id}")))?;
         let mut statements = connect::read_statements(client, id)?;
         statements.truncate(held.statements);
@@ -132,7 +138,8 @@ impl<'e> Source<'e> {
             Connection::Anonymous(_) => None,
             Connection::SignedIn(_) => reader.audit_head(status.audit_sequence),
         };
-        Ok(Snapshot { document, node: status.node, digest: held.digest, audit, reader })
+        let outdated = freshness::of_node(&door.name, &status, &document.state().serving_nodes());
+        Ok(Snapshot { document, node: status.node, digest: held.digest.clone(), audit, reader, outdated })
     }
 
     /// Connects to a node for one document.
@@ -159,6 +166,29 @@ impl DocumentReader {
         let asked = AuditQuery { after: Some(sequence), ..AuditQuery::default() };
         let page: AuditPage = self.client().get_json(&query("/v1/audit", &asked)).ok()?;
         Some(AuditHead { sequence: page.head, chain: page.chain })
+    }
+
+    /// Passes each of the `missing` ciphertexts that the node has to `take`, and removes it from them.
+    pub fn find_ciphertexts(
+        &mut self,
+        missing: &mut BTreeSet<BlobHash>,
+        mut take: impl FnMut(Vec<u8>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let mut after = None;
+        while !missing.is_empty() {
+            let page = self.ciphertexts(after);
+            let page = page.map_err(|error| CliError::no_node_succeeded("cannot read the ciphertexts", vec![error]))?;
+            page.ciphertexts
+                .into_iter()
+                .filter(|bytes| missing.remove(&BlobHash::of(bytes)))
+                .try_for_each(&mut take)?;
+            // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
+            match page.next.filter(|next| after.is_none_or(|after| *next > after)) {
+                Some(next) => after = Some(next),
+                None => break,
+            }
+        }
+        Ok(())
     }
 
     /// Returns the ciphertexts after a hash.

@@ -21,7 +21,7 @@ use crate::text::output::Output;
 #[command(after_help = "\
 Examples:
   keymesh backup
-  keymesh backup --out /mnt/backups --holder /media/safe/ann.holder-key
+  keymesh backup --out /mnt/backups --holder /media/safe/ann-backup.holder-key
 
 The first backup creates a key that opens backups, in a directory next to the context. Move that key offline, and leave its
 card there. Without the key, the command cannot check the backup, and says so.")]

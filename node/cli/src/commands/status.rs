@@ -24,6 +24,7 @@ use crate::report::status::{
 };
 use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
 use crate::session::env::{Door, Env};
+use crate::session::forgotten_denials;
 use crate::session::names::principal_names;
 use crate::text::ids::short;
 use crate::text::natural_order::natural_key;
@@ -132,6 +133,8 @@ fn survey(
     survey.without_data =
         tenants.read.iter().filter_map(|read| without_data(read.held.tenant(), nodes, around)).collect();
     survey.awaited = mesh.map(|held| awaited_nodes(&held.document)).unwrap_or_default();
+    let read = mesh.into_iter().chain(tenants.read.iter().map(|read| &read.held));
+    survey.forgotten = forgotten_denials::describe(env, read.map(|held| &held.document));
     if !env.has_node_flag() {
         survey.former = mesh.map(|held| former_nodes(&held.document, nodes)).unwrap_or_default();
     }
@@ -153,7 +156,7 @@ pub fn digest(env: &Env, compare: &Compare) -> Result<Output, CliError> {
 }
 
 /// Queries every known node for its status.
-fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), CliError> {
+pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), CliError> {
     let mesh_id = env.mesh()?;
     let mesh = env.mesh_document().ok();
     let doors = mesh.map_or_else(|| env.doors(), |held| connect::all_doors(env, &held.document));

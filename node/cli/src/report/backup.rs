@@ -37,6 +37,9 @@ pub struct BackupReport {
     /// The holders whose cards are of an earlier version, so that a later quantum computer can open the backup.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without_hybrid_key: Vec<String>,
+    /// The recipients that have the name of a recovery holder, but another key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namesakes: Vec<String>,
     /// The size of the file, if it was just created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
@@ -107,9 +110,40 @@ pub struct BackedUpDocument {
     pub time: Option<WallTime>,
     /// True if the state is the one that the node showed.
     pub same_state: bool,
+    /// The reason why it may lack changes from before the backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outdated: Option<Outdated>,
     /// Roots whose keys nobody could open after a restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unrecoverable: Vec<UnrecoverableRoot>,
+}
+
+/// The reason why a document in a backup may lack changes from before the backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "cause", rename_all = "kebab-case")]
+pub enum Outdated {
+    /// Its node reached at most half of the nodes that store it.
+    CutOff { node: String, unreached: Vec<String> },
+    /// Its node did not catch up with the others.
+    Behind { node: String },
+    /// The nodes have this many earlier keys, versions and denials that it lacks.
+    Lacks { changes: usize },
+}
+
+impl Outdated {
+    fn describe(&self) -> String {
+        let may_lack = "the backup may lack keys and revocations, because";
+        match self {
+            Self::CutOff { node, unreached } => {
+                format!("{may_lack} {node} is cut off from {}; start them, or check the network", list_words(unreached))
+            }
+            Self::Behind { node } => format!("{may_lack} {node} is behind the other nodes; see `keymesh status`"),
+            Self::Lacks { changes } => format!(
+                "the backup lacks {} of keys or access from before its time, so its node was cut off or behind",
+                count(*changes, "change")
+            ),
+        }
+    }
 }
 
 impl BackupReport {
@@ -131,6 +165,7 @@ impl BackupReport {
             unreadable_tenants: None,
             recipients: Vec::new(),
             without_hybrid_key: Vec::new(),
+            namesakes: Vec::new(),
             bytes: None,
             recorded: Vec::new(),
             not_recorded: BTreeMap::new(),
@@ -142,7 +177,7 @@ impl BackupReport {
 impl BackedUpDocument {
     /// Returns true if nothing is missing and the state is the right one.
     pub fn is_complete(&self) -> bool {
-        self.missing_ciphertexts == 0 && self.same_state
+        self.missing_ciphertexts == 0 && self.same_state && self.outdated.is_none()
     }
 }
 
@@ -201,6 +236,12 @@ impl Render for BackupReport {
                 list_words(&self.without_hybrid_key)
             ));
         }
+        lines.extend(self.namesakes.iter().map(|name| {
+            format!(
+                "WARNING: the recovery holder {name} cannot open this backup, because the card with this name has another \
+                 key; use the holder's own card, or a key with another name: keymesh holder new NAME"
+            )
+        }));
         let no_right = self.missing.iter().filter(|missing| missing.cause == MissingCause::NoRight).count();
         let unreadable = self.unreadable_tenants.map_or(0, |unreadable| unreadable.saturating_sub(no_right));
         if unreadable > 0 {
@@ -271,6 +312,7 @@ fn warnings(document: &BackedUpDocument) -> Vec<String> {
              digest`"
         ));
     }
+    warnings.extend(document.outdated.iter().map(|outdated| format!("WARNING: {name}: {}", outdated.describe())));
     if !can_continue {
         warnings.push(format!(
             "NOTE: {name}: its rights are not final yet, so new nodes cannot replace all of its nodes; see `keymesh \
@@ -311,6 +353,7 @@ mod tests {
             can_continue: true,
             time: None,
             same_state: true,
+            outdated: None,
             unrecoverable: Vec::new(),
         }
     }
@@ -326,6 +369,13 @@ mod tests {
             let text = partial.text(&VIEW);
             assert!(text.contains("is missing") && text.contains(remedy), "{text}");
         }
+    }
+
+    #[test]
+    fn a_backup_from_a_node_that_is_cut_off_is_not_complete() {
+        let outdated = Some(Outdated::CutOff { node: "n1".into(), unreached: vec!["n2".into(), "n3".into()] });
+        let report = report(vec![BackedUpDocument { outdated, ..acme() }]);
+        assert!(report.is_bad() && report.text(&VIEW).contains("n2 and n3"));
     }
 
     #[test]

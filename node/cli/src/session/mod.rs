@@ -21,6 +21,7 @@ pub mod env;
 pub mod equal_proposal;
 pub mod final_rights;
 pub mod folding;
+pub mod forgotten_denials;
 pub mod generation;
 pub mod grantee;
 pub mod hardware_key;

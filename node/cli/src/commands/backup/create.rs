@@ -81,11 +81,13 @@ pub fn run(env: &Env, create: &Create) -> Result<Output, CliError> {
     let mut backup = BackupWriter::create(file, &recipients)?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
     backup.add(Record::Begin { mesh: source.mesh, time, version, level: LEVEL, expected: expected.clone() })?;
-    let (mut documents, mut unreadable) = (Vec::new(), BTreeSet::new());
+    let (mut documents, mut unreadable, mut holders) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for (document, doors) in places {
         match source.read(document, &doors)? {
             Some(snapshot) if create.leaves_out(&snapshot.document) => {}
             Some(snapshot) => {
+                let sets = snapshot.document.tenant().into_iter().flat_map(|tenant| tenant.recovery_sets.values());
+                holders.extend(sets.flat_map(|set| &set.holders.holders).map(|one| (one.name.clone(), one.sealing)));
                 let saved = save(&mut backup, &source, snapshot, &doors)?;
                 env.progress(format!("{}: {}", saved.name, count(saved.statements, "statement")));
                 documents.push(saved);
@@ -104,6 +106,7 @@ pub fn run(env: &Env, create: &Create) -> Result<Output, CliError> {
     let mut report = BackupReport {
         unreadable_tenants: Some(unreadable.len()),
         without_hybrid_key: recipients.iter().filter(|one| one.hybrid.is_none()).map(|one| one.name.clone()).collect(),
+        namesakes: namesakes(&recipients, &holders),
         recipients: recipients.into_iter().map(|recipient| recipient.name).collect(),
         bytes: Some(bytes),
         ..BackupReport::new(file, beginning, documents, env.now())
@@ -171,6 +174,14 @@ fn recipients(create: &Create) -> Result<Vec<Recipient>, CliError> {
     Ok(found.into_values().collect())
 }
 
+/// Returns the recipients that have the name of a recovery holder, but the key of no holder with this name.
+fn namesakes(recipients: &[Recipient], holders: &BTreeSet<(String, [u8; 32])>) -> Vec<String> {
+    let is_namesake = |one: &&Recipient| {
+        holders.iter().any(|(name, _)| *name == one.name) && !holders.contains(&(one.name.clone(), *one.key.as_bytes()))
+    };
+    recipients.iter().filter(is_namesake).map(|one| one.name.clone()).collect()
+}
+
 /// Writes a document and the ciphertexts that it needs.
 fn save(
     backup: &mut BackupWriter,
@@ -178,7 +189,7 @@ fn save(
     snapshot: Snapshot,
     doors: &[Door],
 ) -> Result<BackedUpDocument, CliError> {
-    let Snapshot { document, node, digest, audit, mut reader } = snapshot;
+    let Snapshot { document, node, digest, audit, mut reader, outdated } = snapshot;
     let id = document.id();
     let is_same = data_encoding::HEXLOWER.encode(&document.shown_digest()) == digest;
     backup.add(Record::Document { document: id, node, digest, audit })?;
@@ -187,19 +198,7 @@ fn save(
     }
     let mut missing = needed_ciphertexts(&document);
     let needed = missing.len();
-    let mut after = None;
-    while !missing.is_empty() {
-        let page = reader.ciphertexts(after);
-        let page = page.map_err(|error| CliError::no_node_succeeded("cannot read the ciphertexts", vec![error]))?;
-        for bytes in page.ciphertexts {
-            add_ciphertext(backup, &mut missing, bytes)?;
-        }
-        // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
-        match page.next.filter(|next| after.is_none_or(|after| *next > after)) {
-            Some(next) => after = Some(next),
-            None => break,
-        }
-    }
+    reader.find_ciphertexts(&mut missing, |bytes| backup.add(Record::Ciphertext { bytes }))?;
     // A ciphertext may not have reached this node yet.
     for door in doors {
         if missing.is_empty() {
@@ -212,10 +211,29 @@ fn save(
             }
         }
     }
-    Ok(describe(&document, needed - missing.len(), &missing, is_same))
+    Ok(BackedUpDocument { outdated, ..describe(&document, needed - missing.len(), &missing, is_same) })
 }
 
 /// Adds a ciphertext if it is missing.
 fn add_ciphertext(backup: &mut BackupWriter, missing: &mut BTreeSet<BlobHash>, bytes: Vec<u8>) -> Result<(), CliError> {
     if missing.remove(&BlobHash::of(&bytes)) { backup.add(Record::Ciphertext { bytes }) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_document::key_of;
+
+    #[test]
+    fn a_recipient_with_only_the_name_of_a_recovery_holder_is_found() {
+        let key = |name: &str| *key_of(name).sealing().public().as_bytes();
+        let recipient = |name: &str, of: &str| Recipient {
+            name: name.into(),
+            key: SealingPublic::from_bytes(key(of)).expect("a key"),
+            hybrid: None,
+        };
+        let holders = ["ann", "bob"].map(|name| (name.to_owned(), key(name))).into();
+        let recipients = [recipient("ann", "other"), recipient("bob", "bob"), recipient("safe", "safe")];
+        assert_eq!(namesakes(&recipients, &holders), ["ann"]);
+    }
 }

@@ -5,12 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_wire::name::new_name;
 
 use crate::commands::everyday::{Steps, call};
 use crate::error::CliError;
 use crate::session::confirm;
 use crate::session::env::Env;
-use crate::text::names::Names;
 use crate::text::output::Output;
 
 /// A backup to write and check.
@@ -86,14 +86,32 @@ fn cards_in(folder: &Path) -> Result<Vec<PathBuf>, CliError> {
     Ok(paths)
 }
 
-/// Makes the user the first holder.
+/// Returns the name of the key that an operator keeps for backups. It differs from the operator's own name, which the same
+/// person uses with another key as a recovery holder.
+fn key_name(operator: Option<&str>) -> String {
+    let name = operator.and_then(|operator| new_name(&format!("{operator}-backup")).ok());
+    name.unwrap_or_else(|| "backup".to_owned())
+}
+
+/// Creates the first key that opens backups.
 fn create_holder(env: &mut Env, folder: &Path, steps: &mut Steps) -> Result<(), CliError> {
     let me = env.signer()?.principal();
-    let name = Names::of_mesh(env.mesh_document()?.mesh()).with(me, "backup".to_owned()).name(&me);
+    let name = key_name(env.mesh_document()?.mesh().admins.get(&me).map(|operator| operator.person.name.as_str()));
     let key = folder.join(format!("{name}.holder-key"));
     confirm::ask(env, &format!("A backup opens with a key that you keep offline. Create one in {}?", key.display()))?;
     fs::create_dir_all(folder).map_err(|source| CliError::file(folder, "create", source))?;
     steps.record("holder", call(env, &[&"holder", &"new", &"--out", &key, &"--", &name])?.json);
     steps.say(format!("created {}; for more holders, copy their cards (NAME.holder) next to it", key.display()));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_for_backups_is_not_named_like_a_person() {
+        assert_eq!(key_name(Some("ann")), "ann-backup");
+        assert_eq!([key_name(None), key_name(Some(&"a".repeat(64)))], ["backup", "backup"]);
+    }
 }

@@ -1,14 +1,16 @@
 //! `keymesh backup verify`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::body::{Body, VerifiedBackup};
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{DocumentId, StatementId, TenantId};
 
-use crate::backup::contents;
+use crate::backup::contents::{self, Item};
 use crate::backup::file::BackupReader;
+use crate::backup::freshness;
 use crate::error::CliError;
 use crate::report::backup::{BackedUpDocument, BackupReport};
 use crate::session::change_set::ChangeSet;
@@ -33,28 +35,46 @@ pub fn run(env: &Env, verify: &Verify) -> Result<Output, CliError> {
     let secret = holder::read_secret(verify.holder.as_deref())?;
     let mut backup = BackupReader::open(&verify.file, &secret)?;
     let beginning = contents::begin(&mut backup)?;
-    let documents = contents::documents(&mut backup, |_| Ok(()))?;
+    let mut contained = BTreeSet::new();
+    let documents = contents::documents(&mut backup, |item| {
+        if let Item::Document(document) = item {
+            contained.extend(document.graph().ids());
+        }
+        Ok(())
+    })?;
     let mut report = BackupReport::new(&verify.file, beginning, documents, env.now());
     // Backups are often checked on a machine without a key or without access to the nodes.
     if report.complete && env.key_file().is_ok() && env.mesh().is_ok_and(|known| known == report.mesh) {
-        record(env, &mut report);
+        record(env, &mut report, &contained);
     }
     Ok(Output::of(&report, Detail::Summary))
 }
 
-/// Records in each document that this backup of it was opened completely, so that every node shows it.
-fn record(env: &Env, report: &mut BackupReport) {
-    let is_tenant = |document: &&BackedUpDocument| document.document != report.mesh.into();
-    let tenants = u32::try_from(report.documents.iter().filter(is_tenant).count()).unwrap_or(u32::MAX);
-    let verified = VerifiedBackup { created: report.time, tenants };
-    for document in &report.documents {
-        let changes = match is_tenant(&document) {
-            true => ChangeSet::on_named_tenant(env, Some(&TenantId::from(document.document).to_string())),
-            false => ChangeSet::on_mesh(env),
+/// Records in each document that this backup of it was opened completely, so that every node shows it. Records nothing if the
+/// nodes have earlier changes that are not among the `contained` statements.
+fn record(env: &Env, report: &mut BackupReport, contained: &BTreeSet<StatementId>) {
+    let mesh = DocumentId::from(report.mesh);
+    let tenants = report.documents.iter().filter(|document| document.document != mesh).count();
+    let verified = VerifiedBackup { created: report.time, tenants: u32::try_from(tenants).unwrap_or(u32::MAX) };
+    let mut present = Vec::new();
+    for document in &mut report.documents {
+        let changes = match document.document == mesh {
+            true => ChangeSet::on_mesh(env),
+            false => ChangeSet::on_named_tenant(env, Some(&TenantId::from(document.document).to_string())),
         };
+        if let Ok(changes) = &changes {
+            document.outdated = freshness::of_backup(contained, verified.created, &changes.held.document);
+        }
+        present.push((document.name.clone(), changes));
+    }
+    report.complete = report.documents.iter().all(BackedUpDocument::is_complete);
+    if !report.complete {
+        return;
+    }
+    for (name, changes) in present {
         match changes.and_then(|changes| record_in(env, changes, verified)) {
-            Ok(()) => report.recorded.push(document.name.clone()),
-            Err(error) => drop(report.not_recorded.insert(document.name.clone(), error.to_string())),
+            Ok(()) => report.recorded.push(name),
+            Err(error) => drop(report.not_recorded.insert(name, error.to_string())),
         }
     }
 }
