@@ -19,7 +19,7 @@ fn nine_commands_lead_to_an_encrypted_volume() {
     assert!(!blocks[0].contains("\nkeymesh"), "the first block only prepares the shell");
     let opens = "keymesh-agent --config db-1/agent.toml volume unlock --file db-1/data.img --test";
     // A fourth node joins and gets a share, and the machine gets a second disk.
-    let growth = "keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 2> n4.log &
+    let growth = "keymesh node join mesh.genesis --name n4 --zone ovh/gra-1 --listen 127.0.0.1:7540 2> n4.log &
         advice=$(keymesh node add n4/invite.json | grep -o 'keymesh root reshare.*')
         eval \"$advice=10m\"
         keymesh machine add db-1 --key logs

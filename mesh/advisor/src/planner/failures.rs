@@ -78,7 +78,7 @@ pub(super) fn needed(operation: Operation, quorum: Quorum) -> usize {
 impl PlannedCommittee {
     /// Returns the number of members without which an operation still works.
     fn spare(&self, operation: Operation) -> usize {
-        self.nodes.len() - needed(operation, self.quorum())
+        self.nodes.len().saturating_sub(needed(operation, self.quorum()))
     }
 }
 
@@ -104,7 +104,7 @@ impl Plan {
         Operation::ALL.into_iter().map(|operation| self.tolerance(operation)).collect()
     }
 
-    fn tolerance(&self, operation: Operation) -> Tolerance {
+    pub(super) fn tolerance(&self, operation: Operation) -> Tolerance {
         let spare = self.committees.iter().map(|committee| committee.spare(operation));
         let nodes = match operation {
             // Each committee has to lose one more than it can spare.

@@ -7,6 +7,7 @@
 //! The commands that build the mesh are in the command line, and `keymesh-testnet up --plan` starts it.
 
 mod answers;
+mod comparison;
 mod existing;
 mod failures;
 mod layout;
@@ -24,6 +25,7 @@ use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
 pub use answers::{AnswerError, Answers, FailureDomain, Hardware};
+pub use comparison::LayoutChange;
 pub use existing::committee_among;
 pub use failures::{BreakingPoint, Failure, Operation, Tolerance};
 use layout::{Choice, Power, Zone};

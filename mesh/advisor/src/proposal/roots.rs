@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::Details;
 use crate::names::Names;
+use crate::planner::LayoutChange;
 use crate::words::{all_committees, holder_names, whose, with_hardware_terms};
 
 impl Details {
@@ -42,10 +43,11 @@ impl Details {
         self.fact("committee", u32::from(sharing.committee) + 1);
         self.change("epoch", now.map(|now| now.epoch), Some(sharing.epoch));
         self.committee(now.map(|now| &now.spec), &change.spec, tenant, names);
-        let committees = (0..).zip(root.into_iter().flat_map(|root| &root.committees));
-        let specs =
-            committees.map(|(place, now): (u8, _)| if place == sharing.committee { &change.spec } else { &now.spec });
-        self.lone_providers(specs, tenant);
+        let before = root.map(Root::specs).unwrap_or_default();
+        let new = |(place, now): (u8, _)| if place == sharing.committee { &change.spec } else { now };
+        let after: Vec<CommitteeSpec> = (0..).zip(&before).map(new).cloned().collect();
+        self.lone_providers(after.iter(), tenant);
+        self.weaknesses(&before, &after, tenant);
         if let Some(weakening) = root.and_then(|root| tenant.weakening(root, sharing.committee, &change.spec)) {
             self.change("custodians_that_a_quantum_computer_needs", Some(weakening.before), Some(weakening.after));
         }
@@ -80,6 +82,9 @@ impl Details {
         };
         let opens = tenant.roots.get(&new.by).map(opens);
         self.fact("opens_the_new_root", opens);
+        if let (Some(old), Some(by)) = (tenant.roots.get(&new.root), tenant.roots.get(&new.by)) {
+            self.weaknesses(&old.specs(), &by.specs(), tenant);
+        }
         let moving = tenant.keyrings.values().filter(|keyring| keyring.root == new.root);
         self.fact("keyrings", moving.count());
     }
@@ -103,6 +108,14 @@ impl Details {
         let alone = providers_that_open_alone(&specs.collect::<Vec<_>>(), &tenant.nodes);
         if !alone.is_empty() {
             self.fact_as("providers_that_open_it_alone", &alone, alone.join(", "));
+        }
+    }
+
+    /// Names the failures that only the present layout survives, because an endorsement needs no other command.
+    fn weaknesses(&mut self, before: &[CommitteeSpec], after: &[CommitteeSpec], tenant: &TenantState) {
+        let weaknesses = LayoutChange::of(before, after, &tenant.nodes).weaknesses();
+        if !weaknesses.is_empty() {
+            self.fact_as("weaker_than_before", &weaknesses, weaknesses.join("; "));
         }
     }
 

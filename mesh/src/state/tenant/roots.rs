@@ -112,6 +112,11 @@ impl Root {
         self.committees.iter().any(|committee| committee.spec.members.contains(node))
     }
 
+    /// Returns the present layout of each committee.
+    pub fn specs(&self) -> Vec<CommitteeSpec> {
+        self.committees.iter().map(|committee| committee.spec.clone()).collect()
+    }
+
     /// Returns true if all custodians of every committee attested the same outcome, and a node has used the key of each
     /// hardware term. A mistake in such a key would otherwise make everything under the root unreadable. It stays true for
     /// a retired root.

@@ -42,6 +42,7 @@ use crate::session::confirm::Consent;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_newest_rules;
+use crate::session::layout_change;
 use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::names::Names;
@@ -228,17 +229,20 @@ fn propose(env: &Env, create: &Create) -> Result<Output, CliError> {
         texts.push(suggestion::committee(tenant, &names)?);
     }
     let (specs, committees) = resolved_layout(tenant, &names, &texts)?;
-    let warnings = warnings(&committees);
+    let mut warnings = warnings(&committees);
     let beside = root_lookup::live_roots_note(tenant);
     let opens_with = hardware_terms::opens_with(&committees, &hardware);
     let terms = hardware.iter().map(|term| term.name.clone()).collect();
-    let body = Body::ProposeRoot(RootSpec { committees: specs, hardware });
+    let body = Body::ProposeRoot(RootSpec { committees: specs.clone(), hardware });
     let (root, sent, held) = match equal_root(&changes.held.document, &body) {
         Some(known) => (known, SentReport::default(), changes.held),
         None => {
             if is_suggested {
                 suggestion::ensure_first(&changes.held.document, &body)?;
                 create.consent.ask(env, || suggestion::describe(&committees, &warnings))?;
+            }
+            if let Some(present) = tenant.live_roots().find(|root| root.replaced_by.is_none()) {
+                warnings.extend(layout_change::confirm(env, create.consent, tenant, present, &specs)?);
             }
             let id = changes.add(env, &body)?;
             let sent = changes.send(env, NodeSelection::All)?;

@@ -111,6 +111,13 @@ impl FromStr for CommitteeText {
     }
 }
 
+/// Writes a committee as users do.
+pub fn text_of(spec: &CommitteeSpec, names: &Names) -> String {
+    let is_usual = spec.faults == default_faults(spec.members.len());
+    let faults = if is_usual { String::new() } else { format!(", faults {}", spec.faults) };
+    format!("{} of {}{faults}", spec.threshold, names.list(&spec.members).join(" "))
+}
+
 impl CommitteeText {
     /// Resolves the names to nodes of this tenant.
     ///

@@ -30,6 +30,7 @@ pub mod holder_exchange;
 pub mod holder_set_lookup;
 pub mod key_lengths;
 pub mod key_material;
+pub mod layout_change;
 pub mod merged_page;
 pub mod names;
 pub mod new_passphrase;

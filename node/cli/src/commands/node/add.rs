@@ -1,5 +1,6 @@
 //! `keymesh node join` and `keymesh node add`: set up and start a node, then admit it and place the tenant on it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{AddrParseError, IpAddr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -7,11 +8,14 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use clap::Args;
+use keymesh_advisor::planner::LayoutChange;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::layout::lone_provider;
 use keymesh_server::config::{Addresses, Config, Zone};
-use keymesh_wire::body::{Body, NodeCard};
-use keymesh_wire::ids::MeshId;
+use keymesh_wire::body::{Body, CommitteeSpec, NodeCard, Placement, RootSpec};
+use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::name::new_name;
+use keymesh_wire::quorum::majority;
 
 use super::{InitArgs, START_TIMEOUT, admit, read_invite, set_up};
 use crate::commands::context::invitation;
@@ -19,7 +23,9 @@ use crate::commands::everyday::Steps;
 use crate::commands::mesh::read_genesis;
 use crate::commands::tenant::{placement, send_placements};
 use crate::error::CliError;
+use crate::report::fault_tolerance::default_faults;
 use crate::session::change_set::ChangeSet;
+use crate::session::committee;
 use crate::session::confirm::Consent;
 use crate::session::env::Env;
 use crate::session::names::principal_names;
@@ -71,7 +77,8 @@ Example:
   keymesh node add n4/invite.json
 
 The command admits the nodes to the mesh. If you are an admin of the selected tenant, it also places the tenant on them. If
-others have to agree, they run the same command. It does not change who has shares of the root key, but shows how.")]
+others have to agree, they run the same command. It does not change who has shares of the root key, but shows how, unless
+the root would then survive fewer failures.")]
 pub struct Add {
     /// The files invite.json of running nodes, or their directories
     #[arg(value_name = "INVITE")]
@@ -186,25 +193,74 @@ fn place(env: &Env, cards: &[NodeCard], consent: Consent, steps: &mut Steps) -> 
     Ok(())
 }
 
-/// Returns the command that makes the nodes custodians, unless they are.
+/// Says how the nodes become custodians, or why they should not. Returns `None` if they are.
 fn shares_advice(env: &Env, tenant: &TenantState, cards: &[NodeCard]) -> Option<String> {
-    let committees = &tenant.live_root()?.committees;
-    let has_share = |card: &&NodeCard| committees.iter().any(|committee| committee.spec.members.contains(&card.node));
-    let new: Vec<String> = cards.iter().filter(|card| !has_share(card)).map(|card| card.name.clone()).collect();
-    let command = match &committees[..] {
-        [only] => {
-            let all = [principal_names(env, tenant).list(&only.spec.members), new.clone()].concat();
-            format!("--to \"{} of {}\" --wait", usize::from(only.spec.threshold).max(all.len() / 2 + 1), all.join(" "))
-        }
+    let root = tenant.live_roots().find(|root| root.replaced_by.is_none())?;
+    let new: Vec<&NodeCard> = cards.iter().filter(|card| !root.has_custodian(&card.node)).collect();
+    if new.is_empty() {
+        return None;
+    }
+    let mut placed = tenant.nodes.clone();
+    new.iter().for_each(|card| _ = placed.entry(card.node).or_insert_with(|| placement(card, true)));
+    let names = new.iter().fold(principal_names(env, tenant), |names, card| names.with(card.node, card.name.clone()));
+    let new: Vec<NodeId> = new.iter().map(|card| card.node).collect();
+    let who = list_words(&names.list(&new));
+    let command = match &root.committees[..] {
+        [only] => match larger_committee(&only.spec, &new, &placed, &tenant.accepted_providers) {
+            Ok(spec) => format!("--to \"{}\" --wait", committee::text_of(&spec, &names)),
+            Err(why) => {
+                return Some(format!(
+                    "Keep the shares of the root key where they are until you have nodes elsewhere. A layout with {who} \
+                     would be weaker: {why}"
+                ));
+            }
+        },
         _ => "--help".to_owned(),
     };
-    (!new.is_empty())
-        .then(|| format!("To give {} a share of the root key, too: keymesh root reshare {command}", list_words(&new)))
+    Some(format!("To give {who} a share of the root key, too: keymesh root reshare {command}"))
+}
+
+/// Returns a committee with the `new` nodes that survives as much as the `old` one, or what speaks against the usual one.
+fn larger_committee(
+    old: &CommitteeSpec,
+    new: &[NodeId],
+    placed: &BTreeMap<NodeId, Placement>,
+    accepted: &BTreeSet<String>,
+) -> Result<CommitteeSpec, String> {
+    let members = [&old.members, new].concat();
+    let threshold = u8::try_from(majority(members.len())).unwrap_or(u8::MAX).max(old.threshold);
+    let spec = CommitteeSpec { threshold, faults: default_faults(members.len()).max(old.faults), members };
+    let after = RootSpec::from(vec![spec.clone()]);
+    let weaknesses = LayoutChange::of(std::slice::from_ref(old), &after.committees, placed).weaknesses();
+    let lone = lone_provider(&after, placed, accepted).map(|lone| lone.to_string());
+    lone.or(weaknesses.into_iter().next()).map_or(Ok(spec), Err)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::test_values::node_card;
+
+    #[test]
+    fn only_a_committee_that_is_not_weaker_is_advised() {
+        let advised = |providers: &[&str]| {
+            let place = |(number, provider): (u8, &&str)| {
+                let (zone, provider) = (format!("{provider}/{number}"), (*provider).to_owned());
+                let card = NodeCard { zone, provider, ..node_card(number) };
+                (card.node, placement(&card, true))
+            };
+            let placed: BTreeMap<NodeId, Placement> =
+                (1..).zip(["aws", "gcp", "azure"].iter().chain(providers)).map(place).collect();
+            let nodes: Vec<NodeId> = placed.keys().copied().collect();
+            let old = CommitteeSpec { members: nodes[..3].to_vec(), threshold: 2, faults: 0 };
+            let spec = larger_committee(&old, &nodes[3..], &placed, &BTreeSet::new());
+            spec.ok().map(|spec| (spec.threshold, spec.members.len()))
+        };
+        assert_eq!(advised(&["ovh"]), Some((3, 4)));
+        assert_eq!(advised(&["ovh", "hetzner"]), Some((3, 5)));
+        assert_eq!(advised(&["azure"]), None, "the root would be lost with azure");
+        assert_eq!(advised(&["azure", "azure"]), None, "azure could open it alone");
+    }
 
     #[test]
     fn an_address_needs_a_host_and_room_for_the_door() {

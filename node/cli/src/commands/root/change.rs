@@ -26,6 +26,7 @@ use crate::session::committee::CommitteeText;
 use crate::session::confirm::Consent;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
+use crate::session::layout_change;
 use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::names::Names;
@@ -80,15 +81,13 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
     {
         return Ok(output);
     }
-    let mut changes = ChangeSet::on_tenant(env)?;
+    let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
     let sharing = next(tenant, which, &names)?;
     let spec = reshare.to.resolve(tenant, &names)?;
     let root = &tenant.roots[&sharing.root];
-    // The other committees do not change.
-    let mut specs: Vec<CommitteeSpec> = root.committees.iter().map(|committee| committee.spec.clone()).collect();
-    specs[usize::from(sharing.committee)] = spec.clone();
+    let specs = specs_after(root, sharing.committee, &spec);
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
     layout::check(&specs, &committees, &tenant.accepted_providers)?;
@@ -103,14 +102,44 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
         wait(env, which.wait, current, None)?;
         return Ok(unchanged(current, &phrase, &warnings).output());
     }
-    if let Some(weakening) = weakening(tenant, root, sharing.committee, &spec) {
-        reshare.consent.ask(env, || vec![format!("WARNING: {weakening}.")])?;
+    let proposed = propose(env, changes, Reshare { sharing, spec: spec.clone(), recovery: None }, reshare.consent)?;
+    let completed = wait(env, which.wait, sharing, Some(&spec))?;
+    warnings.extend(proposed.warnings);
+    Ok(outcome(proposed.sent, proposed.change, sharing, Some((&phrase, &warnings)), completed.as_ref()).output())
+}
+
+/// A reshare that was sent.
+#[derive(Debug)]
+pub struct ProposedReshare {
+    pub change: StatementId,
+    pub sent: SentReport,
+    /// The ways in which it weakens the root.
+    pub warnings: Vec<String>,
+}
+
+/// Proposes or endorses a reshare to a valid layout. Asks the user first if it weakens the root.
+pub fn propose(
+    env: &Env,
+    mut changes: ChangeSet,
+    reshare: Reshare,
+    consent: Consent,
+) -> Result<ProposedReshare, CliError> {
+    let (tenant, Reshare { sharing, spec, .. }) = (changes.held.tenant(), &reshare);
+    let root = &tenant.roots[&sharing.root];
+    let mut warnings = layout_change::confirm(env, consent, tenant, root, &specs_after(root, sharing.committee, spec))?;
+    if let Some(weakening) = weakening(tenant, root, sharing.committee, spec) {
+        consent.ask(env, || vec![format!("WARNING: {weakening}.")])?;
         warnings.push(weakening);
     }
-    let id = changes.add(env, &Body::ReshareRoot(Reshare { sharing, spec: spec.clone(), recovery: None }))?;
-    let sent = changes.send(env, NodeSelection::All)?.report();
-    let completed = wait(env, which.wait, sharing, Some(&spec))?;
-    Ok(outcome(sent, id, sharing, Some((&phrase, &warnings)), completed.as_ref()).output())
+    let change = changes.add(env, &Body::ReshareRoot(reshare))?;
+    Ok(ProposedReshare { change, sent: changes.send(env, NodeSelection::All)?.report(), warnings })
+}
+
+/// Returns the committees of a root after one of them has changed.
+pub fn specs_after(root: &Root, committee: u8, new: &CommitteeSpec) -> Vec<CommitteeSpec> {
+    let mut specs = root.specs();
+    specs[usize::from(committee)] = new.clone();
+    specs
 }
 
 /// Describes how a new committee would lower the protection of existing keys against quantum computers.

@@ -38,6 +38,7 @@ use crate::session::env::Env;
 use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder_exchange::{read_answered_request, read_answers, read_request, verified_calls, write};
 use crate::session::holder_set_lookup::{self, NamedSet};
+use crate::session::layout_change;
 use crate::session::names::principal_names;
 use crate::text::output::{Output, list_words, path_text};
 use crate::text::time::parse_span;
@@ -122,7 +123,13 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     if !losses.is_empty() && proposals.iter().any(|one| one.in_effect.is_none()) {
         recover.consent.ask(env, || losses.iter().map(|loss| format!("WARNING: {loss}.")).collect())?;
     }
-    let warnings = [warnings, losses].concat();
+    let mut warnings = [warnings, losses].concat();
+    if proposals.iter().any(|one| one.in_effect.is_none()) {
+        let (tenant, root) = (changes.held.tenant(), &changes.held.tenant().roots[&holders.root]);
+        let mut after = root.specs();
+        reshares.iter().for_each(|new| after[usize::from(new.sharing.committee)] = new.spec.clone());
+        warnings.extend(layout_change::confirm(env, recover.consent, tenant, root, &after)?);
+    }
     let open: Vec<Reshare> =
         proposals.into_iter().filter(|one| one.in_effect.is_none()).map(|one| one.reshare).collect();
     let mut sent = SentReport::default();

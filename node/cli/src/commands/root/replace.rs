@@ -33,7 +33,7 @@ use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names::principal_names;
-use crate::session::{generation, root_lookup};
+use crate::session::{generation, layout_change, root_lookup};
 use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::output::{Output, abridged, count, list_words};
@@ -111,6 +111,10 @@ fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Outpu
     ensure_replaceable(tenant, old, known)?;
     let done = known.and_then(|by| decided_at(&changes.held.document, RootReplacement { root: old, by }));
     let mut report = Replacement { warnings: warnings(&committees), ..Replacement::default() };
+    if let Some(root) = tenant.roots.get(&old).filter(|root| known.is_none() || root.replaced_by != known) {
+        let after = known.and_then(|new| tenant.roots.get(&new)).map_or_else(|| spec.committees.clone(), Root::specs);
+        report.warnings.extend(layout_change::confirm(env, command.consent, tenant, root, &after)?);
+    }
     let new = match known {
         Some(new) => new,
         None => {
