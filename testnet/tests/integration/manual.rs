@@ -17,6 +17,7 @@ keymesh() {
     case "$1 ${2-}" in
         "node join") exec keymesh "$@" ;;
         "node add" | "node admit" | "backup activate") wait_for_doors "${@:3}" ;;
+        "node replace") wait_for_doors "${@:5}"; set -- "$@" --wait=10m ;;
     esac
     command keymesh --timeout=30s "$@"
 }

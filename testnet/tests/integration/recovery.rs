@@ -76,11 +76,9 @@ fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
         ]
         .join("\n"),
     );
-    for expected in [
-        "every custodian that answers has its shares",
-        "epoch 1 is complete: all 5 custodians",
-        "epoch 2 is complete: all 3 custodians",
-    ] {
+    for expected in
+        ["every custodian that answers has its shares", "n5 may be erased", "epoch 2 is complete: all 3 custodians"]
+    {
         assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
     }
 }

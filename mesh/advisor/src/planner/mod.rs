@@ -12,6 +12,7 @@ mod existing;
 mod failures;
 mod layout;
 mod requirements;
+mod successors;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ pub use existing::committee_among;
 pub use failures::{BreakingPoint, Failure, Operation, Tolerance};
 use layout::{Choice, Power, Zone};
 pub use requirements::{Distance, NodeSize, RoundTrip};
+pub use successors::Handover;
 
 /// A mesh that fulfils the wishes of its operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -12,6 +12,7 @@ pub mod hardware;
 pub mod protect;
 pub mod reconnect;
 mod remove;
+mod replace;
 pub mod unpack;
 
 use std::io::{self, ErrorKind};
@@ -66,6 +67,8 @@ pub enum Command {
     Join(add::Join),
     /// Add nodes to the mesh and to your tenant
     Add(add::Add),
+    /// Replace nodes, or leave a provider: move their tenants and shares to other nodes, and remove them
+    Replace(replace::Replace),
     /// Set up a node's directory: configuration, key, genesis, and the invite for the operators who admit it
     #[command(after_help = "\
 Example:
@@ -296,6 +299,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
         }
         Command::Join(join) => add::join(env, join),
         Command::Add(add) => add::add(env, &add),
+        Command::Replace(replace) => replace::run(env, &replace),
         Command::Admit { invites } => Ok(admit(env, &invites)?.output()),
         Command::Reconnect => reconnect::run(env),
         Command::Invite { config, out, passphrase } => rewrite_invite(&config, &out, &passphrase),

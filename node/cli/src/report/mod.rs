@@ -13,6 +13,7 @@ pub mod final_rights;
 pub mod founders;
 pub mod generations;
 pub mod halts;
+pub mod handover;
 pub mod hardware_terms;
 pub mod instances;
 pub mod keyrings;

@@ -47,6 +47,9 @@ pub struct Consent {
 }
 
 impl Consent {
+    /// For a step of a command that has asked already.
+    pub const GIVEN: Self = Self { yes: true };
+
     /// Returns true if [`Consent::ask`] asks.
     pub fn is_asked(self, env: &Env) -> bool {
         !self.yes && is_asked(env)

@@ -146,6 +146,11 @@ impl Env {
         Ok(self.mesh_document.get_or_init(|| read))
     }
 
+    /// Makes the next call of [`Env::mesh_document`] read it again, for a command that changes the mesh and then continues.
+    pub fn forget_mesh_document(&mut self) {
+        self.mesh_document.take();
+    }
+
     /// Returns the mesh's state, for names and membership, or `None` if no node returns it.
     pub fn mesh_state(&self) -> Option<&MeshState> {
         self.mesh_document().ok().map(FetchedDocument::mesh)

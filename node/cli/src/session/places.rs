@@ -150,7 +150,7 @@ impl Places {
 }
 
 /// Returns true if nodes refuse a tenant to this key, as opposed to being unable to answer.
-fn is_hidden(error: &CliError) -> bool {
+pub fn is_hidden(error: &CliError) -> bool {
     let lacks = |code: &Option<Code>| matches!(code, Some(Code::NotServedHere | Code::NotFound));
     error.kind == ErrorKind::Refused && (error.is_denied() || error.answers.iter().all(lacks))
 }

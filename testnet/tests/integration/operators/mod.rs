@@ -18,6 +18,7 @@ mod placement;
 mod policies;
 mod released;
 mod repair;
+mod replacement;
 mod rights;
 mod rotation;
 mod services;

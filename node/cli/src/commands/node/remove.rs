@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::error::CliError;
 use crate::report::nodes::RemovedNode;
+use crate::report::outcome::ChangeOutcome;
 use crate::report::removed_nodes::keep_running;
 use crate::report::{fault_tolerance, trust_report, waiting_for};
 use crate::session::change_set::{ChangeSet, SubmitReport};
@@ -34,9 +35,13 @@ struct RemovedNodes<'a> {
 }
 
 pub fn run(env: &Env, nodes: &[String], consent: Consent) -> Result<Output, CliError> {
+    Ok(remove(env, &named_nodes(env.mesh_document()?, nodes)?, consent)?.output())
+}
+
+/// Proposes or endorses the removal of these nodes.
+pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<ChangeOutcome, CliError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let me = changes.signer.principal();
-    let cards = named_nodes(&changes.held, nodes)?;
     let names = list_words(&cards.iter().map(|card| card.name.clone()).collect::<Vec<_>>());
     let members: Vec<&NodeCard> =
         cards.iter().filter(|card| changes.held.mesh().nodes.contains_key(&card.node)).collect();
@@ -47,7 +52,7 @@ pub fn run(env: &Env, nodes: &[String], consent: Consent) -> Result<Output, CliE
     let seated = changes.held.document.seated_nodes();
     let mut removed = Vec::new();
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
-    for card in &cards {
+    for card in cards {
         match seated.iter().find(|seated| seated.card.node == card.node) {
             // Its vote ends once more than half of the operators agree.
             Some(seated) if !seated.removed_by.contains(&me) => drop(changes.add(env, &Body::Endorse(seated.removal))?),
@@ -71,18 +76,17 @@ pub fn run(env: &Env, nodes: &[String], consent: Consent) -> Result<Output, CliE
              tenant show` lists shares, `keymesh root reshare` moves them"
         )
     });
-    let votes = sent.is_effective().then(|| describe_votes(env, &sent, &cards));
+    let votes = sent.is_effective().then(|| describe_votes(env, &sent, cards));
     let warnings = shares.iter().chain(&unread).map(|warning| format!("WARNING: {warning}"));
     let outcome = sent.outcome(format!("{what} {names}")).lines(warnings).lines(note).lines(votes);
-    let outcome = match removed.len() {
+    Ok(match removed.len() {
         1 => outcome.facts(&removed[0]),
         _ => outcome.facts(RemovedNodes { removed }),
-    };
-    Ok(outcome.output())
+    })
 }
 
 /// Finds nodes by name or id, including removed ones whose names no other node has.
-fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, CliError> {
+pub(super) fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, CliError> {
     let mut all = held.mesh().with_former_nodes();
     for (card, _) in held.document.removed_nodes() {
         if all.nodes.values().all(|known| known.name != card.name) {

@@ -1,0 +1,338 @@
+//! The steps in one tenant: place it on the successors, move the shares of its roots, and displace the nodes that leave.
+//!
+//! A displaced node can neither use its shares nor pass on ciphertexts, so that step is the last one (I11).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_advisor::planner::Handover;
+use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Placement, Reshare};
+use keymesh_wire::ids::NodeId;
+use keymesh_wire::printable::shell_word;
+
+use super::{Run, names_of, turn};
+use crate::backup::contents::needed_ciphertexts;
+use crate::backup::snapshot::Source;
+use crate::commands::root::change;
+use crate::commands::tenant::{placement, send_placements};
+use crate::error::CliError;
+use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
+use crate::report::handover::StepState;
+use crate::report::outcome::StatementStatus;
+use crate::session::change_set::{ChangeSet, name_of, status_of};
+use crate::session::committee::text_of;
+use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::env::{ChangedDocument, Env};
+use crate::session::equal_proposal;
+use crate::session::names::principal_names;
+use crate::text::ids::short;
+use crate::text::names::Names;
+use crate::text::output::{count, list_words};
+use crate::text::time::moment;
+
+/// A tenant as one round sees it.
+struct Tenant<'t> {
+    read: &'t FetchedTenant,
+    state: &'t TenantState,
+    names: Names,
+    leaving: BTreeSet<NodeId>,
+}
+
+impl Run<'_> {
+    /// Takes the next step in a tenant, unless it never was on the nodes that leave.
+    pub(super) fn move_tenant(&mut self, env: &Env, read: FetchedTenant) -> Result<(), CliError> {
+        let (document, state) = (&read.held.document, read.held.tenant());
+        let cards = self.nodes.leaving.iter();
+        let names = cards.fold(principal_names(env, state), |names, card| names.with(card.node, card.name.clone()));
+        let leaving = self.nodes.leaving.iter().map(|card| card.node).collect();
+        let tenant = Tenant { read: &read, state, names, leaving };
+        let was_placed = |node: &NodeId| equal_proposal::done(document, &Body::DisplaceNode(*node)).is_some();
+        if !tenant.depends_on_them() && !tenant.leaving.iter().any(was_placed) {
+            return Ok(());
+        }
+        let steps = [Self::place, Self::move_shares, Self::await_copies, Self::displace];
+        for step in steps {
+            let Some((what, state)) = step(self, env, &tenant)? else { continue };
+            if !self.record(name_of(document), what, state) {
+                return Ok(());
+            }
+        }
+        self.report.afterwards.extend(tenant.advice());
+        Ok(())
+    }
+
+    fn place(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+        let new = self.new_placements(tenant);
+        // A tenant that has left these nodes in another way needs no successors.
+        if self.nodes.successors.is_empty() || !(new.is_empty() || tenant.depends_on_them()) {
+            return Ok(None);
+        }
+        let what = format!("place it on {}", list_words(&names_of(&self.nodes.successors)));
+        // Find out first whether the roots can move there at all.
+        if let Some(Err(blocked)) = self.next_reshare(tenant).filter(|_| !new.is_empty()) {
+            return Ok(Some((what, blocked)));
+        }
+        let bodies: Vec<Body> = new.into_iter().map(Body::PlaceNode).collect();
+        if let Some(state) = self.claim(env, &tenant.read.held, &bodies)? {
+            return Ok(Some((what, state)));
+        }
+        let mut changes = tenant.changes(env)?;
+        bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
+        send_placements(env, changes, &self.nodes.successors)?;
+        Ok(Some((what, turn::confirming())))
+    }
+
+    /// Returns the placements of the successors that the tenant lacks. They lease keyrings if the nodes that leave do. No one
+    /// inherits the claim that hardware is the tenant's own.
+    fn new_placements(&self, tenant: &Tenant<'_>) -> Vec<Placement> {
+        let (old, staying): (Vec<_>, Vec<_>) =
+            tenant.state.nodes.values().partition(|at| tenant.leaving.contains(&at.node));
+        let leases = old.iter().all(|at| at.lessee) || !staying.iter().any(|at| at.lessee);
+        let new = self.nodes.successors.iter().filter(|card| !tenant.state.nodes.contains_key(&card.node));
+        new.map(|card| placement(card, leases)).collect()
+    }
+
+    fn move_shares(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+        let reshare = match self.next_reshare(tenant) {
+            Some(Ok(reshare)) => reshare,
+            other => {
+                let state = other.and_then(Result::err).or_else(|| tenant.awaited_shares(&self.up));
+                return Ok(Some(("move the shares of its roots".to_owned(), state.unwrap_or(StepState::Done))));
+            }
+        };
+        let (sharing, held) = (reshare.sharing, &tenant.read.held);
+        let what = format!("give {} to \"{}\"", short(&sharing.root), text_of(&reshare.spec, &tenant.names));
+        let state = match self.claim(env, held, &[Body::ReshareRoot(reshare.clone())])? {
+            Some(state @ StepState::Nodes { .. }) => {
+                let epochs = epochs_in_progress(&held.document, tenant.state, sharing.root, &tenant.names, env.now());
+                let why = epochs.iter().filter(|epoch| epoch.sharing == sharing).find_map(EpochProgress::waits_for);
+                why.map_or(state, |why| StepState::Nodes { why: format!("it {why}") })
+            }
+            Some(state) => state,
+            None => {
+                let name = name_of(&held.document);
+                env.progress(format_args!("{name}: {what}"));
+                let proposed = change::propose(env, tenant.changes(env)?, reshare, self.command.consent)?;
+                self.report.warnings.extend(proposed.warnings.iter().map(|warning| format!("{name}: {warning}")));
+                turn::confirming()
+            }
+        };
+        Ok(Some((what, state)))
+    }
+
+    /// Returns the change of the first committee with a node that leaves, or what prevents it.
+    fn next_reshare(&self, tenant: &Tenant<'_>) -> Option<Result<Reshare, StepState>> {
+        let (root, place, committee) =
+            tenant.committees().find(|(.., committee)| tenant.has_one_of(&committee.spec))?;
+        let (state, id) = (tenant.state, short(&root.id));
+        let mut placed: BTreeMap<NodeId, Placement> = state.nodes.clone();
+        placed.extend(self.new_placements(tenant).into_iter().map(|at| (at.node, at)));
+        let successors = self.nodes.successors.iter().map(|card| card.node);
+        let successors: Vec<NodeId> = successors.filter(|node| !state.lost.contains(node)).collect();
+        // Other custodians that are gone cannot take part in the new committee either.
+        let is_gone = |node: &&NodeId| state.lost.contains(node) || !state.nodes.contains_key(node);
+        let leaving = tenant.leaving.iter().chain(committee.spec.members.iter().filter(is_gone)).copied().collect();
+        let accepted = &state.accepted_providers;
+        let handover = Handover { leaving: &leaving, successors: &successors, placed: &placed, accepted };
+        let of = if root.committees.len() > 1 { format!(" --of-committee {}", place + 1) } else { String::new() };
+        let options = format!("--tenant {} --root {id}{of}", shell_word(&state.name));
+        let blocked = |why: String| Some(Err(StepState::Blocked { why }));
+        if committee.frozen {
+            return blocked(format!("{id} is frozen; replace it first: keymesh root replace --help"));
+        }
+        let Some(spec) = handover.committee(&root.specs(), place.into()) else {
+            return blocked(format!(
+                "with these nodes, {id} would not survive the loss of one, or a provider could open it alone; name more \
+                 nodes after --with, or place nodes with `keymesh tenant place` and choose the custodians: \
+                 keymesh root reshare {options} --to \"T of NODE ...\""
+            ));
+        };
+        let silent = without_quorum(&committee.spec, &self.up).unwrap_or_default();
+        let can_open = committee.spec.members.len() - silent.len() >= committee.spec.quorum().to_open();
+        if !can_open || !silent.iter().all(|node| tenant.is_declared_lost(node)) {
+            let (silent, to) = (tenant.names.sorted(&silent), text_of(&spec, &tenant.names));
+            let command = match can_open {
+                true => format!("keymesh root reshare {options} --lost {} --to \"{to}\"", silent.join(" ")),
+                false => "keymesh root recover --help".to_owned(),
+            };
+            return blocked(format!(
+                "too few custodians of {id} answer; start {}, or if their disks are destroyed: {command}",
+                list_words(&silent)
+            ));
+        }
+        let sharing = EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 };
+        Some(Ok(Reshare { sharing, spec, recovery: None }))
+    }
+
+    /// Waits until the nodes that stay have the ciphertexts of all keys. A new node gets them after the statements.
+    fn await_copies(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+        let (document, what) = (&tenant.read.held.document, "copy its keys to the other nodes".to_owned());
+        if self.copied.contains(&tenant.state.tenant) {
+            return Ok(Some((what, StepState::Done)));
+        }
+        let mut missing = needed_ciphertexts(document);
+        missing.retain(|hash| tenant.state.keys_need_blob(hash));
+        let source = Source::all_nodes(env)?;
+        let stays = |node: NodeId| tenant.state.nodes.contains_key(&node) && !tenant.leaving.contains(&node);
+        let mut doors = connect::every_door(env, &env.mesh_document()?.document);
+        doors.retain(|door| door.node.is_some_and(stays));
+        if doors.is_empty() {
+            let why = "it would have no node left that accepts connections; name one after --with".to_owned();
+            return Ok(Some((what, StepState::Blocked { why })));
+        }
+        for mut reader in doors.iter().filter_map(|door| source.open(document.id(), door).ok()) {
+            // Another node may have what this one does not return.
+            let _ = reader.find_ciphertexts(&mut missing, |_| Ok(()));
+        }
+        if missing.is_empty() {
+            self.copied.insert(tenant.state.tenant);
+            return Ok(Some((what, StepState::Done)));
+        }
+        let why = format!("they lack {}, which they fetch from any node that runs", count(missing.len(), "ciphertext"));
+        Ok(Some((what, StepState::Nodes { why })))
+    }
+
+    fn displace(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+        let (state, what) = (tenant.state, format!("displace {}", list_words(&self.report.leaving)));
+        let placed = tenant.leaving.iter().filter(|node| state.nodes.contains_key(node));
+        let bodies: Vec<Body> = placed.map(|node| Body::DisplaceNode(*node)).collect();
+        let is_new = |node: &NodeId| self.nodes.successors.iter().any(|card| card.node == *node);
+        let keeps_a_door = state.nodes.keys().any(|node| !tenant.leaving.contains(node) && !is_new(node));
+        if !(bodies.is_empty() || keeps_a_door || state.enrolments.is_empty() || self.command.machines_ready) {
+            let why = format!(
+                "its machines may know only nodes that leave. Give them and the gateways the nodes from `keymesh agent \
+                 config --tenant {} --out agent.toml`, run `keymesh-agent boot install` where disks open at boot, and add \
+                 --machines-ready",
+                shell_word(&state.name)
+            );
+            return Ok(Some((what, StepState::Blocked { why })));
+        }
+        let waits = match self.claim(env, &tenant.read.held, &bodies)? {
+            Some(StepState::Done) if tenant.depends_on_them() => turn::confirming(),
+            Some(state) => state,
+            None => {
+                let mut changes = tenant.changes(env)?;
+                bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
+                changes.send(env, NodeSelection::All)?;
+                turn::confirming()
+            }
+        };
+        Ok(Some((what, waits)))
+    }
+}
+
+impl Tenant<'_> {
+    fn changes(&self, env: &Env) -> Result<ChangeSet, CliError> {
+        env.note_changed(ChangedDocument::Tenant { id: self.state.tenant, name: self.state.name.clone() });
+        Ok(ChangeSet::on(self.read.held.clone(), self.read.doors.clone(), env.signer()?))
+    }
+
+    /// Returns the committees of the roots whose custodians have to keep their shares. These include needed roots that are
+    /// retired.
+    fn committees(&self) -> impl Iterator<Item = (&Root, u8, &RootCommittee)> {
+        let kept = self.state.roots.values().filter(|root| root.is_made() && !self.state.may_erase_root(root));
+        kept.flat_map(|root| (0..).zip(&root.committees).map(move |(place, committee)| (root, place, committee)))
+    }
+
+    /// Returns true if enough admins declared a node lost. The state shows that only after the next block.
+    fn is_declared_lost(&self, node: &NodeId) -> bool {
+        let (document, graph) = (&self.read.held.document, self.read.held.document.graph());
+        graph.frame().iter().map(|index| &graph.entries()[*index].statement).any(|statement| {
+            matches!(statement.body(), Some(Body::DeclareLost(nodes)) if nodes.contains(node))
+                && status_of(document, &statement.id()) == StatementStatus::Effective
+        }) || self.state.lost.contains(node)
+    }
+
+    fn has_one_of(&self, committee: &CommitteeSpec) -> bool {
+        committee.members.iter().any(|member| self.leaving.contains(member))
+    }
+
+    /// Returns true if a node that leaves stores the tenant, votes on its changes, or has a share that it needs.
+    fn depends_on_them(&self) -> bool {
+        self.leaving.iter().any(|node| self.state.nodes.contains_key(node))
+            || !self.read.held.document.needed_nodes().is_disjoint(&self.leaving)
+            || self.committees().any(|(.., committee)| self.has_one_of(&committee.spec))
+    }
+
+    /// Returns what the roots still need from the nodes that leave, after all committees have other members.
+    fn awaited_shares(&self, up: &BTreeSet<NodeId>) -> Option<StepState> {
+        let list = |nodes: Vec<&NodeId>| (!nodes.is_empty()).then(|| list_words(&self.names.sorted(nodes)));
+        let can_erase =
+            |node: &&NodeId| self.leaving.contains(node) && up.contains(node) && self.state.nodes.contains_key(node);
+        for (root, _, committee) in self.committees() {
+            let (id, members) = (short(&root.id), &committee.spec.members);
+            let mut terms = root.hardware.iter();
+            if let Some(served) = terms.find(|served| self.state.servers_of(served).is_subset(&self.leaving)) {
+                let term = &served.term.name;
+                let why = format!(
+                    "no other node can use the key of hardware term {term}; see `keymesh node hardware --help`"
+                );
+                return Some(StepState::Blocked { why });
+            }
+            if !committee.specs.iter().any(|spec| self.has_one_of(spec)) {
+                continue;
+            }
+            let without_secrets = self.state.custodians_without_used_secrets(root);
+            let lacks = |node: &&NodeId| !committee.holders.contains(node) || without_secrets.contains(node);
+            if let Some(lacking) = list(members.iter().filter(lacks).collect()) {
+                return Some(StepState::Nodes {
+                    why: format!("new shares of {id} have not reached {lacking}, which must run"),
+                });
+            }
+            // A displaced node would never learn that it can erase its share.
+            let old = committee
+                .past
+                .iter()
+                .flat_map(|past| past.spec.members.iter().filter(|node| !past.erased.contains(node)));
+            if let Some(old) = list(old.filter(can_erase).collect()) {
+                return Some(StepState::Nodes { why: format!("old shares of {id} are not yet erased at {old}") });
+            }
+        }
+        if let Some(nodes) = list(self.leaving.iter().filter(|node| self.state.has_last_set_secret(node)).collect()) {
+            let why = format!("no other custodian has the set secrets of {nodes}; see `keymesh tenant post-quantum`");
+            return Some(StepState::Nodes { why });
+        }
+        // Custodians keep a retired root for a day, in case the copies of its keys are false.
+        self.state.live_roots().filter(|root| self.state.may_erase_root(root)).find_map(|root| {
+            let holding =
+                root.committees.iter().flat_map(|of| of.spec.members.iter().filter(|node| !of.erased.contains(node)));
+            let (nodes, after) = (list(holding.filter(can_erase).collect())?, moment(root.erase_after?));
+            let why =
+                format!("the retired {} is kept at {nodes} until {after}; repeat the command then", short(&root.id));
+            Some(StepState::Blocked { why })
+        })
+    }
+
+    /// Returns what the admins should do after the nodes have left.
+    fn advice(&self) -> Vec<String> {
+        let name = shell_word(&self.state.name);
+        let could_open = |root: &&Root| {
+            let held = |spec: &CommitteeSpec| spec.members.iter().filter(|node| self.leaving.contains(node)).count();
+            let had_enough = |of: &RootCommittee| of.specs.iter().any(|spec| held(spec) >= spec.quorum().to_open());
+            root.replaced_by.is_none() && root.committees.iter().all(had_enough)
+        };
+        let exposed = self.state.live_roots().filter(could_open).map(|root| {
+            let id = short(&root.id);
+            let to: Vec<String> = root.specs().iter().map(|spec| format!("--to \"{}\"", text_of(spec, &self.names))).collect();
+            format!(
+                "earlier copies of these nodes' disks together open {id}; unless you trust their owner, replace it: keymesh root \
+                 replace {id} --tenant {name} {}",
+                to.join(" ")
+            )
+        });
+        let usual = [
+            format!("list the keys that these nodes could read: keymesh key rotate --due --dry-run --tenant {name}"),
+            format!(
+                "give machines and gateways the present nodes: keymesh agent config --tenant {name} --out agent.toml"
+            ),
+        ];
+        exposed.chain(usual).collect()
+    }
+}
+
+/// Returns the members of a committee that are not `up`, if the others cannot agree without them.
+fn without_quorum(committee: &CommitteeSpec, up: &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
+    let silent: Vec<NodeId> = committee.members.iter().copied().filter(|node| !up.contains(node)).collect();
+    (committee.members.len() - silent.len() < committee.quorum().to_agree()).then_some(silent)
+}

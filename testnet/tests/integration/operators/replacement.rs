@@ -1,0 +1,51 @@
+//! `keymesh node replace`, with people who each have only a part of the rights. The manual's own example is in
+//! [`crate::recovery`].
+
+use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::ready_mesh::ReadyMesh;
+use keymesh_testnet::testnet::{TIMEOUT, Testnet};
+use keymesh_testnet::topology::{Place, THREE_NODES};
+use serde_json::{Value, json};
+
+const SUCCESSORS: [Place; 2] = [Place { name: "n4", zone: "ovh/gra-1" }, Place { name: "n5", zone: "hetzner/fsn-1" }];
+
+/// Runs the command as a person. Returns the steps that are not done, or `None` if the nodes may be erased.
+fn replace(net: &Testnet, person: &str, flags: &[&str]) -> Option<Vec<Value>> {
+    let line = ["node", "replace", "n2", "n3", "--with", "n4", "n5", "--wait=3m"];
+    let answer = net.cli_as(person).within(2 * TIMEOUT).run(line.iter().chain(flags)).expect("the command runs");
+    let report = answer.printed();
+    assert_eq!(report.value["may_be_erased"], answer.succeeded(), "{}", answer.stderr);
+    let steps = report.list("/steps").expect("steps").iter();
+    (!answer.succeeded()).then(|| steps.filter(|step| step["state"] != "done").cloned().collect())
+}
+
+#[test]
+fn a_running_and_a_dead_node_leave_two_tenants() {
+    let mut mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let zones = THREE_NODES.map(|place| place.zone);
+    let bank = mesh.net.create_tenant("bank", &["ann", "bob"], &zones).expect("a tenant");
+    mesh.net.create_root(&bank, &["n1", "n2", "n3"], 2).expect("a root");
+    let new = SUCCESSORS.map(|place| mesh.net.join(place, "founder").expect("admitted"));
+    let net = &mesh.net;
+    net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
+    net.kill(&[2]);
+
+    let unfinished = |person: &str| replace(net, person, &[]).expect("not finished");
+    let of = |steps: &[Value], document: &str| steps.iter().find(|step| step["document"] == document).cloned();
+    assert_eq!(unfinished("founder").len(), 2, "the operator may read neither tenant, and removes no node");
+    assert_eq!(of(&unfinished("admin"), "tenant acme"), None, "its only admin finishes in one run");
+    for (person, other) in [("ann", "bob"), ("ann", "bob"), ("bob", "ann"), ("ann", "bob")] {
+        let waits = of(&unfinished(person), "tenant bank").expect("a step");
+        assert_eq!((&waits["state"], &waits["of"]), (&json!("signatures"), &json!([other])), "{waits}");
+    }
+    assert_eq!(of(&unfinished("bob"), "tenant bank"), None);
+    assert_eq!(replace(net, "founder", &["--tenants-ready"]), None);
+
+    net.kill(&[1]);
+    assert_eq!(replace(net, "ann", &[]), None, "anyone can repeat it");
+    net.kill(&[0]);
+    for (key, class) in [(mesh.quorum, "quorum"), (mesh.leased, "leased")] {
+        let answer = mesh.instance.get(net, &new, &key.to_string(), class, 60).expect("the agent runs");
+        assert!(answer.succeeded(), "the successors alone release the {class} key: {}", answer.stderr);
+    }
+}
