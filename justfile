@@ -45,6 +45,15 @@ scenarios:
     cargo build --workspace --bins
     for name in $(target/debug/keymesh-testnet list | cut -d ' ' -f 1 | sort -u); do target/debug/keymesh-testnet run $name || exit 1; done
 
+# Run random lives on real nodes, and list the seeds that fail; each takes some minutes
+lives FROM="0" TO="20" *ARGS:
+    cargo build --release -p keymesh -p keymesh-agent -p keymesh-gateway -p keymesh-testnet --bins
+    @failed=; for seed in $(seq {{FROM}} $(({{TO}} - 1))); do \
+        echo "seed $seed"; \
+        target/release/keymesh-testnet lives --seed $seed {{ARGS}} || { [ $? = 1 ] || exit 1; failed="$failed $seed"; }; \
+    done; \
+    [ -z "$failed" ] || { echo "failed seeds:$failed"; exit 1; }
+
 # Run one simulated scenario by its seed
 sim SEED *ARGS:
     cargo run --release -p keymesh-sim -- run --seed {{SEED}} {{ARGS}}

@@ -115,6 +115,18 @@ impl Binaries {
     /// # Errors
     /// [`TestnetError::NoProgram`] with the first missing program, except the gateway.
     pub fn in_folder(folder: &Path) -> Result<Self, TestnetError> {
+        let programs = Self::without_clouds(folder)?;
+        if !programs.metadata.is_file() {
+            return Err(TestnetError::NoProgram { program: NAMES[2], path: programs.metadata });
+        }
+        Ok(programs)
+    }
+
+    /// Uses the programs in `folder` for a test that emulates no cloud, so the metadata service may be missing.
+    ///
+    /// # Errors
+    /// [`TestnetError::NoProgram`] if the node or the agent is missing.
+    pub fn without_clouds(folder: &Path) -> Result<Self, TestnetError> {
         let folder = folder.canonicalize().map_err(TestnetError::io("find", folder))?;
         let there = |program| {
             let path = folder.join(program);
@@ -124,7 +136,7 @@ impl Binaries {
         Ok(Self {
             keymesh: there(keymesh)?,
             agent: there(agent)?,
-            metadata: there(metadata)?,
+            metadata: folder.join(metadata),
             gateway: folder.join(gateway),
             are_built_here: false,
         })

@@ -256,13 +256,13 @@ fn unusable(what: &str) -> TestnetError {
 }
 
 /// Returns the value of a variable in the configuration of a Vault client.
-fn variable(configuration: &str, name: &str) -> Result<String, TestnetError> {
+pub(crate) fn variable(configuration: &str, name: &str) -> Result<String, TestnetError> {
     let mut values = configuration.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('='));
     values.next().map(str::to_owned).ok_or_else(|| unusable(name))
 }
 
 /// Returns the token in the command that binds a disk, whose URL is `http://GATEWAY:PORT/TOKEN/MACHINE`.
-fn tang_token(configuration: &str) -> Result<String, TestnetError> {
+pub(crate) fn tang_token(configuration: &str) -> Result<String, TestnetError> {
     let url = configuration.split_once("http://").map(|(_, url)| url);
     url.and_then(|url| url.split('/').nth(1)).map(str::to_owned).ok_or_else(|| unusable("a URL"))
 }

@@ -7,6 +7,7 @@
 //! | question | place |
 //! |---|---|
 //! | Which scenarios do `keymesh-testnet list` and `run NAME` know? | [`scenario`] |
+//! | How does `keymesh-testnet lives` choose and check random steps? | [`lives`] |
 //! | What does the mesh of `keymesh-testnet up` contain? | [`evaluation`] |
 //! | How are machines booted? | [`guest`] |
 //! | How are planned meshes tested? | [`planned`], with the answers in `testnet/plans/` |
@@ -16,6 +17,7 @@
 
 pub mod binaries;
 pub mod clients;
+pub mod clock;
 pub mod demo;
 pub mod epochs;
 pub mod error;
@@ -23,6 +25,7 @@ pub mod evaluation;
 pub mod gateways;
 pub mod guest;
 pub mod instance;
+pub mod lives;
 pub mod load;
 pub mod loop_device;
 pub mod manual;

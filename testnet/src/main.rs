@@ -15,6 +15,7 @@ use keymesh_testnet::clients::{self, ClientSite};
 use keymesh_testnet::demo::{AGREE, DemoState, FULL_DEMO, SHORT_DEMO, Sabotage, UNDISTURBED_STEPS};
 use keymesh_testnet::error::TestnetError;
 use keymesh_testnet::evaluation::Evaluation;
+use keymesh_testnet::lives::{self, Script, Settings};
 use keymesh_testnet::node_killer::NodeKiller;
 use keymesh_testnet::outputs;
 use keymesh_testnet::packages;
@@ -25,6 +26,7 @@ use keymesh_testnet::report::{Observed, Runner, Step, StepFailed};
 use keymesh_testnet::scenario;
 use keymesh_testnet::testnet::{TIMEOUT, Testnet};
 use keymesh_testnet::topology::{self, THREE_CLOUDS};
+use keymesh_wire::printable::shell_word;
 
 const STATUSES: &str = "\
 Exit status:
@@ -38,6 +40,7 @@ Examples:
   keymesh-testnet list
   keymesh-testnet run provider-only --json provider-only.json
   keymesh-testnet run boot --case opens
+  keymesh-testnet lives --seed 7
   keymesh-testnet demo
   keymesh-testnet demo --json demo.json --keep
   keymesh-testnet demo --break revoke
@@ -73,6 +76,8 @@ enum Command {
     },
     /// Run a scenario and describe each step, as the demo does
     Run(Run),
+    /// Let several people do random steps of the manual, and check after each that nothing in use is lost
+    Lives(Lives),
     /// Record what commands print on a release's stored mesh, for compatibility tests
     Outputs(Record),
     /// List the scenarios, one per line
@@ -92,6 +97,28 @@ struct Up {
     /// Kill all nodes that may fail according to the plan, then one more, check the effect, and end
     #[arg(long, requires = "plan")]
     test_failures: bool,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// The life to run.
+#[derive(Debug, Args)]
+struct Lives {
+    /// Choose the steps with this seed
+    #[arg(long, value_name = "N", required_unless_present = "script")]
+    seed: Option<u64>,
+    /// Do this many steps
+    #[arg(long, value_name = "N", default_value_t = 40)]
+    steps: usize,
+    /// Do these steps instead, as a failure prints them: "back-up:12 lose-everything:7 recover-roots:3"
+    #[arg(long, value_name = "STEPS", conflicts_with_all = ["seed", "steps"])]
+    script: Option<Script>,
+    /// Do not shorten the script of a failure, which takes up to 20 more lives
+    #[arg(long)]
+    no_shrink: bool,
+    /// Repeat a failing command or check for this many seconds before it counts
+    #[arg(long, value_name = "SECONDS", default_value_t = 45)]
+    patience: u64,
     #[command(flatten)]
     place: Place,
 }
@@ -182,6 +209,7 @@ fn main() -> ExitCode {
         Command::Up(wanted) => up(&wanted),
         Command::Clients { folder, place } => serve_clients(&folder, &place),
         Command::Run(run) => run_named(run),
+        Command::Lives(wanted) => live(&wanted),
         Command::Outputs(wanted) => record(&wanted),
         Command::List { steps } => {
             list(steps);
@@ -231,6 +259,37 @@ fn set_up(nodes: &[topology::Place], place: &Place, keep: bool) -> Result<Testne
         remove_on_interrupt(&net.dir);
     }
     Ok(net)
+}
+
+/// Runs a life. After a failure, prints a script that fails in the same way.
+fn live(wanted: &Lives) -> Result<ExitCode, TestnetError> {
+    let folder = wanted.place.binaries.as_deref();
+    let settings = Settings {
+        binaries: folder.map_or_else(Binaries::find, Binaries::without_clouds)?,
+        patience: Duration::from_secs(wanted.patience),
+        dir: wanted.place.dir.clone(),
+        on_directory: remove_on_interrupt,
+    };
+    let started = Instant::now();
+    let failure = match &wanted.script {
+        Some(script) => lives::replay(&settings, script)?,
+        None => lives::run(&settings, wanted.seed.unwrap_or_default(), wanted.steps)?,
+    };
+    let Some(mut failure) = failure else {
+        println!("\nall steps passed in {} s", started.elapsed().as_secs());
+        return Ok(ExitCode::SUCCESS);
+    };
+    println!("\n{failure}");
+    if !wanted.no_shrink {
+        // The failure's directory has to survive an interrupt.
+        REMOVE.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        failure = lives::shrink(&settings, failure)?;
+        println!("\nThe shortened script:\n{}\n\n{failure}", failure.story.join("\n"));
+    }
+    let programs = folder.map(|folder| format!(" --binaries {}", shell_word(&folder.to_string_lossy())));
+    let (script, programs) = (failure.script, programs.unwrap_or_default());
+    println!("To reproduce it: keymesh-testnet lives --no-shrink{programs} --script '{script}'");
+    Ok(ExitCode::from(1))
 }
 
 /// Prints the recording as JSON Lines.

@@ -85,6 +85,8 @@ pub struct Testnet {
     pub mesh: Option<MeshId>,
     cli: Tool,
     words: Tool,
+    /// Additional environment variables of commands and nodes.
+    variables: Vec<(&'static str, String)>,
     // The last field, so that all processes end before their directory is removed.
     temporary: Option<tempfile::TempDir>,
 }
@@ -132,13 +134,26 @@ impl Testnet {
     /// Returns the mesh of these nodes, whose files are in `dir`. It starts nothing, and never removes the directory.
     pub fn of(binaries: Binaries, dir: PathBuf, nodes: Vec<Node>) -> Self {
         let (words, cli) = command_line(&binaries, &dir);
-        Self { extent: CaseSelection::Whole, nodes, mesh: None, cli, words, temporary: None, dir, binaries }
+        let variables = Vec::new();
+        Self { extent: CaseSelection::Whole, nodes, mesh: None, cli, words, variables, temporary: None, dir, binaries }
     }
 
     /// Uses other programs for the next commands and starts. Running nodes are not restarted.
     pub fn use_programs(&mut self, binaries: Binaries) {
-        (self.words, self.cli) = command_line(&binaries, &self.dir);
         self.binaries = binaries;
+        self.use_variables(self.variables.clone());
+    }
+
+    /// Uses these environment variables for the next commands and starts. Running nodes are not restarted.
+    pub fn use_variables(&mut self, variables: Vec<(&'static str, String)>) {
+        let (words, cli) = command_line(&self.binaries, &self.dir);
+        (self.words, self.cli) = (words.settings(&variables), cli.settings(&variables));
+        self.variables = variables;
+    }
+
+    /// The additional environment variables of commands and nodes.
+    pub fn variables(&self) -> &[(&'static str, String)] {
+        &self.variables
     }
 
     /// Keeps the directory when this value is dropped.
@@ -248,11 +263,17 @@ impl Testnet {
 
     /// Sets up, starts and admits one more node of a running mesh. Returns its index.
     pub fn join(&mut self, place: Place, operator: &str) -> Result<usize, TestnetError> {
+        let index = self.launch(place)?;
+        let invite = self.nodes[index].dir.join("invite.json");
+        self.cli_as(operator).json(["node".as_ref(), "admit".as_ref(), invite.as_os_str()])?;
+        Ok(index)
+    }
+
+    /// Sets up and starts one more node, which is not admitted yet. Returns its index.
+    pub fn launch(&mut self, place: Place) -> Result<usize, TestnetError> {
         let index = self.add(place)?;
         self.init_from(index)?;
         self.start(&[index])?;
-        let invite = self.nodes[index].dir.join("invite.json");
-        self.cli_as(operator).json(["node".as_ref(), "admit".as_ref(), invite.as_os_str()])?;
         Ok(index)
     }
 
@@ -379,6 +400,7 @@ impl Testnet {
             door: node.door(),
             id: node.id,
             namespace: node.namespace.clone(),
+            variables: self.variables.clone(),
             slot: node.process.clone(),
         }
     }
@@ -605,6 +627,7 @@ pub(crate) struct Starter {
     door: SocketAddr,
     id: Option<NodeId>,
     namespace: Option<Arc<Namespace>>,
+    variables: Vec<(&'static str, String)>,
     pub(crate) slot: Slot,
 }
 
@@ -616,7 +639,7 @@ impl Starter {
     /// Starts the node without waiting for it.
     pub(crate) fn spawn(&self) -> Result<Process, TestnetError> {
         let mut command = Command::new(&self.program);
-        command.arg("run").arg("--config").arg(&self.config);
+        command.arg("run").arg("--config").arg(&self.config).envs(self.variables.iter().cloned());
         let spawn = || Process::spawn(self.name, command, &self.log);
         match &self.namespace {
             Some(namespace) => namespace.within(spawn)?,

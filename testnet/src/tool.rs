@@ -27,6 +27,8 @@ pub struct Tool {
     within: Duration,
     /// The first directory in its search path for other programs.
     folder: Option<PathBuf>,
+    /// Its working directory; `None` means the caller's.
+    directory: Option<PathBuf>,
     /// Additional environment variables.
     settings: Vec<(&'static str, String)>,
 }
@@ -53,6 +55,7 @@ impl Tool {
             transcript: transcript.to_owned(),
             within: TIMEOUT,
             folder: None,
+            directory: None,
             settings: Vec::new(),
         }
     }
@@ -74,6 +77,16 @@ impl Tool {
         Self { folder: Some(folder.to_owned()), ..self.clone() }
     }
 
+    /// Returns the same tool with this working directory.
+    pub fn working_in(&self, directory: &Path) -> Self {
+        Self { directory: Some(directory.to_owned()), ..self.clone() }
+    }
+
+    /// Returns the same tool with these additional environment variables.
+    pub fn settings(&self, variables: &[(&'static str, String)]) -> Self {
+        variables.iter().fold(self.clone(), |tool, (name, value)| tool.setting(name, value))
+    }
+
     /// Returns the same tool with an additional environment variable.
     pub fn setting(&self, name: &'static str, value: &str) -> Self {
         let mut tool = self.clone();
@@ -90,6 +103,9 @@ impl Tool {
         let mut command = Command::new(&self.program);
         command.args(&self.options).args(&arguments).envs(self.settings.iter().cloned());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        if let Some(directory) = &self.directory {
+            command.current_dir(directory);
+        }
         if let Some(folder) = &self.folder {
             let system = std::env::var_os("PATH").unwrap_or_default();
             let folders = std::iter::once(folder.clone()).chain(std::env::split_paths(&system));

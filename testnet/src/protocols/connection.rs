@@ -5,13 +5,15 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use keymesh_agent::http::{self, Answer, Request};
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
+use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use serde_json::Value;
 
 use crate::error::TestnetError;
@@ -55,6 +57,11 @@ impl TlsServer {
         Ok(Self { address, config: Arc::new(config) })
     }
 
+    /// Verifies certificates by a clock that is ahead of this machine's.
+    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+        Arc::make_mut(&mut self.config).time_provider = Arc::new(ClockAhead(ahead));
+    }
+
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -81,6 +88,15 @@ impl TlsServer {
         body: Option<&[u8]>,
     ) -> Result<Answer, TestnetError> {
         exchange(&mut self.connect()?, self.address, (method, path), fields, body)
+    }
+}
+
+#[derive(Debug)]
+struct ClockAhead(Duration);
+
+impl TimeProvider for ClockAhead {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + self.0))
     }
 }
 

@@ -12,7 +12,7 @@ mod xks;
 pub use connection::get_plain;
 pub use kmip::KmipClient;
 pub use kms2::KmsClient;
-pub use tang::TangClient;
+pub use tang::{TangBinding, TangClient};
 pub use vault::VaultClient;
 pub use xks::{XksClient, XksConnection};
 

@@ -39,11 +39,19 @@ impl TangClient {
         if first != second {
             return Err(RequestError::unexpected("the gateways advertise different keys"));
         }
-        let exchange = Exchange::new(&exchange_key(&first)?, &self.path)?;
+        let exchange = TangBinding::new(&exchange_key(&first)?, &self.path)?;
         for address in self.addresses {
             exchange.send(address)?;
         }
         Ok(exchange.expected)
+    }
+
+    /// Binds a new key to the machine's public key at the first address.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn bind(&self) -> Result<TangBinding, RequestError> {
+        TangBinding::new(&exchange_key(&self.advertisement(self.addresses[0])?)?, &self.path)
     }
 
     /// Reads the machine's public key, and returns a function that exchanges a new key at the first address.
@@ -52,7 +60,7 @@ impl TangClient {
     /// [`RequestError`].
     pub fn recovery(&self) -> Result<impl Fn() -> Result<(), RequestError> + Sync, RequestError> {
         let key = exchange_key(&self.advertisement(self.addresses[0])?)?;
-        Ok(move || Exchange::new(&key, &self.path)?.send(self.addresses[0]))
+        Ok(move || TangBinding::new(&key, &self.path)?.send(self.addresses[0]))
     }
 }
 
@@ -67,8 +75,9 @@ fn exchange_key(advertisement: &[u8]) -> Result<Value, RequestError> {
     exchange.cloned().ok_or_else(|| RequestError::unexpected("the advertisement has no exchange key"))
 }
 
-/// An exchange of a new key.
-struct Exchange {
+/// An exchange of a new key, which a bound disk repeats at every start.
+#[derive(Debug, Clone)]
+pub struct TangBinding {
     path: String,
     /// The new public key.
     body: String,
@@ -76,7 +85,7 @@ struct Exchange {
     expected: Vec<u8>,
 }
 
-impl Exchange {
+impl TangBinding {
     /// Generates a key to exchange with the advertised one. `path` is the part of the URL before `/rec`.
     fn new(advertised: &Value, path: &str) -> Result<Self, RequestError> {
         let private = PrivateKey::generate(&ECDH_P256).map_err(|_| RequestError::unexpected("no random numbers"))?;
@@ -94,7 +103,10 @@ impl Exchange {
     }
 
     /// Sends the key and verifies the answer.
-    fn send(&self, address: SocketAddr) -> Result<(), RequestError> {
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn send(&self, address: SocketAddr) -> Result<(), RequestError> {
         let fields = [("Content-Type", "application/jwk+json")];
         let answer = send_plain(address, ("POST", &self.path), &fields, Some(self.body.as_bytes()))?;
         if point(&succeeded(&answer)?)?[1..33] != self.expected {

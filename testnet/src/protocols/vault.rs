@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use data_encoding::{BASE64, HEXLOWER};
 use keymesh_agent::http::Answer;
@@ -31,6 +32,47 @@ impl VaultClient {
     /// [`TestnetError::Unexpected`] if the file `ca` cannot be used.
     pub fn new(role: &'static str, secret: &str, address: SocketAddr, ca: &Path) -> Result<Self, TestnetError> {
         Ok(Self { server: TlsServer::new(address, ca, None)?, role, secret: secret.to_owned() })
+    }
+
+    /// Verifies the gateway's certificate by a clock that is ahead of this machine's.
+    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+        self.server.set_clock_ahead(ahead);
+    }
+
+    /// Encrypts text with the transit engine.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn encrypt(&self, plaintext: &str) -> Result<String, RequestError> {
+        let request = json!({ "plaintext": BASE64.encode(plaintext.as_bytes()) });
+        let encrypted = self.transit(&format!("encrypt/{TRANSIT_KEY}"), &request)?;
+        let ciphertext = encrypted["ciphertext"].as_str().map(str::to_owned);
+        ciphertext.ok_or_else(|| RequestError::unexpected("the encryption returned no ciphertext"))
+    }
+
+    /// Decrypts what [`VaultClient::encrypt`] returned.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn decrypt(&self, ciphertext: &str) -> Result<String, RequestError> {
+        let decrypted = self.transit(&format!("decrypt/{TRANSIT_KEY}"), &json!({ "ciphertext": ciphertext }))?;
+        let bytes = decrypted["plaintext"].as_str().and_then(|text| BASE64.decode(text.as_bytes()).ok());
+        let plaintext = bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        plaintext.ok_or_else(|| RequestError::unexpected("the decryption returned no plaintext"))
+    }
+
+    /// Gives the key of the transit engine a new version.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn rotate(&self) -> Result<(), RequestError> {
+        self.transit(&format!("keys/{TRANSIT_KEY}/rotate"), &json!({})).map(drop)
+    }
+
+    /// Logs in, sends a request to the transit engine, and returns the data of the answer.
+    fn transit(&self, path: &str, body: &Value) -> Result<Value, RequestError> {
+        let answer = self.send(("POST", &format!("/v1/transit/{path}")), Some(&self.log_in()?), Some(body))?;
+        Ok(succeeded(&answer)?["data"].take())
     }
 
     /// Logs in, encrypts data with the transit engine, and returns a function that decrypts it.

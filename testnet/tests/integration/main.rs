@@ -4,6 +4,7 @@ mod clients;
 mod demo;
 mod environment;
 mod first_evening;
+mod lives;
 mod manual;
 mod monitoring;
 mod operators;

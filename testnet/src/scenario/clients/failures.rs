@@ -1,10 +1,10 @@
 //! Steps in which requests fail. Clients hear the truth: a refused write changes nothing, and no data looks deleted.
 
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use super::{CLUSTER_CLIENT, Clients, EQUAL};
+use crate::clock;
 use crate::error::{TestnetError, promised};
 use crate::gateways::GatewayMachine;
 use crate::protocols::{RequestError, get_plain};
@@ -174,10 +174,8 @@ pub const WRONG_CLOCK: Step<Clients> = Step {
     name: "wrong-clock",
     title: "A gateway whose clock is wrong reports that it is not healthy",
     run: |scenario, report| {
-        // The program `faketime` would start the gateway as its child, which then outlives it.
-        let found = Command::new("faketime").args(["-f", "+0", "printenv", "LD_PRELOAD"]).output();
-        let library = String::from_utf8_lossy(&found.map_err(TestnetError::io("run", "faketime"))?.stdout).into_owned();
-        let clock = [("LD_PRELOAD", library.trim()), ("FAKETIME", "+10m"), ("DONT_FAKE_MONOTONIC", "1")];
+        let variables = clock::ahead(Duration::from_secs(600))?;
+        let clock: Vec<(&str, &str)> = variables.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let (net, Some(site)) = (&scenario.mesh.net, &mut scenario.site) else { return scenario.site().map(drop) };
         let gateway = &mut site.gateways[1];
         gateway.spawn(net, CLUSTER_CLIENT, &clock)?;

@@ -1,0 +1,163 @@
+//! Backups are made and tested, and restored after the loss of all nodes, as in `docs/recovery.md`.
+
+use super::{Step, machines, nodes, people};
+use crate::lives::commands::words;
+use crate::lives::fault::Fault;
+use crate::lives::life::{Life, list, text};
+use crate::lives::model::{Backup, FOUNDERS, Model, NodeState, Root};
+
+/// The recovery holders of every root, any two of whom recover it. `status` advises these names.
+pub const HOLDERS: [&str; 3] = ["ann", "bob", "carl"];
+
+pub const STEPS: &[Step] = &[
+    Step {
+        name: "back-up",
+        weight: |model| model.weight(true, if model.backup.is_none() { 10 } else { 4 } + 3 * model.unfinished()),
+        run: back_up,
+    },
+    Step {
+        name: "test-backup",
+        weight: |model| model.weight(model.backup.is_some(), 3),
+        run: |life| {
+            let (person, request) = (life.founder(), life.dice.name("test"));
+            let file = life.dice.pick(life.model.backup.as_ref().map(|backup| &backup.file));
+            life.must(&person, &format!("backup test {file} --holder safe.holder-key --request {request}.request"))?;
+            let answers = answer(life, &request)?;
+            life.must(&person, &format!("backup test --answers {answers} --request {request}.request")).map(drop)
+        },
+    },
+    Step {
+        name: "lose-everything",
+        weight: |model| {
+            let earlier = model.backup.as_ref().map_or(0, |backup| backup.model.unfinished());
+            model.weight(model.backup.is_some(), 5 + 3 * (model.unfinished() + earlier))
+        },
+        run: restore,
+    },
+    Step { name: "recover-roots", weight: |model| if model.awaits_recovery { 40 } else { 0 }, run: recover },
+];
+
+/// Lets two holders answer `REQUEST.request`, and returns the names of their files.
+pub fn answer(life: &mut Life, request: &str) -> Result<String, Fault> {
+    let mut files = Vec::new();
+    for holder in &life.dice.shuffle(HOLDERS)[..2] {
+        let file = format!("{request}-{holder}.answer");
+        life.must("ann", &format!("holder open {request}.request --holder {holder}.holder-key --out {file}"))?;
+        files.push(file);
+    }
+    Ok(files.join(" "))
+}
+
+/// Makes a backup. People rely on it if no command says that something is missing.
+fn back_up(life: &mut Life) -> Result<(), Fault> {
+    let (person, file) = (life.founder(), format!("{}.backup", life.dice.name("demo")));
+    let keys = life.soon(|| life.look("key list"))?;
+    let versions = keys.list("/keys")?.iter().flat_map(|key| list(&key["versions"]));
+    let versions = versions.map(|version| text(&version["version"])).collect();
+    let may_refuse = life.model.has_lost_node() || life.model.roots.iter().any(|root| root.holders.is_none());
+    life.model.verified_on = Some(life.model.day);
+    for line in [format!("create {file} --to safe.holder"), format!("verify {file} --holder safe.holder-key")] {
+        let line = format!("backup {line}");
+        let report = if may_refuse { life.may(&person, &line)?.done().ok() } else { Some(life.must(&person, &line)?) };
+        let Some(report) = report else { return Ok(()) };
+        if report.list("/documents")?.iter().any(|document| !list(&document["unrecoverable"]).is_empty()) {
+            life.say("  it says that a root cannot be recovered");
+            return Ok(());
+        }
+    }
+    let model = Model { backup: None, ..life.model.clone() };
+    life.model.backup = Some(Box::new(Backup { file, model, versions }));
+    Ok(())
+}
+
+/// Destroys all nodes, and continues on three new ones.
+fn restore(life: &mut Life) -> Result<(), Fault> {
+    let backup = life.model.backup.take().expect("the step's weight needs a backup");
+    life.say(format!("all nodes are destroyed, and three new ones are restored from {}", backup.file));
+    life.net.kill(&life.indexes(&life.model.running_nodes()));
+    life.model.nodes.clear();
+    let (file, holder) = (life.net.dir.join(&backup.file), life.net.dir.join("safe.holder-key"));
+    let mut line = "backup activate".to_owned();
+    for _ in 0..3 {
+        let place = life.next_place();
+        life.net.restore(place, &file, &holder)?;
+        life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
+        line += &format!(" {}/invite.json", place.name);
+    }
+    let order = life.dice.shuffle(FOUNDERS);
+    life.interrupt(&life.keymesh(&order[0]), &line)?;
+    for person in &order {
+        life.must(person, &line)?;
+    }
+    let colleague = life.model.colleague.clone();
+    life.model.restore(&backup);
+    resubmit(life, colleague, &backup)
+}
+
+/// Lets everyone sign their denials again. `colleague` was an admin at the time of the disaster.
+fn resubmit(life: &mut Life, colleague: Option<String>, backup: &Backup) -> Result<(), Fault> {
+    let mut resubmitted = life.dice.shuffle(FOUNDERS);
+    for person in &resubmitted {
+        life.must(person, "backup resubmit")?;
+    }
+    if let Some(colleague) = colleague {
+        people::invite(life, &colleague)?;
+        // It may refuse a person whom the backup does not know.
+        if life.may(&colleague, "backup resubmit")?.succeeded() {
+            resubmitted.push(colleague);
+        }
+    }
+    if let Some(former) = backup.model.colleague.as_ref().filter(|name| life.model.former_admins.contains(*name)) {
+        people::invite(life, former)?;
+        life.may_agree(&format!("backup resubmit --waive {former}"))?;
+    }
+    // The manual says that the newer revocations of the others are lost.
+    for (name, machine) in life.model.machines.clone() {
+        let is_in_backup = backup.model.machines[&name].revoked_by.is_some() && !machine.was_lifted;
+        if !is_in_backup && machine.revoked_by.is_some_and(|person| !resubmitted.contains(&person)) {
+            machines::revoke(life, &life.founder(), &name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Recovers every root that has holders, and connects the machines to the new nodes.
+fn recover(life: &mut Life) -> Result<(), Fault> {
+    for (number, root) in life.model.roots.clone().iter().rev().enumerate() {
+        recover_root(life, root, &format!("{}-{number}", life.dice.name("recover")))?;
+    }
+    life.model.awaits_recovery = false;
+    nodes::configure_machines(life)?;
+    let gateway = life.gateway.as_ref().map(|gateway| &gateway.machine);
+    for machine in life.model.machines.keys().chain(gateway) {
+        life.remove(&format!("instances/{machine}/agent.roster"));
+    }
+    life.restart_gateway()?;
+    // In doubt, a revocation that was lifted returns.
+    for (name, machine) in life.model.machines.clone() {
+        if machine.was_lifted && machine.revoked_by.is_none() {
+            life.may_agree(&format!("lift join:{name}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Recovers a root. The command may refuse a retired one; the checks then show whether data needs it.
+fn recover_root(life: &mut Life, root: &Root, request: &str) -> Result<(), Fault> {
+    let Some(set) = &root.holders else { return Ok(()) };
+    let committee = nodes::committee(&life.model.running_nodes());
+    let line = format!("root recover {committee} --set {set} --request {request}.request");
+    if !root.is_retired {
+        life.must_agree(&line)?;
+    } else if life.may_agree(&line)?.is_none() {
+        return Ok(());
+    }
+    let person = life.founder();
+    life.soon(|| {
+        // The command writes the request once the agreement is final.
+        life.keymesh(&person).json(words(&line))?;
+        Ok(life.read(&format!("{request}.request"))?)
+    })?;
+    let answers = answer(life, request)?;
+    life.must(&person, &format!("root recover {answers} --request {request}.request")).map(drop)
+}

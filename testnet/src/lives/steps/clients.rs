@@ -1,0 +1,84 @@
+//! Clients use a gateway.
+
+use super::{Step, machines};
+use crate::lives::fault::{Check, Fault};
+use crate::lives::gateway::CLIENTS;
+use crate::lives::life::{Life, text};
+use crate::lives::model::{Data, FOUNDERS};
+
+pub const STEPS: &[Step] = &[
+    Step {
+        name: "add-gateway",
+        weight: |model| model.weight(!model.has_clients && !model.gave_up_clients && model.has_room(), 8),
+        run: |life| {
+            let machine = life.dice.name("gateway");
+            machines::enrol(life, &machine)?;
+            CLIENTS.into_iter().try_for_each(|client| register(life, &machine, client))?;
+            life.model.has_clients = true;
+            life.start_gateway(&machine)?;
+            encrypt(life)?;
+            bind_disk(life)
+        },
+    },
+    Step {
+        name: "client-encrypts",
+        weight: |model| model.weight(model.has_clients && model.has_room(), 4),
+        run: encrypt,
+    },
+    Step {
+        name: "client-binds-disk",
+        weight: |model| model.weight(model.has_clients && model.has_room(), 1),
+        run: bind_disk,
+    },
+    Step {
+        name: "client-writes-secret",
+        weight: |model| model.weight(model.has_clients && model.has_room(), 2),
+        run: |life| {
+            let name = life.dice.name("secret");
+            life.say(format!("a client of Vault's API writes {name}"));
+            life.soon(|| Ok(life.vault()?.write(&name, &name)?))?;
+            life.model.data.insert(name, Data::Secret);
+            Ok(())
+        },
+    },
+    Step {
+        name: "client-rotates",
+        weight: |model| model.weight(model.has_clients, 3 + model.unfinished()),
+        run: |life| {
+            life.say("a client of Vault's API rotates its transit key");
+            // Ciphertexts begin with `vault:v1:`.
+            let version = || Ok::<_, Fault>(life.vault()?.encrypt("test")?.split(':').nth(1).map(str::to_owned));
+            let before = life.soon(version)?;
+            life.soon(|| Ok(life.vault()?.rotate()?))?;
+            life.soon(|| Check::Effect.require(version()? != before, "the client still encrypts with the old version"))
+        },
+    },
+    Step { name: "restart-gateway", weight: |model| model.weight(model.has_clients, 2), run: Life::restart_gateway },
+];
+
+/// Registers a client. Its proposal contains a new secret, so the second admin cannot run the same command.
+fn register(life: &mut Life, machine: &str, [keyring, name, protocol]: [&str; 3]) -> Result<(), Fault> {
+    let order = life.dice.shuffle(FOUNDERS);
+    let options = format!("--protocol {protocol} --gateway join:{machine} --out {machine}-{name}.out");
+    let proposed = life.must(&order[0], &format!("client add {keyring} {name} {options}"))?;
+    for statement in proposed.list("/statements")?.iter().filter(|statement| statement["state"] == "waits") {
+        life.must(&order[1], &format!("endorse {}", text(&statement["statement"])))?;
+    }
+    Ok(())
+}
+
+fn encrypt(life: &mut Life) -> Result<(), Fault> {
+    let name = life.dice.name("ciphertext");
+    life.say(format!("a client of Vault's API encrypts {name}"));
+    let ciphertext = life.soon(|| Ok(life.vault()?.encrypt(&name)?))?;
+    life.model.data.insert(name, Data::Ciphertext(ciphertext));
+    Ok(())
+}
+
+fn bind_disk(life: &mut Life) -> Result<(), Fault> {
+    let name = life.dice.name("tang-disk");
+    life.say(format!("a client of Tang binds {name}"));
+    let binding = life.soon(|| Ok(life.tang(&name)?.bind()?))?;
+    life.model.data.insert(name, Data::Tang(binding));
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! The steps of a life, by topic. **Every command that changes something should have one.**
+//!
+//! To add a step, append it to `STEPS` in the file of its topic:
+//!
+//! 1. `weight` says how likely it is. It must be 0 where the manual forbids the step, or where the step has nothing to
+//!    choose from, because shrinking runs steps without the earlier ones.
+//! 2. `run` takes all choices and new names from `life.dice`, and runs commands with the functions in `commands`.
+//! 3. It updates `life.model`, and checks with `Check::Effect` what the checks after each step do not see.
+
+pub mod backups;
+mod clients;
+pub mod keys;
+pub mod machines;
+pub mod nodes;
+pub mod people;
+pub mod roots;
+pub mod time;
+
+use super::fault::Fault;
+use super::life::Life;
+use super::model::Model;
+
+/// Something that people do, or that happens to them.
+#[derive(Debug)]
+pub struct Step {
+    /// Its name in scripts.
+    pub name: &'static str,
+    /// Returns its relative frequency in this situation: 2 is rare, 10 is common, and 0 is impossible.
+    pub weight: fn(&Model) -> usize,
+    pub run: fn(&mut Life) -> Result<(), Fault>,
+}
+
+static TOPICS: [&[Step]; 8] = [
+    keys::STEPS,
+    machines::STEPS,
+    people::STEPS,
+    clients::STEPS,
+    nodes::STEPS,
+    roots::STEPS,
+    backups::STEPS,
+    time::STEPS,
+];
+
+pub fn all() -> impl Iterator<Item = &'static Step> {
+    TOPICS.iter().copied().flatten()
+}

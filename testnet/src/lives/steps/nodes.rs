@@ -1,0 +1,188 @@
+//! Nodes are added, restarted, lost, replaced and erased.
+
+use super::Step;
+use crate::lives::fault::{Check, Fault};
+use crate::lives::life::{Life, list, text};
+use crate::lives::model::{Model, NodeState, Root};
+
+/// The number of nodes at which no step adds further ones.
+const MOST_NODES: usize = 7;
+
+pub const STEPS: &[Step] = &[
+    Step {
+        name: "restart-node",
+        weight: |model| 1 + model.unfinished(),
+        run: |life| {
+            let node = life.dice.pick(life.model.running_nodes());
+            life.say(format!("{node} loses power, and starts again"));
+            let index = [life.net.at(&node)];
+            life.net.kill(&index);
+            Ok(life.net.start(&index).map(drop)?)
+        },
+    },
+    Step {
+        name: "lose-node",
+        weight: |model| model.weight(is_complete(model) && has_room(model, 1), 3 + model.unfinished()),
+        run: |life| {
+            lose(life, &[life.dice.pick(&life.model.root().custodians)]);
+            Ok(())
+        },
+    },
+    Step {
+        name: "replace-node",
+        weight: |model| model.weight(has_room(model, 1), if model.has_lost_node() { 16 } else { 3 }),
+        run: replace,
+    },
+    Step {
+        name: "add-custodians",
+        weight: |model| model.weight(is_complete(model) && has_room(model, 2) && only_root_has(model, 3), 3),
+        run: |life| {
+            let root = life.model.root().clone();
+            let custodians = [root.custodians.clone(), add(life, 2)?].concat();
+            reshare(life, &root, &custodians, &[])
+        },
+    },
+    Step {
+        name: "lose-two-custodians",
+        weight: |model| model.weight(is_complete(model) && only_root_has(model, 5), 12),
+        run: |life| {
+            let root = life.model.root().clone();
+            let custodians = life.dice.shuffle(&root.custodians);
+            let (lost, left) = custodians.split_at(2);
+            lose(life, lost);
+            life.must_agree(&format!("mesh lost {}", lost.join(" ")))?;
+            reshare(life, &root, left, lost)?;
+            lost.iter().try_for_each(|node| remove(life, node))
+        },
+    },
+    Step {
+        name: "remove-former-custodians",
+        weight: |model| model.weight(!former_custodians(model).is_empty() && !model.has_lost_node(), 8),
+        run: |life| former_custodians(&life.model).iter().try_for_each(|node| remove(life, node)),
+    },
+    Step {
+        name: "erase-nodes",
+        weight: |model| model.weight(!model.nodes_in(NodeState::Removed).is_empty(), 14),
+        run: |life| {
+            let status = life.soon(|| life.look("status"))?;
+            let erasable = list(&status.value["removed_nodes"]).iter().filter(|node| node["may_be_erased"] == true);
+            for node in erasable.map(|node| text(&node["name"])) {
+                if life.model.nodes.remove(&node).is_some() {
+                    life.say(format!("`keymesh status` says that {node} may be erased, so it is"));
+                    life.net.kill(&[life.net.at(&node)]);
+                }
+            }
+            Ok(())
+        },
+    },
+];
+
+/// Returns true if this many nodes can be added.
+pub fn has_room(model: &Model, nodes: usize) -> bool {
+    model.running_nodes().len() + nodes <= MOST_NODES
+}
+
+/// Returns the option that names a committee in which a majority opens the root.
+pub fn committee(nodes: &[String]) -> String {
+    format!("--to \"{} of {}\"", nodes.len() / 2 + 1, nodes.join(" "))
+}
+
+/// Sets up, admits and places new nodes.
+pub fn add(life: &mut Life, count: usize) -> Result<Vec<String>, Fault> {
+    let mut added = Vec::new();
+    for _ in 0..count {
+        let place = life.next_place();
+        life.net.launch(place)?;
+        life.must_agree(&format!("node admit {}/invite.json", place.name))?;
+        life.must_agree(&format!("tenant place {}", place.name))?;
+        life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
+        added.push(place.name.to_owned());
+    }
+    announce(life)?;
+    Ok(added)
+}
+
+/// Writes the machines' `agent.toml` with the present nodes.
+pub fn configure_machines(life: &mut Life) -> Result<(), Fault> {
+    life.remove("agent.toml");
+    life.must("ann", &format!("agent config --out agent.toml --metadata {}", life.metadata)).map(drop)
+}
+
+/// Tells people and machines the present nodes.
+fn announce(life: &mut Life) -> Result<(), Fault> {
+    for person in life.model.admins() {
+        life.must(&person, "context set --refresh")?;
+    }
+    configure_machines(life)
+}
+
+/// Replaces the lost node, or else any custodian, in every root of which it has a share.
+fn replace(life: &mut Life) -> Result<(), Fault> {
+    let lost = life.model.nodes_in(NodeState::Lost);
+    let old = life.dice.pick(if lost.is_empty() { &life.model.root().custodians } else { &lost });
+    let new = add(life, 1)?;
+    // Admins may also declare a single custodian lost.
+    let declared = if life.dice.one_in(2, "declare") { lost } else { Vec::new() };
+    for root in life.model.roots.clone().iter().filter(|root| root.custodians.contains(&old)) {
+        let custodians: Vec<String> =
+            root.custodians.iter().filter(|node| **node != old).chain(&new).cloned().collect();
+        reshare(life, root, &custodians, &declared)?;
+    }
+    remove(life, &old)
+}
+
+/// Gives a root to other custodians. The command may refuse a retired root, which may be erased already.
+fn reshare(life: &mut Life, root: &Root, custodians: &[String], lost: &[String]) -> Result<(), Fault> {
+    let without = if lost.is_empty() { String::new() } else { format!(" --lost {}", lost.join(" ")) };
+    let line = format!("root reshare --root {} {}{without}", root.id, committee(custodians));
+    // With --lost, the first agreement may only declare the nodes lost.
+    for _ in 0..if lost.is_empty() { 1 } else { 2 } {
+        if !root.is_retired {
+            life.must_agree(&line)?;
+        } else if life.may_agree(&line)?.is_none() {
+            return Ok(());
+        }
+    }
+    life.must(&life.founder(), &format!("{line} --wait={}s", life.patience.as_secs().max(1)))?;
+    let has_moved = |found: &Root| found.id == root.id && custodians.iter().all(|node| found.custodians.contains(node));
+    life.await_roots("the root has other custodians", |model| model.roots.iter().any(has_moved))
+}
+
+/// Displaces and removes a node, unless a command refuses because a root needs it.
+fn remove(life: &mut Life, node: &str) -> Result<(), Fault> {
+    for line in [format!("tenant displace {node}"), format!("node remove {node}")] {
+        if life.may_agree(&line)?.is_none() {
+            let is_needed = life.model.roots.iter().any(|root| root.custodians.iter().any(|name| name == node));
+            return Check::Manual.require(is_needed, format!("`keymesh {line}` refuses a node that is no custodian"));
+        }
+    }
+    if life.model.nodes.remove(node) == Some(NodeState::Member) {
+        life.model.nodes.insert(node.to_owned(), NodeState::Removed);
+    }
+    announce(life)?;
+    life.restart_gateway()
+}
+
+fn lose(life: &mut Life, nodes: &[String]) {
+    life.say(format!("the disk of {} is destroyed", nodes.join(" and of ")));
+    life.net.kill(&life.indexes(nodes));
+    life.model.nodes.extend(nodes.iter().map(|node| (node.clone(), NodeState::Lost)));
+}
+
+/// Returns true if every root that shares a custodian with the newest one has all its custodians, so that one can fail.
+fn is_complete(model: &Model) -> bool {
+    let is_member = |node: &String| model.nodes.get(node) == Some(&NodeState::Member);
+    let shares_one = |root: &&Root| root.custodians.iter().any(|node| model.root().custodians.contains(node));
+    !model.has_lost_node() && model.roots.iter().filter(shares_one).all(|root| root.custodians.iter().all(is_member))
+}
+
+/// Returns true if there is one root, with this many custodians.
+fn only_root_has(model: &Model, custodians: usize) -> bool {
+    model.roots.len() == 1 && model.root().custodians.len() == custodians
+}
+
+/// Returns the members that have shares only of retired roots, or none.
+fn former_custodians(model: &Model) -> Vec<String> {
+    let is_former = |node: &String| model.roots.iter().all(|root| root.is_retired || !root.custodians.contains(node));
+    model.nodes_in(NodeState::Member).into_iter().filter(is_former).collect()
+}

@@ -1,0 +1,71 @@
+//! Admins come and go, follow advice, and interrupt commands.
+
+use std::time::Duration;
+
+use super::Step;
+use crate::lives::advice;
+use crate::lives::fault::Fault;
+use crate::lives::life::{Life, text};
+use crate::lives::model::FOUNDERS;
+
+/// The file with which people find the mesh.
+pub const INVITATION: &str = "demo.json";
+
+pub const STEPS: &[Step] = &[
+    Step {
+        name: "add-admin",
+        weight: |model| model.weight(model.colleague.is_none(), 3),
+        run: |life| {
+            let name = life.dice.name("dora");
+            let id = life.net.new_person(&name)?;
+            life.must_agree(&format!("admin add {name}={id}"))?;
+            invite(life, &name)?;
+            life.must(&name, "context set --default-tenant acme")?;
+            life.must(&name, "key list")?;
+            life.model.colleague = Some(name);
+            Ok(())
+        },
+    },
+    Step {
+        name: "revoke-admin",
+        weight: |model| model.weight(model.colleague.is_some(), 3),
+        run: |life| {
+            let name = life.dice.pick(life.model.colleague.take());
+            // The command fails while keys remain due. The checks see whether the rights have ended.
+            for person in life.dice.shuffle(FOUNDERS) {
+                life.may(&person, &format!("person revoke {name}"))?;
+            }
+            life.model.former_admins.insert(name);
+            Ok(())
+        },
+    },
+    Step {
+        name: "follow-advice",
+        weight: |model| model.weight(true, 2 + 3 * model.unfinished()),
+        run: |life| {
+            let status = life.soon(|| life.look("status"))?;
+            let remedies: Vec<String> =
+                status.list("/conditions")?.iter().map(|found| text(&found["remedy"])).collect();
+            advice::follow(life, &remedies.join("\n"))
+        },
+    },
+    Step {
+        name: "interrupt-next-command",
+        weight: |_| 5,
+        run: |life| {
+            life.interruption = Some(Duration::from_millis(10 + life.dice.below(150, "milliseconds")));
+            Ok(())
+        },
+    },
+];
+
+/// Shows a person the present nodes.
+pub fn invite(life: &mut Life, person: &str) -> Result<(), Fault> {
+    life.remove(INVITATION);
+    life.must("ann", &format!("context invite --out {INVITATION}"))?;
+    accept_invitation(life, person)
+}
+
+pub fn accept_invitation(life: &mut Life, person: &str) -> Result<(), Fault> {
+    life.must(person, &format!("context set --invitation {INVITATION} --key people/{person}.key")).map(drop)
+}

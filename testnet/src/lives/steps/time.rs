@@ -1,0 +1,33 @@
+//! Time passes: all processes stop, and start again with a later clock.
+
+use std::time::Duration;
+
+use super::Step;
+use crate::clock;
+use crate::lives::fault::Fault;
+use crate::lives::life::Life;
+use crate::testnet::TIMEOUT;
+
+pub const STEPS: &[Step] = &[
+    Step { name: "days-pass", weight: |model| 2 + model.unfinished(), run: |life| pass(life, 2) },
+    Step {
+        name: "months-pass",
+        weight: |model| 2 + model.unfinished(),
+        run: |life| pass(life, 31 + life.dice.below(170, "days")),
+    },
+];
+
+pub fn days(count: u64) -> Duration {
+    Duration::from_secs(count * 24 * 3600)
+}
+
+fn pass(life: &mut Life, count: u64) -> Result<(), Fault> {
+    life.say(format!("{count} days pass"));
+    let nodes = life.indexes(&life.model.running_nodes());
+    life.net.stop(&nodes, TIMEOUT);
+    life.model.pass(count);
+    life.net.use_variables(clock::ahead(days(life.model.day))?);
+    life.net.start(&nodes)?;
+    // Before a recovery, the gateway's configuration has only destroyed nodes.
+    if life.model.awaits_recovery { Ok(()) } else { life.restart_gateway() }
+}
