@@ -6,7 +6,8 @@ use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, Root};
 use keymesh_wire::api::DO_NOT_STOP;
 use keymesh_wire::body::{
-    BlockMessage, BlockStatement, Body, CommitteeSpec, CustodyClass, EpochRef, Holder, HolderDeal, HolderSet, Scope, VerifiedBackup, WrappedVersion,
+    BlockMessage, BlockStatement, Body, CommitteeSpec, CustodyClass, EpochRef, Holder, HolderDeal, HolderSet, Scope,
+    VerifiedBackup, WrappedVersion,
 };
 use keymesh_wire::suite::LEVEL;
 

@@ -106,7 +106,7 @@ impl Journal {
         Ok(Self::of(decoded.filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok()).collect(), who))
     }
 
-    fn of(mut known: Vec<CheckedStatement>, who: &PrincipalId) -> Self {
+    pub(super) fn of(mut known: Vec<CheckedStatement>, who: &PrincipalId) -> Self {
         let mut seen = BTreeSet::new();
         known.retain(|statement| seen.insert(statement.id()));
         let by_id: BTreeMap<StatementId, &CheckedStatement> = known.iter().map(|known| (known.id(), known)).collect();
