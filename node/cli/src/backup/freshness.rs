@@ -21,7 +21,8 @@ const IN_FLIGHT: Millis = Millis::seconds(300);
 /// Returns why the node with this name may lack changes of a document that the `serving` nodes store.
 pub fn of_node(name: &str, status: &Status, serving: &BTreeSet<NodeId>) -> Option<Outdated> {
     let others: Vec<&PeerStatus> = status.peers.iter().filter(|peer| serving.contains(&peer.node)).collect();
-    let unreached: Vec<String> = others.iter().filter(|peer| is_lost(peer)).map(|peer| peer.name.clone()).collect();
+    let mut unreached: Vec<String> = others.iter().filter(|peer| is_lost(peer)).map(|peer| peer.name.clone()).collect();
+    unreached.sort();
     if is_cut_off(others.len() + 1, unreached.len()) {
         return Some(Outdated::CutOff { node: name.to_owned(), unreached });
     }

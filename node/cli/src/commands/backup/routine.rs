@@ -49,7 +49,12 @@ pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, CliError> {
     let mut created = call(env, &words).map_err(|error| steps.before(error))?;
     let file = created.json["file"].as_str().unwrap_or_default().to_owned();
     created.text = created.text.lines().filter(|line| !line.starts_with("Next:")).collect::<Vec<_>>().join("\n");
+    let is_complete = !created.bad;
     steps.add("created", created);
+    // The file does not show that its node was cut off, so a check could record it as a good backup.
+    if !is_complete {
+        return Ok(steps.output());
+    }
 
     let online = cards.iter().map(|card| card.with_extension("holder-key")).find(|key| key.is_file());
     match routine.holder.as_ref().or(online.as_ref()) {
