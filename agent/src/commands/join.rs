@@ -118,7 +118,9 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
             Ok((_, token)) if token.key == key.id => opening::unlock(common, &disk, None),
             _ => format::format(common, &disk, &key.wanted(), join.size, Overwrite::Never),
         });
-        let volume = volume.map_err(why).map_err(|failure| Failure {
+        // The mesh knows nothing about a refusal to format the disk.
+        let volume = volume.map_err(|failure| if failure.code.is_some() { why(failure) } else { failure });
+        let volume = volume.map_err(|failure| Failure {
             text: format!("the machine is enrolled, but its disk is not ready: {}", failure.text),
             ..failure
         })?;

@@ -70,8 +70,8 @@ pub enum VolumeError {
     )]
     OtherKey { volume: PathBuf, key: KeyId },
     #[error(
-        "{volume} does not open with the mesh's key, which was tried on {} as bytes and as text. If you have a \
-         passphrase that opens it, add the key again: cryptsetup token remove --token-id {token} {}, then \
+        "{volume} does not open with the mesh's key, which was tried on {} as bytes and as text. If you have \
+         its recovery passphrase or another one, add the key again: cryptsetup token remove --token-id {token} {}, then \
          keymesh-agent volume adopt. Otherwise keep the token, and try `keymesh-agent volume header restore`", slots_in_words(.slots), shell::path(.volume)
     )]
     WrongKey {
