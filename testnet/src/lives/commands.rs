@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::advice;
 use super::fault::{Check, Fault};
-use super::life::{Life, PAUSE};
+use super::life::{Life, PAUSE, list, text};
 use super::model::FOUNDERS;
 use crate::error::TestnetError;
 use crate::tool::{Answer, Json, Tool};
@@ -49,6 +49,19 @@ impl Life {
     /// Does the same for a command that may refuse. Returns the JSON unless it did.
     pub fn may_agree(&mut self, line: &str) -> Result<Option<Json>, Fault> {
         Ok(self.agree(line, Expect::SuccessOrRefusal)?.done().ok())
+    }
+
+    /// Lets one founder run a command, and others endorse its proposals. For commands that they cannot run, too.
+    pub fn must_endorse(&mut self, line: &str) -> Result<(), Fault> {
+        let order = self.dice.shuffle(FOUNDERS);
+        let proposed = self.must(&order[0], line)?;
+        for statement in list(&proposed.value["statements"]) {
+            let missing = statement["missing_endorsements"].as_u64().unwrap_or_default();
+            for (person, _) in order[1..].iter().zip(0..missing) {
+                self.must(person, &format!("endorse {}", text(&statement["statement"])))?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs a command of a machine's agent, and returns its text and warnings.

@@ -45,6 +45,8 @@ pub struct Key {
     pub id: String,
     pub bytes: usize,
     pub state: KeyState,
+    /// True if a refusal was lifted that came from a restore.
+    pub was_lifted: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -213,11 +215,8 @@ impl Model {
     pub fn restore(&mut self, backup: &Backup) {
         let then = &backup.model;
         self.keys.retain(|path, _| then.keys.contains_key(path));
-        for (path, key) in &mut self.keys {
-            let was_withheld = key.state == KeyState::Active && then.keys[path].state == KeyState::Withheld;
-            if key.state == KeyState::Doomed || was_withheld {
-                key.state = KeyState::Withheld;
-            }
+        for key in self.keys.values_mut().filter(|key| key.state == KeyState::Doomed) {
+            key.state = KeyState::Withheld;
         }
         self.machines.retain(|name, _| then.machines.contains_key(name));
         self.data.retain(|name, data| match data {
@@ -228,7 +227,6 @@ impl Model {
             Data::Ciphertext(_) | Data::Secret | Data::Tang(_) => then.data.contains_key(name),
         });
         self.forget_orphans();
-        self.colleague.take_if(|name| then.colleague.as_ref() != Some(&*name));
         self.has_clients &= then.has_clients;
         self.has_masks = then.has_masks;
         self.awaits_recovery = true;
@@ -250,7 +248,7 @@ mod tests {
 
     fn model(state: KeyState, data: Data) -> Model {
         Model {
-            keys: [("k".into(), Key { id: String::new(), bytes: 32, state })].into(),
+            keys: [("k".into(), Key { id: String::new(), bytes: 32, state, was_lifted: false })].into(),
             machines: [("m".into(), Machine::default())].into(),
             data: [("v".into(), data)].into(),
             ..Model::default()

@@ -4,8 +4,9 @@ use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::lives::{self, Settings};
 use keymesh_testnet::testnet::TIMEOUT;
 
-/// Seeds, and their numbers of steps. A new step or weight changes what they do.
-const LIVES: [(u64, usize); 2] = [(1, 8), (2, 8)];
+/// Seeds, and their numbers of steps. The first replaces a root and a node and adds a gateway; the second loses a node
+/// and restores a backup. A new step or weight changes what they do.
+const LIVES: [(u64, usize); 2] = [(4, 3), (6, 10)];
 
 #[test]
 fn two_short_lives_lose_nothing() {

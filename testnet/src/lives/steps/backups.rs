@@ -4,7 +4,7 @@ use super::{Step, machines, nodes, people};
 use crate::lives::commands::words;
 use crate::lives::fault::Fault;
 use crate::lives::life::{Life, list, text};
-use crate::lives::model::{Backup, FOUNDERS, Model, NodeState, Root};
+use crate::lives::model::{Backup, FOUNDERS, KeyState, Model, NodeState, Root};
 
 /// The recovery holders of every root, any two of whom recover it. `status` advises these names.
 pub const HOLDERS: [&str; 3] = ["ann", "bob", "carl"];
@@ -20,9 +20,15 @@ pub const STEPS: &[Step] = &[
         weight: |model| model.weight(model.backup.is_some(), 3),
         run: |life| {
             let (person, request) = (life.founder(), life.dice.name("test"));
-            let file = life.dice.pick(life.model.backup.as_ref().map(|backup| &backup.file));
+            let Backup { file, model, .. } = *life.model.backup.clone().expect("the step's weight needs a backup");
             life.must(&person, &format!("backup test {file} --holder safe.holder-key --request {request}.request"))?;
-            let answers = answer(life, &request)?;
+            let mut answers = answer(life, &request)?;
+            // Each further root has its own request.
+            for further in (2..=model.roots.len()).map(|number| format!("{request}-{number}")) {
+                if life.read(&format!("{further}.request")).is_ok() {
+                    answers = format!("{answers} {}", answer(life, &further)?);
+                }
+            }
             life.must(&person, &format!("backup test --answers {answers} --request {request}.request")).map(drop)
         },
     },
@@ -89,25 +95,27 @@ fn restore(life: &mut Life) -> Result<(), Fault> {
     for person in &order {
         life.must(person, &line)?;
     }
-    let colleague = life.model.colleague.clone();
     life.model.restore(&backup);
-    resubmit(life, colleague, &backup)
+    resubmit(life, &backup)
 }
 
-/// Lets everyone sign their denials again. `colleague` was an admin at the time of the disaster.
-fn resubmit(life: &mut Life, colleague: Option<String>, backup: &Backup) -> Result<(), Fault> {
+/// Lets everyone sign their denials again.
+fn resubmit(life: &mut Life, backup: &Backup) -> Result<(), Fault> {
     let mut resubmitted = life.dice.shuffle(FOUNDERS);
     for person in &resubmitted {
         life.must(person, "backup resubmit")?;
     }
-    if let Some(colleague) = colleague {
+    if let Some(colleague) = life.model.colleague.clone() {
         people::invite(life, &colleague)?;
-        // It may refuse a person whom the backup does not know.
+        // An admin who joined after the backup may have lost this right.
         if life.may(&colleague, "backup resubmit")?.succeeded() {
-            resubmitted.push(colleague);
+            resubmitted.push(colleague.clone());
+        }
+        if backup.model.colleague != life.model.colleague && !life.may(&colleague, "key list")?.succeeded() {
+            life.model.colleague = None;
         }
     }
-    if let Some(former) = backup.model.colleague.as_ref().filter(|name| life.model.former_admins.contains(*name)) {
+    for former in life.model.former_admins.clone().difference(&backup.model.former_admins) {
         people::invite(life, former)?;
         life.may_agree(&format!("backup resubmit --waive {former}"))?;
     }
@@ -131,13 +139,15 @@ fn recover(life: &mut Life) -> Result<(), Fault> {
     let gateway = life.gateway.as_ref().map(|gateway| &gateway.machine);
     for machine in life.model.machines.keys().chain(gateway) {
         life.remove(&format!("instances/{machine}/agent.roster"));
+        life.remove(&format!("instances/{machine}/state/gateway.roster"));
     }
     life.restart_gateway()?;
-    // In doubt, a revocation that was lifted returns.
-    for (name, machine) in life.model.machines.clone() {
-        if machine.was_lifted && machine.revoked_by.is_none() {
-            life.may_agree(&format!("lift join:{name}"))?;
-        }
+    // In doubt, a refusal that was lifted returns.
+    let machines = life.model.machines.iter().filter(|(_, machine)| machine.was_lifted && machine.revoked_by.is_none());
+    let keys = life.model.keys.iter().filter(|(_, key)| key.was_lifted && key.state == KeyState::Active);
+    let lifted = machines.map(|(name, _)| format!("join:{name}")).chain(keys.map(|(path, _)| path.clone()));
+    for name in lifted.collect::<Vec<_>>() {
+        life.may_agree(&format!("lift {name}"))?;
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 use super::{Step, machines};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::gateway::CLIENTS;
-use crate::lives::life::{Life, text};
-use crate::lives::model::{Data, FOUNDERS};
+use crate::lives::life::Life;
+use crate::lives::model::Data;
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -58,13 +58,8 @@ pub const STEPS: &[Step] = &[
 
 /// Registers a client. Its proposal contains a new secret, so the second admin cannot run the same command.
 fn register(life: &mut Life, machine: &str, [keyring, name, protocol]: [&str; 3]) -> Result<(), Fault> {
-    let order = life.dice.shuffle(FOUNDERS);
     let options = format!("--protocol {protocol} --gateway join:{machine} --out {machine}-{name}.out");
-    let proposed = life.must(&order[0], &format!("client add {keyring} {name} {options}"))?;
-    for statement in proposed.list("/statements")?.iter().filter(|statement| statement["state"] == "waits") {
-        life.must(&order[1], &format!("endorse {}", text(&statement["statement"])))?;
-    }
-    Ok(())
+    life.must_endorse(&format!("client add {keyring} {name} {options}"))
 }
 
 fn encrypt(life: &mut Life) -> Result<(), Fault> {

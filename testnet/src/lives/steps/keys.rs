@@ -65,6 +65,7 @@ pub const STEPS: &[Step] = &[
             let path = life.dice.pick(life.model.keys_in(KeyState::Withheld));
             life.must_agree(&format!("lift {path}"))?;
             set_state(life, &path, KeyState::Active);
+            life.model.keys.entry(path.clone()).and_modify(|key| key.was_lifted = true);
             life.newest(&path).map(drop)
         },
     },
@@ -81,7 +82,7 @@ pub const STEPS: &[Step] = &[
 
 pub fn create(life: &mut Life, person: &str, path: &str, bytes: usize) -> Result<(), Fault> {
     let id = life.must(person, &format!("key create {path} --bytes {bytes}"))?.text("/key")?;
-    life.model.keys.insert(path.to_owned(), Key { id, bytes, state: KeyState::Active });
+    life.model.keys.insert(path.to_owned(), Key { id, bytes, state: KeyState::Active, was_lifted: false });
     life.newest(path).map(drop)
 }
 

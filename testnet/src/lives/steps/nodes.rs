@@ -123,7 +123,7 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     let new = add(life, 1)?;
     // Admins may also declare a single custodian lost.
     let declared = if life.dice.one_in(2, "declare") { lost } else { Vec::new() };
-    for root in life.model.roots.clone().iter().filter(|root| root.custodians.contains(&old)) {
+    for root in life.model.roots.clone().iter().rev().filter(|root| root.custodians.contains(&old)) {
         let custodians: Vec<String> =
             root.custodians.iter().filter(|node| **node != old).chain(&new).cloned().collect();
         reshare(life, root, &custodians, &declared)?;
@@ -131,19 +131,21 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     remove(life, &old)
 }
 
-/// Gives a root to other custodians. The command may refuse a retired root, which may be erased already.
+/// Gives a root to other custodians. This may fail for a retired root; the checks then show whether data needs it.
 fn reshare(life: &mut Life, root: &Root, custodians: &[String], lost: &[String]) -> Result<(), Fault> {
     let without = if lost.is_empty() { String::new() } else { format!(" --lost {}", lost.join(" ")) };
     let line = format!("root reshare --root {} {}{without}", root.id, committee(custodians));
-    // With --lost, the first agreement may only declare the nodes lost.
-    for _ in 0..if lost.is_empty() { 1 } else { 2 } {
-        if !root.is_retired {
-            life.must_agree(&line)?;
-        } else if life.may_agree(&line)?.is_none() {
-            return Ok(());
-        }
+    if !lost.is_empty() && !root.is_replaced {
+        // The first proposal only declares the nodes lost.
+        life.must_endorse(&line)?;
     }
-    life.must(&life.founder(), &format!("{line} --wait={}s", life.patience.as_secs().max(1)))?;
+    let (person, wait) = (life.founder(), format!("{line} --wait={}s", life.patience.as_secs().max(1)));
+    if !root.is_retired {
+        life.must_agree(&line)?;
+        life.must(&person, &wait)?;
+    } else if life.may_agree(&line)?.is_none() || !life.may(&person, &wait)?.succeeded() {
+        return Ok(());
+    }
     let has_moved = |found: &Root| found.id == root.id && custodians.iter().all(|node| found.custodians.contains(node));
     life.await_roots("the root has other custodians", |model| model.roots.iter().any(has_moved))
 }
