@@ -16,8 +16,8 @@ use crate::text::output::list_words;
 
 /// Time for which reports list a removed node.
 const LISTED_FOR: Millis = Millis::seconds(90 * 24 * 3600);
-/// Nodes of earlier versions do not report which removed nodes they need.
-const REPORTS_NEEDS: Level = Level(4);
+/// Nodes of earlier versions do not report which removed nodes they need, or leave out those of retired roots.
+const REPORTS_NEEDS: Level = Level(5);
 
 /// A removed node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

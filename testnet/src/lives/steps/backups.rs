@@ -107,13 +107,12 @@ fn resubmit(life: &mut Life, backup: &Backup) -> Result<(), Fault> {
     }
     if let Some(colleague) = life.model.colleague.clone() {
         people::invite(life, &colleague)?;
-        // An admin who joined after the backup may have lost this right.
-        if life.may(&colleague, "backup resubmit")?.succeeded() {
-            resubmitted.push(colleague.clone());
+        if backup.model.colleague != life.model.colleague {
+            let id = life.must("ann", &format!("person show people/{colleague}.key"))?.text("/principal")?;
+            life.must_agree(&format!("admin add {colleague}={id}"))?;
         }
-        if backup.model.colleague != life.model.colleague && !life.may(&colleague, "key list")?.succeeded() {
-            life.model.colleague = None;
-        }
+        life.must(&colleague, "backup resubmit")?;
+        resubmitted.push(colleague);
     }
     for former in life.model.former_admins.clone().difference(&backup.model.former_admins) {
         people::invite(life, former)?;

@@ -1,12 +1,15 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
 use super::Step;
+use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
-use crate::lives::model::{Model, NodeState, Root};
+use crate::lives::model::{FOUNDERS, Model, NodeState, Root};
 
 /// The number of nodes at which no step adds further ones.
 const MOST_NODES: usize = 7;
+/// The number of runs within which `keymesh node replace` has to end. Each of its stages needs up to three admins.
+const REPLACEMENT_RUNS: usize = 24;
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -120,6 +123,10 @@ fn announce(life: &mut Life) -> Result<(), Fault> {
 fn replace(life: &mut Life) -> Result<(), Fault> {
     let lost = life.model.nodes_in(NodeState::Lost);
     let old = life.dice.pick(if lost.is_empty() { &life.model.root().custodians } else { &lost });
+    // Earlier releases lack the command.
+    if life.dice.one_in(2, "one command") && life.keymesh("ann").run(["node", "replace", "--help"])?.succeeded() {
+        return replace_with_one_command(life, &old);
+    }
     let new = add(life, 1)?;
     // Admins may also declare a single custodian lost.
     let declared = if life.dice.one_in(2, "declare") { lost } else { Vec::new() };
@@ -129,6 +136,30 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
         reshare(life, root, &custodians, &declared)?;
     }
     remove(life, &old)
+}
+
+/// Lets the founders run `keymesh node replace` in turn, until it says that the old node may be erased. Then erases it.
+fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
+    let place = life.next_place();
+    life.net.launch(place)?;
+    let (line, order) = (format!("node replace {old} --with {}/invite.json", place.name), life.dice.shuffle(FOUNDERS));
+    life.interrupt(&life.keymesh(&order[0]), &line)?;
+    let mut is_done = false;
+    for person in order.iter().cycle().take(REPLACEMENT_RUNS) {
+        life.say(format!("{person}$ keymesh {line}"));
+        is_done = life.keymesh(person).run(words(&line))?.succeeded();
+        if is_done {
+            break;
+        }
+    }
+    Check::Manual.require(is_done, format!("`keymesh {line}` does not end although everyone has run it"))?;
+    life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
+    life.model.nodes.remove(old);
+    life.net.kill(&[life.net.at(old)]);
+    announce(life)?;
+    let has_left = |model: &Model| !model.root().custodians.iter().any(|node| node == old);
+    life.await_roots("the old node is no custodian", has_left)?;
+    life.restart_gateway()
 }
 
 /// Gives a root to other custodians. This may fail for a retired root; the checks then show whether data needs it.

@@ -41,7 +41,7 @@ pub struct Resubmit {
 pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
     let signer = env.signer()?;
     let journal = Journal::read(&env.context_path, &signer.principal())
-        .map_err(|source| CliError::file(&denial_journal::path(&env.context_path), "read", source))?;
+        .map_err(|source| CliError::file(denial_journal::path(&env.context_path), "read", source))?;
     let recorded = journal.denials().count();
     let places = match Places::read(env) {
         Err(error) if error.is_denied() && recorded > 0 => {

@@ -21,7 +21,7 @@ use crate::session::confirm::Consent;
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::{self, principal_names};
-use crate::session::presence;
+use crate::session::{equal_proposal, presence};
 use crate::text::output::{Output, list_words};
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
@@ -79,7 +79,10 @@ pub fn declare(
         return upgrade::before_loss(env, changes, gone, consent).map(Some);
     }
     let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
-    if let Some(what) = pending_declaration(&changes, &unknown) {
+    let (signer, declaration) = (changes.signer.principal(), Body::DeclareLost(unknown.clone()));
+    let equal = equal_proposal::find(&changes.held.document, &signer, &declaration);
+    let can_endorse = equal.is_some_and(|equal| !equal.persons.contains(&signer));
+    if let Some(what) = pending_declaration(&changes, &unknown).filter(|_| !can_endorse) {
         return Err(CliError::usage(format!(
             "already declared lost: {}; this is not in effect yet: {what}",
             list_words(&names.list(&unknown))
@@ -105,7 +108,7 @@ pub fn declare(
                 "This cannot be undone.".to_owned(),
             ]
         })?;
-        changes.add(env, &Body::DeclareLost(unknown.clone()))?;
+        changes.add(env, &declaration)?;
         done.push(format!("{} declared lost", list_words(&names.list(&unknown))));
     }
     for card in &new {
