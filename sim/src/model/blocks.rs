@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use keymesh_wire::body::{BlockMessage, Body, CommitteeSpec};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId};
+use keymesh_wire::kinds::Object;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
@@ -423,7 +424,7 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settl
     next.is_at_level_5 |=
         raised(log, block) >= Some(Level(5)) && after(log, &next, |rights| rights.has_adopted(Level(5)));
     let place = |root: RootId| log.place(&StatementId::from(root)).and_then(|place| next.since.get(&place));
-    let (voters, enrollers) = after(log, &next, |rights| {
+    let (voters, enrollers): (Vec<CommitteeSpec>, _) = after(log, &next, |rights| {
         let roots = Facts::roots_of(log, rights);
         let is_left_behind = |root: &Root| {
             root.committees.iter().map(|committee| committee.spec()).any(|spec| {
@@ -441,7 +442,14 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settl
         let committees = roots.values().flat_map(|root| &root.committees);
         (voters, committees.flat_map(|committee| committee.spec().members.clone()).collect())
     });
-    (next.voters, next.enrollers) = (voters, enrollers);
+    // Nodes that voted instead of a lost committee keep their seats until a block has a statement about custody.
+    let is_about_custody = |body: &Body| matches!(body.properties().object, Object::Root | Object::Proposal);
+    let moves_custody = new.iter().filter_map(|place| log.body(*place)).any(is_about_custody);
+    let lost = next.lost(log, &next.finals);
+    let is_lost = |spec: &CommitteeSpec| spec.threshold > 0 && spec.members.iter().all(|node| lost.contains(node));
+    let keep_seats = !moves_custody && raised(log, block).is_none() && voters.iter().any(is_lost);
+    next.voters = last.filter(|_| keep_seats).map_or(voters, |last| present_voters(log, last, &lost));
+    next.enrollers = enrollers;
     next.clock = log.at(block).time();
     next
 }
