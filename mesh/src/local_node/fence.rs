@@ -112,10 +112,9 @@ impl Fences {
     pub(crate) fn try_open(&mut self, id: DocumentId, store: &DocumentStore, me: NodeId, cx: &mut Context<'_>) {
         let Some(document) = store.document(&id) else { return };
         let tenant = TenantId::from(id);
-        let committees = committees_of(document, &me);
         let is_forked = document.graph().cloned().contains(&me);
         let is_replaced = document.has_replaced(&me) || store.mesh().is_some_and(|mesh| mesh.has_replaced(&me));
-        if committees.is_empty() && !is_forked && !is_replaced {
+        if committees_of(document, &me).is_empty() && !is_forked && !is_replaced {
             self.all.remove(&tenant);
             self.closed.remove(&tenant);
             return;
@@ -139,13 +138,7 @@ impl Fences {
             return;
         }
         let is_clear = |node: &NodeId| fence.tips.get(node).is_some_and(|tips| tips.iter().all(holds));
-        let is_lost = |node: &NodeId| document.tenant().is_some_and(|tenant| tenant.lost.contains(node));
-        let open = committees.iter().all(|committee| {
-            let others = || committee.members.iter().filter(|member| **member != me);
-            let left = others().filter(|member| !is_lost(member)).count();
-            others().filter(|member| is_clear(member)).count() >= committee.quorum().to_resume().min(left)
-        });
-        if open {
+        if are_enough(document, &me, is_clear) {
             closed.remove(&tenant);
         }
         if !fence.is_behind && !fence.tips.values().flatten().all(holds) {
@@ -283,4 +276,40 @@ fn committees_of(document: &Document, node: &NodeId) -> Vec<CommitteeSpec> {
     let is_known = |spec: &CommitteeSpec| committees.iter().any(|committee| committee.specs.contains(spec));
     let voters = document.voters().into_iter().filter(|committee| !is_known(committee));
     specs.cloned().chain(voters).filter(|spec| spec.members.contains(node)).collect()
+}
+
+/// Returns true if enough other members of each committee of `node` are clear. A declaration of lost members counts before its
+/// block, because that block needs the votes of the remaining ones.
+fn are_enough(document: &Document, node: &NodeId, is_clear: impl Fn(&NodeId) -> bool) -> bool {
+    committees_of(document, node).iter().all(|committee| {
+        let others = || committee.members.iter().filter(|member| *member != node);
+        let left = others().filter(|member| !document.blocks().lost().contains(member)).count();
+        others().filter(|member| is_clear(member)).count() >= committee.quorum().to_resume().min(left)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::body::Body;
+
+    use super::*;
+    use crate::custody::test_mesh::card;
+    use crate::state::tests::document_builder::*;
+    use crate::state::tests::rosters::agree;
+
+    #[test]
+    fn the_remaining_voters_are_enough_once_the_others_are_declared_lost() {
+        let mut mesh = DocumentBuilder::mesh(&["ann", "bob", "cem"], 1);
+        for node in NODES {
+            mesh.sign("ann", &Body::AdmitNode(card(node)));
+        }
+        agree(&mut mesh, 1, &NODES);
+        let opens = |mesh: &DocumentBuilder, clear: &str| {
+            are_enough(&mesh.document_now(), &who("n1"), |node| *node == who(clear))
+        };
+        let declaration = mesh.sign("ann", &Body::DeclareLost(["n3", "n4", "n5"].map(who).to_vec()));
+        assert!(!opens(&mesh, "n2"), "one of three operators declares nothing");
+        mesh.endorse("bob", declaration);
+        assert!(opens(&mesh, "n2") && !opens(&mesh, "n9"));
+    }
 }

@@ -242,6 +242,20 @@ fn a_node_erases_a_destroyed_key_after_a_day_and_confirms_it_later() {
 }
 
 #[test]
+fn a_node_from_a_backup_erases_no_key_before_the_tenant_places_it() {
+    let mut mesh = TestMesh::new();
+    let (key, keyring) = (mesh.key, mesh.keyring);
+    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.agree_on_block(1);
+    let later = Now { wall: NOW.wall.plus(DESTROY_DELAY), boot: NOW.boot.plus(DESTROY_DELAY) };
+    let erases = |node: &str| {
+        let step = mesh.node(node).step(later, &mut rng(), Input::Tick);
+        step.batch.writes.iter().any(|write| matches!(write, Write::EraseBlob { .. }))
+    };
+    assert_eq!((erases("n2"), erases("r1")), (true, false));
+}
+
+#[test]
 fn a_node_erases_attributes_once_newer_ones_are_final() {
     let mut mesh = TestMesh::new();
     mesh.agree_on_block(1);

@@ -39,7 +39,7 @@ pub struct PastSharing {
     pub erased: BTreeSet<NodeId>,
 }
 
-/// What earlier votes are counted by, whoever is lost now. Empty below level 5.
+/// The facts that keep earlier votes valid after later losses. Empty below level 5.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EarlierLosses {
     /// The lost custodians after each declaration, in order.

@@ -239,7 +239,7 @@ impl Blocks {
     }
 
     /// Returns the voters that were declared lost.
-    pub(super) fn lost(&self) -> &BTreeSet<NodeId> {
+    pub(crate) fn lost(&self) -> &BTreeSet<NodeId> {
         &self.lost
     }
 

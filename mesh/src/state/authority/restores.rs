@@ -185,7 +185,7 @@ impl Authority<'_> {
         overdue.map(|index| self.graph.entries()[index].statement.id())
     }
 
-    /// Returns true if the document has all heads that a restore names. Those of the mesh must name none.
+    /// Returns true if the document has all heads that a restore names. A restore of the mesh must name none.
     pub(super) fn can_follow(&self, restore: Index) -> bool {
         let heads = self.restore(restore).and_then(|restore| restore.heads.as_ref());
         heads.is_none_or(|heads| self.is_tenant() && heads.iter().all(|head| self.graph.contains(head)))

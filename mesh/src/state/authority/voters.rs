@@ -7,7 +7,7 @@
 //! If all custodians of a committee are lost, only the other committees vote. If there are none, the tenant's other nodes
 //! vote until there are new custodians.
 //!
-//! Below level 5, a second loss can return a root to an earlier committee, of which too few are left to agree. Once more than
+//! Below level 5, a second loss can return a root to an earlier committee with too few members left to agree. Once more than
 //! half of the admins adopt level 5, the voters according to its rules take over, so that they can raise the tenant.
 //!
 //! A node keeps its seat if too few operators for a majority remove it. Otherwise, they could stop all further blocks,

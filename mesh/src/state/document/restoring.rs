@@ -17,9 +17,9 @@ use crate::state::tenant::is_interrupted;
 /// The rules under which a tenant below level 5 continues after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreRules {
-    /// Those of its level, with which earlier programs keep working.
+    /// Its present rules, so that earlier programs keep working.
     Present,
-    /// Those of level 5, which keep everything in the backup.
+    /// The rules of level 5, which keep everything in the backup.
     Newest,
 }
 

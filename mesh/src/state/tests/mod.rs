@@ -39,6 +39,6 @@ mod removal;
 mod replaced_roots;
 mod restrictions;
 mod rights;
-mod rosters;
+pub(crate) mod rosters;
 mod sharing;
 mod times;

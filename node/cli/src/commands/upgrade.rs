@@ -102,7 +102,7 @@ fn upgrade(
     Ok(sent.outcome(what).lines(effects).facts(Upgraded { level }))
 }
 
-/// Says what stops working when a document gets the rules of this version.
+/// Returns the consequences of giving a document the rules of this version.
 pub fn effects(document: &Document, names: &Names) -> Vec<String> {
     std::iter::once(losses(document.blocks().level())).chain(ending_roles(document, names)).collect()
 }

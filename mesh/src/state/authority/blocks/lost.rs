@@ -136,7 +136,7 @@ impl Authority<'_> {
         })
     }
 
-    /// Returns what earlier votes are counted by under the rules of a level.
+    /// Returns the earlier losses that count under the rules of a level.
     pub(in crate::state) fn earlier_losses(&self, level: Level) -> EarlierLosses {
         if level < Rule::PAST_DECISIONS_STAY.level() {
             return EarlierLosses::default();

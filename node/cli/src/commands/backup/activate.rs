@@ -125,7 +125,7 @@ fn tenants(env: &Env, doors: &[Door], mesh: MeshId) -> BTreeMap<TenantId, String
     documents.map(|held| (held.document.into(), held.name)).collect()
 }
 
-/// What the restore means for the tenants.
+/// The consequences of the restore for the tenants.
 #[derive(Default)]
 struct Prospects {
     /// The tenants with roots that only the previous nodes can open.

@@ -51,7 +51,7 @@ pub struct Test {
     request: PathBuf,
 }
 
-/// What a request says about its test. Holders ignore it.
+/// The place of a request in its test. Holders ignore it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct TestPart {
     /// The number of the request, from 1.

@@ -400,7 +400,7 @@ fn submit(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     Ok(report.outcome(sent).warnings(&others).output())
 }
 
-/// Says how to recover the other needed roots of which too many custodians are lost.
+/// Returns advice for each other needed root that has lost too many custodians.
 fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, CliError> {
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let tenant = held.tenant();

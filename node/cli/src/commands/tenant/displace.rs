@@ -31,7 +31,7 @@ pub struct Displace {
     force: bool,
 }
 
-/// What the command adds to the JSON of its statement.
+/// The fields that the command adds to the JSON of its statement.
 #[derive(Debug, Serialize)]
 pub(super) struct Displaced {
     pub node: NodeId,
