@@ -22,9 +22,10 @@ keymesh() {
     command keymesh --timeout=30s "$@"
 }
 keymesh-agent() { command keymesh-agent --wait=120 "$@"; }
-# Waits until the nodes with these invites accept connections.
+# Waits until the nodes with these invites accept connections. Skips other arguments.
 wait_for_doors() {
     for invite; do
+        [ -e "${invite%/*}/node.toml" ] || continue
         for _ in {1..180}; do
             door=$(sed -n 's/^door = "\(.*\):\(.*\)"/\1\/\2/p' "${invite%/*}/node.toml" | head -n 1)
             if (: < "/dev/tcp/$door") 2>/dev/null; then break; fi

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::outputs;
@@ -26,6 +26,9 @@ const NO_VOTE: (&str, &str) = ("final_after_ms = 1000", "final_after_ms = 0");
 /// The tenants of the stored meshes from the second release on, each with the file that lists its keys.
 const TENANTS: [(&str, &str); 2] = [("acme", "expected-keys.json"), ("other", "expected-keys-other.json")];
 
+/// The stored approvals last at least until this time after 1970, which is 2027-01-21.
+const APPROVED_UNTIL: Duration = Duration::from_secs(1_800_489_600);
+
 /// A stored mesh that runs with today's programs.
 struct Stored(StoredMesh);
 
@@ -40,7 +43,11 @@ impl Stored {
         loop {
             let started = StoredMesh::start_with(binaries, &archive(release), &[NO_VOTE]);
             let stored = Self(started.expect("the stored mesh starts"));
-            let digests = stored.expected("expected-digests.json");
+            let mut digests = stored.expected("expected-digests.json");
+            if release == "9ccb58a" {
+                // Two nodes add to the mesh's own document while the third still derives its key from a passphrase.
+                digests["documents"][1] = serde_json::json!({ "name": "demo" });
+            }
             let Err(differs) = stored.as_before(&["digest"], &digests, Duration::from_secs(20)) else { break };
             assert!(attempts.next().is_some(), "{differs}");
         }
@@ -253,7 +260,11 @@ for config in $(find . -name agent.toml); do
     sed -i 's/127[.]0[.]0[.]1:76\([123]\)1/127.0.0.1:77\11/g' "$config"
     rm -f "${config%toml}roster" "${config%toml}nodes"
 done
-for volume in data adopted; do keymesh-agent --config agent.toml volume unlock --test --file $volume.img; done
+keymesh-agent --config agent.toml volume unlock --test --file data.img
+# A restore ends approvals.
+if command keymesh-agent --config agent.toml volume unlock --test --file adopted.img; then exit 1; fi
+keymesh approval approve i-0abc0abc0abc0abc0 --as lea.key
+keymesh-agent --config agent.toml volume unlock --test --file adopted.img
 "#;
 
 /// Asserts that a stored mesh shows its keys and opens its volumes. Returns it without its nodes.
@@ -265,8 +276,16 @@ fn opens_completely(release: &str, tenants: &[(&str, &str)]) -> Stored {
     }
     for volume in ["data.img", "adopted.img"] {
         let file = stored.0.folder.join(volume);
-        let opened = stored.0.agent.run(["volume", "unlock", "--test", "--file", &file.to_string_lossy()]);
-        let opened = opened.expect("the agent runs");
+        let line = ["volume", "unlock", "--test", "--file", &file.to_string_lossy()];
+        let mut opened = stored.0.agent.run(line).expect("the agent runs");
+        if !opened.succeeded() && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL {
+            let (context, approver) = (stored.0.folder.join("context.toml"), stored.0.folder.join("lea.key"));
+            let options = ["--context".as_ref(), context.as_os_str(), "--as".as_ref(), approver.as_os_str()];
+            let approver = Tool::new(&binaries.keymesh, &stored.0.folder.join("commands.log")).with(options);
+            let approved = approver.run(["--timeout=30s", "approval", "approve", INSTANCE]).expect("the command runs");
+            assert!(approved.succeeded(), "{}", approved.stderr);
+            opened = stored.0.agent.run(line).expect("the agent runs");
+        }
         assert!(opened.succeeded(), "{volume}: {}", opened.stderr);
     }
     stored.0.lose_nodes();
