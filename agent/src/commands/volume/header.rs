@@ -107,7 +107,7 @@ pub(super) fn older_backups_warning(file: &Path, earlier: &Token) -> String {
     )
 }
 
-/// Says what opens a volume after the mesh was restored from a backup that has only earlier versions of `key`.
+/// Explains what opens a volume after the mesh was restored from a backup that has only earlier versions of `key`.
 pub(super) fn way_back(file: &Path, key: KeyId) -> String {
     format!(
         "After a restore from such a backup, use the volume's recovery passphrase, or `keymesh-agent volume header restore \

@@ -32,7 +32,7 @@ pub(super) fn with_advice(error: VolumeError, cryptsetup: &Cryptsetup, key: KeyI
     Failure { text, ..error.into() }
 }
 
-/// Says how `key` can open the data on a disk.
+/// Explains how `key` can open the data on a disk.
 fn way_to_keep(cryptsetup: &Cryptsetup, volume: &Path, key: KeyId) -> String {
     let command = |verb: &str| format!("keymesh-agent volume {verb} --file {} --key {key}", shell::path(volume));
     let (adopt, restore) = (command("adopt"), command("header restore"));

@@ -457,7 +457,7 @@ impl RotationReport {
         self.left == 0 && self.due_for_others == 0 && self.left_out.is_empty()
     }
 
-    /// Says how programs get the versions that they used until now.
+    /// Explains how programs get the versions that they used until now.
     fn previous_versions(&self) -> Vec<String> {
         let command = |new: &NewKeyVersion| {
             new.previous.map(|previous| format!("  keymesh-agent key get {} --key-version {previous}", new.path))

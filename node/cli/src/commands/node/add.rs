@@ -193,7 +193,7 @@ fn place(env: &Env, cards: &[NodeCard], consent: Consent, steps: &mut Steps) -> 
     Ok(())
 }
 
-/// Says how the nodes become custodians, or why they should not. Returns `None` if they are.
+/// Explains how the nodes become custodians, or why they should not. Returns `None` if they are.
 fn shares_advice(env: &Env, tenant: &TenantState, cards: &[NodeCard]) -> Option<String> {
     let root = tenant.live_roots().find(|root| root.replaced_by.is_none())?;
     let new: Vec<&NodeCard> = cards.iter().filter(|card| !root.has_custodian(&card.node)).collect();
