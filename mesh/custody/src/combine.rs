@@ -1,9 +1,10 @@
-//! Combines partials by Lagrange interpolation in the exponent, without checking them first.
+//! Verifies partials, and combines them by Lagrange interpolation in the exponent.
 //!
-//! Guarantees: a returned payload is the one that was sealed. The first t partials of each committee are combined
-//! without checking their proofs, because the capsule's key commitment shows whether the combination is right. Only if
-//! it is not are all proofs checked; invalid partials are named and the others are combined again. The root and
-//! combinations of its shares are never computed, only r·Yᵢ of this capsule (I1).
+//! Guarantees: a returned payload is the one that was sealed, and t members of each committee proved that they opened this
+//! capsule for this request (I12). The capsule's key commitment alone would not show that, because the maker of a capsule can
+//! compute its partials without any share. If one of the first t proofs is invalid, all are checked; invalid partials are
+//! named and the others are combined. The root and combinations of its shares are never computed, only r·Yᵢ of this capsule
+//! (I1).
 //!
 //! The caller collects partials of one sharing epoch per committee and acts on culprits. A culprit is identified by its
 //! index in the caller's list, because only the caller knows who sent it. Before blaming the member that the partial
@@ -43,7 +44,7 @@ pub struct Culprit {
 /// An opened capsule.
 pub struct Opened {
     pub payload: Zeroizing<Vec<u8>>,
-    /// Invalid partials that were found; empty if the first combination was right.
+    /// Invalid partials that were found; empty if the first t of each committee were valid.
     pub culprits: Vec<Culprit>,
 }
 
@@ -111,20 +112,26 @@ pub fn combine<C: Suite>(
     if !publics.iter().map(RootPublic::group_key).eq(capsule.group_keys().iter().map(Vec::as_slice)) {
         return Err(CombineError::OtherRoots);
     }
-    let chosen = choose(publics, offers).map_err(|short| short.named(Vec::new()))?;
-    match attempt(capsule, &chosen) {
-        Ok(payload) => return Ok(Opened { payload, culprits: Vec::new() }),
-        Err(OpenFailure::BadCiphertext) => return Err(CombineError::CapsuleUnsound { culprits: Vec::new() }),
-        Err(OpenFailure::WrongKey) => {}
+    let offered = |committee: usize| offers.iter().filter(|offer| offer.partial.committee() == committee).count();
+    let chosen = match choose(publics, offers) {
+        Err(short) if offered(short.committee) < short.need => return Err(short.named(Vec::new())),
+        // A member may have used the index of another one. Unless it is named, it can do so in every request.
+        chosen => chosen.ok(),
+    };
+    let verify = |offer: &BoundPartial<'_, C>| match publics.get(offer.partial.committee()) {
+        Some(public) => offer.partial.verify(public, capsule, offer.binding),
+        None => Err(PartialError::ForeignRoot),
+    };
+    if let Some(chosen) = chosen
+        && chosen.iter().flat_map(BTreeMap::values).all(|offer| verify(offer).is_ok())
+        && let Ok(payload) = attempt(capsule, &chosen)
+    {
+        return Ok(Opened { payload, culprits: Vec::new() });
     }
     let (mut culprits, mut honest) = (Vec::new(), Vec::new());
     for (place, offer) in offers.iter().enumerate() {
         let partial = offer.partial;
-        let checked = match publics.get(partial.committee()) {
-            Some(public) => partial.verify(public, capsule, offer.binding),
-            None => Err(PartialError::ForeignRoot),
-        };
-        match checked {
+        match verify(offer) {
             Ok(()) => honest.push(offer),
             Err(reason) => {
                 culprits.push(Culprit { offer: place, committee: partial.committee(), index: partial.index(), reason })
@@ -142,7 +149,7 @@ pub fn combine<C: Suite>(
 }
 
 /// The t partials chosen for one committee, by member index.
-type Chosen<'a, C> = BTreeMap<u8, &'a Partial<C>>;
+type Chosen<'a, C> = BTreeMap<u8, &'a BoundPartial<'a, C>>;
 
 /// A committee with too few distinct members.
 struct Short {
@@ -170,7 +177,7 @@ fn choose<'a, C: Suite>(
         if !public.threshold().contains(index) || chosen[committee].len() == usize::from(public.threshold().t()) {
             continue;
         }
-        chosen[committee].entry(index.get()).or_insert(offer.partial);
+        chosen[committee].entry(index.get()).or_insert(offer);
     }
     for (committee, (public, partials)) in publics.iter().zip(&chosen).enumerate() {
         let (have, need) = (partials.len(), public.threshold().t().into());
@@ -187,7 +194,7 @@ fn attempt<C: Suite>(
 ) -> Result<Zeroizing<Vec<u8>>, OpenFailure> {
     let mut shared = Vec::with_capacity(chosen.len());
     for partials in chosen {
-        let values: Vec<_> = partials.iter().map(|(index, partial)| (*index, partial.value().expose())).collect();
+        let values: Vec<_> = partials.iter().map(|(index, offer)| (*index, offer.partial.value().expose())).collect();
         shared.push(SecretPoint::new(suite::interpolate::<C>(0, &values).ok_or(OpenFailure::WrongKey)?));
     }
     capsule.open(&shared)

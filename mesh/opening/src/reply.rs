@@ -1,7 +1,6 @@
 //! Combines the answers to a gateway's request.
 //!
-//! A result is returned only if it is right: a capsule contains a commitment to its key, and every part of a derived value
-//! is proven.
+//! A result is returned only if it is right: every partial and every part of a derived value is proven (I12).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

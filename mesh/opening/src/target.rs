@@ -127,7 +127,7 @@ impl Target<'_> {
 
     /// Opens the capsule with partials of one epoch for each committee, whose public keys are `publics`, and with the
     /// values of its hardware terms. Also returns the invalid partials that were found, by their place in `parts`. If the
-    /// first partials suffice, the others are not checked.
+    /// first partials are valid, the others are not checked.
     pub fn open<'v>(
         &self,
         publics: &[RootPublic<Ristretto>],

@@ -140,3 +140,25 @@ fn a_repeating_generator_reveals_nothing() {
     let extracted = (z1 - z2) * suite::invert::<Ristretto>(&(c1 - c2)).unwrap();
     assert_ne!(extracted, *root.share(1).secret().expose());
 }
+
+#[test]
+fn right_values_without_valid_proofs_open_nothing() {
+    let root = Dealt::<Ristretto>::new(3, 5, &mut rng(13));
+    let publics = [root.public.clone()];
+    let capsule = sealed(b"l", &publics, b"p", 14).verify(b"l", &publics).unwrap();
+    // The maker of a capsule can compute these values, too, but no proof for the request.
+    let partials = [1, 2, 3].map(|i| root.partial(i, &capsule, b"another request"));
+    let refused = combine(&capsule, &publics, &offers(&partials, b"this request")).unwrap_err();
+    assert!(matches!(refused, CombineError::NotEnough { have: 0, .. }), "{refused:?}");
+    assert_eq!(refused.culprits().len(), 3);
+}
+
+#[test]
+fn a_member_that_uses_the_index_of_another_one_is_named() {
+    let root = Dealt::<Ristretto>::new(3, 5, &mut rng(15));
+    let publics = [root.public.clone()];
+    let capsule = sealed(b"l", &publics, b"p", 16).verify(b"l", &publics).unwrap();
+    let partials = [(1, b"x"), (1, b"b"), (4, b"b")].map(|(i, binding)| root.partial(i, &capsule, binding));
+    let refused = combine(&capsule, &publics, &offers(&partials, b"b")).unwrap_err();
+    assert_eq!(refused.culprits().iter().map(|culprit| culprit.offer).collect::<Vec<_>>(), [0]);
+}
