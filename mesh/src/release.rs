@@ -89,7 +89,7 @@ pub struct RequestHistory {
     pub receipt: bool,
     /// True if the node has seen receipts of this volume before.
     pub is_known_volume: bool,
-    /// The link of the agent's receipt, by which an approval can name this request.
+    /// The link of the agent's receipt, by which an approval can name this request. Absent if another process made it.
     pub link: Option<BlobHash>,
     /// What an agent without a receipt repeats when it signs its request again, with another id.
     pub attempt: Option<BlobHash>,

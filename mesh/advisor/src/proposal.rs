@@ -132,6 +132,9 @@ impl Details {
         mesh: Option<&MeshState>,
         names: &Names,
     ) {
+        if let Some(revoked) = tenant.undone_by(body) {
+            self.person("undoes_revocation_by", &revoked.by, names);
+        }
         match body {
             Body::AddAdmin(_)
             | Body::RemoveAdmin(_)
@@ -152,7 +155,7 @@ impl Details {
                 self.custodian_of(tenant, node);
             }
             Body::ProposeRoot(spec) => self.new_root(RootId::from(*id), spec, tenant, names),
-            Body::ReshareRoot(change) => self.reshare(change, tenant, names),
+            Body::ReshareRoot(change) => self.reshare(document, change, tenant, names),
             Body::AcceptProvider(provider) => self.accepted_provider(provider, tenant, names),
             Body::UseMasks(scope) => self.fact_as("keyrings", scope, summary::mask_scope(*scope)),
             Body::NameHolders(new) => self.recovery_holders(new, tenant),

@@ -202,7 +202,8 @@ fn verify_evidence(
     let tpm = ticket.as_ref().and_then(|ticket| ticket.tpm);
     // A bound key can only confirm the instance and the facts that it has.
     let is_enrolled = tenant.agents.get(&request.agent).is_some();
-    let expected = EvidenceExpectation { challenge, now, tolerance, tpm, is_enrolled };
+    let checks_platform = tenant.tenant().has(crate::state::authority::Rule::SNP_PLATFORMS_ARE_CHECKED);
+    let expected = EvidenceExpectation { challenge, now, tolerance, tpm, is_enrolled, checks_platform };
     let shown = evidence.verify(&tenant.evidence, &expected).map_err(|error| {
         let hint = match Hint::from_evidence_error(&error) {
             Hint::EvidenceElsewhere if ticket.is_none() && !request.ticket.is_empty() => Hint::TicketUnreadable,

@@ -7,7 +7,7 @@
 //!
 //! - A lessee asks before it releases a key, and each custodian before it contributes to one. So none of them relies on
 //!   another's word.
-//! - A machine that repeats its request asks for the same opening, which keeps its number.
+//! - A machine that repeats its request asks for the same opening, which keeps its number for [`REPEAT_TIME`].
 //! - A custodian records a number before it answers. After a restart, it reads its audit log.
 //! - Of an approval that has ended, it remembers only a short hash and the count. If such an approval ever counts again, for
 //!   example because a later decision was voided, it is used up.
@@ -29,6 +29,9 @@ use crate::view::View;
 
 /// Time after the last use of an approval from which on a block shows that the node knows the approval.
 const KNOWN_AFTER: Millis = Millis::seconds(3600);
+
+/// Time for which an opening keeps its number. A copy of the machine could otherwise repeat it until the approval ends.
+pub const REPEAT_TIME: Millis = Millis::seconds(120);
 
 /// The first bytes of an approval's id.
 type ShortId = [u8; 8];
@@ -55,6 +58,8 @@ struct Numbered {
     opening: BlobHash,
     /// True if the audit record is durable.
     is_recorded: bool,
+    /// The time at which the opening got the number.
+    since: WallTime,
 }
 
 impl OpeningCounts {
@@ -68,7 +73,7 @@ impl OpeningCounts {
             return approvals.iter().for_each(|approval| self.record_earlier(approval, record));
         };
         for (approval, number) in approvals.iter().zip(numbers) {
-            let numbered = Numbered { opening: *id, is_recorded: true };
+            let numbered = Numbered { opening: *id, is_recorded: true, since: record.time };
             self.numbered.entry(*approval).or_default().insert(*number, numbered);
         }
         if numbers.is_empty() {
@@ -89,7 +94,7 @@ impl OpeningCounts {
         if !numbers.values().any(|numbered| numbered.opening == opening)
             && let Some(number) = (0..APPROVAL_USES).find(|number| !numbers.contains_key(number))
         {
-            numbers.insert(number, Numbered { opening, is_recorded: true });
+            numbers.insert(number, Numbered { opening, is_recorded: true, since: record.time });
         }
     }
 
@@ -118,9 +123,14 @@ impl OpeningCounts {
         if let Some(count) = self.ended.get(&short_id(approval)) {
             return u32::from(*count);
         }
-        let numbered = self.numbered.get(approval).into_iter().flat_map(BTreeMap::values).map(|one| one.opening);
-        let released = self.released.get(approval).into_iter().flatten().copied();
-        u32::try_from(numbered.chain(released).collect::<BTreeSet<BlobHash>>().len()).unwrap_or(u32::MAX)
+        // An opening can have several numbers. One that it got after the time for repetitions is a further use.
+        let mut numbered: Vec<&Numbered> = self.numbered.get(approval).into_iter().flat_map(BTreeMap::values).collect();
+        numbered.sort_by_key(|one| (one.opening, one.since));
+        numbered
+            .dedup_by(|later, first| later.opening == first.opening && later.since <= first.since.plus(REPEAT_TIME));
+        let counted: BTreeSet<BlobHash> = numbered.iter().map(|one| one.opening).collect();
+        let others = self.released.get(approval).map_or(0, |released| released.difference(&counted).count());
+        u32::try_from(numbered.len() + others).unwrap_or(u32::MAX)
     }
 
     /// Returns those of these approvals that are available.
@@ -136,15 +146,22 @@ impl OpeningCounts {
     }
 
     /// Gives an opening the wanted number if it is free and below `most`. Returns all numbers of the approval.
-    pub(in crate::custody) fn give(&mut self, wanted: &WantedNumber, opening: BlobHash, most: u32) -> CountedNumbers {
+    pub(in crate::custody) fn give(
+        &mut self,
+        wanted: &WantedNumber,
+        opening: BlobHash,
+        most: u32,
+        now: WallTime,
+    ) -> CountedNumbers {
         if self.has_ended(&wanted.approval) {
             return CountedNumbers { own: Vec::new(), others: (0..most).collect() };
         }
         let numbers = self.numbered.entry(wanted.approval).or_default();
         if let Some(number) = wanted.number.filter(|number| *number < most) {
-            numbers.entry(number).or_insert(Numbered { opening, is_recorded: false });
+            numbers.entry(number).or_insert(Numbered { opening, is_recorded: false, since: now });
         }
-        let (own, others) = numbers.iter().partition::<Vec<_>, _>(|(_, numbered)| numbered.opening == opening);
+        let is_own = |numbered: &Numbered| numbered.opening == opening && now <= numbered.since.plus(REPEAT_TIME);
+        let (own, others) = numbers.iter().partition::<Vec<_>, _>(|(_, numbered)| is_own(numbered));
         let numbers = |of: Vec<(&u32, &Numbered)>| of.into_iter().map(|(number, _)| *number).collect();
         CountedNumbers { own: numbers(own), others: numbers(others) }
     }
@@ -202,7 +219,7 @@ pub(super) fn count(
     let openings = &mut remembered.agents.openings;
     let wanted = request.approvals.iter().zip(limits);
     let numbers: Vec<CountedNumbers> =
-        wanted.map(|(wanted, most)| openings.give(wanted, request.opening, most)).collect();
+        wanted.map(|(wanted, most)| openings.give(wanted, request.opening, most, now.wall)).collect();
     let own = request.approvals.iter().zip(&numbers);
     let own = own.flat_map(|(wanted, numbers)| numbers.own.iter().map(move |number| (wanted.approval, *number)));
     let new = own.filter(|(approval, number)| !openings.is_recorded(approval, *number));
@@ -343,6 +360,17 @@ mod tests {
         for number in [0, 1] {
             assert!(scene.count(&memory, 2, Some(number)).0.is_empty(), "in a state in which it counts");
         }
+    }
+
+    #[test]
+    fn a_late_repetition_is_another_opening() {
+        let (mut counts, approval) = (OpeningCounts::default(), StatementId::from_bytes([1; 32]));
+        let mut own = |number, seconds| {
+            let now = WallTime(0).plus(Millis::seconds(seconds));
+            counts.give(&WantedNumber { approval, number: Some(number) }, BlobHash::from_bytes([2; 32]), 2, now).own
+        };
+        assert_eq!([own(0, 0), own(0, 120), own(0, 121), own(1, 122)], [vec![0], vec![0], vec![], vec![1]]);
+        assert_eq!(counts.count(&approval), 2);
     }
 
     #[test]

@@ -88,6 +88,7 @@ pub fn refusal(code: RefusalCode, reason: impl Into<String>) -> Refusal {
 pub fn as_release(request: &QuorumRequest, remembered: RequestHistory) -> ReleaseRequest {
     let repeated = request.receipt.boot.as_ref().filter(|_| request.receipt.counter.is_none());
     let attempt = repeated.map(|text| BlobHash::of(text.as_bytes()));
+    let link = remembered.link.filter(|_| request.receipt.is_from(&request.recipient));
     ReleaseRequest {
         agent: request.agent,
         tenant: request.tenant,
@@ -95,7 +96,7 @@ pub fn as_release(request: &QuorumRequest, remembered: RequestHistory) -> Releas
         version: request.version,
         request: request.request,
         trace: None,
-        remembered: RequestHistory { attempt, ..remembered },
+        remembered: RequestHistory { attempt, link, ..remembered },
         client: None,
     }
 }

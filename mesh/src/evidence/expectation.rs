@@ -19,6 +19,8 @@ pub struct EvidenceExpectation {
     pub tpm: Option<TpmName>,
     /// True if the agent's key is bound already. Intel's files then count after their end, too.
     pub is_enrolled: bool,
+    /// True if the tenant has [`crate::state::authority::Rule::SNP_PLATFORMS_ARE_CHECKED`].
+    pub checks_platform: bool,
 }
 
 impl EvidenceExpectation {

@@ -97,6 +97,12 @@ pub enum Evidence {
 pub struct EvidenceRoots(Arc<BTreeMap<EvidenceKind, Vec<Vec<u8>>>>);
 
 impl EvidenceRoots {
+    /// Returns the files that count here, but not in `other`.
+    pub fn beyond<'r>(&'r self, other: &'r Self) -> impl Iterator<Item = (EvidenceKind, &'r [u8])> {
+        let all = self.0.iter().flat_map(|(kind, roots)| roots.iter().map(|root| (*kind, root.as_slice())));
+        all.filter(|(kind, root)| other.of(*kind).iter().all(|known| known != root))
+    }
+
     /// Returns the trusted roots for one kind.
     pub fn of(&self, kind: EvidenceKind) -> &[Vec<u8>] {
         self.0.get(&kind).map(Vec::as_slice).unwrap_or_default()

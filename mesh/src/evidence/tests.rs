@@ -38,6 +38,7 @@ pub(super) fn expectation_for(tenant: u8, ticket: u8, agent: u8) -> EvidenceExpe
         tolerance: Millis::seconds(60),
         tpm: None,
         is_enrolled: false,
+        checks_platform: true,
     }
 }
 

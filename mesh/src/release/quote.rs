@@ -81,7 +81,8 @@ impl ShownQuote {
         }
         let Some((kind, enrolled)) = confidential_binding(tenant, &self.agent) else { return QuoteStatus::Missing };
         let (challenge, tolerance) = (self.challenge.clone(), view.clock_tolerance);
-        let expected = EvidenceExpectation { challenge, now, tolerance, tpm: None, is_enrolled: true };
+        let checks_platform = tenant.tenant().has(crate::state::authority::Rule::SNP_PLATFORMS_ARE_CHECKED);
+        let expected = EvidenceExpectation { challenge, now, tolerance, tpm: None, is_enrolled: true, checks_platform };
         let piece = codec::decode::<Piece>(&self.bytes, limits::EVIDENCE_BYTES).map_err(|error| error.to_string());
         let measured = piece.and_then(|piece| match piece.kind {
             found if found != kind => Err(format!("it is of kind {found}, but the machine enrolled with {kind}")),

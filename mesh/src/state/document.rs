@@ -63,8 +63,8 @@ pub struct Document {
     is_misled: bool,
     /// See [`Document::idle`].
     idle: BTreeSet<Index>,
-    /// The number of the last block when `idle` was updated.
-    idle_after: u32,
+    /// The number of the last block, and the [`DocumentState::custodians`], when `idle` was updated.
+    idle_after: (u32, BTreeSet<NodeId>),
     /// The number of final statements at the last archiving.
     final_when_archived: usize,
 }
@@ -109,7 +109,7 @@ impl Document {
             stale: false,
             is_misled: false,
             idle: BTreeSet::new(),
-            idle_after: 0,
+            idle_after: Default::default(),
             final_when_archived: 0,
         }
     }
@@ -348,8 +348,8 @@ impl Document {
 
     /// Updates which statements have no effect, and sets them aside.
     fn update_idle(&mut self, changed: &BTreeSet<Index>, is_anew: bool) {
-        let number = self.blocks().number();
-        let is_next = std::mem::replace(&mut self.idle_after, number) != number;
+        let now = (self.blocks().number(), self.state.custodians());
+        let is_next = std::mem::replace(&mut self.idle_after, now) != self.idle_after;
         let has_changed = if !self.blocks().has(Rule::IDLE_STATEMENTS_ARE_SET_ASIDE) {
             !std::mem::take(&mut self.idle).is_empty()
         } else if is_next || is_anew {
@@ -380,7 +380,7 @@ impl Document {
         // Votes on blocks and epochs stay necessary after their authors have lost their seats.
         let is_vote = |body: &Body| matches!(body.properties().object, Object::Root | Object::Block);
         self.judgement.is_valid(index)
-            || (statement.body().is_some_and(is_vote) && self.state.is_custodian(&statement.author()))
+            || (statement.body().is_some_and(is_vote) && self.idle_after.1.contains(&statement.author()))
     }
 
     /// Returns the statements in no block that have no effect, because their authors have no right to them. They cost

@@ -21,11 +21,15 @@ pub enum DocumentState {
 }
 
 impl DocumentState {
-    /// Returns true if a node votes on blocks or epochs, or did before.
-    pub(super) fn is_custodian(&self, node: &NodeId) -> bool {
+    /// Returns the nodes that vote on blocks or epochs, or did before.
+    pub(super) fn custodians(&self) -> BTreeSet<NodeId> {
         match self {
-            Self::Mesh(mesh) => mesh.nodes.contains_key(node) || mesh.voters.contains(node),
-            Self::Tenant(tenant) => tenant.nodes.contains_key(node) || tenant.is_custodian(node),
+            Self::Mesh(mesh) => mesh.nodes.keys().chain(&mesh.voters).copied().collect(),
+            Self::Tenant(tenant) => {
+                let specs =
+                    tenant.roots.values().flat_map(|root| &root.committees).flat_map(|committee| &committee.specs);
+                tenant.nodes.keys().chain(specs.flat_map(|spec| &spec.members)).copied().collect()
+            }
         }
     }
 

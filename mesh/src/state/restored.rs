@@ -4,8 +4,8 @@
 //! than half of the admins can waive an absent one by name. For restores below level 4, the confirmations of more than half
 //! are enough.
 //!
-//! Admins who joined after the backup may have signed denials, too. From level 5 on, the document also waits for each person whom
-//! an admin proposes as one before confirming.
+//! Admins who joined after the backup may have signed denials, too. From level 5 on, the document also waits for each person that
+//! an admin proposes before confirming.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +105,7 @@ impl TenantState {
     }
 }
 
-/// Returns the persons whom admins proposed as admins after the last block in the backup, and before their own first confirmation.
+/// Returns the persons that admins proposed as admins after the last block in the backup, and before their own first confirmation.
 fn later_admins(
     graph: &Graph,
     authority: &Authority<'_>,

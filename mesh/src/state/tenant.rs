@@ -50,6 +50,7 @@ mod recovery_sets;
 mod replaced_roots;
 mod restrictions;
 mod retired;
+mod revoked_rights;
 mod roots;
 mod serialise;
 mod statement_index;
@@ -262,6 +263,9 @@ pub struct TenantState {
     /// True if lost custodians have undone earlier decisions, which an upgrade to level 5 repairs.
     #[serde(skip)]
     pub has_undone_decisions: bool,
+    /// The roles and certificates that were revoked and not given again.
+    #[serde(skip)]
+    pub revoked: BTreeSet<keymesh_wire::entries::RevokedRight>,
     /// The reshares in effect in which recovery holders deal instead of lost custodians.
     #[serde(skip_serializing_if = "is_default")]
     pub recoveries: BTreeSet<StatementId>,

@@ -101,6 +101,10 @@ pub enum Record {
         /// The newest record of the node's audit log, if the creator of the backup may read it.
         #[n(3)]
         audit: Option<AuditHead>,
+        /// True if the node was cut off or behind, so that the document may lack earlier changes.
+        #[n(4)]
+        #[cbor(default, skip_if = "crate::body::is_false")]
+        is_outdated: bool,
     },
     #[n(2)]
     Statement {

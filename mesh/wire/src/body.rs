@@ -443,7 +443,7 @@ pub struct Placement {
 }
 
 /// Omits a field if false, because statements made before the field existed must keep their bytes.
-fn is_false(flag: &bool) -> bool {
+pub(crate) fn is_false(flag: &bool) -> bool {
     !*flag
 }
 

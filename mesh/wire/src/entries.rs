@@ -88,6 +88,21 @@ pub struct TenantOverview {
     /// The protection against later quantum computers, if the tenant uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub masks: Option<Masks>,
+    /// The rights that were revoked and not given again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked: BTreeSet<RevokedRight>,
+}
+
+/// A role or a client's certificate that was revoked, and that no later statement gave again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RevokedRight {
+    /// The person's id, or the hash of the certificate's key.
+    pub holder: BlobHash,
+    /// Absent for a removed admin and for a certificate.
+    pub role: Option<Role>,
+    pub scope: Scope,
+    /// The author of the revocation.
+    pub by: PrincipalId,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -270,6 +285,13 @@ pub struct Page<E, I> {
     /// The value of `after` for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<I>,
+}
+
+impl<E, I: Ord> Page<E, I> {
+    /// Returns false if the page does not advance beyond the id that was requested, so that reading on would never end.
+    pub fn advances(&self, after: Option<&I>) -> bool {
+        self.next.is_none() || self.next.as_ref() > after
+    }
 }
 
 /// An entry of a page.

@@ -38,7 +38,24 @@ impl Receipt {
     pub fn after(last: Option<&Self>, volume: &str, boot: &str, random: [u8; 16]) -> Self {
         let boot = format!("{}/{}/{}", volume.trim(), boot.trim(), data_encoding::HEXLOWER.encode(&random));
         let counter = last.and_then(|last| last.counter).unwrap_or_default() + 1;
-        Self { boot: Some(boot), counter: Some(counter), previous: last.map(Self::link), signed: None }
+        Self { boot: Some(boot), counter: Some(counter), previous: last.map(Self::link), signed: None, process: None }
+    }
+
+    /// Like [`Receipt::after`], but only a sender that shows `process` gets the approvals for this receipt. That value is never
+    /// on the disk, so a copy of the disk cannot repeat an approved request.
+    pub fn of_process(last: Option<&Self>, (volume, boot): (&str, &str), random: [u8; 12], process: &[u8]) -> Self {
+        let start = format!("{}/{}/{}", volume.trim(), boot.trim(), data_encoding::HEXLOWER.encode(&random));
+        Self {
+            boot: Some(format!("{start}/{}", commitment(&start, process))),
+            ..Self::after(last, volume, boot, [0; 16])
+        }
+    }
+
+    /// Returns true if a sender that shows `process` has made this receipt, or if the receipt names no process.
+    pub fn is_from(&self, process: &[u8]) -> bool {
+        let named =
+            self.boot.as_deref().filter(|boot| boot.matches('/').count() == 3).and_then(|boot| boot.rsplit_once('/'));
+        named.is_none_or(|(start, named)| named == commitment(start, process))
     }
 
     /// Returns the hash with which the next receipt refers to this one.
@@ -63,6 +80,11 @@ impl Receipt {
         let fits = |text: &Option<String>| text.as_ref().is_none_or(|text| text.len() <= TEXT);
         self.counter.is_some_and(|count| count > 0) && self.boot.is_some() && fits(&self.boot) && fits(&self.previous)
     }
+}
+
+fn commitment(start: &str, process: &[u8]) -> String {
+    let hash = Sha256::new_with_prefix(b"keymesh receipt process v1").chain_update(codec::encode(&(start, process)));
+    data_encoding::HEXLOWER.encode(&hash.finalize()[..12])
 }
 
 /// A receipt that an agent signs for a request to a lessee. Custodians receive it in a [`QuorumRequest`], which is
@@ -360,5 +382,14 @@ mod tests {
         assert!(!receipt.is_whole());
         let long = Receipt { boot: Some("b".repeat(TEXT + 1)), counter: Some(1), ..Receipt::default() };
         assert!(!long.is_whole());
+    }
+
+    #[test]
+    fn only_its_process_can_claim_a_receipt() {
+        let ids = ("u".repeat(40), "b".repeat(36));
+        let receipt = Receipt::of_process(None, (&ids.0, &ids.1), [1; 12], &[7; 32]);
+        assert!(receipt.is_whole() && receipt.volume_and_boot() == (&*ids.0, &*ids.1));
+        assert!(receipt.is_from(&[7; 32]) && !receipt.is_from(&[8; 32]) && !receipt.is_from(&[]));
+        assert!(Receipt::after(None, "volume", "boot", [1; 16]).is_from(&[]), "earlier agents name no process");
     }
 }

@@ -132,7 +132,7 @@ impl Signable for QuorumRequest {
 /// [`crate::receipt`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode, serde::Serialize, serde::Deserialize)]
 pub struct Receipt {
-    /// The volume's id, the kernel's boot id and a random value, separated by `/`.
+    /// The volume's id, the kernel's boot id, a random value and perhaps a hash for its process, separated by `/`.
     #[n(0)]
     pub boot: Option<String>,
     /// The number of the receipt, starting from 1.
@@ -145,4 +145,8 @@ pub struct Receipt {
     #[cbor(skip)]
     #[serde(default, with = "crate::codec::base64_option", skip_serializing_if = "Option::is_none")]
     pub signed: Option<Vec<u8>>,
+    /// What the process of [`Receipt::of_process`] shows a lessee. Custodians take the request's `recipient` instead.
+    #[cbor(skip)]
+    #[serde(default, with = "crate::codec::base64_option", skip_serializing_if = "Option::is_none")]
+    pub process: Option<Vec<u8>>,
 }

@@ -259,6 +259,21 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_NOPAD.decode(digits).or_else(|_| BASE64URL_NOPAD.decode(digits)).ok()
 }
 
+/// Describes an error in a JSON file that can contain a secret. The parser's own message quotes values.
+pub fn json_error_without_values(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    let at = format!("at line {} column {}", error.line(), error.column());
+    let names_field = ["missing field", "duplicate field"].iter().any(|start| message.starts_with(start));
+    match message.rsplit_once(", expected ") {
+        _ if names_field || !error.is_data() => message,
+        Some((found, expected)) if found.starts_with("invalid type: string") && expected.starts_with("struct") => {
+            format!("it has text instead of an object {at}; it may be encoded as JSON twice, as by `jq` without -r")
+        }
+        Some((found, expected)) if found.starts_with("unknown field") => format!("unknown field, expected {expected}"),
+        _ => format!("invalid value {at}"),
+    }
+}
+
 /// Advice for a binary file for which [`was_mangled`] returns true.
 pub const MANGLED: &str =
     "a program that treats it as text has changed it in transit; copy it again as a binary file, or as base64";
@@ -456,5 +471,22 @@ mod tests {
             prop_assert_eq!(from_base64(&wrapped), Some(bytes.clone()));
             prop_assert_eq!(from_base64(&BASE64URL_NOPAD.encode(&bytes)), Some(bytes));
         }
+    }
+
+    #[test]
+    fn errors_about_json_quote_no_value() {
+        #[derive(Debug, serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct File {
+            #[serde(rename = "version")]
+            _version: u8,
+        }
+        let said = |json: &str| json_error_without_values(&serde_json::from_str::<File>(json).expect_err("invalid"));
+        for json in
+            [r#""{\"ticket\": \"SECRET\"}""#, r#"{"version": "SECRET"}"#, r#"{"SECRET": 1}"#, r#"{"version": 1 SECRET"#]
+        {
+            assert!(!said(json).contains("SECRET") && said(json).contains("line 1"), "{}", said(json));
+        }
+        assert!(said(r#""{}""#).contains("twice") && said("{}").contains("missing field `version`"));
     }
 }

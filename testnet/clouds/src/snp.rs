@@ -34,12 +34,29 @@ pub struct Chip {
     /// The privilege level (VMPL) of the software that requests the report.
     pub privilege: u32,
     pub measurement: [u8; 48],
+    /// The family, model and stepping in its CPUID, unless it is the model after which its root is named.
+    pub cpuid: Option<[u8; 3]>,
+    /// The versions when the machine was launched, if they were others.
+    pub at_launch: Option<[u8; 4]>,
+    /// True if the firmware has found no aliases in the host's memory.
+    pub has_no_aliases: bool,
 }
 
 impl Default for Chip {
     fn default() -> Self {
         let (id, versions, measurement) = ([0xc1; 64], [10, 0, 23, 84], [0x1a; 48]);
-        Self { id, cloud: None, versions, valid: None, policy: 0x3_0000, privilege: 0, measurement }
+        Self {
+            id,
+            cloud: None,
+            versions,
+            valid: None,
+            policy: 0x3_0000,
+            privilege: 0,
+            measurement,
+            cpuid: None,
+            at_launch: None,
+            has_no_aliases: true,
+        }
     }
 }
 
@@ -76,13 +93,21 @@ impl Amd {
 
     /// Returns a report about a chip's machine, signed with `key`.
     pub fn report(&self, chip: &Chip, key: &Signer, report_data: &[u8; 64]) -> Vec<u8> {
-        let [loader, system, snp, microcode] = chip.versions;
-        let versions = match self.is_turin() {
+        let encode = |[loader, system, snp, microcode]: [u8; 4]| match self.is_turin() {
             true => [1, loader, system, snp, 0, 0, 0, microcode],
             false => [loader, system, 0, 0, 0, 0, snp, microcode],
         };
+        let (versions, at_launch) = (encode(chip.versions), encode(chip.at_launch.unwrap_or(chip.versions)));
+        let cpuid = chip.cpuid.unwrap_or(match self.family.as_str() {
+            "Milan" => [0x19, 0x01, 1],
+            "Turin" => [0x1a, 0x02, 1],
+            _ => [0x19, 0x11, 1],
+        });
         let mut report = vec![0; 0x2a0];
-        let fields: [(usize, &[u8]); 9] = [
+        let fields: [(usize, &[u8]); 12] = [
+            (0x40, &[u8::from(chip.has_no_aliases) << 5]),
+            (0x188, &cpuid),
+            (0x1f0, &at_launch),
             (0, &[3]),
             (0x08, &chip.policy.to_le_bytes()),
             (0x30, &chip.privilege.to_le_bytes()),

@@ -84,7 +84,12 @@ fn health_of<'s>(
 pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<String> {
     let mut committees = committees(state, around).into_iter();
     let short = committees.find(|committee| committee.spare().is_none())?;
-    Some(describe(state, around, short.able, short.custodians, short.threshold))
+    let numbers = describe(state, around, short.able, short.custodians, short.threshold);
+    Some(if roots_in_use(state).count() > 1 {
+        format!("for root_{}…, {numbers}", short.root.short())
+    } else {
+        numbers
+    })
 }
 
 /// Too few custodians answer to open the older versions under a retired root.
@@ -167,7 +172,14 @@ pub(super) fn missing_set_secrets(state: &TenantState, around: &Surroundings) ->
 fn describe(state: &TenantState, around: &Surroundings, able: usize, members: usize, needed: usize) -> String {
     let custodians: BTreeSet<&NodeId> =
         state.kept_roots().flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members).collect();
-    let silent: Vec<&NodeId> = custodians.into_iter().filter(|node| !around.up.contains(*node)).collect();
-    let numbers = format!("{able} of {} can contribute, and {needed} are needed", count(members, "custodian"));
-    if silent.is_empty() { numbers } else { format!("{numbers}; missing: {}", around.name_all(silent)) }
+    let (running, silent): (Vec<&NodeId>, Vec<&NodeId>) =
+        custodians.into_iter().partition(|node| around.up.contains(*node));
+    let displaced: Vec<&NodeId> = running.into_iter().filter(|node| !state.nodes.contains_key(*node)).collect();
+    let mut text = format!("{able} of {} can contribute, and {needed} are needed", count(members, "custodian"));
+    for (nodes, what) in [(silent, "missing"), (displaced, "displaced, which `keymesh tenant place` undoes")] {
+        if !nodes.is_empty() {
+            text += &format!("; {what}: {}", around.name_all(nodes));
+        }
+    }
+    text
 }

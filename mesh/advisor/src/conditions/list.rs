@@ -341,7 +341,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("only one admin can change the tenant, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --tenant TENANT`"),
     Condition::new("older-rules", Info, Check::Tenant(tenant::older_rules))
-        .says("it uses the rules of an earlier version, by which the loss of several custodians can undo earlier decisions")
+        .says("it uses the rules of an earlier version, so the loss of several custodians can undo earlier decisions")
         .remedy("once all nodes and command lines are upgraded: `keymesh tenant upgrade TENANT`, and `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")

@@ -48,7 +48,7 @@ pub(super) fn removed_voters(mesh: &MeshState, _: &Surroundings) -> Option<Strin
 }
 
 pub(super) fn backup(mesh: &MeshState, around: &Surroundings) -> Option<String> {
-    overdue_backup(mesh.backup, around.now)
+    overdue_backup(mesh.backup, mesh.restored.as_ref(), around.now)
 }
 
 pub(super) fn few_operators(mesh: &MeshState, _: &Surroundings) -> Option<String> {

@@ -66,7 +66,7 @@ impl Releases {
 /// Answers the question for several tenants with their names, the worst first.
 pub fn answer(tenants: &[(String, Releases)]) -> String {
     let Some(worst) = tenants.iter().map(|(_, releases)| *releases).max() else {
-        return "there is no tenant yet, and so no key".to_owned();
+        return "the nodes that answer show no tenant, and so no key".to_owned();
     };
     if tenants.iter().all(|(_, releases)| releases.name() == worst.name()) {
         return format!("machines {}", worst.describe());

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole, Root};
+use keymesh_mesh::state::{Restored, TenantState};
 use keymesh_wire::body::{Scope, Subject, VerifiedBackup};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::printable::list_words;
@@ -129,18 +129,21 @@ pub(super) fn few_admins(tenant: &TenantState, _: &Surroundings) -> Option<Strin
 }
 
 pub(super) fn backup(tenant: &TenantState, around: &Surroundings) -> Option<String> {
-    overdue_backup(tenant.backup, around.now)
+    overdue_backup(tenant.backup, tenant.restored.as_ref(), around.now)
 }
 
 /// The newest verified backup is older than the shares that custodians gave to the newest recovery holders of a needed root.
 pub(super) fn backup_without_shares(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    let backup = tenant.backup?;
+    // A backup cannot contain its own verification, so after a restore the newest one is unknown.
+    let backup = tenant
+        .backup
+        .filter(|backup| tenant.restored.as_ref().is_none_or(|restored| backup.created > restored.since))?;
     let lacking = |root: &Root| {
         let (_, set) = tenant.newest_recovery_set(&root.id)?;
         let first = |(committee, _)| set.dealt_by(committee).filter_map(|dealt| dealt.completed).min();
         let times: Option<Vec<WallTime>> = (0u8..).zip(&root.committees).map(first).collect();
         let dealt = times?.into_iter().max().filter(|dealt| *dealt > backup.created)?;
-        Some(format!("those of root_{}… are from {}", root.id.short(), rfc3339::format(dealt)))
+        Some(format!("they got their shares of root_{}… at {}", root.id.short(), rfc3339::format(dealt)))
     };
     some_of(tenant.needed_roots().filter_map(lacking).collect())
 }
@@ -171,9 +174,10 @@ pub(super) fn one_zone(tenant: &TenantState, _: &Surroundings) -> Option<String>
     let committees = || roots_in_use(tenant).flat_map(|root| &root.committees);
     let stops = |lost: &&str| {
         committees().any(|committee| {
-            let left =
-                committee.spec.members.iter().filter(|node| zone(node).is_some_and(|zone| zone != *lost)).count();
-            left < committee.spec.quorum().to_open()
+            let placed = || committee.spec.members.iter().filter_map(zone);
+            let needed = committee.spec.quorum().to_open();
+            // Without enough custodians, as after a restore, no zone is the cause.
+            placed().count() >= needed && placed().filter(|zone| zone != lost).count() < needed
         })
     };
     some_of(zones.into_iter().filter(stops).map(str::to_owned).collect())
@@ -207,8 +211,13 @@ pub(super) fn proposals(tenant: &TenantState, _: &Surroundings) -> Option<String
 }
 
 /// Says how old the newest verified backup of a document is, if that is too old.
-pub(super) fn overdue_backup(newest: Option<VerifiedBackup>, now: WallTime) -> Option<String> {
+pub(super) fn overdue_backup(
+    newest: Option<VerifiedBackup>,
+    restored: Option<&Restored>,
+    now: WallTime,
+) -> Option<String> {
     match newest {
+        None if restored.is_some() => Some("none was verified since the restore".to_owned()),
         None => Some("there is none at all".to_owned()),
         Some(backup) if now > backup.created.plus(BACKUP_AGE) => {
             Some(format!("the newest one is from {}", rfc3339::format(backup.created)))

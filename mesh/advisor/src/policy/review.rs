@@ -106,6 +106,8 @@ pub enum Finding {
         /// The registers that it does not require.
         registers: Vec<&'static str>,
     },
+    /// A permit relies on the measurement of SEV-SNP in a cloud in which that covers no kernel.
+    OnlyFirmware { rule: String, line: usize },
 }
 
 impl Finding {
@@ -122,7 +124,7 @@ impl Finding {
             Self::Impossible { .. } => true,
             // Kinds of objects, such as `Keyring`, are capitalised.
             Self::Unknown { attribute, .. } => attribute.starts_with(char::is_uppercase),
-            Self::Empty | Self::Never { .. } | Self::Unmeasured { .. } => false,
+            Self::Empty | Self::Never { .. } | Self::Unmeasured { .. } | Self::OnlyFirmware { .. } => false,
         }
     }
 
@@ -132,6 +134,7 @@ impl Finding {
             Self::Never { line, .. }
             | Self::Impossible { line, .. }
             | Self::Unknown { line, .. }
+            | Self::OnlyFirmware { line, .. }
             | Self::Unmeasured { line, .. } => *line,
         }
     }
@@ -154,6 +157,11 @@ impl fmt::Display for Finding {
                  the cloud could start its own software there and get the keys; `keymesh-agent image measure` prints the \
                  condition for Intel TDX",
                 registers.join(", ")
+            ),
+            Self::OnlyFirmware { rule, line } => write!(
+                f,
+                "line {line}: {rule} requires only launch, which in this cloud covers only the firmware, so the cloud could \
+                 start another kernel and get the keys"
             ),
             Self::Impossible { rule, line, attribute, value, expected, near } => {
                 write!(f, "line {line}: {rule} compares {attribute} with `{value}`, but {expected}")?;

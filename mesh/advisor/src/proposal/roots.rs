@@ -35,7 +35,13 @@ impl Details {
         }
     }
 
-    pub(super) fn reshare(&mut self, change: &Reshare, tenant: &TenantState, names: &Names) {
+    pub(super) fn reshare(
+        &mut self,
+        document: &keymesh_mesh::state::Document,
+        change: &Reshare,
+        tenant: &TenantState,
+        names: &Names,
+    ) {
         let sharing = change.sharing;
         let root = tenant.roots.get(&sharing.root);
         let now = root.and_then(|root| root.committees.get(usize::from(sharing.committee)));
@@ -50,6 +56,10 @@ impl Details {
         self.weaknesses(&before, &after, tenant);
         if let Some(weakening) = root.and_then(|root| tenant.weakening(root, sharing.committee, &change.spec)) {
             self.change("custodians_that_a_quantum_computer_needs", Some(weakening.before), Some(weakening.after));
+        }
+        let gaining = root.map(|root| document.providers_gaining_set_secrets(root, sharing.committee, &change.spec));
+        if let Some(providers) = gaining.map(Vec::from_iter).filter(|providers| !providers.is_empty()) {
+            self.fact_as("providers_that_then_need_only_a_quantum_computer", &providers, providers.join(", "));
         }
         if let Some(recovery) = &change.recovery {
             let set = tenant.recovery_sets.get(&recovery.set);

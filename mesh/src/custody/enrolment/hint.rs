@@ -169,8 +169,15 @@ impl Hint {
             EvidenceError::Tdx(TdxError::Missing { .. } | TdxError::Expired { .. }) => Self::TdxFiles,
             EvidenceError::Tdx(TdxError::Revoked | TdxError::OutOfDate { .. }) => Self::TdxPlatform,
             EvidenceError::Tdx(TdxError::Debugging | TdxError::Migration)
-            | EvidenceError::Snp(SnpError::Debugging | SnpError::Migration) => Self::MemoryExposed,
-            EvidenceError::Snp(SnpError::NotAccepted(_) | SnpError::UnknownFamily { .. }) => Self::SnpFirmware,
+            | EvidenceError::Snp(SnpError::Debugging | SnpError::Migration | SnpError::MemoryAliases) => {
+                Self::MemoryExposed
+            }
+            EvidenceError::Snp(
+                SnpError::NotAccepted(_)
+                | SnpError::LaunchedEarlier(_)
+                | SnpError::UnknownFamily { .. }
+                | SnpError::UnknownModel,
+            ) => Self::SnpFirmware,
             EvidenceError::Snp(SnpError::Signature | SnpError::OtherChip | SnpError::OtherFirmware) => {
                 Self::SnpCertificate
             }

@@ -18,16 +18,45 @@ const SNP: u32 = 3;
 const MICROCODE: u32 = 8;
 const FIRST_CODE: u32 = 9;
 
-/// The processors that share a root.
+/// A model of processors. Each has its own numbers for its microcode. The first three also name the models that share their root,
+/// and below level 5, an entry for them covers all of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     Milan,
     Genoa,
     Turin,
+    MilanX,
+    GenoaX,
+    /// Also Siena.
+    Bergamo,
+    TurinDense,
 }
 
 impl Family {
-    const ALL: [(Self, &'static str); 3] = [(Self::Milan, "milan"), (Self::Genoa, "genoa"), (Self::Turin, "turin")];
+    /// Each model with its name, and the family, model and stepping in its CPUID.
+    const ALL: [(Self, &'static str, [u8; 3]); 7] = [
+        (Self::Milan, "milan", [0x19, 0x01, 1]),
+        (Self::MilanX, "milan-x", [0x19, 0x01, 2]),
+        (Self::Genoa, "genoa", [0x19, 0x11, 1]),
+        (Self::GenoaX, "genoa-x", [0x19, 0x11, 2]),
+        (Self::Bergamo, "bergamo", [0x19, 0xa0, 2]),
+        (Self::Turin, "turin", [0x1a, 0x02, 1]),
+        (Self::TurinDense, "turin-dense", [0x1a, 0x11, 0]),
+    ];
+
+    /// Returns the model after which AMD names the root of this one.
+    pub fn of_root(self) -> Self {
+        match self {
+            Self::Milan | Self::MilanX => Self::Milan,
+            Self::Genoa | Self::GenoaX | Self::Bergamo => Self::Genoa,
+            Self::Turin | Self::TurinDense => Self::Turin,
+        }
+    }
+
+    /// Returns the model with this CPUID among those that share a root with this one.
+    pub(super) fn model(self, cpuid: [u8; 3]) -> Option<Self> {
+        Self::ALL.into_iter().find(|(model, _, id)| *id == cpuid && model.of_root() == self).map(|(model, ..)| model)
+    }
 
     /// Returns the family of an authority with a name such as `CN=SEV-Genoa` or `CN=SEV-VLEK-Genoa`.
     pub(super) fn of_issuer(issuer: &str) -> Option<Self> {
@@ -36,14 +65,14 @@ impl Family {
     }
 
     fn named(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(family, _)| family)
+        Self::ALL.into_iter().find(|(_, name, _)| name.eq_ignore_ascii_case(text)).map(|(family, ..)| family)
     }
 
     /// Returns the parts of the firmware, each with the index of its version in a report.
     pub(super) fn parts(self) -> &'static [(u32, usize)] {
-        match self {
-            Self::Milan | Self::Genoa => &[(BOOT_LOADER, 0), (SECURE_SYSTEM, 1), (SNP, 6), (MICROCODE, 7)],
+        match self.of_root() {
             Self::Turin => &[(FIRST_CODE, 0), (BOOT_LOADER, 1), (SECURE_SYSTEM, 2), (SNP, 3), (MICROCODE, 7)],
+            _ => &[(BOOT_LOADER, 0), (SECURE_SYSTEM, 1), (SNP, 6), (MICROCODE, 7)],
         }
     }
 }
@@ -59,8 +88,8 @@ pub struct Firmware {
 /// An error for text that names no [`Firmware`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expected FAMILY:SNP:MICROCODE, as in genoa:23:84 or genoa:0x17:0x54; the family is milan, genoa or turin, and the \
-     versions are numbers up to 255"
+    "expected FAMILY:SNP:MICROCODE, as in genoa:23:84 or genoa:0x17:0x54; the family is milan, milan-x, genoa, genoa-x, \
+     bergamo, turin or turin-dense, and the versions are numbers up to 255"
 )]
 pub struct FirmwareError;
 
@@ -103,7 +132,7 @@ impl FromStr for Firmware {
 
 impl fmt::Display for Firmware {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = Family::ALL.into_iter().find(|(family, _)| *family == self.family).map_or("", |(_, name)| name);
+        let name = Family::ALL.into_iter().find(|(family, ..)| *family == self.family).map_or("", |(_, name, _)| name);
         write!(f, "{name}:{}:{}", self.snp, self.microcode)
     }
 }

@@ -8,6 +8,9 @@
 //! 4. the machine can be neither debugged nor migrated, and its most privileged software requested the report, and
 //! 5. the report was made for this enrolment or request ([`super::binding`]).
 //!
+//! From level 5 on, the firmware must also have checked the memory for aliases, and admins must accept it for this very model,
+//! also as it was at the machine's launch.
+//!
 //! AMD revokes only authorities, and publishes no signed ratings of firmware. So admins decide about both.
 
 mod firmware;
@@ -52,6 +55,13 @@ pub enum SnpError {
     OtherFirmware,
     #[error("the tenant does not accept AMD's processors with the firmware {0}")]
     NotAccepted(Firmware),
+    #[error("the report names no known model of AMD's processors; its firmware may be too old to name one")]
+    UnknownModel,
+    /// A changed memory module could give the host a second address for the machine's memory (BadRAM).
+    #[error("the firmware has not confirmed that the host's memory has no aliases")]
+    MemoryAliases,
+    #[error("the machine was launched under the firmware {0}, which the tenant does not accept; restart it")]
+    LaunchedEarlier(Firmware),
     #[error("the host can debug the machine")]
     Debugging,
     #[error("the host can migrate the machine")]
@@ -83,9 +93,22 @@ impl Kind for SnpReport {
         let key = signer.subject_public_key_info.subject_public_key.raw_bytes();
         let key = UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, key);
         key.verify(report.signed(), &report.signature()).map_err(|_| SnpError::Signature)?;
-        let firmware = certified_firmware(&report, &signer)?;
-        if !roots.iter().filter_map(|root| Firmware::from_trusted(root)).any(|lowest| firmware.is_at_least(lowest)) {
+        let mut firmware = certified_firmware(&report, &signer)?;
+        if expected.checks_platform {
+            firmware.family = firmware.family.model(report.cpuid()).ok_or(SnpError::UnknownModel)?;
+        }
+        let floors = || roots.iter().filter_map(|root| Firmware::from_trusted(root));
+        let is_accepted = |firmware: Firmware| floors().any(|lowest| firmware.is_at_least(lowest));
+        if !is_accepted(firmware) {
             return Err(SnpError::NotAccepted(firmware).into());
+        }
+        // An update of the host's firmware does not undo what the earlier one let the host do to a running machine.
+        let at_launch = Firmware::of(firmware.family, report.versions_at_launch());
+        if expected.checks_platform && !is_accepted(at_launch) {
+            return Err(SnpError::LaunchedEarlier(at_launch).into());
+        }
+        if expected.checks_platform && !report.has_no_aliases() {
+            return Err(SnpError::MemoryAliases.into());
         }
         if report.can_be_debugged() {
             return Err(SnpError::Debugging.into());

@@ -79,6 +79,21 @@ impl<'r> Report<'r> {
         std::array::from_fn(|at| self.0[0x180 + at])
     }
 
+    /// Returns `LAUNCH_TCB`: the versions of the firmware's parts when the machine was launched.
+    pub fn versions_at_launch(&self) -> [u8; 8] {
+        std::array::from_fn(|at| self.0[0x1f0 + at])
+    }
+
+    /// Returns the processor's family, model and stepping. Reports of version 2 have zeros there.
+    pub fn cpuid(&self) -> [u8; 3] {
+        std::array::from_fn(|at| self.0[0x188 + at])
+    }
+
+    /// Returns `ALIAS_CHECK_COMPLETE`, bit 5 of `PLATFORM_INFO`.
+    pub fn has_no_aliases(&self) -> bool {
+        self.number(0x40) & 1 << 5 != 0
+    }
+
     /// Returns true if the chip has the id in a certificate. Turin's has 8 bytes, and earlier ones have 64.
     pub fn is_of_chip(&self, id: &[u8]) -> bool {
         let id = match id {

@@ -123,6 +123,26 @@ fn admins_must_accept_the_family_and_the_firmware() {
 }
 
 #[test]
+fn from_level_5_the_model_the_launch_and_the_memory_are_checked() {
+    let bergamo = Chip { cpuid: Some([0x19, 0xa0, 2]), ..Chip::default() };
+    for (chip, error) in [
+        (bergamo.clone(), SnpError::NotAccepted(firmware("bergamo:23:84"))),
+        (Chip { cpuid: Some([0; 3]), ..Chip::default() }, SnpError::UnknownModel),
+        (Chip { cpuid: Some([0x1a, 0x02, 1]), ..Chip::default() }, SnpError::UnknownModel),
+        (
+            Chip { at_launch: Some([10, 0, 23, 83]), ..Chip::default() },
+            SnpError::LaunchedEarlier(firmware("genoa:23:83")),
+        ),
+        (Chip { has_no_aliases: false, ..Chip::default() }, SnpError::MemoryAliases),
+    ] {
+        assert_eq!(with(chip.clone()), Err(error.into()));
+        let earlier = EvidenceExpectation { checks_platform: false, ..expectation() };
+        assert!(verify_for(parts(&GENOA, &chip, &chip), &usual(), &earlier).is_ok());
+    }
+    assert_eq!(verify(parts(&GENOA, &bergamo, &bergamo), &trusted(&GENOA, &["bergamo:23:25"])), Ok(()));
+}
+
+#[test]
 fn only_the_most_privileged_software_of_a_protected_machine_counts() {
     let usual = Chip::default().policy;
     assert_eq!(with(Chip { policy: usual | 1 << 19, ..Chip::default() }), Err(SnpError::Debugging.into()));

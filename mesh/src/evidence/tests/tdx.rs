@@ -366,3 +366,25 @@ fn damaged_quotes_prove_nothing_else() {
         assert!(verify(&good[..length]).is_err_and(|error| error.is_unreadable()), "{length}");
     }
 }
+
+#[test]
+fn from_level_5_no_distrust_revives_an_earlier_edition() {
+    use keymesh_wire::body::{Body, EvidenceRoot};
+    use keymesh_wire::ids::BlobHash;
+    use keymesh_wire::suite::Level;
+
+    use crate::state::tests::{approvals, blocks};
+    for (level, revives) in [(4, true), (5, false)] {
+        let mut builder = blocks::with_first_block(1);
+        approvals::raise_level_to(&mut builder, 2, Level(level));
+        let newest = by_intel(&rated("OutOfDate", 99, ISSUED + 60));
+        for certificate in files_and([newest.clone()]) {
+            builder.sign("ann", &Body::TrustEvidence(EvidenceRoot { kind: KIND, certificate }));
+        }
+        blocks::agree_on_block(&mut builder, 3);
+        let before: EvidenceRoots = blocks::now(&builder).evidence_roots.into_values().collect();
+        builder.sign("bob", &Body::DistrustEvidence(BlobHash::of(&newest)));
+        let after: EvidenceRoots = blocks::now(&builder).evidence_roots.into_values().collect();
+        assert_eq!(after.beyond(&before).count(), usize::from(revives), "level {level}");
+    }
+}

@@ -86,6 +86,12 @@ impl Rule {
     /// A restore keeps the statements of its backup, turns destructions that still waited into suspensions, and also waits for
     /// admins who are newer than the backup.
     pub const RESTORES_RETURN_TO_THE_BACKUP: Self = Self(Level(5));
+    /// Admins who declare the same nodes lost at the same time are a majority before the next block, too.
+    pub const EQUAL_DECLARATIONS_ADD_UP: Self = Self(Level(5));
+    /// A report of SEV-SNP must show an accepted firmware for its model, also at the launch, and memory without aliases.
+    pub const SNP_PLATFORMS_ARE_CHECKED: Self = Self(Level(5));
+    /// The distrust of a file that has editions has no effect, because an earlier edition would count again.
+    pub const EDITIONS_STAY: Self = Self(Level(5));
     /// The admins can name former recovery holders again.
     pub const HOLDERS_CAN_RETURN: Self = Self(Level(5));
     /// Statements without effect are set aside, and authors have accounts.

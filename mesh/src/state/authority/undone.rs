@@ -11,8 +11,8 @@ use super::{Authority, Rule};
 use crate::state::tenant::{Root, remaining_electors};
 
 impl Authority<'_> {
-    /// Returns true if the tenant's present rules undo an epoch, end a retired root or forget machines, where those of level 5
-    /// do not. `more` are custodians that count as lost, too.
+    /// Returns true if the tenant's present rules undo an epoch, end a retired root or forget machines, and the rules of
+    /// level 5 do not. `more` are custodians that count as lost, too.
     pub fn losses_undo_decisions(&self, more: &BTreeSet<NodeId>) -> bool {
         let (level, lost) = (Rule::PAST_DECISIONS_STAY.level(), &self.lost() | more);
         if !self.is_tenant() || self.has(Rule::PAST_DECISIONS_STAY) || lost.is_empty() {

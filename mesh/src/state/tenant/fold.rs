@@ -10,6 +10,7 @@ use keymesh_wire::suite::Level;
 use super::accusations::Sharings;
 use super::keys::{DESTROY_DELAY, names};
 use super::{GrantedRole, Keyring, Namespace, PolicyHead, Root, RootClaim, RootCommittee, ServedTerm, TenantState};
+use crate::evidence;
 use crate::state::authority::{Authority, Rule, Succession};
 use crate::state::epochs::{CommitteeEpochs, EpochLog};
 use crate::state::graph::{Graph, Index};
@@ -295,7 +296,11 @@ impl TenantState {
             let Some(Body::TrustEvidence(root)) = of(index) else { continue };
             let fingerprint = BlobHash::of(&root.certificate);
             // Trust counts only if its author had seen every distrust of the certificate.
-            if distrusts.get(&fingerprint).is_none_or(|all| graph.builds_on_all(*index, all)) {
+            let is_edition =
+                || evidence::describe(root.kind, &root.certificate).is_ok_and(|file| file.edition.is_some());
+            if distrusts.get(&fingerprint).is_none_or(|all| graph.builds_on_all(*index, all))
+                || authority.has(Rule::EDITIONS_STAY) && is_edition()
+            {
                 self.evidence_roots.insert(fingerprint, (root.kind, root.certificate.clone()));
             }
         }

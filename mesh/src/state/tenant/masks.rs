@@ -2,14 +2,15 @@
 
 mod fold;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_custody::mask::plan;
-use keymesh_wire::body::{CommitteeSpec, CustodyClass, MaskScope, WrappedVersion};
+use keymesh_wire::body::{Body, CommitteeSpec, CustodyClass, MaskScope, WrappedVersion};
 use keymesh_wire::ids::{KeyringId, NodeId, RootId, StatementId};
 use keymesh_wire::masks::Edition;
 
 use super::{GenerationState, Keyring, Root, TenantState};
+use crate::state::Document;
 
 /// The reason why the present custodians of a root have no edition of their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +42,43 @@ impl Root {
     /// Returns the present members of all its committees.
     pub fn custodians(&self) -> BTreeSet<NodeId> {
         self.committees.iter().flat_map(|committee| &committee.spec.members).copied().collect()
+    }
+}
+
+impl Document {
+    /// Returns the providers whose present and former nodes together have had all secrets of an edition in use, so that they
+    /// need only a quantum computer. With a `change` of one committee, returns those after it.
+    pub fn providers_with_all_set_secrets(
+        &self,
+        root: &Root,
+        change: Option<(u8, &CommitteeSpec)>,
+    ) -> BTreeSet<String> {
+        let editions = self.tenant().map(|tenant| tenant.masks.editions(&root.id)).unwrap_or_default();
+        let bodies = self.graph().frame().iter().filter_map(|index| self.graph().entries()[*index].statement.body());
+        let placements = bodies.flat_map(|body| match body {
+            Body::TenantGenesis(genesis) => genesis.nodes.as_slice(),
+            Body::PlaceNode(placement) => std::slice::from_ref(placement),
+            _ => &[],
+        });
+        let placed: BTreeSet<(&String, &NodeId)> = placements.map(|at| (&at.provider, &at.node)).collect();
+        let mut found = BTreeSet::new();
+        for mut edition in editions.iter().filter(|edition| edition.adopted.is_some()).cloned() {
+            if let Some((place, new)) = change {
+                let old = root.committees.get(usize::from(place)).map_or(new, |old| &old.spec);
+                fold::hand_over(&mut edition, place.into(), old, new);
+            }
+            let all = plan::union(edition.committees.iter().flat_map(BTreeMap::values));
+            let mut had: BTreeMap<&String, u64> = BTreeMap::new();
+            placed.iter().for_each(|(provider, node)| *had.entry(provider).or_default() |= edition.sets_of(node));
+            found.extend(had.into_iter().filter(|(_, sets)| *sets == all).map(|(provider, _)| provider.clone()));
+        }
+        found
+    }
+
+    /// Returns the providers that would get their last missing set secrets with this change of a committee.
+    pub fn providers_gaining_set_secrets(&self, root: &Root, committee: u8, new: &CommitteeSpec) -> BTreeSet<String> {
+        &self.providers_with_all_set_secrets(root, Some((committee, new)))
+            - &self.providers_with_all_set_secrets(root, None)
     }
 }
 
@@ -131,6 +169,30 @@ impl TenantState {
             Weakening { before: edition.needed, after: fold::needed(&after) }
         });
         changed.filter(|change| change.after < change.before).min_by_key(|change| change.after)
+    }
+
+    /// Orders the new members of a committee so that each takes over the set secrets of one at its own provider, if that
+    /// leaves. Returns the present committee if only the order differs.
+    pub fn with_matched_successors(&self, root: &Root, committee: u8, mut new: CommitteeSpec) -> CommitteeSpec {
+        let old = root.committees.get(usize::from(committee)).filter(|_| !self.masks.editions(&root.id).is_empty());
+        let Some(old) = old.map(|old| &old.spec) else { return new };
+        let leaving: Vec<&NodeId> = old.members.iter().filter(|member| !new.members.contains(member)).collect();
+        let mut joining: Vec<NodeId> =
+            new.members.iter().filter(|member| !old.members.contains(member)).copied().collect();
+        if leaving.is_empty() && joining.is_empty() {
+            return CommitteeSpec { members: old.members.clone(), ..new };
+        }
+        let provider = |node: &NodeId| self.nodes.get(node).map(|placed| &placed.provider);
+        let mut take = |leaves: &&NodeId| {
+            Some(joining.remove(joining.iter().position(|node| provider(node) == provider(leaves))?))
+        };
+        let matched: Vec<Option<NodeId>> = leaving.iter().map(&mut take).collect();
+        let mut others = joining.into_iter();
+        let mut ordered: Vec<NodeId> = matched.into_iter().filter_map(|node| node.or_else(|| others.next())).collect();
+        ordered.extend(others);
+        let seats = new.members.iter_mut().filter(|member| !old.members.contains(member));
+        seats.zip(ordered).for_each(|(seat, node)| *seat = node);
+        new
     }
 
     /// Returns the sets of each member of `new` if one of a root's committees changed to it, for each edition.

@@ -116,6 +116,7 @@ impl TenantState {
             lost: BTreeSet::new(),
             earlier_losses: EarlierLosses::default(),
             has_undone_decisions: false,
+            revoked: BTreeSet::new(),
             recoveries: BTreeSet::new(),
             recovery_sets: BTreeMap::new(),
             masks: Masks::default(),
@@ -418,6 +419,7 @@ impl TenantState {
         self.fold_containers(graph, authority, &valid);
         self.fold_trust(graph, authority, &valid);
         self.fold_clients(graph, &valid);
+        self.fold_revoked_rights(graph, &valid);
         self.fold_quotas(graph, authority);
     }
 }

@@ -352,3 +352,26 @@ fn only_those_who_read_the_audit_log_of_a_keyring_see_all_its_clients() {
         assert!(seen(name).is_empty(), "{name}");
     }
 }
+
+#[test]
+fn a_revoked_role_or_certificate_is_remembered_until_it_is_given_again() {
+    let Fixture { mut builder, payments, other, ours, theirs } = Fixture::new(1);
+    let role = |role, namespace| grant("eve", role, Scope::Namespace(namespace));
+    let credentials = vec![Credential::Certificate { key: blob("stolen"), until: WallTime(u64::MAX / 4) }];
+    let with_it =
+        |keyring, name| Body::AddClient(NewClient { credentials: credentials.clone(), ..client(keyring, name, "gw") });
+    let rights = [role(Role::KeyMaker, payments), with_it(ours, "array")];
+    let undoes = |builder: &DocumentBuilder, body: &Body| now(builder).undone_by(body).map(|revoked| revoked.by);
+    rights.iter().for_each(|body| _ = builder.sign("ann", body));
+    agree_on_block(&mut builder, 3);
+    assert_eq!(undoes(&builder, &rights[0]), None);
+
+    builder.sign("bob", &revoke_grant("eve", Role::KeyMaker, Scope::Namespace(payments)));
+    builder.sign("bob", &remove(ours, "array", None));
+    for body in rights.iter().chain(&[role(Role::Auditor, other), with_it(theirs, "another")]) {
+        assert_eq!(undoes(&builder, body), Some(who("bob")), "{body:?}");
+    }
+    rights.iter().for_each(|body| _ = builder.sign("ann", body));
+    agree_on_block(&mut builder, 4);
+    assert!(now(&builder).revoked.is_empty());
+}

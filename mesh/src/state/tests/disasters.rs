@@ -293,3 +293,15 @@ fn former_recovery_holders_can_be_named_again() {
         assert_eq!(state.newest_recovery_set(&sharing.root).expect("holders").1.holders.holders[0].name, newest);
     }
 }
+
+#[test]
+fn two_admins_can_declare_the_same_loss_at_the_same_time() {
+    for (level, is_enough) in [(4, false), (5, true)] {
+        let mut tenant = Tenant::at(level);
+        let (heads, lost) = (tenant.builder().heads(), Body::DeclareLost(ids(&["n4", "n5"]).into_iter().collect()));
+        for admin in ADMINS {
+            tenant.builder().sign_after(admin, &heads, &lost);
+        }
+        assert_eq!(tenant.block(&FIRST_THREE), is_enough, "level {level}");
+    }
+}

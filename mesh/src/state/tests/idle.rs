@@ -105,3 +105,18 @@ fn below_level_3_everything_is_built_on() {
     assert!(held.idle().is_empty());
     assert_eq!(held.graph().parents_for(&who("bob")), [void]);
 }
+
+#[test]
+fn a_void_vote_becomes_idle_as_soon_as_its_author_is_displaced() {
+    let mut builder = super::blocks::with_first_block(1);
+    super::approvals::raise_level(&mut builder, 2);
+    builder.sign("ann", &Body::PlaceNode(placement("n9")));
+    super::blocks::agree_on_block(&mut builder, 3);
+    builder.sign("n9", &Body::DeclareLost(vec![who("n1")]));
+    let mut document = super::blocks::document(&builder);
+    assert!(document.idle().is_empty());
+    builder.sign("ann", &Body::DisplaceNode(who("n9")));
+    document.insert(builder.statements().last().expect("signed").clone());
+    document.refold();
+    assert_eq!([document.idle().len(), super::blocks::document(&builder).idle().len()], [1, 1]);
+}

@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_wire::body::{Body, Role, Scope};
+use keymesh_wire::body::{Body, ClientRevocation, Expiry, KeyState, KeyStateChange, Role, RoleRevocation, Scope};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
@@ -289,4 +289,73 @@ fn the_oracle_detects_an_undone_denial() {
     assert_eq!(without.last().map(CheckedStatement::id), Some(granted));
     let wrong = deliver(&without);
     assert_eq!(check(&facts, &[denial], wrong.state()).undone.len(), 1);
+}
+
+/// Returns everything that gives access in a tenant, and everything that takes it away.
+fn access(tenant: &crate::state::TenantState) -> [BTreeSet<String>; 2] {
+    let admins = tenant.admins.keys().filter(|who| tenant.is_admin(who)).map(|who| format!("admin {who}"));
+    let roles = tenant.grants.iter().map(|grant| format!("{} {:?} {:?}", grant.principal, grant.role, grant.scope));
+    let nodes = tenant.nodes.keys().map(|node| format!("node {node}"));
+    let keys = tenant.keys.iter().filter(|(_, key)| key.state == KeyState::Active).map(|(id, _)| format!("key {id}"));
+    let evidence = tenant.evidence_roots.keys().map(|hash| format!("evidence {hash}"));
+    let clients =
+        tenant.clients.values().flat_map(BTreeMap::values).map(|client| format!("client {}", client.statement));
+    let policies = tenant.policies.values().flatten().map(|head| format!("policy {}", head.statement));
+    let halts = tenant.halts.keys().map(|scope| format!("halt {scope:?}"));
+    let denials = tenant.denials.keys().map(|denial| format!("denial {denial}"));
+    let gives = admins.chain(roles).chain(nodes).chain(keys).chain(evidence).chain(clients).chain(policies);
+    [gives.collect(), halts.chain(denials).collect()]
+}
+
+/// Returns restrictions of every kind for the objects in a tenant.
+fn restrictions(tenant: &crate::state::TenantState) -> Vec<Body> {
+    let mut all = vec![revoke("i-1"), halt(Scope::Tenant)];
+    all.extend(tenant.admins.keys().flat_map(|who| [Body::SuspendAdmin(*who), Body::RemoveAdmin(*who)]));
+    all.extend(tenant.nodes.keys().take(1).map(|node| Body::DisplaceNode(*node)));
+    all.extend(tenant.evidence_roots.keys().map(|hash| Body::DistrustEvidence(*hash)));
+    for grant in &tenant.grants {
+        all.push(Body::RevokeGrant(RoleRevocation {
+            principal: grant.principal,
+            role: grant.role,
+            scope: grant.scope,
+        }));
+    }
+    for (id, key) in tenant.keys.iter().take(2) {
+        let (keyring, until) = (key.keyring, keymesh_wire::time::WallTime(1));
+        all.push(Body::SetKeyState(KeyStateChange { key: *id, keyring, state: KeyState::Deactivated }));
+        all.push(Body::SetExpiry(Expiry { keyring, key: Some(*id), until }));
+        all.push(Body::RevokeClient(ClientRevocation { keyring, name: "client".into(), machine: None }));
+    }
+    all
+}
+
+/// `docs/authority.md` lists the exceptions. These sets contain only one: a removal ends the admin's suspensions of others.
+#[test]
+fn no_restriction_widens_access() {
+    let narrowed = Cell::new(0);
+    for_random_sets(plans_with_blocks(), 12, cases(24), |plan, _| {
+        let (statements, _) = plan.write();
+        let before = deliver(&statements);
+        let tenant = before.tenant().expect("a tenant");
+        let admins: Vec<&str> = PEOPLE.into_iter().filter(|name| tenant.is_admin(&who(name))).collect();
+        let [gave, denied] = access(tenant);
+        for body in restrictions(tenant).iter().filter(|_| !admins.is_empty()) {
+            let mut builder = DocumentBuilder::begin(statements[0].clone());
+            statements[1..].iter().for_each(|statement| _ = builder.add(statement.clone()));
+            let proposal = builder.sign(admins[0], body);
+            if body.endorsement_rule() != EndorsementRule::Single {
+                admins[1..].iter().for_each(|admin| _ = builder.endorse(admin, proposal));
+            }
+            let [mut gives, denies] = access(deliver(builder.statements()).tenant().expect("a tenant"));
+            if matches!(body, Body::RemoveAdmin(_)) {
+                let suspended = tenant.admins.keys().filter(|who| !tenant.is_admin(who));
+                suspended.for_each(|who| _ = gives.remove(&format!("admin {who}")));
+            }
+            prop_assert!(gives.is_subset(&gave), "{} adds {:?}", body.kind(), &gives - &gave);
+            prop_assert!(denies.is_superset(&denied), "{} ends {:?}", body.kind(), &denied - &denies);
+            narrowed.set(narrowed.get() + usize::from(gives != gave || denies != denied));
+        }
+        Ok(())
+    });
+    assert!(narrowed.get() > 100, "only {} restrictions had an effect", narrowed.get());
 }

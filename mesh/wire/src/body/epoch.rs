@@ -118,7 +118,7 @@ pub enum EpochMessage {
         /// True if this also counts as [`EpochMessage::Ready`]. Most holders are recipients, and every additional
         /// statement costs work on all nodes.
         #[n(2)]
-        #[cbor(default, skip_if = "is_false")]
+        #[cbor(default, skip_if = "super::is_false")]
         ready: bool,
     },
     /// Confirms that a recipient can take its share of this transcript: its key is on disk, and all deals match their
@@ -142,11 +142,6 @@ pub enum EpochMessage {
     /// Confirms that a holder has erased its share of a past epoch.
     #[n(9)]
     Erase,
-}
-
-/// Omits the field if false, because statements made before the field existed must keep their bytes.
-fn is_false(flag: &&bool) -> bool {
-    !**flag
 }
 
 impl EpochMessage {

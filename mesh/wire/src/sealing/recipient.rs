@@ -71,6 +71,11 @@ impl OneTimeKeys {
         Self { request: request_id(hybrid.public()), classical, hybrid: Some(hybrid) }
     }
 
+    /// Like [`OneTimeKeys::hybrid`], with a given key for custodians of earlier versions.
+    pub fn with_classical(classical: SealingSecret, rng: &mut impl CryptoRng) -> Self {
+        Self { classical, ..Self::hybrid(rng) }
+    }
+
     /// Generates only an X25519 key.
     pub fn classical(rng: &mut impl CryptoRng) -> Self {
         let mut request = [0; RequestId::LEN];

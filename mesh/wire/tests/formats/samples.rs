@@ -395,6 +395,7 @@ pub const FIRST_KINDS: usize = 30;
 /// Returns an agent's signed receipt on one of two machines.
 pub fn signed_receipt(machine: u8) -> SignedReceipt {
     let receipt = Receipt {
+        process: None,
         boot: Some(format!("boot-id/{machine}")),
         counter: Some(7),
         previous: Some("00ff".into()),
@@ -587,6 +588,7 @@ pub fn quorum_request() -> QuorumRequest {
         version: Some(VersionId::from_bytes([0x33; 16])),
         recipient: [0x55; 32],
         receipt: Receipt {
+            process: None,
             boot: Some("boot-id".into()),
             counter: Some(7),
             previous: Some("00ff".into()),

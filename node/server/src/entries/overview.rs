@@ -23,7 +23,8 @@ pub fn bytes(state: &TenantState) -> usize {
     let keyring = |ring: &Keyring| 1000 + ring.generations.iter().map(generation).sum::<usize>();
     let policies = state.policies.values().flatten().map(|head| 300 + head.text.len());
     let evidence = state.evidence_roots.values().map(|(_, der)| 200 + der.len() * 4 / 3);
-    state.keyrings.values().map(keyring).chain(policies).chain(evidence).sum::<usize>() + 300 * state.namespaces.len()
+    state.keyrings.values().map(keyring).chain(policies).chain(evidence).sum::<usize>()
+        + 300 * (state.namespaces.len() + state.revoked.len())
 }
 
 /// Returns the admins and roots of a tenant.
@@ -112,6 +113,7 @@ pub fn of(state: &TenantState) -> TenantOverview {
         is_final: state.block > 0,
         level: state.level,
         masks: Some(state.masks.clone()).filter(|masks| *masks != Masks::default()),
+        revoked: state.revoked.clone(),
     }
 }
 
@@ -173,6 +175,7 @@ pub fn state(frame: TenantOverview, keys: impl IntoIterator<Item = (KeyId, Key)>
     let mut state = TenantState::empty(frame.tenant, frame.mesh, frame.name, frame.endorsements);
     state.block = u32::from(frame.is_final);
     state.level = frame.level;
+    state.revoked = frame.revoked;
     state.masks = frame.masks.unwrap_or_default();
     state.admins = frame.admins.into_iter().map(admin).collect();
     state.nodes = frame.nodes.into_iter().map(|placement| (placement.node, placement)).collect();

@@ -294,3 +294,32 @@ fn a_node_cannot_invent_custodians() {
     shown[0][last] ^= 1;
     assert!(EndorsedCommittees::verify(tenant, &shown).is_err(), "an altered statement");
 }
+
+#[test]
+fn former_admins_cannot_deceive_someone_who_remembers_later_ones() {
+    let mut document = begin();
+    let tenant = TenantId::from(document.id());
+    let mut other_history = document.clone();
+    let four = Person { principal: person(4).principal(), name: "a4".into() };
+    let gone = [1, 2].map(|admin| Body::RemoveAdmin(person(admin).principal()));
+    let [first, second] = gone;
+    for (body, signers) in [(Body::AddAdmin(four), &[1, 2, 3][..]), (first, &[2, 3, 4]), (second, &[3, 4])] {
+        let proposed = say(&mut document, signers[0], &body);
+        signers[1..].iter().for_each(|admin| _ = say(&mut document, *admin, &Body::Endorse(proposed)));
+    }
+    let known = EndorsedCommittees::verify(tenant, &custody_proof(&document)).expect("a proof").admins().clone();
+    assert_eq!(known.admins.len(), 2);
+
+    let counts = |document: &mut Document, [author, endorser]: [u8; 2]| {
+        let sharing = EpochRef { root: RootId::from_bytes([1; 32]), committee: 0, epoch: 1 };
+        let reshare = Body::ReshareRoot(Reshare { sharing, spec: committee([2, 3, 4]), recovery: None });
+        let change = say(document, author, &reshare);
+        let endorsement = say(document, endorser, &Body::Endorse(change));
+        let mut proof = custody_proof(document);
+        proof.extend([change, endorsement].map(|id| document.graph().get(&id).expect("signed").bytes().to_vec()));
+        [None, Some(&known)]
+            .map(|known| EndorsedCommittees::verify_after(tenant, &proof, known).expect("a proof").has_reshare(&change))
+    };
+    assert_eq!(counts(&mut other_history, [1, 2]), [true, false]);
+    assert_eq!(counts(&mut document, [3, 4]), [true, true]);
+}

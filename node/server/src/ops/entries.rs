@@ -12,13 +12,13 @@ use std::sync::{Arc, PoisonError};
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::TenantView;
-use keymesh_wire::body::Scope;
+use keymesh_wire::body::{Role, Scope};
 use keymesh_wire::entries::{
     CiphertextPage, Clients, CustodyProof, InstanceEntry, InstanceQuery, KeyEntry, KeyQuery, Page, Parents,
     RevocationEntry, RevocationQuery, ShownAuthor, Stage, StatementPage, StatementProgress, TenantOverview, Usage,
 };
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, PrincipalId, StatementId, TenantId};
 use tokio::sync::oneshot;
 
 use super::{Caller, Reader, served};
@@ -182,7 +182,8 @@ impl Node {
         length.await?.ok_or_else(|| WireError::new(Code::NotFound, "this node has no ciphertext of such a key"))
     }
 
-    /// Returns a page of instances. An auditor of a namespace or keyring sees those whose launcher had its role there.
+    /// Returns a page of instances. An auditor of a namespace or keyring sees those whose launcher had its role there. An
+    /// approver sees that of an agent with a known id, to check what one node says about a machine that waits.
     ///
     /// # Errors
     /// As [`Node::overview`]; [`Code::Malformed`].
@@ -192,6 +193,16 @@ impl Node {
         document: DocumentId,
         query: InstanceQuery,
     ) -> Result<Page<InstanceEntry, String>, WireError> {
+        let view = self.view();
+        let reader = Reader::new(&view, caller, document.into())?;
+        let is_approver = reader
+            .state()
+            .grants
+            .iter()
+            .any(|grant| grant.principal == reader.principal && grant.role == Role::Approver);
+        if is_approver && query.agent.as_deref().is_some_and(|agent| PrincipalId::from_text(agent).is_ok()) {
+            return entries::instances::page(reader.state(), &query);
+        }
         self.search_part(caller, document, move |seen| entries::instances::page(&seen.with_machines(), &query)).await?
     }
 

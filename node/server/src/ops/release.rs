@@ -44,8 +44,8 @@ impl Node {
         allowance: &Allowance,
     ) -> Result<Released, WireError> {
         let started = Instant::now();
-        let quote = request.remembered.quote.clone();
-        let remembered = RequestHistory { quote, ..self.custodian.memory.history(receipt) };
+        let (quote, link) = (request.remembered.quote.clone(), request.remembered.link);
+        let remembered = RequestHistory { quote, link, ..self.custodian.memory.history(receipt) };
         let request = &mut ReleaseRequest { remembered, ..request.clone() };
         loop {
             self.ensure_serving()?;

@@ -16,13 +16,19 @@ use serde_json::Value;
 use super::{Finding, Rule};
 use crate::policy::reading::{Reading, attribute, texts};
 
-/// For each way to get quotes, the registers that identify the firmware, the unified kernel image, and what was passed to
-/// the kernel: Intel TDX, Azure's paravisor, and AMD SEV-SNP.
-const NEEDED: [&[&str]; 3] =
-    [&["mrtd", "rtmr1", "rtmr2"], &[PARAVISOR, "paravisor-pcr4", "paravisor-pcr9", "paravisor-pcr12"], &[LAUNCH]];
+/// For each way to get quotes, the registers that identify the firmware with the host's ACPI code, the unified kernel image,
+/// and what was passed to the kernel: Intel TDX, Azure's paravisor, and AMD SEV-SNP.
+const NEEDED: [&[&str]; 3] = [
+    &["mrtd", "rtmr0", "rtmr1", "rtmr2"],
+    &[PARAVISOR, "paravisor-pcr4", "paravisor-pcr9", "paravisor-pcr12"],
+    &[LAUNCH],
+];
 
 /// Maximum number of ways that are tracked for one condition. More are merged, which can only add warnings.
 const MAX_WAYS: usize = 64;
+
+/// The clouds in which [`LAUNCH`] covers only the firmware.
+const WITH_OWN_KERNEL: [&str; 2] = ["aws", "gcp"];
 
 /// Returns the permits that rely on encrypted memory, but can apply without a known value in each of the needed registers.
 pub fn unmeasured(text: &str, policy: &Policy) -> Vec<Finding> {
@@ -30,9 +36,16 @@ pub fn unmeasured(text: &str, policy: &Policy) -> Vec<Finding> {
         let json = permit.to_json().ok()?;
         let clauses = json.get("conditions")?.as_array()?.iter();
         let ways = clauses.map(|clause| Ways::of(&clause["body"], clause["kind"] == "when"));
-        let registers = ways.fold(Ways::any(), Ways::and).0.iter().filter_map(Way::lacking).max_by_key(Vec::len)?;
+        let ways = ways.fold(Ways::any(), Ways::and).0;
         let rule = Rule::new(policy.rule(permit.id())?.1, text, &Reading::of(permit)?);
-        Some(Finding::Unmeasured { rule: rule.label.to_owned(), line: rule.line(""), registers })
+        let (rule, line) = (rule.label.to_owned(), rule.line(""));
+        match ways.iter().filter_map(Way::lacking).max_by_key(Vec::len) {
+            Some(registers) => Some(Finding::Unmeasured { rule, line, registers }),
+            None => {
+                let is_weak = |way: &Way| way.is_in_cloud && way.registers == BTreeSet::from([LAUNCH]);
+                ways.iter().any(is_weak).then_some(Finding::OnlyFirmware { rule, line })
+            }
+        }
     };
     let mut findings: Vec<Finding> =
         policy.policies().filter(|rule| rule.effect() == Effect::Permit).filter_map(finding).collect();
@@ -45,6 +58,8 @@ pub fn unmeasured(text: &str, policy: &Policy) -> Vec<Finding> {
 struct Way {
     /// True if it relies on encrypted memory.
     is_confidential: bool,
+    /// True if it requires a cloud in [`WITH_OWN_KERNEL`].
+    is_in_cloud: bool,
     /// The registers that it requires.
     registers: BTreeSet<&'static str>,
 }
@@ -81,7 +96,15 @@ impl Ways {
             ("!", _) => Self::of(&operands["arg"], !wanted),
             ("==" | "!=", _) => match right["Value"].as_bool() {
                 Some(value) => Self::of(left, (value == wanted) == (operator == "==")),
-                None => Self::any(),
+                None => {
+                    let is_cloud = |(fact, value): (&Value, &Value)| {
+                        attribute(fact).as_deref() == Some("provider")
+                            && value["Value"].as_str().is_some_and(|name| WITH_OWN_KERNEL.contains(&name))
+                    };
+                    let is_in_cloud =
+                        wanted == (operator == "==") && [(left, right), (right, left)].into_iter().any(is_cloud);
+                    Self([Way { is_in_cloud, ..Way::default() }].into())
+                }
             },
             ("if-then-else", _) => {
                 let branch = |name: &str, is| Self::of(&operands["if"], is).and(Self::of(&operands[name], wanted));
@@ -110,12 +133,13 @@ impl Ways {
         let is_confidential = !registers.is_empty()
             || name.is_some_and(|name| name.starts_with(PARAVISOR))
             || fact == "attested_by" && value.parse().is_ok_and(EvidenceKind::is_confidential);
-        Self([Way { is_confidential, registers }].into())
+        Self([Way { is_confidential, is_in_cloud: false, registers }].into())
     }
 
     fn and(self, other: Self) -> Self {
         let both = |one: &Way, other: &Way| Way {
             is_confidential: one.is_confidential || other.is_confidential,
+            is_in_cloud: one.is_in_cloud || other.is_in_cloud,
             registers: &one.registers | &other.registers,
         };
         Self::limited(self.0.iter().flat_map(|one| other.0.iter().map(move |other| both(one, other))).collect())
@@ -128,6 +152,7 @@ impl Ways {
     fn limited(ways: BTreeSet<Way>) -> Self {
         let either = |one: Way, other: Way| Way {
             is_confidential: one.is_confidential || other.is_confidential,
+            is_in_cloud: one.is_in_cloud || other.is_in_cloud,
             registers: &one.registers & &other.registers,
         };
         Self(if ways.len() > MAX_WAYS { ways.into_iter().reduce(either).into_iter().collect() } else { ways })

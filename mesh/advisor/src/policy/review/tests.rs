@@ -240,26 +240,29 @@ proptest! {
 fn a_permit_for_encrypted_memory_has_to_name_the_firmware_and_the_image() {
     let value = |register: &str| format!("\"{register}:{}\"", "5f".repeat(48));
     let has = |register: &str| format!("context.measured.contains({})", value(register));
-    let (firmware, kernel, rest) = (has("mrtd"), has("rtmr1"), has("rtmr2"));
+    let (firmware, kernel, rest) = (format!("{} && {}", has("mrtd"), has("rtmr0")), has("rtmr1"), has("rtmr2"));
     let lacking = |text: &str| match reviewed(text).findings.as_slice() {
         [] => String::new(),
         [finding @ Finding::Unmeasured { registers, .. }] if finding.is_serious() => registers.join(" "),
+        [Finding::OnlyFirmware { .. }] => "a kernel".to_owned(),
         other => panic!("{text}: {other:?}"),
     };
-    let (encrypted, all) = ("context.memory_encrypted", "mrtd rtmr1 rtmr2");
+    let (encrypted, all) = ("context.memory_encrypted", "mrtd rtmr0 rtmr1 rtmr2");
     let set = |method: &str, one, other| format!("context.measured.{method}([{}, {}])", value(one), value(other));
     for (condition, expected) in [
         (encrypted.to_owned(), all),
         (format!("{encrypted} == true"), all),
         ("context.attested_by.contains(\"tdx-quote\")".to_owned(), all),
         (format!("{encrypted} && {firmware}"), "rtmr1 rtmr2"),
-        (format!("{kernel} && {rest}"), "mrtd"),
+        (format!("{kernel} && {rest}"), "mrtd rtmr0"),
+        (format!("context.provider == \"aws\" && {}", has("launch")), "a kernel"),
+        (format!("context.provider != \"aws\" && {}", has("launch")), ""),
         (format!("{encrypted} && {firmware} && ({kernel} || {rest})"), "rtmr1"),
         (format!("{encrypted} && {firmware} && {kernel} && !{rest}"), "rtmr2"),
         (format!("{encrypted} && {firmware} && {}", set("containsAny", "rtmr1", "rtmr2")), "rtmr1"),
         (format!("{encrypted} || {firmware} && {kernel} && {rest}"), all),
         (format!("{encrypted} && {firmware} && {kernel} && {rest}"), ""),
-        (format!("{} && {}", set("containsAny", "mrtd", "mrtd"), set("containsAll", "rtmr1", "rtmr2")), ""),
+        (format!("{} && {}", set("containsAny", "mrtd", "mrtd"), set("containsAll", "rtmr1", "rtmr2")), "rtmr0"),
         (format!("{firmware} && ({kernel} && {rest} || {rest} && {kernel}) && {encrypted}"), ""),
         (format!("if {encrypted} then {firmware} && {kernel} && {rest} else false"), ""),
         (format!("!{encrypted}"), ""),

@@ -52,7 +52,12 @@ impl Custodians {
                                 collector.unreachable(&[custodian].into());
                                 continue;
                             }
-                            () => self.counts[member].give(&wanted, collector.request.opening, self.most),
+                            () => self.counts[member].give(
+                                &wanted,
+                                collector.request.opening,
+                                self.most,
+                                keymesh_wire::time::WallTime(0),
+                            ),
                         };
                         collector.receive(custodian, Verdict::Counted(vec![answer]));
                     }

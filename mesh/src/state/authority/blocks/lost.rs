@@ -55,15 +55,19 @@ impl Authority<'_> {
     /// Returns the lost nodes according to the blocks, and then after each further declaration that has its majority.
     fn declared_stages(&self) -> Vec<BTreeSet<NodeId>> {
         let (mut settled, mut open) = (self.blocks.restores.left_behind().clone(), Vec::new());
+        let mut groups = BTreeSet::new();
         for (index, nodes) in &self.index.lost {
             let entry = &self.graph.entries()[*index];
             if self.blocks.is_in_effect(*index) {
                 settled.extend(nodes);
                 continue;
             }
-            let height = match self.blocks.is_empty() {
-                true => self.is_effective(*index).then(|| entry.height()),
-                false => self.height_of_majority([*index]),
+            let group = self.index.equal.group_of(*index).filter(|_| self.has(Rule::EQUAL_DECLARATIONS_ADD_UP));
+            let height = match group {
+                _ if self.blocks.is_empty() => self.is_effective(*index).then(|| entry.height()),
+                Some(group) if !groups.insert(group) => None,
+                Some(group) => self.height_of_majority(self.index.equal.proposals(group).collect::<BTreeSet<_>>()),
+                None => self.height_of_majority([*index]),
             };
             open.extend(height.map(|height| ((height, entry.statement.id()), nodes)));
         }

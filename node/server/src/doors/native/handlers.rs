@@ -128,6 +128,8 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
     }
     let receipt = shared.node.sent_receipt(&asked.receipt, (asked.tenant, caller.principal, asked.key));
     let receipt = receipt.map_err(|what| WireError::new(Code::Malformed, what))?;
+    let process = asked.receipt.process.unwrap_or_default();
+    let link = receipt.as_ref().filter(|shown| shown.receipt.is_from(&process)).map(|shown| shown.receipt.hash());
     let request = ReleaseRequest {
         agent: caller.principal,
         tenant: asked.tenant,
@@ -135,7 +137,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
         version: asked.version,
         request: asked.request,
         trace: asked.trace,
-        remembered: RequestHistory { quote: caller.quote, ..RequestHistory::default() },
+        remembered: RequestHistory { quote: caller.quote, link, ..RequestHistory::default() },
         client: None,
     };
     let released = shared.node.release(&request, receipt.as_ref(), &connection.allowance).await?;
