@@ -3,6 +3,12 @@
 //! The returned key has the requested id and version. Every node receives the same request id, so the audit log counts
 //! retries as one release (I7), unless they outlast the lifetime of a signed request. No node learns anything about the
 //! key of a quorum keyring ([`crate::quorum`]).
+//!
+//! One node can invent a key, so [`get_checked`] compares the answers of several (`votes`) with what the agent knows
+//! ([`Known`]).
+
+mod known;
+mod votes;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -26,8 +32,12 @@ use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 use serde::{Deserialize, Serialize};
 
+pub use self::known::Known;
+use self::votes::Votes;
+pub use self::votes::{Basis, Purpose};
 use crate::node_pool::{Answered, CachedRequest, NodePool, NodePoolError};
 use crate::quorum::{BlindReleaseRequest, KeyRequest, QuorumError, QuorumKey, RootPin, Warning, accuse};
+use crate::tally::{First, Tally};
 #[doc(hidden)]
 pub use ReleasedKey as Got;
 
@@ -94,34 +104,97 @@ impl ReleasedKey {
     }
 }
 
-/// Gets a key whose class is unknown: as `first`, and as the other class if the nodes refuse that.
-///
-/// If an agent may have the key, a refusal of one class means that the key has the other class. With [`Class::Quorum`]
-/// first, a hostile node cannot pass off a quorum key as a leased one that it may release alone, because a second node
-/// must refuse, too, if one can be reached. With a pinned root, the key is a quorum key, and the other class is not
-/// tried.
+/// A key that passed the checks for its purpose.
+#[derive(Debug)]
+pub struct CheckedKey {
+    pub got: ReleasedKey,
+    pub basis: Basis,
+}
+
+/// Gets a key for this purpose, so that no single node can invent it (I12). If its `class` is neither given nor known, tries
+/// both. With a root in the request, the key is a quorum key under exactly this root.
 ///
 /// # Errors
-/// [`NodePoolError`]; that of the first attempt if both are refused.
+/// [`NodePoolError`]; that of the first class if both are refused.
+pub fn get_checked(
+    pool: &NodePool,
+    identity: &Arc<Identity>,
+    wanted: &KeyRequest,
+    class: Option<Class>,
+    (purpose, known): (Purpose<'_>, &Known),
+) -> Result<CheckedKey, NodePoolError> {
+    let request = CheckedRequest { pool, identity, wanted, purpose, known };
+    match (class.or(wanted.root.map(|_| Class::Quorum)).or(known.class(&wanted.key)), purpose) {
+        (Some(class), _) => request.get(class, &mut Vec::new()),
+        (None, Purpose::Reading) => request.find(Class::Leased),
+        (None, Purpose::NewSlot | Purpose::Volume(_)) => request.find(Class::Quorum),
+    }
+}
+
+/// Like [`get_checked`], for a new key slot and without any knowledge. Tries the class `first` before the other one.
+///
+/// # Errors
+/// As [`get_checked`].
 pub fn find(
     pool: &NodePool,
     identity: &Arc<Identity>,
     wanted: &KeyRequest,
     first: Class,
 ) -> Result<ReleasedKey, NodePoolError> {
-    if wanted.root.is_some() {
-        return get(pool, identity, wanted, Class::Quorum);
-    }
-    let second = match first {
-        Class::Leased => Class::Quorum,
-        Class::Quorum => Class::Leased,
-    };
-    match get(pool, identity, wanted, first) {
-        Err(error) if is_refused_by_all(&error) => get(pool, identity, wanted, second).map_err(|other| match other {
-            NodePoolError::Refused { .. } => error,
+    let request = CheckedRequest { pool, identity, wanted, purpose: Purpose::NewSlot, known: &Known::default() };
+    let found = if wanted.root.is_some() { request.get(Class::Quorum, &mut Vec::new()) } else { request.find(first) };
+    found.map(|checked| checked.got)
+}
+
+/// The arguments of [`get_checked`].
+struct CheckedRequest<'r> {
+    pool: &'r NodePool,
+    identity: &'r Arc<Identity>,
+    wanted: &'r KeyRequest,
+    purpose: Purpose<'r>,
+    known: &'r Known,
+}
+
+impl CheckedRequest<'_> {
+    /// Tries both classes. If an agent may have the key, a refusal of one means that the key has the other.
+    fn find(&self, first: Class) -> Result<CheckedKey, NodePoolError> {
+        let second = match first {
+            Class::Leased => Class::Quorum,
+            Class::Quorum => Class::Leased,
+        };
+        let mut unused = Vec::new();
+        let refusal = match self.get(first, &mut unused) {
+            Err(error) if is_refused_by_all(&error) => error,
+            got => return got,
+        };
+        let mut checked = self.get(second, &mut Vec::new()).map_err(|other| match other {
+            NodePoolError::Refused { .. } => refusal,
             other => other,
-        }),
-        got => got,
+        })?;
+        let report =
+            |answer: &String| format!("{answer}, which is FALSE; tell an operator, who should replace this node");
+        checked.got.warnings.extend(unused.iter().map(report));
+        Ok(checked)
+    }
+
+    /// Gets the key as one of this class. After a refusal, `unused` describes the keys that other nodes released.
+    fn get(&self, class: Class, unused: &mut Vec<String>) -> Result<CheckedKey, NodePoolError> {
+        let Self { pool, identity, wanted, purpose, known } = *self;
+        if class == Class::Quorum && wanted.root.is_some() {
+            return get(pool, identity, wanted, class).map(|got| CheckedKey { got, basis: Basis::Proofs });
+        }
+        let mut votes = Votes::new(pool, wanted.key, purpose, known);
+        let got = match ask(pool, identity, wanted, class, &mut votes) {
+            Err(NodePoolError::Exhausted { failures, .. }) if votes.needs_confirmation() => {
+                return Err(NodePoolError::Unconfirmed { answers: votes.doubts(), failures });
+            }
+            got => got.inspect_err(|_| *unused = votes.doubts())?,
+        };
+        let basis = votes.basis.expect("votes accept no key without a reason");
+        if let Basis::Agreement(nodes) = &basis {
+            known.remember(&wanted.key, &got, nodes.clone());
+        }
+        Ok(CheckedKey { got, basis })
     }
 }
 
@@ -133,7 +206,8 @@ fn is_refused_by_all(error: &NodePoolError) -> bool {
     failures.iter().all(|failure| failure.awaits_approval().is_some() || failure.code().is_none_or(is_final))
 }
 
-/// Gets the key that is `wanted` from the nearest node.
+/// Gets the key that is `wanted` from the nearest node. Unless the request pins a root, that node can invent the key, so use it
+/// only to open an existing volume, and prefer [`get_checked`].
 ///
 /// # Errors
 /// [`NodePoolError`].
@@ -143,13 +217,27 @@ pub fn get(
     wanted: &KeyRequest,
     class: Class,
 ) -> Result<ReleasedKey, NodePoolError> {
-    match class {
-        Class::Leased => leased(pool, identity.clone(), wanted),
-        Class::Quorum => quorum(pool, identity.clone(), wanted.clone()),
-    }
+    ask(pool, identity, wanted, class, &mut First)
 }
 
-fn leased(pool: &NodePool, identity: Arc<Identity>, wanted: &KeyRequest) -> Result<ReleasedKey, NodePoolError> {
+fn ask(
+    pool: &NodePool,
+    identity: &Arc<Identity>,
+    wanted: &KeyRequest,
+    class: Class,
+    tally: &mut dyn Tally<ReleasedKey>,
+) -> Result<ReleasedKey, NodePoolError> {
+    let Answered { value: mut got, failures, .. } = match class {
+        Class::Leased => pool.ask_until(leased(identity.clone(), wanted), tally),
+        Class::Quorum => pool.ask_until(quorum(identity.clone(), wanted.clone()), tally),
+    }?;
+    let failures = failures.iter().filter(|failure| failure.awaits_approval().is_none());
+    got.warnings.splice(..0, failures.map(ToString::to_string));
+    Ok(got)
+}
+
+/// Returns the exchange with one lessee.
+fn leased(identity: Arc<Identity>, wanted: &KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> + use<> {
     let request = Release {
         tenant: wanted.tenant,
         key: wanted.key,
@@ -158,11 +246,12 @@ fn leased(pool: &NodePool, identity: Arc<Identity>, wanted: &KeyRequest) -> Resu
         receipt: wanted.receipt.clone(),
         trace: None,
     };
-    let answered =
-        pool.ask(move |client: Client| client.open_session_with(&identity, &with_receipt(&request, &identity))?.1)?;
-    let Answered { value: (key, released), address, failures } = answered;
-    let warnings = failures.iter().map(ToString::to_string).collect();
-    Ok(ReleasedKey { key, version: released.version, root: None, address, audits: vec![released.audit], warnings })
+    move |client: Client| {
+        let address = client.address();
+        let (key, released) = client.open_session_with(&identity, &with_receipt(&request, &identity))?.1?;
+        let (version, audits) = (released.version, vec![released.audit]);
+        Ok(ReleasedKey { key, version, root: None, address, audits, warnings: Vec::new() })
+    }
 }
 
 /// Returns the request to a lessee. If it has a receipt, the agent signs that.
@@ -173,17 +262,19 @@ pub(crate) fn with_receipt(request: &Release, identity: &Identity) -> Release {
         let (tenant, key, issued) = (request.tenant, request.key, system::wall());
         let signed = SignedReceipt { suite, tenant, agent, issued, key, receipt };
         request.receipt.signed = Some(Verified::sign(signed, identity).bytes().to_vec());
+        request.receipt.process = Some(crate::process_key::public().to_vec());
     }
     request
 }
 
-fn quorum(pool: &NodePool, identity: Arc<Identity>, mut wanted: KeyRequest) -> Result<ReleasedKey, NodePoolError> {
+/// Returns the exchange with one node that forwards the request to the custodians.
+fn quorum(identity: Arc<Identity>, mut wanted: KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> {
     if wanted.receipt.counter.is_none() {
         // A request that is signed again gets another id, but uses an approval only once.
         wanted.receipt.boot = Some(HEXLOWER.encode(&system::random_bytes::<16>()));
     }
     let question = CachedRequest::new(SIGNED_LIFE);
-    let answered = pool.ask(move |mut client: Client| {
+    move |mut client: Client| {
         let question =
             question.get(|| BlindReleaseRequest::new(&wanted, &identity, system::wall(), &mut system::randomness()));
         let address = client.address();
@@ -195,13 +286,10 @@ fn quorum(pool: &NodePool, identity: Arc<Identity>, mut wanted: KeyRequest) -> R
             }
             Err(_) => Vec::new(),
         };
-        opened.map(|got| (got, accusations)).map_err(|error| useless(address, error))
-    })?;
-    let Answered { value: (QuorumKey { key, version, root, audits, warnings }, accusations), address, failures } =
-        answered;
-    let failures = failures.iter().map(ToString::to_string);
-    let warnings = failures.chain(warnings.iter().map(ToString::to_string)).chain(accusations).collect();
-    Ok(ReleasedKey { key, version, root: Some(root), address, audits, warnings })
+        let QuorumKey { key, version, root, audits, warnings } = opened.map_err(|error| useless(address, error))?;
+        let warnings = warnings.iter().map(ToString::to_string).chain(accusations).collect();
+        Ok(ReleasedKey { key, version, root: Some(root), address, audits, warnings })
+    }
 }
 
 /// Sends the node the signed proofs of invalid contributions by custodians, and returns the outcomes as warnings. This
@@ -249,72 +337,4 @@ fn useless(address: SocketAddr, error: QuorumError) -> ClientError {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::Duration;
-
-    use keymesh_client::client::Trust;
-    use keymesh_client::names::Candidate;
-    use keymesh_wire::error::AWAITS_APPROVAL;
-    use keymesh_wire::ids::KeyId;
-    use keymesh_wire::request::Receipt;
-
-    use super::*;
-    use crate::fake::{self, FakeNode, Reply, identity, tenant};
-    use crate::node_pool::Times;
-
-    /// Queries two nodes for at most `total`. The first refuses the quorum release of a key, but releases it as a
-    /// leased key.
-    fn ask(second: Code, total: Duration) -> (Result<ReleasedKey, NodePoolError>, usize) {
-        let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/a")]);
-        let nodes = [(1, Code::Refused), (2, second)].map(|(number, code)| {
-            let statements = statements.clone();
-            FakeNode::start(&identity(number), move |talk, call, body| match call {
-                "POST /v1/quorum-release" => Reply::error(code),
-                _ => talk.honest(call, body, &statements),
-            })
-        });
-        let candidates = nodes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
-        // On a busy machine, the second node must not get a request because the first one is slow.
-        let times = Times { total, hedge: Duration::from_secs(60), ..Times::default() };
-        let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone: None, times, memory: None, is_open: false };
-        let (tenant, key) = (tenant(), KeyId::from_bytes([3; 32]));
-        let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
-        let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum);
-        (got, nodes.iter().map(|node| node.bodies("POST /v1/release").len()).sum())
-    }
-
-    #[test]
-    fn tries_a_leased_release_only_after_two_nodes_refused_the_quorum_release() {
-        let (got, releases) = ask(Code::Refused, Duration::from_secs(60));
-        assert_eq!((got.expect("a key").class(), releases), (Class::Leased, 1));
-        let (got, releases) = ask(Code::QuorumUnavailable, Duration::from_secs(2));
-        assert_eq!((got.is_err(), releases), (true, 0));
-    }
-
-    #[test]
-    fn after_its_approval_an_agent_finds_the_class_of_the_key() {
-        let nodes: Vec<_> = [1, 2, 3].map(|number| (identity(number), format!("aws/{number}"))).into();
-        let cards: Vec<(&Identity, &str)> = nodes.iter().map(|(node, zone)| (node, zone.as_str())).collect();
-        let (mesh, statements) = fake::mesh(&cards);
-        // The third node learns of the approval later than the others.
-        let fakes = [1, 1, 2].into_iter().zip(&nodes).map(|(rounds, (node, _))| {
-            let (asked, statements) = (AtomicUsize::new(0), statements.clone());
-            FakeNode::start(node, move |talk, call, body| match call {
-                "POST /v1/quorum-release" if asked.fetch_add(1, Ordering::Relaxed) < rounds => {
-                    Reply::error_with(Code::Unavailable, AWAITS_APPROVAL)
-                }
-                "POST /v1/quorum-release" => Reply::error(Code::Refused),
-                _ => talk.honest(call, body, &statements),
-            })
-        });
-        let fakes: Vec<FakeNode> = fakes.collect();
-        let candidates = fakes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
-        let times = Times { hedge: Duration::from_secs(60), total: Duration::from_secs(120), ..Times::default() };
-        let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone: None, times, memory: None, is_open: false };
-        let (tenant, key) = (tenant(), KeyId::from_bytes([3; 32]));
-        let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
-        let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum).expect("a key");
-        assert_eq!(got.class(), Class::Leased);
-    }
-}
+mod tests;

@@ -35,10 +35,12 @@ pub mod node_pool;
 #[cfg(test)]
 mod packages;
 pub mod passphrase;
+mod process_key;
 pub mod prompts;
 pub mod quorum;
 pub mod shell;
 pub mod space;
+mod tally;
 pub mod volume;
 
 #[doc(hidden)]

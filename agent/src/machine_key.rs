@@ -7,14 +7,14 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keymesh_client::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 
 use crate::confidential::{Confidential, LocalProcessor};
-use crate::metadata::{self, Metadata};
+use crate::metadata::{self, Metadata, MetadataError};
 use crate::node_pool::{NodePool, NodePoolError};
 use crate::prompts::clone_check;
 use crate::prompts::release::Delay;
@@ -24,6 +24,9 @@ const EVIDENCE_WAIT: Duration = Duration::from_secs(3);
 
 /// Timeout of the second query. It is shorter, because machines that block the service wait for both at each request.
 const SECOND_WAIT: Duration = Duration::from_secs(1);
+
+/// Time for which a service is asked again that responds, but is busy.
+const BUSY_WAIT: Duration = Duration::from_secs(15);
 
 /// The agent's key, and what is needed to check that it belongs to this machine.
 #[derive(Debug, Clone)]
@@ -61,7 +64,7 @@ impl MachineKey {
     ///
     /// If the cloud reports another machine than the one that was enrolled, this sends the mesh evidence of that first.
     /// The mesh refuses, and its audit log contains an alarm. If the cloud does not respond although a node does, the
-    /// machine counts as the enrolled one.
+    /// machine counts as the enrolled one, and a warning goes to the standard error.
     ///
     /// # Errors
     /// The reason why there is no key.
@@ -70,19 +73,25 @@ impl MachineKey {
         if !clone_check::instance(&self.file).is_some_and(|instance| metadata::identifies(&instance)) {
             return Ok(self.identity.clone());
         }
-        let ask = |within| {
-            let cloud = Metadata::connect(self.metadata, within).ok()?;
-            cloud.instance().ok().map(|here| (cloud, here))
-        };
+        let ask = |within| Metadata::connect(self.metadata, within).and_then(|cloud| Ok((cloud.instance()?, cloud)));
         let mut answer = ask(EVIDENCE_WAIT);
-        if answer.is_none() {
+        if answer.is_err() {
             // At boot, the network may come up only while the agent tries the nodes. A copy would then get its key.
             pool.ask(|_| Ok(())).map_err(CheckError::Nodes)?;
             answer = ask(SECOND_WAIT);
         }
-        let copied = answer.and_then(|(cloud, here)| {
-            clone_check::report(pool, &self.identity, tenant, &cloud, &clone_check::original(&self.file, &here)?)
-        });
+        if matches!(answer, Err(MetadataError::Status { .. })) {
+            answer = metadata::ask_until(Instant::now() + BUSY_WAIT, || ask(SECOND_WAIT), |_| {});
+        }
+        let (here, cloud) = match answer {
+            Ok(answer) => answer,
+            Err(error) => {
+                eprintln!("warning: did not check whether this disk is a copy on another machine: {error}");
+                return Ok(self.identity.clone());
+            }
+        };
+        let original = clone_check::original(&self.file, &here);
+        let copied = original.and_then(|original| clone_check::report(pool, &self.identity, tenant, &cloud, &original));
         copied.map_or_else(|| Ok(self.identity.clone()), |delay| Err(CheckError::Copy(delay)))
     }
 }

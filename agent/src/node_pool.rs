@@ -28,6 +28,9 @@
 //! **Load.** Agents that boot together spread their retries ([`crate::backoff`]). If an overloaded node names a time
 //! for the next request, the agent respects it within limits.
 //!
+//! **Confirmation.** If one answer is not enough for the caller's `Tally`, the next node is asked at once. That may be any
+//! member, even if the user named the nodes.
+//!
 //! A request may reach several nodes, so the caller must give it one request id.
 
 use std::collections::VecDeque;
@@ -48,6 +51,7 @@ use keymesh_wire::time::Millis;
 use crate::address_cache::AddressCache;
 use crate::attempts::{Attempts, Event, Stage};
 use crate::backoff::{Backoff, retry_delay};
+use crate::tally::{First, Interest, Tally};
 #[doc(hidden)]
 pub use CachedRequest as Renewed;
 #[doc(hidden)]
@@ -67,6 +71,9 @@ pub const SPARE: usize = 2;
 pub const MAX_ADDRESSES: usize = 32;
 #[doc(hidden)]
 pub use MAX_ADDRESSES as MOST_ADDRESSES;
+
+/// Number of rounds in which nodes that disagree can catch up with each other.
+const ROUNDS_TO_AGREE: u32 = 3;
 
 /// Time limits.
 #[derive(Debug, Clone, Copy)]
@@ -191,6 +198,19 @@ pub enum NodePoolError {
         rounds: u32,
         failures: Vec<ClientError>,
     },
+    /// Nodes released a key, but too few agree on it.
+    #[error(
+        "too few nodes confirm the key, so it was not used; a leased key needs two lessees, and a quorum key a current \
+         agent.pins or --root-public{}{}",
+        Failures(.answers),
+        Failures(.failures)
+    )]
+    Unconfirmed {
+        /// A description of each released key.
+        answers: Vec<String>,
+        /// Failures at other addresses.
+        failures: Vec<ClientError>,
+    },
 }
 
 impl NodePoolError {
@@ -199,7 +219,9 @@ impl NodePoolError {
         match self {
             Self::NoAddresses | Self::Unresolved(_) => None,
             Self::Refused { source, .. } => source.code(),
-            Self::Exhausted { failures, .. } => failures.iter().rev().find_map(ClientError::code),
+            Self::Exhausted { failures, .. } | Self::Unconfirmed { failures, .. } => {
+                failures.iter().rev().find_map(ClientError::code)
+            }
         }
     }
 
@@ -216,7 +238,7 @@ impl NodePoolError {
     pub fn reached(&self) -> bool {
         match self {
             Self::NoAddresses | Self::Unresolved(_) => false,
-            Self::Refused { .. } => true,
+            Self::Refused { .. } | Self::Unconfirmed { .. } => true,
             Self::Exhausted { failures, .. } => failures.iter().any(|failure| failure.code().is_some()),
         }
     }
@@ -235,9 +257,9 @@ impl fmt::Display for Effort<'_> {
     }
 }
 
-struct Failures<'a>(&'a [ClientError]);
+struct Failures<'a, T>(&'a [T]);
 
-impl fmt::Display for Failures<'_> {
+impl<T: fmt::Display> fmt::Display for Failures<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|failure| write!(f, "\n  {failure}"))
     }
@@ -261,6 +283,15 @@ impl NodePool {
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
+        self.ask_until(ask, &mut First)
+    }
+
+    /// Like [`NodePool::ask`], but continues until `tally` has a result.
+    pub(crate) fn ask_until<T, F>(&self, ask: F, tally: &mut dyn Tally<T>) -> Result<Answered<T>, NodePoolError>
+    where
+        T: Send + 'static,
+        F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
+    {
         let mut addresses = self.addresses();
         let names = self.memory.as_ref().map(AddressCache::names).unwrap_or_default();
         if addresses.known.is_empty() && names.is_empty() {
@@ -275,14 +306,22 @@ impl NodePool {
         let mut attempts = Attempts::new(self.times);
         for rounds in 1.. {
             let mut latest = Vec::new();
-            let ended = self.round(&ask, deadline, &mut addresses, &mut attempts, &mut latest);
-            if let Err(Ending::Refused(source)) = ended {
-                // What nodes answered in earlier rounds may have changed since.
-                latest.retain(|failure| failure.address() != source.address());
-                return Err(NodePoolError::Refused { source: Box::new(source), failures: latest });
-            }
+            let ended = self.round(&ask, deadline, &mut addresses, &mut attempts, &mut latest, tally);
+            let may_still_agree = tally.needs_confirmation() && rounds < ROUNDS_TO_AGREE;
+            let ended = match ended.or_else(|ending| tally.settle().ok_or(ending)) {
+                Err(Ending::Refused(source)) if may_still_agree && Instant::now() < deadline => {
+                    record_failure(&mut latest, source);
+                    None
+                }
+                Err(Ending::Refused(source)) => {
+                    // What nodes answered in earlier rounds may have changed since.
+                    latest.retain(|failure| failure.address() != source.address());
+                    return Err(NodePoolError::Refused { source: Box::new(source), failures: latest });
+                }
+                ended => ended.ok(),
+            };
             latest.into_iter().for_each(|failure| record_failure(&mut failures, failure));
-            if let Ok((value, address)) = ended {
+            if let Some((value, address)) = ended {
                 failures.retain(|failure| failure.address() != address);
                 return Ok(Answered { value, address, failures });
             }
@@ -290,7 +329,7 @@ impl NodePool {
             let next = (now + pauses.next(system::luck())).max(addresses.first_back(now).unwrap_or(now));
             let is_final =
                 names.is_empty() && !attempts.is_any_pending() && !failures.iter().any(ClientError::is_transient);
-            if is_final || next >= deadline {
+            if (is_final && !may_still_agree) || next >= deadline {
                 // An earlier failure at the same address says more than that no time is left.
                 let is_new = |failure: &ClientError| {
                     let own = addresses.known[..addresses.own].iter().any(|known| known.address == failure.address());
@@ -331,9 +370,6 @@ impl NodePool {
         if let Some(memory) = &self.memory {
             memory.learn(members, &self.candidates);
         }
-        if !self.is_open {
-            return;
-        }
         for card in members.nodes().filter(|card| card.node != client.node()) {
             for address in members.doors(&card.node) {
                 let is_known = addresses.known.iter().chain(&addresses.shown).any(|known| known.address == address);
@@ -355,6 +391,7 @@ impl NodePool {
         addresses: &mut Addresses,
         attempts: &mut Attempts<T>,
         failures: &mut Vec<ClientError>,
+        tally: &mut dyn Tally<T>,
     ) -> Result<(T, SocketAddr), Ending>
     where
         T: Send + 'static,
@@ -377,6 +414,12 @@ impl NodePool {
         let (mut started_count, mut allowed, mut since) = (0, if is_blind { MAX_CONCURRENT } else { SPARE }, started);
         loop {
             let now = Instant::now();
+            ready.retain(|(_, client)| tally.interest(client) != Interest::None);
+            let is_confirming = tally.needs_confirmation();
+            if is_confirming {
+                allowed = MAX_ADDRESSES;
+            }
+            let may_use_others = is_confirming || (self.is_open && refusal.is_none());
             let mut connecting = attempts.count(Stage::Connecting, now);
             let asked = attempts.count(Stage::Answering, now);
             // Half of the hedging delay, so that another node is ready when that delay is over.
@@ -395,16 +438,17 @@ impl NodePool {
             // have sent. After a refusal this is not needed.
             let is_late = last_asked.is_some_and(|last| last + self.times.hedge <= now);
             let is_stuck = ready.is_empty() && (is_late || connecting + asked == 0);
-            if is_stuck && refusal.is_none() && !addresses.shown.is_empty() {
+            if is_stuck && may_use_others && !addresses.shown.is_empty() {
                 waiting.extend(addresses.known.len()..addresses.known.len() + addresses.shown.len());
                 addresses.known.extend(addresses.shown.drain(..));
                 continue;
             }
             // The time from which the next node may get the request.
             let own_is_ready = ready.iter().any(|(index, client)| self.is_near(&addresses.known[*index], client));
+            let best_is_ready = ready.iter().any(|(_, client)| tally.interest(client) == Interest::High);
             let due = match (first_ready, last_asked) {
                 _ if ready.is_empty() => None,
-                (_, Some(last)) if asked > 0 => Some(last + self.times.hedge),
+                (_, Some(last)) if asked > 0 || (connecting > 0 && !best_is_ready) => Some(last + self.times.hedge),
                 (Some(first), None) if is_first_contact && ready.len() == 1 && connecting > 0 => {
                     Some(first + self.times.hedge)
                 }
@@ -414,7 +458,7 @@ impl NodePool {
                 _ => Some(now),
             };
             if due.is_some_and(|due| due <= now)
-                && let Some((_, client)) = self.take_nearest(&addresses.known, &mut ready)
+                && let Some((_, client)) = self.take_nearest(&addresses.known, &mut ready, tally)
             {
                 last_asked = Some(now);
                 self.start(ask.clone(), client, attempts);
@@ -424,7 +468,8 @@ impl NodePool {
                 return Err(ending(refusal, failures));
             }
             // If there are other addresses, wait no longer than usual for a response.
-            let others = last_asked.filter(|_| !addresses.shown.is_empty()).map(|last| last + self.times.hedge);
+            let others = last_asked.filter(|_| may_use_others && !addresses.shown.is_empty());
+            let others = others.map(|last| last + self.times.hedge);
             let due = due.or(others.filter(|at| *at > now));
             let late = Some(since + self.times.hedge / 2).filter(|_| ready.is_empty() && !waiting.is_empty());
             let until = [due, late, attempts.next_late(now)].into_iter().flatten().fold(deadline, Instant::min);
@@ -437,6 +482,7 @@ impl NodePool {
                         Ok(client) => {
                             first_ready.get_or_insert_with(Instant::now);
                             self.learn(&client, addresses);
+                            tally.meet(&client);
                             ready.push((index, client));
                             if is_first_contact {
                                 drop_former_nodes(&mut ready);
@@ -450,8 +496,13 @@ impl NodePool {
                         }
                     }
                 }
-                Ok(Event::Answered(address, Ok(value))) => return Ok((value, address)),
+                Ok(Event::Answered(address, Ok(value))) => {
+                    if let Some(result) = tally.add(value, address) {
+                        return Ok(result);
+                    }
+                }
                 Ok(Event::Answered(address, Err(failure))) => {
+                    tally.fail(&failure);
                     allowed += 1;
                     if let Some(wait) = failure.retry_after() {
                         addresses.rest(address, wait, deadline);
@@ -485,10 +536,15 @@ impl NodePool {
         self.zone.is_some() && signed.or(candidate.zone.as_ref()) == self.zone.as_ref()
     }
 
-    fn take_nearest(&self, candidates: &[Candidate], ready: &mut Vec<(usize, Client)>) -> Option<(usize, Client)> {
+    fn take_nearest<T>(
+        &self,
+        candidates: &[Candidate],
+        ready: &mut Vec<(usize, Client)>,
+        tally: &dyn Tally<T>,
+    ) -> Option<(usize, Client)> {
         let nearest = (0..ready.len()).min_by_key(|at| {
             let (index, client) = &ready[*at];
-            (!self.is_near(&candidates[*index], client), client.connected_in())
+            (tally.interest(client), !self.is_near(&candidates[*index], client), client.connected_in())
         })?;
         Some(ready.swap_remove(nearest))
     }

@@ -6,7 +6,8 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use keymesh_client::data_key::DataKey;
-use keymesh_wire::secret::{Secret64, SecretBytes};
+use keymesh_wire::secret::{Secret64, SecretBytes, wipe_deep_stack_after};
+use sha2::{Digest as _, Sha256};
 
 /// Number of key bytes whose text fills one piece of locked memory: 48 bytes become 64 characters.
 const PIECE: usize = 48;
@@ -36,6 +37,11 @@ impl Passphrase {
             (Secret64::build(fill), text.len())
         };
         Self { pieces: text.expose_secret().chunks(64).map(piece).collect() }
+    }
+
+    /// Returns a hash by which the text can be recognised after it was wiped.
+    pub(crate) fn fingerprint(&self) -> [u8; 32] {
+        wipe_deep_stack_after(|| self.expose_secret().fold(Sha256::new(), Sha256::chain_update).finalize().into())
     }
 
     /// Returns the pieces of the text in order. The caller is responsible for every copy.

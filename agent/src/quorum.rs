@@ -8,9 +8,8 @@
 //!
 //! This is the recipient's side of `docs/custody.md`, based on [`keymesh_custody`].
 //!
-//! The agent cannot verify which root its tenant has, because the responding node supplies it. Formatting a volume
-//! therefore pins the root ([`RootPin`]), and the agent rejects any later change. Users who know the pin in advance can
-//! pass it at the first use (`--root-public`).
+//! The responding node supplies the root, so the proofs count only under a root that the agent knows ([`RootPin`]): from a
+//! volume's token, from the user, or as [`crate::keys::get_checked`] determines it.
 //!
 //! If the root has hardware terms, the agent also needs a value from the token of each. These travel like partials.
 //!
@@ -224,7 +223,10 @@ impl BlindReleaseRequest {
     /// Signs a request with a new one-time key and a new id, issued at `now`. Nodes accept it for
     /// [`limits::REQUEST_LIFE_MS`].
     pub fn new(wanted: &KeyRequest, identity: &Identity, now: WallTime, rng: &mut impl CryptoRng) -> Self {
-        let recipient = OneTimeKeys::hybrid(rng);
+        let recipient = match wanted.receipt.is_from(&[]) {
+            true => OneTimeKeys::hybrid(rng),
+            false => OneTimeKeys::with_classical(crate::process_key::secret(), rng),
+        };
         let request = QuorumRequest {
             suite: recipient.suite(),
             tenant: wanted.tenant,

@@ -247,16 +247,15 @@ fn names_a_custodian_with_an_invalid_partial_and_opens_with_the_others() {
     foreign.custodian = identity(77).principal();
     let mut late = world.partial(4, question.request());
     late.expires = WallTime(NOW.0 - 1);
-    // Its value is right although its proof is not, so it is harmless until something else goes wrong.
     let mut partials =
         vec![bad, foreign, late, world.partial(2, question.request()), world.partial(3, question.request())];
+    // The maker of a capsule can compute the right value without a share, so only the proof counts.
+    assert!(question.open(&world.answer(partials.clone()), None, NOW).is_err());
+    partials.push(world.partial(1, question.request()));
     let got = question.open(&world.answer(partials.clone()), None, NOW).expect("a key");
     let faults: Vec<_> = got.warnings.iter().map(|warning| (warning.custodian, warning.fault.clone())).collect();
-    assert_eq!(
-        faults,
-        [(identity(77).principal(), Fault::NotForUs), (identity(104).principal(), Fault::Expired)],
-        "only relabelled and expired partials must be reported as unusable"
-    );
+    assert_eq!(faults[..2], [(identity(77).principal(), Fault::NotForUs), (identity(104).principal(), Fault::Expired)]);
+    assert!(matches!(faults[2..], [(liar, Fault::Proof(_))] if liar == identity(100).principal()), "{faults:?}");
 
     // Another custodian's value under this one's index does spoil the combination.
     let stolen = {

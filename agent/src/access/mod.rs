@@ -44,6 +44,7 @@ use crate::machine_key::MachineKey;
 use crate::node_pool::{MAX_ADDRESSES, NodePool, Times};
 use crate::volume::machine::{self as devices, Mapping};
 use crate::volume::receipt::History;
+use crate::volume::slots::may_open;
 use keeper::{AccessEnforcer, Mesh, RenewalReply};
 use machine::{System, Volume};
 use nodes::{KnownNode, Nodes};
@@ -177,8 +178,10 @@ impl Mesh for RemoteMesh {
             is_open: true,
         };
         let identity = key.for_requests(&pool, token.tenant).map_err(|error| error.to_string())?;
-        let got = keys::get(&pool, &identity, &token.wanted(), token.class).map_err(|error| error.to_string())?;
         let cryptsetup = Cryptsetup::find().map_err(|error| error.to_string())?;
+        let check = (keys::Purpose::Volume(&|key| may_open(&cryptsetup, &volume.on, key)), &keys::Known::default());
+        let checked = keys::get_checked(&pool, &identity, &token.wanted(), Some(token.class), check);
+        let got = checked.map_err(|error| error.to_string())?.got;
         cryptsetup.resume(&volume.name, &got.key).map_err(|error| error.to_string())
     }
 }

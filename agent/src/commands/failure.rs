@@ -14,6 +14,7 @@ use keymesh_agent::volume::VolumeError;
 use keymesh_client::error::ClientError;
 use keymesh_client::keyfile::KeyFileError;
 use keymesh_client::passphrase_input::PassphraseError;
+use keymesh_client::pins::PinsError;
 use keymesh_client::programs::ProgramError;
 
 /// The exit status of the process. The numbers are documented and never change.
@@ -70,6 +71,12 @@ impl From<ConfigError> for Failure {
     }
 }
 
+impl From<PinsError> for Failure {
+    fn from(error: PinsError) -> Self {
+        Self::new(Status::Usage, error)
+    }
+}
+
 impl From<NodePoolError> for Failure {
     fn from(error: NodePoolError) -> Self {
         if let NodePoolError::Exhausted { failures, .. } = &error
@@ -80,6 +87,7 @@ impl From<NodePoolError> for Failure {
         let status = match &error {
             NodePoolError::NoAddresses => Status::Usage,
             NodePoolError::Refused { .. } => Status::Refused,
+            NodePoolError::Unconfirmed { .. } => Status::Other,
             NodePoolError::Exhausted { .. } if error.reached() => Status::Other,
             NodePoolError::Unresolved(_) | NodePoolError::Exhausted { .. } => Status::Unreachable,
         };

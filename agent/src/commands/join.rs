@@ -15,6 +15,7 @@ use keymesh_agent::quorum::RootPin;
 use keymesh_agent::shell;
 use keymesh_agent::volume::read_token;
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_client::pins::Pins;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::request::Receipt;
@@ -72,6 +73,8 @@ struct JoinFile {
     instance: String,
     /// Absent for a machine that only enrols.
     key: Option<DiskKey>,
+    /// Absent in the files of earlier versions.
+    pins: Option<Pins>,
     /// The launch ticket, as base64.
     ticket: String,
 }
@@ -84,13 +87,6 @@ struct DiskKey {
     root_public: Option<RootPin>,
 }
 
-impl DiskKey {
-    fn wanted(&self) -> WantedKey {
-        let (key, root_public) = (KeyName::Id(self.id), self.root_public);
-        WantedKey { key, key_version: None, class: None, root_public, receipt: Receipt::default() }
-    }
-}
-
 pub fn run(common: &Common, join: Join) -> CommandResult {
     let (file, ticket) = JoinFile::read(&join.file)?;
     if join.disk.is_some() && file.key.is_none() {
@@ -100,6 +96,7 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     let cryptsetup = join.disk.as_ref().map(|_| Cryptsetup::find()).transpose()?;
     let config = common.config.clone().unwrap_or_else(|| config::PATH.into());
     configure(common, &config, &file)?;
+    pin(&Pins::path(&config), &file)?;
     if !Settings::read(common)?.identity_path().exists() {
         identity::new(common)?;
     }
@@ -116,7 +113,7 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     if let (Some(disk), Some(cryptsetup), Some(key)) = (join.disk, cryptsetup, &file.key) {
         let volume = despite_early_refusals(&PAUSES, || match read_token(&cryptsetup, &disk) {
             Ok((_, token)) if token.key == key.id => opening::unlock(common, &disk, None),
-            _ => format::format(common, &disk, &key.wanted(), join.size, Overwrite::Never),
+            _ => format::format(common, &disk, &file.wanted(key), join.size, Overwrite::Never),
         });
         // The mesh knows nothing about a refusal to format the disk.
         let volume = volume.map_err(|failure| if failure.code.is_some() { why(failure) } else { failure });
@@ -161,12 +158,20 @@ impl JoinFile {
         if content.contains("\"keymesh_invitation\"") {
             return Err(wrong("it is an invitation, for `keymesh join` or `keymesh node join`".to_owned()));
         }
-        let mut read: Self = serde_json::from_str(&content).map_err(|error| wrong(error.to_string()))?;
+        let mut read: Self =
+            serde_json::from_str(&content).map_err(|error| wrong(text::json_error_without_values(&error)))?;
         if read.keymesh_join != VERSION {
             return Err(wrong(format!("version is {}; this program reads version {VERSION}", read.keymesh_join)));
         }
+        read.pins.as_ref().map_or(Ok(()), Pins::check).map_err(wrong)?;
         let ticket = TicketFile::read(std::mem::take(&mut read.ticket).into_bytes());
         Ok((read, ticket.map_err(|error| wrong(format!("`ticket` is {error}")))?))
+    }
+
+    /// Returns the request for the disk's key. Pins have all roots, so they also cover a rotation since the file was written.
+    fn wanted(&self, key: &DiskKey) -> WantedKey {
+        let (key, root_public) = (KeyName::Id(key.id), key.root_public.filter(|_| self.pins.is_none()));
+        WantedKey { key, key_version: None, class: None, root_public, receipt: Receipt::default() }
     }
 
     /// Returns a configuration without keys. It keeps the flags that later commands need, too.
@@ -215,6 +220,15 @@ fn configure(common: &Common, config: &Path, file: &JoinFile) -> Result<(), Fail
     let after = format!("{}\n{title}{} = \"{}\"\n", before.trim_end(), json!(key.path), key.id);
     Config::parse(config, &after)?;
     write(config, &after).map_err(failed)
+}
+
+/// Stores the pins of a join file, unless newer ones exist. Replaces a damaged file.
+fn pin(place: &Path, file: &JoinFile) -> Result<(), Failure> {
+    let before = Pins::read(place).unwrap_or_default();
+    let after = file.pins.clone().map(|pins| pins.merged_with(before.clone()));
+    let Some(pins) = after.filter(|after| before.as_ref() != Some(after)) else { return Ok(()) };
+    pins.write(place)
+        .map_err(|error| Failure::other(format!("cannot write {}: {error}; run this as root", path(place))))
 }
 
 /// Replaces a configuration and keeps its mode. Everyone may read a new one, because a gateway does, and it has no secret.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
 use keymesh_agent::access::loaded::{self, Loaded};
-use keymesh_agent::keys::{self, Class, ReleasedKey};
+use keymesh_agent::keys::{self, CheckedKey, Purpose, ReleasedKey};
 use keymesh_agent::node_pool::Times;
 use keymesh_agent::quorum::KeyRequest;
 use keymesh_agent::{access, handover, keyring};
@@ -94,7 +94,7 @@ fn hand_over(common: &Common, wanted: &WantedKey, to: &KeyDestination) -> Comman
     to.out_fd.map(handover::check_descriptor).transpose()?;
     let mut settings = Settings::read(common)?;
     let key = settings.config.key(&wanted.key)?;
-    let got = ask(&mut settings, key, wanted, Class::Leased)?;
+    let got = ask(&mut settings, key, wanted, Purpose::Reading)?.got;
     let mut json = release_json(key, &got);
     let text = if let Some(fd) = to.out_fd {
         handover::to_descriptor(&got.key, fd)?;
@@ -130,7 +130,7 @@ fn load(common: &Common, wanted: &WantedKey, place: &LoadedKey, limit: Millis) -
     }
     let mut settings = Settings::read(common)?;
     let (mesh, tenant, key) = (settings.mesh()?, settings.tenant()?, settings.config.key(&wanted.key)?);
-    let got = ask(&mut settings, key, wanted, Class::Leased)?;
+    let got = ask(&mut settings, key, wanted, Purpose::Reading)?.got;
     let LoadedKey { name, user } = place;
     let serial = keyring::load(&got.key, name, *user, limit).map_err(|error| {
         let text = format!("the kernel did not add `{name}` to the keyring of user {user}: {error}");
@@ -188,15 +188,24 @@ fn unload(place: &LoadedKey) -> CommandResult {
     Ok(Report::new(text, json!({ "name": name, "user": user, "revoked": count }), Vec::new()))
 }
 
-/// Gets the key for a volume.
+/// Gets a key that no trusted volume can confirm, such as that for a new key slot.
 pub(super) fn get(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<ReleasedKey, Failure> {
-    // A hostile node could invent a key and then read everything encrypted with it, so try the quorum first.
-    ask(settings, key, wanted, Class::Quorum)
+    ask(settings, key, wanted, Purpose::NewSlot).map(|checked| checked.got)
 }
 
-/// Gets a key. If its class is unknown, tries `first` before the other one.
-fn ask(settings: &mut Settings, key: KeyId, wanted: &WantedKey, first: Class) -> Result<ReleasedKey, Failure> {
+/// Gets a key, with the checks that its purpose needs.
+pub(super) fn ask(
+    settings: &mut Settings,
+    key: KeyId,
+    wanted: &WantedKey,
+    purpose: Purpose<'_>,
+) -> Result<CheckedKey, Failure> {
     let (mesh, tenant, machine_key) = (settings.mesh()?, settings.tenant()?, settings.machine_key()?);
+    // A volume confirms its own key, so damaged pins must not keep it closed.
+    let known = match (settings.known(tenant), purpose) {
+        (Err(_), Purpose::Volume(_)) => keys::Known::default(),
+        (known, _) => known?,
+    };
     let pool = settings.pool(mesh, Times::default().total);
     let identity = machine_key.for_requests(&pool, tenant)?;
     let wanted_key = KeyRequest {
@@ -207,10 +216,7 @@ fn ask(settings: &mut Settings, key: KeyId, wanted: &WantedKey, first: Class) ->
         root: wanted.root_public,
         receipt: wanted.receipt.clone(),
     };
-    Ok(match wanted.class {
-        Some(class) => keys::get(&pool, &identity, &wanted_key, class)?,
-        None => keys::find(&pool, &identity, &wanted_key, first)?,
-    })
+    Ok(keys::get_checked(&pool, &identity, &wanted_key, wanted.class, (purpose, &known))?)
 }
 
 pub(super) fn release_json(key: KeyId, got: &ReleasedKey) -> Value {

@@ -29,12 +29,15 @@ pub struct Measure {
     /// Accept the cloud's firmware with this measurement (MRTD), in hex; repeat it for more
     #[arg(long, value_name = "MRTD", value_parser = register)]
     firmware: Vec<Register>,
+    /// Accept the machine type whose reviewed ACPI tables and settings have this measurement, in hex; repeat it for more
+    #[arg(long, value_name = "RTMR0", value_parser = register)]
+    machine_type: Vec<Register>,
 }
 
 pub fn run(how: Measure) -> CommandResult {
     let wrong =
         |file: &Path, what: &dyn std::fmt::Display| Failure::new(Status::Usage, format!("{} {what}", path(file)));
-    let Measure { image, uki, firmware } = how;
+    let Measure { image, uki, firmware, machine_type } = how;
     let disk = File::open(&image).map_err(|error| wrong(&image, &format_args!("cannot be read: {error}")))?;
     let table = Table::read(&disk).map_err(|error| wrong(&image, &format_args!("cannot be measured: {error}")))?;
     let table = table.ok_or_else(|| wrong(&image, &"has no GUID partition table; name a raw disk image"))?;
@@ -48,7 +51,8 @@ pub fn run(how: Measure) -> CommandResult {
     };
     let (mrtd, rtmr1): (Vec<String>, _) = (facts("mrtd", &firmware), facts("rtmr1", &[measured.rtmr1]));
     let rtmr2 = facts("rtmr2", &[measured.rtmr2, measured.rtmr2_with_tpm]);
-    let required = [&mrtd, &rtmr1, &rtmr2].into_iter().filter_map(|values| match values.as_slice() {
+    let rtmr0 = facts("rtmr0", &machine_type);
+    let required = [&mrtd, &rtmr0, &rtmr1, &rtmr2].into_iter().filter_map(|values| match values.as_slice() {
         [] => None,
         [value] => Some(format!("context.measured.contains(\"{value}\")")),
         values => Some(format!("context.measured.containsAny([\n  \"{}\"])", values.join("\",\n  \""))),
@@ -61,17 +65,23 @@ pub fn run(how: Measure) -> CommandResult {
             "the condition accepts any firmware, and firmware can invent these values; pass --firmware",
         ),
         (
+            machine_type.is_empty(),
+            "the condition accepts any ACPI code from the host, and that code can read the machine's memory; pass --machine-type",
+        ),
+        (
             !measured.covers_root,
             "the kernel's command line has no roothash=, so the cloud can change the root unnoticed; use dm-verity",
         ),
     ];
     let warnings = warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect();
-    let json = json!({ "mrtd": mrtd, "rtmr1": rtmr1[0], "rtmr2": rtmr2[0], "rtmr2_with_tpm": rtmr2[1], "condition": condition });
+    let json = json!({ "mrtd": mrtd, "rtmr0": rtmr0, "rtmr1": rtmr1[0], "rtmr2": rtmr2[0], "rtmr2_with_tpm": rtmr2[1], "condition": condition });
     Ok(Report::new(condition, json, warnings))
 }
 
 fn register(text: &str) -> Result<Register, String> {
     let text = trim_copied(text);
-    let bytes = HEXLOWER_PERMISSIVE.decode(text.strip_prefix("mrtd:").unwrap_or(text).as_bytes()).ok();
+    let bytes = HEXLOWER_PERMISSIVE
+        .decode(text.strip_prefix("mrtd:").or(text.strip_prefix("rtmr0:")).unwrap_or(text).as_bytes())
+        .ok();
     bytes.and_then(|bytes| bytes.try_into().ok()).ok_or_else(|| "must have 96 hex digits".to_owned())
 }

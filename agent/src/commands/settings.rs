@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use keymesh_agent::address_cache::AddressCache;
 use keymesh_agent::config::{self, Config, Node};
+use keymesh_agent::keys::Known;
 use keymesh_agent::machine_key::MachineKey;
 use keymesh_agent::metadata::{self, Metadata, MetadataError};
 use keymesh_agent::node_pool::{NodePool, Times};
 use keymesh_agent::{enrol, space};
 use keymesh_client::client::Trust;
+use keymesh_client::pins::Pins;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::ids::{MeshId, TenantId};
@@ -33,8 +35,10 @@ pub(super) struct Settings {
     pub(super) config: Config,
     pub(super) wait: Option<Duration>,
     pub(super) warnings: Vec<String>,
-    /// True if the command line names nodes. Then no others are queried.
+    /// True if the command line names nodes. Then others are only queried to confirm a key.
     names_nodes: bool,
+    /// The file with the admin's pins, which need not exist.
+    pins: PathBuf,
 }
 
 impl Settings {
@@ -62,7 +66,8 @@ impl Settings {
             keys: file.keys,
         };
         let wait = common.wait.map(|span| Duration::from_millis(span.0));
-        Ok(Self { config, wait, warnings: Vec::new(), names_nodes: !common.nodes.is_empty() })
+        let pins = Pins::path(common.config.as_deref().unwrap_or(Path::new(config::PATH)));
+        Ok(Self { config, wait, warnings: Vec::new(), names_nodes: !common.nodes.is_empty(), pins })
     }
 
     pub(super) fn mesh(&self) -> Result<MeshId, Failure> {
@@ -82,6 +87,14 @@ impl Settings {
 
     pub(super) fn machine_key(&mut self) -> Result<MachineKey, Failure> {
         Ok(MachineKey::load(&self.identity_path(), self.config.metadata, self.config.confidential.as_ref())?)
+    }
+
+    /// Returns what the agent knows about the keys of a tenant.
+    pub(super) fn known(&mut self, tenant: TenantId) -> Result<Known, Failure> {
+        let pins = Pins::read(&self.pins)?.filter(|pins| pins.tenant == tenant);
+        let known = Known::read(&self.identity_path(), tenant, pins);
+        // One name can lead to many nodes.
+        Ok(if self.names_nodes || !self.config.names.is_empty() { known } else { known.with_configured_nodes() })
     }
 
     /// Adds a warning to the report unless it is already there.

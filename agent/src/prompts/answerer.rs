@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::mem;
+use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use keymesh_client::system;
+use keymesh_wire::ids::RequestId;
 
 use super::release::{Delay, Request, Source};
 use super::{Answer, Prompt, Prompts, header};
@@ -37,16 +39,25 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time to wait if there is nothing to do except watch for prompts.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
+const DOES_NOT_OPEN: &str = "the key from the mesh does not open it";
+
 /// The state of a volume.
 enum State {
     /// Its key is needed since this time.
     Wanted(Request, Instant),
     /// Its key was released after `took`, but there is no prompt for it yet.
-    Ready { key: Passphrase, took: Duration, since: Instant },
-    /// The prompt with this serial was answered at this time.
-    Answered(String, Instant),
+    Ready { request: Request, key: Passphrase, took: Duration, since: Instant },
+    /// The prompt with this serial was answered at this time, with the key for this request.
+    Answered(String, Instant, Request),
     /// It is left to the user at the console. The time is when its last prompt closed.
     LeftToUser(Option<Instant>),
+}
+
+/// A key that did not open its volume.
+struct WrongKey {
+    request: RequestId,
+    /// The node that released it.
+    from: SocketAddr,
 }
 
 pub struct Answerer<P, S> {
@@ -55,6 +66,10 @@ pub struct Answerer<P, S> {
     /// Volumes that will have prompts soon, so that one session can get all keys.
     expected: Vec<PathBuf>,
     volumes: BTreeMap<PathBuf, State>,
+    /// The first wrong key of each volume. Prompts allow three attempts, so one more is made, and one is left for the user.
+    wrong: BTreeMap<PathBuf, WrongKey>,
+    /// A hash of the last key with which each volume was answered.
+    given: BTreeMap<PathBuf, [u8; 32]>,
     /// Prompts for volumes without a keymesh token.
     foreign: Vec<String>,
     next: Instant,
@@ -73,6 +88,8 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             source,
             expected,
             volumes: BTreeMap::new(),
+            wrong: BTreeMap::new(),
+            given: BTreeMap::new(),
             foreign: Vec::new(),
             next: Instant::now(),
             pause: FIRST_PAUSE,
@@ -117,7 +134,7 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             let is_of_use = match state {
                 State::Wanted(..) => true,
                 State::Ready { since, .. } => is_recent(since, KEY_LIFETIME),
-                State::Answered(_, at) => is_recent(at, WRONG_WITHIN),
+                State::Answered(_, at, _) => is_recent(at, WRONG_WITHIN),
                 State::LeftToUser(gone) => {
                     let is_of_use = gone.is_none_or(|since| is_recent(&since, WRONG_WITHIN));
                     let is_asked_for = open.iter().any(|(asked, _)| asked == volume);
@@ -133,14 +150,11 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             if self.foreign.contains(&prompt.serial) {
                 continue;
             }
-            match self.volumes.get_mut(&volume) {
+            match self.volumes.get(&volume) {
                 Some(State::Wanted(..) | State::Ready { .. } | State::LeftToUser(_)) => {}
                 // The program has not read the answer yet.
-                Some(State::Answered(serial, _)) if *serial == prompt.serial => continue,
-                Some(state @ State::Answered(..)) => {
-                    *state = State::LeftToUser(None);
-                    self.leave_to_user(&volume, "the key from the mesh does not open it");
-                }
+                Some(State::Answered(serial, ..)) if *serial == prompt.serial => continue,
+                Some(State::Answered(.., request)) => self.reject(&volume, request.clone(), now),
                 None => match header::read(&volume) {
                     Ok(Some(header)) => {
                         self.volumes.insert(volume.clone(), State::Wanted(Request::of(header, &volume), now));
@@ -183,10 +197,7 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
         let mut delayed = None;
         for ((volume, request, wanted), got) in wanted.into_iter().zip(self.source.get(&requests)) {
             match got {
-                Ok(key) => {
-                    let took = Instant::now().saturating_duration_since(wanted);
-                    self.volumes.insert(volume, State::Ready { key, took, since: now });
-                }
+                Ok(key) => self.receive(volume, request, key, (wanted, now)),
                 // Report no delay for a volume without a prompt.
                 Err(delay) if open.iter().any(|(_, asked)| *asked == volume) => {
                     delayed.get_or_insert((volume, request, delay));
@@ -204,6 +215,37 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
         self.next = Instant::now() + self.pause * (768 + u32::from(jitter)) / 1024;
         self.pause = (self.pause * 2).min(most);
         self.report_delay(&volume, &request, &delay);
+    }
+
+    /// Keeps a key that was `wanted` since that time, unless it is the one that was wrong before.
+    fn receive(&mut self, volume: PathBuf, request: Request, key: Passphrase, (wanted, now): (Instant, Instant)) {
+        let before = self.given.insert(volume.clone(), key.fingerprint());
+        if let Some(wrong) = self.wrong.get(&volume).filter(|wrong| wrong.request == request.id) {
+            if before == Some(key.fingerprint()) {
+                self.volumes.insert(volume.clone(), State::LeftToUser(None));
+                return self.leave_to_user(&volume, DOES_NOT_OPEN);
+            }
+            (self.say)(&format!(
+                "the nodes release different keys for {}; if this one opens it, have an operator replace the node at {}",
+                volume.display(),
+                wrong.from
+            ));
+        }
+        let took = Instant::now().saturating_duration_since(wanted);
+        self.volumes.insert(volume, State::Ready { request, key, took, since: now });
+    }
+
+    /// Handles a key that did not open its volume: asks another node once, and otherwise leaves the volume to the user.
+    fn reject(&mut self, volume: &Path, request: Request, now: Instant) {
+        let is_first = self.wrong.get(volume).is_none_or(|wrong| wrong.request != request.id);
+        let Some(from) = is_first.then(|| self.source.distrust(&request)).flatten() else {
+            self.volumes.insert(volume.to_owned(), State::LeftToUser(None));
+            return self.leave_to_user(volume, DOES_NOT_OPEN);
+        };
+        (self.say)(&format!("the key from {from} does not open {}; asking another node", volume.display()));
+        self.wrong.insert(volume.to_owned(), WrongKey { request: request.id, from });
+        self.volumes.insert(volume.to_owned(), State::Wanted(request, now));
+        (self.next, self.pause) = (now, FIRST_PAUSE);
     }
 
     /// Prints why a volume waits, once for each reason.
@@ -237,19 +279,16 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
     fn answer(&mut self, open: &[(Prompt, PathBuf)]) -> bool {
         let mut is_late = false;
         for (prompt, volume) in open {
-            let Some(State::Ready { key, took, .. }) = self.volumes.get(volume) else { continue };
+            let Some(State::Ready { request, key, took, .. }) = self.volumes.get(volume) else { continue };
             let answer = self.prompts.answer(prompt, key);
             let now = Instant::now();
             match answer {
                 Answer::Given => {
                     let took = took.as_secs_f32();
                     (self.say)(&format!("{} has its key from the mesh after {took:.2} s", volume.display()));
-                    self.volumes.insert(volume.clone(), State::Answered(prompt.serial.clone(), now));
+                    self.volumes.insert(volume.clone(), State::Answered(prompt.serial.clone(), now, request.clone()));
                 }
-                Answer::Wrong => {
-                    self.volumes.insert(volume.clone(), State::LeftToUser(None));
-                    self.leave_to_user(volume, "the key from the mesh does not open it");
-                }
+                Answer::Wrong => self.reject(volume, request.clone(), now),
                 Answer::Later | Answer::Gone => is_late = true,
                 Answer::Failed(error) => {
                     self.volumes.insert(volume.clone(), State::LeftToUser(None));

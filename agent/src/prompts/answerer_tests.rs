@@ -42,17 +42,24 @@ impl Prompts for Console {
 struct Keys {
     delay: Shared<Option<Delay>>,
     asked: Shared<Vec<Vec<Request>>>,
+    /// A byte of the key of each lessee that is not distrusted, the nearest last. Without any, the key is a quorum key.
+    lessees: Shared<Vec<u8>>,
 }
 
 impl Source for Keys {
     fn get(&mut self, requests: &[Request]) -> Vec<Result<Passphrase, Delay>> {
         self.asked.borrow_mut().push(requests.to_vec());
-        let key = || Passphrase::of(&DataKey::new(&SecretBytes::from_vec(vec![7; 32])).expect("a key"));
+        let byte = self.lessees.borrow().last().copied().unwrap_or(7);
+        let key = || Passphrase::of(&DataKey::new(&SecretBytes::from_vec(vec![byte; 32])).expect("a key"));
         requests.iter().map(|_| self.delay.borrow().clone().map_or_else(|| Ok(key()), Err)).collect()
     }
 
     fn instance(&mut self) -> Option<String> {
         Some("i-0abc".to_owned())
+    }
+
+    fn distrust(&mut self, _: &Request) -> Option<SocketAddr> {
+        self.lessees.borrow_mut().pop().map(|byte| SocketAddr::from(([127, 0, 0, 1], byte.into())))
     }
 }
 
@@ -230,4 +237,21 @@ fn a_new_prompt_does_not_wait_for_the_delay_of_another() {
     fixture.ask("b", "data");
     fixture.step(0);
     assert_eq!(fixture.given(), ["a", "b"]);
+}
+
+#[test]
+fn after_a_wrong_key_tries_that_of_one_other_node_unless_it_is_the_same() {
+    for (lessees, answered) in [(vec![9, 8, 66], &["a", "b"][..]), (vec![9, 8, 8], &["a"])] {
+        let mut fixture = Fixture::new(&[]);
+        *fixture.keys.lessees.borrow_mut() = lessees;
+        for (after, serial) in [(0, "a"), (5, "b"), (10, "c")] {
+            fixture.console.open.borrow_mut().clear();
+            fixture.ask(serial, "root");
+            fixture.step(after);
+        }
+        assert_eq!(fixture.given(), answered);
+        let said = fixture.said();
+        assert_eq!(said.iter().any(|line| line.ends_with("replace the node at 127.0.0.1:66")), answered.len() == 2);
+        assert!(said.last().is_some_and(|line| line.ends_with("type its passphrase")), "{said:?}");
+    }
 }

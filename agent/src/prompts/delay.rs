@@ -33,6 +33,7 @@ impl From<NodePoolError> for Delay {
         }
         match &error {
             NodePoolError::NoAddresses => Self::Here(error.to_string()),
+            NodePoolError::Unconfirmed { .. } => Self::NotYet(error.to_string()),
             NodePoolError::Unresolved(_) => Self::Unreachable(error.to_string()),
             // Report only one error, because a console shows one line. The audit log has the responses of other nodes.
             NodePoolError::Refused { source, .. } => Self::Refused(source.to_string()),

@@ -6,7 +6,8 @@
 //!
 //! Guarantees:
 //! - The agent answers only prompts for volumes whose header has a keymesh token ([`header`]).
-//! - If a key does not open its volume, the agent does not repeat it and leaves the prompt to the user at the console.
+//! - If a key does not open its volume, the agent does not repeat it. It tries the key of one other node, and then leaves the
+//!   prompt to the user at the console.
 //! - A late key causes no failure. The agent retries for as long as the prompt is open, with growing random delays, and
 //!   prints one line that says what it waits for.
 //!

@@ -5,6 +5,7 @@
 //! - A token that names another mesh or tenant than the configuration is rejected.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use keymesh_client::error::ClientError;
 use keymesh_client::names::Candidate;
 use keymesh_client::system;
 use keymesh_wire::api::Release;
-use keymesh_wire::ids::RequestId;
+use keymesh_wire::ids::{NodeId, RequestId};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::sign::Identity;
 
@@ -79,6 +80,12 @@ pub trait Source {
 
     /// Returns the cloud's id of this machine, if known.
     fn instance(&mut self) -> Option<String>;
+
+    /// Notes that the key for a request was wrong, so that the next one comes from another node. Returns the address of
+    /// the node that released it, or `None` if that node cannot be the cause.
+    fn distrust(&mut self, _: &Request) -> Option<SocketAddr> {
+        None
+    }
 }
 
 /// Gets keys from the mesh according to the agent's configuration and the volumes' tokens.
@@ -91,13 +98,18 @@ pub struct Mesh {
     attempt: Duration,
     /// The receipts in the headers of volumes that wait.
     receipts: BTreeMap<RequestId, Receipt>,
+    /// The node that last released the leased key of each volume.
+    lessees: BTreeMap<PathBuf, (NodeId, SocketAddr)>,
+    /// The node whose key did not open the volume of a request.
+    distrusted: BTreeMap<RequestId, NodeId>,
 }
 
 impl Mesh {
     /// Reads the configuration at `config` before each attempt. `identity` overrides the key file named there.
     pub fn new(config: &Path, identity: Option<&Path>) -> Self {
         let (config, identity) = (config.to_owned(), identity.map(Path::to_owned));
-        Self { config, identity, zone: None, instance: None, attempt: FIRST_ATTEMPT, receipts: BTreeMap::new() }
+        let (receipts, lessees, distrusted) = Default::default();
+        Self { config, identity, zone: None, instance: None, attempt: FIRST_ATTEMPT, receipts, lessees, distrusted }
     }
 
     /// Returns the nodes for a token: the configured ones, and those that it names.
@@ -138,7 +150,7 @@ impl Mesh {
     }
 }
 
-fn address_of(config: &Config) -> std::net::SocketAddr {
+fn address_of(config: &Config) -> SocketAddr {
     config.metadata.unwrap_or(metadata::DEFAULT)
 }
 
@@ -173,6 +185,7 @@ impl Source for Mesh {
         };
         // A receipt does not change until its key is released.
         self.receipts.retain(|id, _| requests.iter().any(|request| request.id == *id));
+        self.distrusted.retain(|id, _| requests.iter().any(|request| request.id == *id));
         let history = History::beside(&path);
         for request in requests.iter().filter(|_| !config.without_receipts) {
             self.receipts.entry(request.id).or_insert_with(|| history.write_next(&request.volume).unwrap_or_default());
@@ -186,18 +199,22 @@ impl Source for Mesh {
                 answers[first] = Some(quorum(&pool, &identity, &requests[first], &receipts[first]));
                 continue;
             }
-            let is_alike = |other: &Token| {
-                other.class == Class::Leased && (other.mesh, other.tenant) == (token.mesh, token.tenant)
+            let except = self.distrusted.get(&requests[first].id).copied();
+            let is_alike = |Request { token: other, id, .. }: &Request| {
+                (other.class, other.mesh, other.tenant) == (Class::Leased, token.mesh, token.tenant)
+                    && self.distrusted.get(id) == except.as_ref()
             };
-            let together: Vec<usize> = (0..requests.len())
-                .filter(|place| answers[*place].is_none() && is_alike(&requests[*place].token))
-                .collect();
+            let together: Vec<usize> =
+                (0..requests.len()).filter(|place| answers[*place].is_none() && is_alike(&requests[*place])).collect();
             let releases = together.iter().map(|place| release(&requests[*place], &receipts[*place])).collect();
-            match leased(&pool, &identity, releases) {
+            let mut accept = |place: usize, (key, from): LeasedKey| {
+                self.lessees.insert(requests[place].volume.clone(), from);
+                requests[place].passphrase(&key)
+            };
+            match leased(&pool, &identity, releases, except) {
                 Ok(keys) => {
                     for (at, key) in keys {
-                        let place = together[at];
-                        answers[place] = Some(Ok(requests[place].passphrase(&key)));
+                        answers[together[at]] = Some(Ok(accept(together[at], key)));
                     }
                 }
                 Err(error) if together.len() == 1 || !matches!(error, NodePoolError::Refused { .. }) => {
@@ -207,8 +224,8 @@ impl Source for Mesh {
                 // One refusal may not apply to all keys, so request them one by one.
                 Err(_) => {
                     for place in together {
-                        let got = leased(&pool, &identity, vec![release(&requests[place], &receipts[place])]);
-                        let key = got.map(|keys| keys.first().map(|(_, key)| requests[place].passphrase(key)));
+                        let got = leased(&pool, &identity, vec![release(&requests[place], &receipts[place])], except);
+                        let key = got.map(|mut keys| keys.pop().map(|(_, key)| accept(place, key)));
                         answers[place] = Some(match key {
                             Ok(Some(key)) => Ok(key),
                             Ok(None) => Err(Delay::Unreachable("no key was returned".to_owned())),
@@ -227,6 +244,13 @@ impl Source for Mesh {
             self.instance = Metadata::connect(address_of(&config), METADATA_WAIT).and_then(|it| it.instance()).ok();
         }
         self.instance.clone()
+    }
+
+    fn distrust(&mut self, request: &Request) -> Option<SocketAddr> {
+        // Custodians prove a quorum key, so only lessees are recorded.
+        let (node, address) = self.lessees.remove(&request.volume)?;
+        self.distrusted.insert(request.id, node);
+        Some(address)
     }
 }
 
@@ -254,21 +278,29 @@ fn release(request: &Request, receipt: &Receipt) -> Release {
     }
 }
 
-/// Requests several keys in one session. Returns those that were released, at least one, with their indexes in
-/// `releases`.
+/// A key, and the node that released it.
+type LeasedKey = (DataKey, (NodeId, SocketAddr));
+
+/// Requests several keys in one session with any node but `except`. Returns those that were released, at least one, with
+/// their indexes in `releases`.
 fn leased(
     pool: &NodePool,
     identity: &Arc<Identity>,
     releases: Vec<Release>,
-) -> Result<Vec<(usize, DataKey)>, NodePoolError> {
+    except: Option<NodeId>,
+) -> Result<Vec<(usize, LeasedKey)>, NodePoolError> {
     let identity = identity.clone();
     let answered = pool.ask(move |client: Client| {
+        let from @ (node, address) = (client.node(), client.address());
+        if except == Some(node) {
+            return Err(ClientError::Useless { address, what: "its key was wrong".to_owned(), passing: false });
+        }
         let Some(first) = releases.first() else { return Ok(Vec::new()) };
         let (mut session, first) = client.open_session_with(&identity, &keys::with_receipt(first, &identity))?;
         let (mut first, mut keys, mut failure) = (Some(first), Vec::new(), None);
         for (place, release) in releases.iter().enumerate() {
             match first.take().unwrap_or_else(|| session.release_as(&keys::with_receipt(release, &identity))) {
-                Ok((key, _)) => keys.push((place, key)),
+                Ok((key, _)) => keys.push((place, (key, from))),
                 Err(error @ ClientError::Wire { .. }) => failure = Some(error),
                 // The connection can no longer be used.
                 Err(error) => {

@@ -100,3 +100,16 @@ fn a_clone_sends_its_evidence_before_it_requests_a_key() {
     assert!(source.get(&requests).iter().all(Result::is_ok), "the original must get its keys");
     assert_eq!(node.bodies("POST /v1/enrol").len(), 1);
 }
+
+#[test]
+fn a_node_whose_key_was_wrong_is_not_asked_for_it_again() {
+    let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/b")]);
+    let nodes = [1, 2].map(|number| FakeNode::honest(&identity(number), &statements));
+    let (_folder, mut source, requests) = set_up(mesh, &[&nodes[0], &nodes[1]]);
+    assert!(source.get(&requests[..1])[0].is_ok());
+    let first = source.distrust(&requests[0]).expect("a lessee");
+    for _ in 0..5 {
+        assert!(source.get(&requests[..1])[0].is_ok());
+        assert_ne!(source.lessees[&requests[0].volume].1, first);
+    }
+}

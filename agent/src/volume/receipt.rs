@@ -61,7 +61,12 @@ impl History {
         let in_headers = [volume].into_iter().chain(open.iter().map(PathBuf::as_path));
         let in_headers = in_headers.filter_map(|at| last(&cryptsetup.header(at).ok()?));
         let known = in_headers.chain(self.stored(&uuid)).max_by_key(|receipt| receipt.counter);
-        let receipt = Receipt::after(known.as_ref(), &uuid, &boot_id(), system::random_bytes());
+        let receipt = Receipt::of_process(
+            known.as_ref(),
+            (&uuid, &boot_id()),
+            system::random_bytes(),
+            &crate::process_key::public(),
+        );
         write_receipt(&cryptsetup, volume, &receipt).ok()?;
         // One copy is enough to continue from, so ignore errors at read-only places.
         open.iter().for_each(|at| _ = write_receipt(&cryptsetup, at, &receipt));

@@ -68,6 +68,11 @@ impl<'a> Forms<'a> {
     }
 }
 
+/// Returns false if `key` is certain to open no key slot of a volume. Other errors recur when the caller uses the key.
+pub fn may_open(cryptsetup: &Cryptsetup, volume: &Path, key: &DataKey) -> bool {
+    !matches!(Forms::of(key).opening(cryptsetup, volume), Err(VolumeError::WrongKey { .. }))
+}
+
 /// Opens a volume as `/dev/mapper/NAME` with `key`, or tests all its key slots if there is no name. `token` is the
 /// number of the token that names the key. Returns a warning if a key slot must be replaced.
 ///

@@ -8,6 +8,9 @@
 //! once more than half of the admins known at that point have signed it. A node can omit statements, and thereby
 //! present custodians that the admins agreed on earlier, but it cannot invent any. If the order of concurrent changes
 //! makes this count stricter than the fold's, the proof fails, and the client reads the whole document or fails.
+//!
+//! Admins who were once the majority can also sign another history from then on. Only a client that remembers later admins
+//! ([`KnownAdmins`]) is safe from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +19,7 @@ use keymesh_wire::entries::RootEntry;
 use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
+use serde::{Deserialize, Serialize};
 
 /// Maximum number of statements in a proof.
 pub const STATEMENTS: usize = 4096;
@@ -31,8 +35,18 @@ pub struct EndorsedCommittees {
     committees: BTreeMap<(RootId, u8), Vec<CommitteeSpec>>,
     /// Those that generated the roots.
     first: BTreeMap<(RootId, u8), CommitteeSpec>,
-    /// The reshares among the proposals.
-    reshares: BTreeSet<StatementId>,
+    /// The reshares among the proposals, with the admins who signed them.
+    reshares: BTreeMap<StatementId, BTreeSet<PrincipalId>>,
+    admins: KnownAdmins,
+}
+
+/// The admins of a tenant after some changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownAdmins {
+    /// Their keys and names.
+    pub admins: BTreeMap<PrincipalId, String>,
+    /// The proposals that led to them.
+    changes: BTreeSet<StatementId>,
 }
 
 /// An error in a proof of custodians.
@@ -61,6 +75,19 @@ impl EndorsedCommittees {
     /// # Errors
     /// [`CommitteeProofError`].
     pub fn verify(tenant: TenantId, envelopes: &[Vec<u8>]) -> Result<Self, CommitteeProofError> {
+        Self::verify_after(tenant, envelopes, None)
+    }
+
+    /// Like [`EndorsedCommittees::verify`], but starts with the `known` admins instead of the first ones, and skips the
+    /// changes that led to them.
+    ///
+    /// # Errors
+    /// [`CommitteeProofError`].
+    pub fn verify_after(
+        tenant: TenantId,
+        envelopes: &[Vec<u8>],
+        known: Option<&KnownAdmins>,
+    ) -> Result<Self, CommitteeProofError> {
         if envelopes.len() > STATEMENTS {
             return Err(CommitteeProofError::TooMany);
         }
@@ -73,35 +100,44 @@ impl EndorsedCommittees {
         let Some(Body::TenantGenesis(genesis)) = genesis.and_then(CheckedStatement::body) else {
             return Err(CommitteeProofError::NoGenesis(tenant));
         };
-        let mut admins: BTreeSet<PrincipalId> = genesis.admins.iter().map(|admin| admin.principal).collect();
+        let first = genesis.admins.iter().map(|admin| (admin.principal, admin.name.clone())).collect();
+        let admins = known.cloned().unwrap_or(KnownAdmins { admins: first, changes: BTreeSet::new() });
         let mut waiting: BTreeMap<StatementId, Proposal<'_>> = BTreeMap::new();
-        let mut sworn = Self::default();
+        let mut sworn = Self { admins, ..Self::default() };
         for statement in statements.iter().filter(|statement| statement.document() == tenant.into()) {
-            let author = statement.author();
-            let Some(body) = statement.body().filter(|_| admins.contains(&author)) else { continue };
+            let (author, KnownAdmins { admins, changes }) = (statement.author(), &sworn.admins);
+            let Some(body) = statement.body() else { continue };
             let about = match body {
                 Body::Endorse(target) => *target,
-                body if is_proposal(body) => {
+                // Its author may have been an admin only before the known changes, so that only the endorsements count.
+                body if is_proposal(body) && !changes.contains(&statement.id()) => {
                     let required = majority(admins.len());
                     waiting.insert(statement.id(), Proposal { body, required, voices: BTreeSet::new() });
                     statement.id()
                 }
                 _ => continue,
             };
-            let Some(proposal) = waiting.get_mut(&about) else { continue };
+            let Some(proposal) = waiting.get_mut(&about).filter(|_| admins.contains_key(&author)) else { continue };
             proposal.voices.insert(author);
-            if proposal.voices.len() >= proposal.required {
-                sworn.carry_out(&mut admins, about, proposal.body);
-                waiting.remove(&about);
+            if proposal.voices.len() >= proposal.required
+                && let Some(proposal) = waiting.remove(&about)
+            {
+                sworn.carry_out(about, proposal);
             }
         }
         Ok(sworn)
     }
 
-    fn carry_out(&mut self, admins: &mut BTreeSet<PrincipalId>, id: StatementId, body: &Body) {
+    fn carry_out(&mut self, id: StatementId, Proposal { body, voices, .. }: Proposal<'_>) {
         match body {
-            Body::AddAdmin(person) => drop(admins.insert(person.principal)),
-            Body::RemoveAdmin(gone) => drop(admins.remove(gone)),
+            Body::AddAdmin(person) => {
+                self.admins.admins.insert(person.principal, person.name.clone());
+                self.admins.changes.insert(id);
+            }
+            Body::RemoveAdmin(gone) => {
+                self.admins.admins.remove(gone);
+                self.admins.changes.insert(id);
+            }
             Body::ProposeRoot(root) => {
                 for (place, committee) in (0u8..).zip(&root.committees) {
                     self.committees.entry((id.into(), place)).or_default().push(committee.clone());
@@ -111,7 +147,7 @@ impl EndorsedCommittees {
             Body::ReshareRoot(change) => {
                 let place = (change.sharing.root, change.sharing.committee);
                 self.committees.entry(place).or_default().push(change.spec.clone());
-                self.reshares.insert(id);
+                self.reshares.insert(id, voices);
             }
             _ => {}
         }
@@ -119,7 +155,17 @@ impl EndorsedCommittees {
 
     /// Returns true if the admins agreed on this reshare.
     pub fn has_reshare(&self, change: &StatementId) -> bool {
-        self.reshares.contains(change)
+        self.reshares.contains_key(change)
+    }
+
+    /// Returns the admins whose signatures made a reshare count.
+    pub fn signers(&self, change: &StatementId) -> impl Iterator<Item = &PrincipalId> {
+        self.reshares.get(change).into_iter().flatten()
+    }
+
+    /// Returns the admins after all statements.
+    pub fn admins(&self) -> &KnownAdmins {
+        &self.admins
     }
 
     /// Returns the committee that generated a root.

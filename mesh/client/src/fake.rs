@@ -87,7 +87,7 @@ fn card(node: &Identity, zone: &str) -> NodeCard {
         sealing: *node.sealing().public().as_bytes(),
         name: "n".into(),
         zone: zone.into(),
-        provider: "aws".into(),
+        provider: zone.split('/').next().unwrap_or(zone).into(),
         mesh: vec!["127.0.0.1:1".into()],
         door: vec!["127.0.0.1:2".into()],
     }

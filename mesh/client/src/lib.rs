@@ -5,6 +5,7 @@
 //! [`passphrase_input`] reads passphrases, and [`tpm`] seals a launch ticket to a machine and opens it there.
 //!
 //! [`committee_proof`] determines who the custodians are, and [`custodian_answers`] whether enough of them agree.
+//! [`pins`] is the file in which an admin names the roots and lessees for agents.
 //! [`holder`] has the keys of recovery holders, and [`recovery`] the passphrases that open volumes without the mesh.
 //!
 //! This crate has no async runtime and depends only on `keymesh-wire`, so that the agent stays small.
@@ -24,6 +25,7 @@ pub mod http;
 pub mod keyfile;
 pub mod names;
 pub mod passphrase_input;
+pub mod pins;
 pub mod programs;
 pub mod query;
 pub mod recovery;

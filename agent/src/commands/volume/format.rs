@@ -43,10 +43,7 @@ pub(in crate::commands) fn format(
         let _ = write!(text, "\n  device   /dev/disk/by-uuid/{uuid}");
     }
     if let (Some(root), None) = (got.root, wanted.root_public) {
-        let _ = write!(
-            text,
-            "\n  root     {root}\n           pinned as reported by the node; compare it with the tenant's root"
-        );
+        let _ = write!(text, "\n  root     {root}");
     }
     let mut json = release_json(key, &got);
     json["file"] = path_json(file);

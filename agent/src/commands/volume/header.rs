@@ -110,8 +110,9 @@ pub(super) fn older_backups_warning(file: &Path, earlier: &Token) -> String {
 /// Explains what opens a volume after the mesh was restored from a backup that has only earlier versions of `key`.
 pub(super) fn way_back(file: &Path, key: KeyId) -> String {
     format!(
-        "After a restore from such a backup, use the volume's recovery passphrase, or `keymesh-agent volume header restore \
-         --file {} --key {key}`, which needs the header's copy in that backup",
+        "After a restore from such a backup, use the volume's recovery passphrase. Without one, save the header with `cryptsetup \
+         luksHeaderBackup`, and replace it by the copy in that backup: `keymesh-agent volume header restore --file {} --key {key} \
+         --overwrite`",
         shell::path(file)
     )
 }

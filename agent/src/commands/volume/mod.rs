@@ -1,6 +1,7 @@
 //! `keymesh-agent volume`: manages volumes that the mesh opens.
 
 mod adopt;
+mod check;
 mod encrypt_root;
 pub(super) mod format;
 mod grow;
@@ -96,9 +97,12 @@ pub enum Volume {
         /// Show the volume in this file or block device; repeat it for more [default: all that `list` finds]
         #[arg(long = "file", value_name = "PATH")]
         files: Vec<PathBuf>,
-        /// Get the newest version of the key from the mesh; the audit log records a release for each volume
+        /// Test whether the key slots have the real and newest key of the mesh; the audit log records the releases
         #[arg(long)]
         check: bool,
+        /// Accept only quorum keys under the root with this public hash, from `keymesh root status`
+        #[arg(long, value_name = "HASH", requires = "check")]
+        root_public: Option<RootPin>,
     },
     /// Open a volume with its key from the nearest node
     Open {
@@ -176,7 +180,7 @@ pub fn run(common: &Common, command: Volume) -> CommandResult {
         }
         Volume::Header(command) => header::run(common, command),
         Volume::List => status::list(common),
-        Volume::Status { files, check } => status::status(common, &files, check),
+        Volume::Status { files, check, root_public } => status::status(common, &files, check, root_public),
         Volume::Open { file, name, read_only, discard } => {
             opening::open(common, &file, &name, Activation { read_only, discard })
         }

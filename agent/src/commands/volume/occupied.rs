@@ -40,7 +40,7 @@ fn way_to_keep(cryptsetup: &Cryptsetup, volume: &Path, key: KeyId) -> String {
         Ok((_, token)) => format!("`keymesh-agent volume open` opens it with {}", token.key),
         Err(VolumeError::NoToken { .. }) => format!("`{adopt}` keeps its data, and needs its passphrase"),
         Err(VolumeError::Luks(LuksError::Header { source: HeaderError::Luks1, .. })) => {
-            format!("It is a LUKS1 volume, and `{adopt}` says how to keep its data")
+            format!("It is a LUKS1 volume; to keep its data, follow the advice of `{adopt}`")
         }
         Err(VolumeError::Luks(LuksError::Header { source: HeaderError::Damaged(_), .. })) => {
             format!("Its header is damaged, and `{restore}` rebuilds it if the mesh has a copy")

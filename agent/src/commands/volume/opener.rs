@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use keymesh_agent::config::KeyName;
-use keymesh_agent::keys::ReleasedKey;
+use keymesh_agent::keys::{Purpose, ReleasedKey};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::receipt::History;
+use keymesh_agent::volume::slots::may_open;
 use keymesh_agent::volume::{self, Token, TokenFields};
 use keymesh_client::names::Candidate;
 use keymesh_wire::error::Code;
@@ -14,7 +15,7 @@ use keymesh_wire::request::Receipt;
 
 use super::header::way_back;
 use crate::commands::failure::{Failure, Status};
-use crate::commands::key::get;
+use crate::commands::key::ask;
 use crate::commands::options::WantedKey;
 use crate::commands::settings::Settings;
 
@@ -34,14 +35,26 @@ impl Opener {
         let (number, token) = volume::read_token(cryptsetup, file)?;
         configure(settings, file, &token)?;
         let receipt = next_receipt(settings, file);
-        let got = get(settings, token.key, &WantedKey { receipt, ..wanted(&token) });
-        let got = got.map_err(|failure| with_needed_version(failure, file, &token))?;
+        let got = present_key(settings, cryptsetup, file, &token, receipt)?;
         Ok(Self { number, token, got })
     }
 }
 
+/// Gets the version of the key that a volume's token names. If a node's key does not open the volume, asks the others.
+pub(super) fn present_key(
+    settings: &mut Settings,
+    cryptsetup: &Cryptsetup,
+    file: &Path,
+    token: &Token,
+    receipt: Receipt,
+) -> Result<ReleasedKey, Failure> {
+    let purpose = Purpose::Volume(&|key| may_open(cryptsetup, file, key));
+    let checked = ask(settings, token.key, &WantedKey { receipt, ..wanted(token) }, purpose);
+    checked.map(|checked| checked.got).map_err(|failure| with_needed_version(failure, file, token))
+}
+
 /// Adds to a refusal which version the volume needs. Nodes do not tell a machine whether that version exists.
-pub(super) fn with_needed_version(failure: Failure, file: &Path, token: &Token) -> Failure {
+fn with_needed_version(failure: Failure, file: &Path, token: &Token) -> Failure {
     if failure.code != Some(Code::Refused) {
         return failure;
     }
@@ -95,16 +108,6 @@ pub(in crate::commands) fn wanted(token: &Token) -> WantedKey {
         root_public: token.root_public,
         receipt: Receipt::default(),
     }
-}
-
-/// Gets the newest version of the key that a token names. The audit log records each release, so do this only on
-/// request.
-pub(in crate::commands) fn newest(
-    settings: &mut Settings,
-    token: &Token,
-    receipt: Receipt,
-) -> Result<ReleasedKey, Failure> {
-    get(settings, token.key, &WantedKey { key_version: None, receipt, ..wanted(token) })
 }
 
 /// Returns the id of the `wanted` key after checking the settings that a request needs, so that a mistake causes no

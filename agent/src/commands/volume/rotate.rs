@@ -9,7 +9,7 @@ use keymesh_agent::volume::slots::Forms;
 use keymesh_agent::volume::{read_token, token};
 
 use super::header::{keep_copy, older_backups_warning};
-use super::opener::{configure, fields, next_receipt, wanted, with_needed_version};
+use super::opener::{configure, fields, next_receipt, present_key, wanted};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path, path_json};
@@ -49,10 +49,7 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     // After an interrupted change, the new key may already open a slot. Otherwise the old key is needed to add one.
     let old = match slots.opens_with(&got.key)? {
         true => None,
-        false => {
-            let old = get(&mut settings, token.key, &WantedKey { receipt, ..wanted(&token) });
-            Some(old.map_err(|failure| with_needed_version(failure, file, &token))?)
-        }
+        false => Some(present_key(&mut settings, &cryptsetup, file, &token, receipt)?),
     };
     let forms = Forms::of(old.as_ref().map_or(&got.key, |old| &old.key));
     let (_, by) = forms.opening(&cryptsetup, file)?;

@@ -7,18 +7,17 @@ use keymesh_agent::keys::Class;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::luks::marks::Purpose;
 use keymesh_agent::prompts::header;
+use keymesh_agent::quorum::RootPin;
 use keymesh_agent::shell;
 use keymesh_agent::volume::key_slots::{self, Owner};
 use keymesh_agent::volume::machine::{Found, Machine};
 use keymesh_agent::volume::root::plan;
 use keymesh_agent::volume::root::progress;
-use keymesh_agent::volume::slots::Forms;
 use keymesh_agent::volume::{self, Token};
-use keymesh_wire::ids::VersionId;
 use serde_json::{Value, json};
 
-use super::header::{CopyState, check_copy};
-use super::opener::{configure, newest, next_receipt};
+use super::check::{self, Check, Verdict};
+use super::header::CopyState;
 use super::opening::detached;
 use crate::commands::failure::{Failure, Status};
 use crate::commands::options::Common;
@@ -44,8 +43,8 @@ pub(super) fn list(common: &Common) -> CommandResult {
     Ok(Report::new(text, json!({ "volumes": volumes }), settings.warnings))
 }
 
-/// Shows what each key slot is for and, if `check` is set, whether the mesh has a newer version of the key.
-pub(super) fn status(common: &Common, files: &[PathBuf], check: bool) -> CommandResult {
+/// Shows what each key slot is for and, if `check` is set, whether they have the real and newest key.
+pub(super) fn status(common: &Common, files: &[PathBuf], check: bool, root_public: Option<RootPin>) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     let (files, none) = if files.is_empty() {
@@ -61,10 +60,15 @@ pub(super) fn status(common: &Common, files: &[PathBuf], check: bool) -> Command
     }
     let mut status = Status::Done;
     for file in &files {
-        let newer = |token: &Token| {
-            if check { ask_newest(common, &cryptsetup, file, token).map(Some) } else { Ok(None) }
+        let checked = |token: &Token| {
+            let found = check.then(|| check::check(common, &cryptsetup, file, token, root_public)).transpose()?;
+            if let Some(found) = &found {
+                settings.warn(found.warnings.iter().cloned());
+                status = if found.verdict.is_real() == Some(false) { Status::Other } else { status };
+            }
+            Ok(found)
         };
-        let (words, json) = match describe_volume(&cryptsetup, file, newer) {
+        let (words, json) = match describe_volume(&cryptsetup, file, checked) {
             // One volume with an error must not hide the others.
             Err(failure) if files.len() > 1 => {
                 status = failure.status;
@@ -88,40 +92,44 @@ pub(super) fn status(common: &Common, files: &[PathBuf], check: bool) -> Command
 fn describe_volume(
     cryptsetup: &Cryptsetup,
     file: &Path,
-    newest: impl FnOnce(&Token) -> Result<Option<Newest>, Failure>,
+    check: impl FnOnce(&Token) -> Result<Option<Check>, Failure>,
 ) -> Result<(String, Value), Failure> {
     let (_, token) = volume::read_token(cryptsetup, file)?;
     let header = cryptsetup.header(file)?;
     let mapping = Machine::default().opened_from(file, &header.uuid);
-    let newest = newest(&token)?;
+    let checked = check(&token)?;
     let (mut text, argument) = (path(file), shell::path(file));
     if let Some(mapping) = &mapping {
         let suspended = if mapping.suspended { ", suspended" } else { "" };
         let _ = write!(text, ", open as /dev/mapper/{}{suspended}", mapping.name);
     }
     let _ = write!(text, "\n  key      {}\n  version  {}", token.key, token.key_version);
-    match &newest {
-        Some(Newest { version, .. }) if *version != token.key_version => {
+    match &checked {
+        Some(Check { newest: version, .. }) if *version != token.key_version => {
             let _ = write!(text, "\n  newer    {version}; run `keymesh-agent volume rotate --file {argument}`");
         }
         Some(_) => text.push_str(", the newest"),
         None => {}
     }
+    if let Some(checked) = &checked {
+        let _ = write!(text, "\n  {}", checked.verdict.text());
+    }
     let owners = key_slots::owners(&header);
-    let tried = newest.as_ref().and_then(|newest| newest.damaged.as_ref());
+    let tried = checked.as_ref().and_then(|checked| checked.damaged.as_ref());
+    let is_repairable = checked.as_ref().is_some_and(|checked| checked.verdict != Verdict::Other);
     let is_damaged = |slot: &u8, owner: &Owner| {
         tried.filter(|_| matches!(owner, Owner::Bytes | Owner::Text)).map(|damaged| damaged.contains(slot))
     };
     for (slot, owner) in &owners {
         let _ = write!(text, "\n  slot {slot:<3} {}", owner_text(owner));
-        if is_damaged(slot, owner) == Some(true) {
+        if is_damaged(slot, owner) == Some(true) && is_repairable {
             let _ = write!(text, ", damaged; `keymesh-agent volume rotate --file {argument}` replaces it");
         }
     }
     if !owners.iter().any(|(_, owner)| *owner == Owner::Recovery) {
         let _ = write!(text, "\n  no recovery passphrase; run `keymesh-agent volume recovery --file {argument}`");
     }
-    let copy = newest.as_ref().and_then(|newest| newest.copy.as_ref());
+    let copy = checked.as_ref().and_then(|checked| checked.copy.as_ref());
     let _ = match copy {
         Some(CopyState::Current) => write!(text, "\n  the mesh has a copy of the header"),
         Some(CopyState::Missing) => write!(
@@ -143,33 +151,12 @@ fn describe_volume(
         "suspended": mapping.is_some_and(|mapping| mapping.suspended),
         "key": token.key,
         "key_version": token.key_version,
-        "newest_version": newest.as_ref().map(|newest| newest.version),
+        "newest_version": checked.as_ref().map(|checked| checked.newest),
+        "real_key": checked.as_ref().and_then(|checked| checked.verdict.is_real()),
         "slots": slots,
         "header_copy": copy.and_then(CopyState::is_current),
     });
     Ok((text, json))
-}
-
-/// The newest version of a volume's key, and the result of testing it.
-struct Newest {
-    version: VersionId,
-    /// Key slots that it should open but does not. `None` if the volume has an older version, so that nothing was
-    /// tested.
-    damaged: Option<Vec<u8>>,
-    /// The state of the copy of the header. `None` if the volume has an older version.
-    copy: Option<CopyState>,
-}
-
-fn ask_newest(common: &Common, cryptsetup: &Cryptsetup, file: &Path, token: &Token) -> Result<Newest, Failure> {
-    // Read the settings for each volume, because volumes may belong to different tenants.
-    let mut settings = Settings::read(common)?;
-    configure(&mut settings, file, token)?;
-    let receipt = next_receipt(&mut settings, file);
-    let got = newest(&mut settings, token, receipt)?;
-    let is_in_use = got.version == token.key_version;
-    let damaged = is_in_use.then(|| Forms::of(&got.key).damaged(cryptsetup, file)).transpose()?;
-    let copy = is_in_use.then(|| check_copy(&mut settings, file, token.key, &got));
-    Ok(Newest { version: got.version, damaged, copy })
 }
 
 fn owner_text(owner: &Owner) -> String {

@@ -256,7 +256,9 @@ impl Custodians {
         let answers =
             self.connections.gather(candidates.members(), TIMEOUT, |nodes| candidates.are_read_by(nodes), read).await;
         let mut custody = candidates.agreed(&answers);
-        custody.nodes = overview.nodes.iter().map(|placement| placement.node).collect();
+        let placed = |overview: &TenantOverview| overview.nodes.iter().map(|placement| placement.node).collect();
+        custody.nodes =
+            candidates.forwarders(answers.shown.iter().map(|(node, shown)| (*node, placed(shown))).collect());
         let shown = overview.keyrings.iter().filter(|keyring| keyring.class == CustodyClass::Quorum);
         custody.unconfirmed =
             shown.map(|keyring| keyring.keyring).filter(|id| !custody.keyrings.contains_key(id)).collect();
@@ -339,6 +341,17 @@ impl Candidates {
 
     fn are_read_by(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.quorums.values().all(|quorums| quorums.can_open(nodes))
+    }
+
+    /// Returns the nodes that may forward requests: the custodians, and the nodes that an honest one of them lists. One node
+    /// alone could list only itself, and then drop every request.
+    fn forwarders(&self, lists: BTreeMap<NodeId, Vec<NodeId>>) -> BTreeSet<NodeId> {
+        let mut listed_by: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
+        for (custodian, list) in &lists {
+            list.iter().for_each(|node| _ = listed_by.entry(*node).or_default().insert(*custodian));
+        }
+        listed_by.retain(|_, by| self.quorums.values().any(|quorums| quorums.can_vouch(by)));
+        listed_by.into_keys().chain(lists.into_keys()).collect()
     }
 
     /// Returns the roots and keyrings on which enough custodians agree.
@@ -433,6 +446,16 @@ impl RootFacts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_node_can_neither_hide_nor_add_a_forwarder() {
+        let nodes = |numbers: &[u8]| numbers.iter().map(|number| NodeId::from_bytes([*number; 32])).collect::<Vec<_>>();
+        let committee = CommitteeSpec { members: nodes(&[1, 2, 3, 4, 5]), threshold: 3, faults: 1 };
+        let quorums = [(RootId::from_bytes([2; 32]), RootQuorums::new(vec![committee]).expect("sound"))].into();
+        let lists = nodes(&[1, 2, 3]).into_iter().zip([&[1, 9][..], &[1, 2, 3, 6], &[1, 2, 3, 6]].map(nodes)).collect();
+        let forwarders = Candidates { quorums, seats: BTreeMap::new() }.forwarders(lists);
+        assert_eq!(Vec::from_iter(forwarders), nodes(&[1, 2, 3, 6]));
+    }
 
     #[test]
     fn one_node_cannot_hide_a_keyring_that_another_one_shows() {

@@ -276,7 +276,7 @@ impl Objects {
         version: &SurveyedVersion,
     ) -> Result<WantedVersion, ServiceError> {
         let root = self.custodians.root(&version.root.unwrap_or(keyring.first_root)).await?;
-        Ok(WantedVersion { keyring: keyring.id, key, version: version.version, root })
+        Ok(WantedVersion { keyring: keyring.id, key, version: version.version, root, capsule: Some(version.capsule) })
     }
 
     /// Reads a few objects. Waits while the custodians do not agree about them, and for about `change_timeout` while a gateway
@@ -361,7 +361,8 @@ impl Objects {
         enough: impl Fn(&BTreeSet<NodeId>) -> bool + Send + Sync,
     ) -> Answers<Vec<KeyEntry>> {
         let (path, first) = (format!("/v1/documents/{}/keys", self.document), asked.clone());
-        let read = move |session: &mut Session| read_pages(session, &path, &first);
+        let until = Instant::now() + within;
+        let read = move |session: &mut Session| read_pages(session, &path, &first, until);
         self.connections.gather(nodes, within, enough, read).await
     }
 
@@ -396,8 +397,13 @@ fn set_name(stored: &mut Stored, name: &str) {
     stored.object = Arc::new(Object { name: name.to_owned(), ..(*stored.object).clone() });
 }
 
-/// Reads all pages of keys.
-fn read_pages(session: &mut Session, path: &str, first: &KeyQuery) -> Result<Vec<KeyEntry>, ClientError> {
+/// Reads all pages of keys. Gives up at `until`, because a node that never sends the last page would occupy a thread.
+fn read_pages(
+    session: &mut Session,
+    path: &str,
+    first: &KeyQuery,
+    until: Instant,
+) -> Result<Vec<KeyEntry>, ClientError> {
     let (mut asked, mut entries) = (first.clone(), Vec::new());
     loop {
         let page: Page<KeyEntry, KeyId> =
@@ -406,6 +412,10 @@ fn read_pages(session: &mut Session, path: &str, first: &KeyQuery) -> Result<Vec
                 Some(Code::NotFound) => ClientError::Wire { address: error.address(), source: WireError::refused() },
                 _ => error,
             })?;
+        if !page.advances(asked.after.as_ref()) || (page.next.is_some() && Instant::now() >= until) {
+            let what = "its list of keys does not end".to_owned();
+            return Err(ClientError::Useless { address: session.client().address(), what, passing: true });
+        }
         entries.extend(page.entries);
         asked.after = page.next;
         if asked.after.is_none() {

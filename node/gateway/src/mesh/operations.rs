@@ -278,6 +278,7 @@ mod tests {
                 height: 0,
                 version: VersionId::from_bytes([*byte; 16]),
                 root: None,
+                capsule: keymesh_wire::ids::BlobHash::from_bytes([0; 32]),
                 is_generated: true,
             };
             let object = Object {

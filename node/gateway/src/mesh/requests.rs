@@ -20,7 +20,7 @@ use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::gateway::{ClientConsent, ClientSignature, GatewayRequest, GatewayTask, GatewayUse, ORIGIN_BYTES};
-use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RootId, TenantId, VersionId};
+use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, MeshId, NodeId, RootId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sign::{Identity, Signer as _, SigningError};
@@ -38,6 +38,8 @@ pub struct WantedVersion {
     pub version: VersionId,
     /// The root that the version is sealed to.
     pub root: Arc<Root>,
+    /// The hash of its capsule; `None` while it is being sealed.
+    pub capsule: Option<BlobHash>,
 }
 
 /// Sends requests of this gateway.
@@ -201,6 +203,10 @@ impl Signed {
             || (released.keyring, released.root) != (wanted.keyring, wanted.root.id)
         {
             return Err("its response is for another key, version or root than requested".to_owned());
+        }
+        if matches!(self.request.task, GatewayTask::Open(_)) && wanted.capsule != Some(BlobHash::of(&released.capsule))
+        {
+            return Err("it sent another capsule than the custodians list for this version".to_owned());
         }
         let most = limits::COMMITTEE * limits::COMMITTEES + limits::HARDWARE_TERMS;
         if released.partials.len() > most {

@@ -92,7 +92,14 @@ mod tests {
 
     fn version(number: u8, time: WallTime) -> SurveyedVersion {
         let (height, version) = (u64::from(number), VersionId::from_bytes([number; 16]));
-        SurveyedVersion { time, height, version, root: None, is_generated: false }
+        SurveyedVersion {
+            time,
+            height,
+            version,
+            root: None,
+            is_generated: false,
+            capsule: keymesh_wire::ids::BlobHash::from_bytes([0; 32]),
+        }
     }
 
     fn key(versions: &[SurveyedVersion]) -> SurveyedKey {

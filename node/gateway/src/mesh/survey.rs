@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_client::custodian_answers::RootQuorums;
 use keymesh_wire::body::{KeyState, WrappedVersion};
 use keymesh_wire::entries::{KeyEntry, VersionEntry};
-use keymesh_wire::ids::{KeyId, NodeId, RootId, VersionId};
+use keymesh_wire::ids::{BlobHash, KeyId, NodeId, RootId, VersionId};
 use keymesh_wire::time::WallTime;
 use sha2::{Digest as _, Sha256};
 
@@ -48,13 +48,15 @@ pub struct SurveyedVersion {
     pub root: Option<RootId>,
     /// True if the command line generated its value. Gateways store theirs as imported.
     pub is_generated: bool,
+    /// The hash of its capsule.
+    pub capsule: BlobHash,
 }
 
 impl From<&VersionEntry> for SurveyedVersion {
     fn from(entry: &VersionEntry) -> Self {
-        let WrappedVersion { version, opened, origin, .. } = entry.wrapped;
+        let WrappedVersion { version, opened, origin, ciphertext, .. } = entry.wrapped;
         let (time, height, root) = (entry.time, entry.height, opened.map(RootId::from));
-        Self { time, height, version, root, is_generated: origin.is_none() }
+        Self { time, height, version, root, is_generated: origin.is_none(), capsule: ciphertext }
     }
 }
 
@@ -185,7 +187,7 @@ fn without_withdrawn(mut versions: Vec<SurveyedVersion>) -> Vec<SurveyedVersion>
 mod tests {
     use keymesh_wire::body::CommitteeSpec;
     use keymesh_wire::entries::ShownAuthor;
-    use keymesh_wire::ids::{BlobHash, KeyringId};
+    use keymesh_wire::ids::KeyringId;
 
     use super::*;
 

@@ -9,14 +9,13 @@ use keymesh_agent::volume::root::plan::Plan;
 use keymesh_agent::volume::root::survey::Root;
 use keymesh_client::recovery::Passphrase;
 
-use super::saved_plan::unseal;
+use super::saved_plan::{key_of, unseal};
 use super::{check_place, make_initramfs, prepared, refused};
 use crate::commands::initramfs::Tool;
-use crate::commands::key::get;
 use crate::commands::options::WantedKey;
 use crate::commands::report::{CommandResult, print_stderr};
 use crate::commands::settings::Settings;
-use crate::commands::volume::opener::{self, checked_key, configure};
+use crate::commands::volume::opener::{checked_key, configure};
 use crate::commands::volume::recovery::{exists, hand_over, read_saved};
 
 pub(super) fn complete(
@@ -44,7 +43,7 @@ pub(super) fn complete(
     save.map(|save| check_place(root, save)).transpose()?;
     let saved = save.map(read_saved).transpose()?.flatten();
     configure(&mut settings, &root.partition.device, &plan.token)?;
-    let got = get(&mut settings, key, &opener::wanted(&plan.token))?;
+    let got = key_of(&mut settings, &plan)?;
     let passphrase = Passphrase::read(&unseal(&plan, &got.key)?).map_err(refused)?;
     match save.zip(saved) {
         Some((_, saved)) if saved.expose_secret() == passphrase.expose_secret() => {}

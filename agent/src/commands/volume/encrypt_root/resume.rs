@@ -19,15 +19,14 @@ use keymesh_agent::volume::root::fstab;
 use keymesh_agent::volume::root::plan::Plan;
 use serde_json::json;
 
-use super::saved_plan::{delete, folder, unseal, withdraw};
+use super::saved_plan::{delete, folder, key_of, unseal, withdraw};
 use crate::commands::failure::Failure;
 use crate::commands::initramfs::{self, Tool};
-use crate::commands::key::get;
 use crate::commands::options::Common;
 use crate::commands::report::{CommandResult, Report, print_stderr};
 use crate::commands::settings::Settings;
 use crate::commands::volume::header::keep_copy;
-use crate::commands::volume::opener::{configure, wanted};
+use crate::commands::volume::opener::configure;
 
 /// Maximum delay between two attempts to get the key.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
@@ -84,7 +83,7 @@ fn key(common: &Common, plan: &Plan, device: &Path) -> ReleasedKey {
     let ask = || -> Result<ReleasedKey, Failure> {
         let mut settings = Settings::read(common)?;
         configure(&mut settings, device, &plan.token)?;
-        get(&mut settings, plan.token.key, &wanted(&plan.token))
+        key_of(&mut settings, plan)
     };
     let mut pause = Duration::from_secs(1);
     loop {

@@ -9,6 +9,10 @@ use keymesh_client::data_key::DataKey;
 use keymesh_wire::secret::SecretBytes;
 
 use crate::commands::failure::Failure;
+use crate::commands::key::ask;
+use crate::commands::settings::Settings;
+use crate::commands::volume::opener::wanted;
+use keymesh_agent::keys::{Purpose, ReleasedKey};
 
 pub fn folder() -> &'static Path {
     Path::new(plan::FOLDER)
@@ -30,6 +34,12 @@ pub fn delete() -> Result<(), Failure> {
     // The header has a key slot for the recovery passphrase.
     let _ = fs::remove_file(folder().join(plan::HEADER));
     fs::remove_dir_all(folder()).map_err(|error| Failure::other(format!("cannot remove {}: {error}", plan::FOLDER)))
+}
+
+/// Gets the key of a plan. If a node's key does not decrypt the plan's passphrase, asks the others.
+pub fn key_of(settings: &mut Settings, plan: &Plan) -> Result<ReleasedKey, Failure> {
+    let purpose = Purpose::Volume(&|key| unseal(plan, key).is_ok());
+    ask(settings, plan.token.key, &wanted(&plan.token), purpose).map(|checked| checked.got)
 }
 
 /// Returns the recovery passphrase in a plan.

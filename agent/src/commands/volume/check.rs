@@ -1,0 +1,115 @@
+//! `volume status --check`: tests whether a volume's key slots have the mesh's real key, and whether it is the newest.
+//!
+//! A dishonest node may have chosen the key, and with it the class, root and version in the token. So the check believes none
+//! of them, and gets the key as for a new slot.
+
+use std::path::Path;
+
+use keymesh_agent::config::KeyName;
+use keymesh_agent::keys::{Basis, CheckedKey, Purpose};
+use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::quorum::RootPin;
+use keymesh_agent::volume::Token;
+use keymesh_agent::volume::VolumeError;
+use keymesh_agent::volume::slots::Forms;
+use keymesh_wire::ids::VersionId;
+
+use super::header::{CopyState, check_copy};
+use super::opener::{configure, next_receipt};
+use crate::commands::failure::{Failure, Status};
+use crate::commands::key::ask;
+use crate::commands::options::{Common, WantedKey};
+use crate::commands::settings::Settings;
+
+/// The result of checking one volume.
+pub(super) struct Check {
+    /// The newest version of the key.
+    pub newest: VersionId,
+    pub verdict: Verdict,
+    /// Key slots that the newest version should open but does not. `None` if the volume has an older version.
+    pub damaged: Option<Vec<u8>>,
+    /// The state of the copy of the header. `None` unless the newest version opens the volume.
+    pub copy: Option<CopyState>,
+    pub warnings: Vec<String>,
+}
+
+/// The answer to whether the key slots have the real key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Real,
+    /// The key of one node opens the volume, but no other confirms it.
+    Unconfirmed,
+    /// The real key opens no slot.
+    Other,
+    /// The mesh releases the newest version of the key, but not the one in the token.
+    UnknownVersion,
+}
+
+impl Verdict {
+    /// Returns whether the slots have the real key, if that is known.
+    pub fn is_real(self) -> Option<bool> {
+        match self {
+            Self::Real => Some(true),
+            Self::Unconfirmed => None,
+            Self::Other | Self::UnknownVersion => Some(false),
+        }
+    }
+
+    pub fn text(self) -> String {
+        let cause = match self {
+            Self::Real => return "the key slots have the mesh's real key".to_owned(),
+            Self::Unconfirmed => {
+                return "cannot tell whether the key is real, because only one node released it".to_owned();
+            }
+            Self::Other => "the mesh's real key opens no key slot. Either the slots are damaged",
+            Self::UnknownVersion => {
+                "the mesh does not release this version. Either it was ended, or is newer than a restored backup"
+            }
+        };
+        format!(
+            "WARNING: {cause}, or a dishonest node chose the key. In that case it can read this disk, even after `volume \
+             rotate`; copy the data to a new volume"
+        )
+    }
+}
+
+pub(super) fn check(
+    common: &Common,
+    cryptsetup: &Cryptsetup,
+    file: &Path,
+    token: &Token,
+    root_public: Option<RootPin>,
+) -> Result<Check, Failure> {
+    // Read the settings for each volume, because volumes may belong to different tenants.
+    let mut settings = Settings::read(common)?;
+    configure(&mut settings, file, token)?;
+    let receipt = next_receipt(&mut settings, file);
+    let wanted = WantedKey { key: KeyName::Id(token.key), key_version: None, class: None, root_public, receipt };
+    let newest = ask(&mut settings, token.key, &wanted, Purpose::NewSlot)?;
+    let mut warnings = newest.got.warnings.clone();
+    if newest.got.version == token.key_version {
+        let verdict = verdict(cryptsetup, file, &newest)?;
+        let damaged = Some(Forms::of(&newest.got.key).damaged(cryptsetup, file)?);
+        let copy = (verdict != Verdict::Other).then(|| check_copy(&mut settings, file, token.key, &newest.got));
+        return Ok(Check { newest: newest.got.version, verdict, damaged, copy, warnings });
+    }
+    let wanted = WantedKey { key_version: Some(token.key_version), class: Some(newest.got.class()), ..wanted };
+    let verdict = match ask(&mut settings, token.key, &wanted, Purpose::NewSlot) {
+        Ok(present) => {
+            warnings.extend(present.got.warnings.iter().cloned());
+            verdict(cryptsetup, file, &present)?
+        }
+        Err(failure) if failure.status == Status::Refused => Verdict::UnknownVersion,
+        Err(failure) => return Err(failure),
+    };
+    Ok(Check { newest: newest.got.version, verdict, damaged: None, copy: None, warnings })
+}
+
+fn verdict(cryptsetup: &Cryptsetup, file: &Path, key: &CheckedKey) -> Result<Verdict, Failure> {
+    match Forms::of(&key.got.key).opening(cryptsetup, file) {
+        Ok(_) if key.basis == Basis::OnlyConfigured => Ok(Verdict::Unconfirmed),
+        Ok(_) => Ok(Verdict::Real),
+        Err(VolumeError::WrongKey { .. }) => Ok(Verdict::Other),
+        Err(error) => Err(error.into()),
+    }
+}

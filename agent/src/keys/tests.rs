@@ -1,0 +1,231 @@
+//! Tests that no single node can make an agent use a leased key of its choice.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use keymesh_client::client::Trust;
+use keymesh_client::names::Candidate;
+use keymesh_client::pins::{self, Pins};
+use keymesh_wire::error::AWAITS_APPROVAL;
+use keymesh_wire::ids::{KeyId, MeshId};
+use keymesh_wire::request::Receipt;
+use keymesh_wire::time::WallTime;
+use tempfile::TempDir;
+
+use super::*;
+use crate::fake::{self, FakeNode, Reply, identity, tenant};
+use crate::node_pool::Times;
+
+const KEY: KeyId = KeyId::from_bytes([3; 32]);
+
+/// The behaviour of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Does {
+    /// Releases a key of this byte, under a version of that byte.
+    Release(u8, u8),
+    Fail(Code),
+}
+
+const REAL: Does = Does::Release(7, 5);
+const FALSE: Does = Does::Release(66, 5);
+const DOWN: Does = Does::Fail(Code::Unavailable);
+const NO_LESSEE: Does = Does::Fail(Code::NotServedHere);
+const REFUSE: Does = Does::Fail(Code::Refused);
+
+/// Nodes without routes of later versions, and an agent that is nearest to the first one.
+struct Scene {
+    mesh: MeshId,
+    nodes: Vec<FakeNode>,
+    behaviour: Arc<Mutex<Vec<Does>>>,
+    folder: TempDir,
+    pins: Option<Pins>,
+}
+
+impl Scene {
+    fn new(zones: &[&str]) -> Self {
+        let identities: Vec<Identity> = (1..).take(zones.len()).map(identity).collect();
+        let (mesh, statements) = fake::mesh(&identities.iter().zip(zones.iter().copied()).collect::<Vec<_>>());
+        let behaviour = Arc::new(Mutex::new(Vec::new()));
+        let start = |(place, node): (usize, &Identity)| {
+            let (statements, behaviour) = (statements.clone(), behaviour.clone());
+            FakeNode::start(node, move |talk, call, body| {
+                let does = behaviour.lock().expect("a lock")[place];
+                match (call, does) {
+                    ("POST /v1/quorum-release" | "POST /v1/release", Does::Fail(code)) => Reply::error(code),
+                    ("POST /v1/quorum-release", Does::Release(..)) => Reply::error(Code::Refused),
+                    ("POST /v1/release", Does::Release(key, version)) => {
+                        talk.release_version(body, version, |_| [key; 32])
+                    }
+                    _ => talk.honest(call, body, &statements),
+                }
+            })
+        };
+        let nodes = identities.iter().enumerate().map(start).collect();
+        Self { mesh, nodes, behaviour, folder: tempfile::tempdir().expect("a folder"), pins: None }
+    }
+
+    fn pin(&mut self, lessees: &[usize], leased_keys: &[KeyId], quorum_keys: &[KeyId]) {
+        self.pins = Some(Pins {
+            keymesh_pins: pins::VERSION,
+            tenant: tenant(),
+            written: WallTime(1),
+            roots: Vec::new(),
+            lessees: lessees.iter().map(|place| self.nodes[*place].node).collect(),
+            leased_keys: leased_keys.iter().copied().collect(),
+            quorum_keys: quorum_keys.iter().copied().collect(),
+        });
+    }
+
+    fn ask(&self, behaviour: &[Does], class: Option<Class>, purpose: Purpose<'_>) -> Result<CheckedKey, NodePoolError> {
+        *self.behaviour.lock().expect("a lock") = behaviour.to_vec();
+        let candidates = self.nodes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
+        // On a busy machine, the order must not depend on which node is slow. A request without a result takes all its time.
+        let (long, total) =
+            (Duration::from_secs(60), Duration::from_secs(if behaviour.contains(&DOWN) { 3 } else { 60 }));
+        let times = Times { hedge: long, grace: long, total, ..Times::default() };
+        let (mesh, zone) = (self.mesh, Some("aws/near".to_owned()));
+        let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone, times, memory: None, is_open: false };
+        let wanted =
+            KeyRequest { mesh, tenant: tenant(), key: KEY, version: None, root: None, receipt: Receipt::default() };
+        let known = Known::read(&self.folder.path().join("agent.key"), tenant(), self.pins.clone());
+        get_checked(&pool, &Arc::new(identity(50)), &wanted, class, (purpose, &known))
+    }
+
+    /// Returns the first byte of the leased key that the agent accepts, if any.
+    fn accepted(&self, behaviour: &[Does], purpose: Purpose<'_>) -> Option<u8> {
+        self.ask(behaviour, Some(Class::Leased), purpose).ok().map(|checked| checked.got.key.expose_secret()[0])
+    }
+
+    fn releases(&self) -> Vec<usize> {
+        self.nodes.iter().map(|node| node.bodies("POST /v1/release").len()).collect()
+    }
+}
+
+#[test]
+fn the_nearest_node_cannot_choose_the_key_of_a_new_slot_and_is_reported() {
+    let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
+    let got = scene.ask(&[FALSE, REAL, REAL], None, Purpose::NewSlot).expect("a key").got;
+    assert_eq!(got.key.expose_secret(), [7; 32]);
+    let liar = scene.nodes[0].address.to_string();
+    assert!(matches!(&got.warnings[..], [only] if only.starts_with(&liar) && only.contains("FALSE")), "{got:?}");
+}
+
+#[test]
+fn errors_of_other_nodes_do_not_make_one_node_enough() {
+    let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
+    for others in [[DOWN, DOWN], [REAL, DOWN], [NO_LESSEE, DOWN], [REFUSE, NO_LESSEE], [REAL, NO_LESSEE]] {
+        assert_eq!(scene.accepted(&[FALSE, others[0], others[1]], Purpose::Reading), None, "{others:?}");
+    }
+}
+
+#[test]
+fn the_second_node_is_one_of_another_provider() {
+    let scene = Scene::new(&["aws/near", "aws/b", "gcp/a"]);
+    assert_eq!(scene.accepted(&[REAL, REAL, REAL], Purpose::NewSlot), Some(7));
+    assert_eq!(scene.releases(), [1, 0, 1]);
+    assert_eq!(scene.accepted(&[FALSE, FALSE, REAL], Purpose::NewSlot), None);
+    assert_eq!(scene.accepted(&[FALSE, FALSE, REFUSE], Purpose::NewSlot), None);
+    assert_eq!(scene.accepted(&[REAL, REAL, DOWN], Purpose::NewSlot), Some(7), "one side of a partition");
+}
+
+#[test]
+fn the_only_lessee_is_enough_if_all_others_or_the_pins_say_so() {
+    let mut scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
+    assert_eq!(scene.accepted(&[REAL, NO_LESSEE, NO_LESSEE], Purpose::NewSlot), Some(7));
+    scene.pin(&[0], &[], &[]);
+    assert_eq!(scene.accepted(&[REAL, DOWN, DOWN], Purpose::NewSlot), Some(7));
+    assert_eq!(scene.accepted(&[DOWN, FALSE, NO_LESSEE], Purpose::NewSlot), None);
+}
+
+#[test]
+fn a_lessee_cannot_answer_for_a_quorum_key() {
+    let mut scene = Scene::new(&["aws/near", "gcp/a"]);
+    scene.pin(&[0], &[], &[]);
+    assert!(scene.ask(&[FALSE, REFUSE], None, Purpose::Reading).is_err());
+    scene.pin(&[0], &[], &[KEY]);
+    assert!(scene.ask(&[FALSE, NO_LESSEE], None, Purpose::Reading).is_err());
+}
+
+#[test]
+fn after_an_agreement_one_lessee_is_enough_to_read_but_cannot_change_the_key() {
+    let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
+    assert_eq!(scene.accepted(&[REAL, REAL, NO_LESSEE], Purpose::Reading), Some(7));
+    let before: usize = scene.releases().iter().sum();
+    assert_eq!(scene.ask(&[REAL; 3], None, Purpose::Reading).expect("a key").basis, Basis::Memory);
+    assert_eq!(scene.releases().iter().sum::<usize>(), before + 1);
+    assert_eq!(scene.accepted(&[FALSE, DOWN, DOWN], Purpose::Reading), None);
+
+    let rotated = Does::Release(8, 6);
+    let alone = scene.ask(&[rotated, DOWN, DOWN], None, Purpose::Reading).expect("a key");
+    assert_eq!(alone.basis, Basis::OneLessee);
+    assert!(alone.got.warnings.iter().any(|warning| warning.contains("no second node")), "{alone:?}");
+    assert_eq!(scene.accepted(&[DOWN, DOWN, rotated], Purpose::Reading), None, "it is not known as a lessee");
+    assert_eq!(scene.accepted(&[REAL, DOWN, DOWN], Purpose::NewSlot), None);
+}
+
+#[test]
+fn a_volume_needs_one_node_and_another_after_a_wrong_key() {
+    let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
+    let purpose = Purpose::Volume(&|key| key.expose_secret() == [7; 32]);
+    assert_eq!(scene.accepted(&[REAL; 3], purpose), Some(7));
+    assert_eq!(scene.releases(), [1, 0, 0]);
+    let got = scene.ask(&[FALSE, REAL, NO_LESSEE], Some(Class::Leased), purpose).expect("a key").got;
+    assert_eq!(got.address, scene.nodes[1].address);
+    assert!(got.warnings.iter().any(|warning| warning.contains("FALSE")), "{got:?}");
+}
+
+/// Queries two nodes for at most `total`. The first refuses the quorum release of a key, but releases it as a
+/// leased key.
+fn find_class(second: Code, total: Duration) -> (Result<ReleasedKey, NodePoolError>, usize) {
+    let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/a")]);
+    let nodes = [(1, Code::Refused), (2, second)].map(|(number, code)| {
+        let statements = statements.clone();
+        FakeNode::start(&identity(number), move |talk, call, body| match call {
+            "POST /v1/quorum-release" => Reply::error(code),
+            _ => talk.honest(call, body, &statements),
+        })
+    });
+    let candidates = nodes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
+    // On a busy machine, the second node must not get a request because the first one is slow.
+    let times = Times { total, hedge: Duration::from_secs(60), ..Times::default() };
+    let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone: None, times, memory: None, is_open: false };
+    let (tenant, key) = (tenant(), KeyId::from_bytes([3; 32]));
+    let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
+    let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum);
+    (got, nodes.iter().map(|node| node.bodies("POST /v1/release").len()).sum())
+}
+
+#[test]
+fn tries_a_leased_release_only_after_two_nodes_refused_the_quorum_release() {
+    let (got, releases) = find_class(Code::Refused, Duration::from_secs(60));
+    assert_eq!((got.expect("a key").class(), releases), (Class::Leased, 2));
+    let (got, releases) = find_class(Code::QuorumUnavailable, Duration::from_secs(2));
+    assert_eq!((got.is_err(), releases), (true, 0));
+}
+
+#[test]
+fn after_its_approval_an_agent_finds_the_class_of_the_key() {
+    let nodes: Vec<_> = [1, 2, 3].map(|number| (identity(number), format!("aws/{number}"))).into();
+    let cards: Vec<(&Identity, &str)> = nodes.iter().map(|(node, zone)| (node, zone.as_str())).collect();
+    let (mesh, statements) = fake::mesh(&cards);
+    // The third node learns of the approval later than the others.
+    let fakes = [1, 1, 2].into_iter().zip(&nodes).map(|(rounds, (node, _))| {
+        let (asked, statements) = (AtomicUsize::new(0), statements.clone());
+        FakeNode::start(node, move |talk, call, body| match call {
+            "POST /v1/quorum-release" if asked.fetch_add(1, Ordering::Relaxed) < rounds => {
+                Reply::error_with(Code::Unavailable, AWAITS_APPROVAL)
+            }
+            "POST /v1/quorum-release" => Reply::error(Code::Refused),
+            _ => talk.honest(call, body, &statements),
+        })
+    });
+    let fakes: Vec<FakeNode> = fakes.collect();
+    let candidates = fakes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
+    let times = Times { hedge: Duration::from_secs(60), total: Duration::from_secs(120), ..Times::default() };
+    let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone: None, times, memory: None, is_open: false };
+    let (tenant, key) = (tenant(), KeyId::from_bytes([3; 32]));
+    let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
+    let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum).expect("a key");
+    assert_eq!(got.class(), Class::Leased);
+}
