@@ -38,6 +38,9 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
+// For the fake node, whose file other crates share.
+#[cfg(test)]
+use keymesh_client::system;
 use keymesh_wire::name::NameError;
 use serde_json::json;
 

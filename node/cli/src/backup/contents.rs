@@ -11,7 +11,7 @@ use keymesh_wire::ids::BlobHash;
 
 use super::file::BackupReader;
 use crate::error::CliError;
-use crate::report::backup::{BackedUpDocument, Beginning};
+use crate::report::backup::{BackedUpDocument, Beginning, Outdated};
 use crate::report::recovery_sets::unrecoverable_roots;
 use crate::session::folding::fold;
 
@@ -41,7 +41,7 @@ pub fn documents(
     let mut documents = Vec::new();
     let mut next = backup.next_record()?;
     while let Some(record) = next {
-        let Record::Document { document: id, node, digest, .. } = record else {
+        let Record::Document { document: id, node, digest, is_outdated, .. } = record else {
             return Err(backup.invalid("an entry belongs to no document"));
         };
         let mut statements = Vec::new();
@@ -64,12 +64,13 @@ pub fn documents(
             next = backup.next_record()?;
         }
         let is_same = HEXLOWER.encode(&document.shown_digest()) == digest;
-        documents.push(describe(&document, needed - missing.len(), &missing, is_same));
+        let outdated = is_outdated.then_some(Outdated::WhenCreated);
+        documents.push(BackedUpDocument { outdated, ..describe(&document, needed - missing.len(), &missing, is_same) });
     }
     Ok(documents)
 }
 
-/// Returns the ciphertexts that a backup of a document contains: those of keys and keyrings, including keys whose destruction
+/// Returns the ciphertexts that a backup of a document contains. They belong to keys and keyrings, including keys whose destruction
 /// still waits, and the copies of headers.
 pub fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
     let of_tenant = |tenant: &TenantState| tenant.wanted_blobs().into_iter().chain(tenant.revocable_blobs());
@@ -104,5 +105,40 @@ pub fn describe(
         same_state,
         outdated: None,
         unrecoverable: document.tenant().map(unrecoverable_roots).unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_client::holder::HolderSecret;
+    use keymesh_client::system::randomness;
+    use keymesh_wire::time::WallTime;
+
+    use super::*;
+    use crate::backup::file::{BackupWriter, Recipient};
+    use crate::test_document::{TestDocument, key_of};
+
+    #[test]
+    fn a_backup_from_a_node_that_was_cut_off_stays_incomplete() {
+        let (folder, secret) = (tempfile::tempdir().expect("a folder"), HolderSecret::generate(&mut randomness()));
+        let mesh = TestDocument::mesh().document;
+        for is_outdated in [false, true] {
+            let path = folder.path().join(format!("{is_outdated}.backup"));
+            let to = Recipient { name: "ann".into(), key: secret.sealing().public(), hybrid: None };
+            let mut backup = BackupWriter::create(&path, &[to]).expect("started");
+            let (document, node, digest) = (mesh.id(), key_of("n1").principal(), HEXLOWER.encode(&mesh.shown_digest()));
+            let (time, version, expected) = (WallTime(0), String::new(), Vec::new());
+            let records = [
+                Record::Begin { mesh: document.into(), time, version, level: EVERY_DOCUMENT, expected },
+                Record::Document { document, node, digest, audit: None, is_outdated },
+                Record::Statement { envelope: mesh.graph().entries()[0].statement.bytes().to_vec() },
+            ];
+            records.into_iter().for_each(|record| backup.add(record).expect("added"));
+            backup.finish().expect("finished");
+            let mut backup = BackupReader::open(&path, &secret).expect("opened");
+            begin(&mut backup).expect("a beginning");
+            let read = documents(&mut backup, |_| Ok(())).expect("documents");
+            assert_eq!(read[0].is_complete(), !is_outdated);
+        }
     }
 }

@@ -20,6 +20,9 @@ const IN_FLIGHT: Millis = Millis::seconds(300);
 
 /// Returns why the node with this name may lack changes of a document that the `serving` nodes store.
 pub fn of_node(name: &str, status: &Status, serving: &BTreeSet<NodeId>) -> Option<Outdated> {
+    if !serving.contains(&status.node) {
+        return Some(Outdated::Left { node: name.to_owned() });
+    }
     let others: Vec<&PeerStatus> = status.peers.iter().filter(|peer| serving.contains(&peer.node)).collect();
     let mut unreached: Vec<String> = others.iter().filter(|peer| is_lost(peer)).map(|peer| peer.name.clone()).collect();
     unreached.sort();
@@ -30,17 +33,25 @@ pub fn of_node(name: &str, status: &Status, serving: &BTreeSet<NodeId>) -> Optio
     is_behind.then(|| Outdated::Behind { node: name.to_owned() })
 }
 
-/// Compares the statements in a backup with the document that the nodes have now. The file does not record whether its node
-/// was cut off.
+/// Compares the statements in a backup with the document that the nodes have now. Backups of earlier versions do not record
+/// whether their node was cut off.
 pub fn of_backup(contained: &BTreeSet<StatementId>, created: WallTime, now: &Document) -> Option<Outdated> {
+    lacks(now, |statement| statement.time().plus(IN_FLIGHT) < created && !contained.contains(&statement.id()))
+}
+
+/// Compares one node's copy of a document with what `all` nodes had before. Also returns the number of statements that it lacks.
+pub fn of_copy(copy: &Document, all: &Document) -> (usize, Option<Outdated>) {
+    let is_missing = |id: &StatementId| copy.graph().get(id).is_none() && !all.is_invalid(id);
+    (all.graph().ids().filter(is_missing).count(), lacks(all, |statement| is_missing(&statement.id())))
+}
+
+/// Counts the missing statements of a document that add keys or take access away.
+fn lacks(document: &Document, is_missing: impl Fn(&CheckedStatement) -> bool) -> Option<Outdated> {
     let matters = |body: &Body| matches!(body, Body::CreateKey(_) | Body::AddVersion(_)) || is_denial(body);
-    let is_missing = |statement: &&CheckedStatement| {
-        statement.time().plus(IN_FLIGHT) < created
-            && !contained.contains(&statement.id())
-            && statement.body().is_some_and(matters)
-            && !now.is_invalid(&statement.id())
+    let counts = |statement: &&CheckedStatement| {
+        is_missing(statement) && statement.body().is_some_and(matters) && !document.is_invalid(&statement.id())
     };
-    let changes = now.graph().entries().iter().map(|entry| &entry.statement).filter(is_missing).count();
+    let changes = document.graph().entries().iter().map(|entry| &entry.statement).filter(counts).count();
     (changes > 0).then_some(Outdated::Lacks { changes })
 }
 
@@ -74,6 +85,17 @@ mod tests {
         assert!(is_outdated(&[1, 2, 3], &[4, 5]), "these do not store the document");
         assert!(!is_outdated(&[1, 2, 3], &[2]));
         assert!(!is_outdated(&[1], &[]));
+        assert!(is_outdated(&[2, 3], &[2, 3]), "it was displaced");
+    }
+
+    #[test]
+    fn a_copy_is_outdated_if_another_node_showed_a_key_that_it_lacks() {
+        let mut tenant = TestDocument::tenant(1);
+        let keyring = tenant.keyring();
+        let old = tenant.document.clone();
+        tenant.sign("ann", &new_key(keyring, "db"));
+        assert_eq!(of_copy(&old, &tenant.document), (1, Some(Outdated::Lacks { changes: 1 })));
+        assert_eq!(of_copy(&tenant.document, &old), (0, None));
     }
 
     #[test]

@@ -109,19 +109,41 @@ impl<'e> Source<'e> {
         Ok(sorted.collect())
     }
 
-    /// Reads a document from the first of these doors whose node is up to date, or else from the first that returns it.
-    /// Returns `None` if the key may not read it.
+    /// Reads a document from the first of these doors whose node is up to date, or else from the best that returns it. Returns
+    /// `None` if the key may not read it.
+    ///
+    /// A node can claim any number of statements, so the snapshot is compared with those that all nodes showed just before.
     pub fn read(&self, document: DocumentId, doors: &[Door]) -> Result<Option<Snapshot>, CliError> {
-        let (mut errors, mut outdated) = (Vec::new(), None);
+        let reader = connect::Reader::signed_in(self.env).ok().filter(|_| doors.len() > 1);
+        let all = reader.and_then(|reader| reader.all(doors, document, "the document").ok()).map(|all| all.document);
+        let (mut errors, mut best) = (Vec::<ClientError>::new(), None::<(usize, Snapshot)>);
+        let refusals =
+            |errors: &[ClientError]| errors.iter().filter(|error| error.code() == Some(Code::Refused)).count();
         for door in doors {
             match self.read_from(document, door) {
-                Ok(snapshot) if snapshot.outdated.is_none() => return Ok(Some(snapshot)),
-                Ok(snapshot) => outdated = outdated.or(Some(snapshot)),
-                Err(error) if error.code() == Some(Code::Refused) => return Ok(outdated),
+                Ok(mut snapshot) => {
+                    let (lacking, outdated) =
+                        all.as_ref().map_or((0, None), |all| freshness::of_copy(&snapshot.document, all));
+                    snapshot.outdated = snapshot.outdated.or(outdated);
+                    if lacking == 0 && snapshot.outdated.is_none() {
+                        return Ok(Some(snapshot));
+                    }
+                    let rank = |lacking: usize, snapshot: &Snapshot| (snapshot.outdated.is_some(), lacking);
+                    if best.as_ref().is_none_or(|(fewest, best)| rank(lacking, &snapshot) < rank(*fewest, best)) {
+                        best = Some((lacking, snapshot));
+                    }
+                }
                 Err(error) => errors.push(error),
             }
+            // One node alone cannot keep a tenant out of the backup.
+            if refusals(&errors) >= 2 {
+                break;
+            }
         }
-        outdated.map(Some).ok_or_else(|| CliError::no_node_succeeded(format!("no node showed {document}"), errors))
+        if best.is_some() || refusals(&errors) > 0 {
+            return Ok(best.map(|(_, snapshot)| snapshot));
+        }
+        Err(CliError::no_node_succeeded(format!("no node showed {document}"), errors))
     }
 
     fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {

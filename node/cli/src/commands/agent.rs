@@ -1,21 +1,23 @@
 //! `keymesh agent`: configures agents and revokes their keys.
 //!
 //! The configuration is ready for an image. It contains no secret, only ids to pin and the addresses of the nodes that
-//! may release for the tenant.
+//! may release for the tenant. The roots and lessees are in a second file ([`Pins`]).
 
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_client::pins::{self, PinnedRoot, Pins};
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::NodeCard;
+use keymesh_wire::body::{CustodyClass, NodeCard};
 use keymesh_wire::ids::KeyId;
 use serde::Serialize;
 use serde_json::json;
 
 use super::revocation;
 use crate::error::CliError;
+use crate::report::roots::hash_of;
 use crate::session::confirm::Consent;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
@@ -68,9 +70,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
 
 /// Returns the doors at which agents of a tenant request keys, as `ZONE=ADDRESS`.
 pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, CliError> {
-    let mesh = env.mesh_document()?;
-    let lessees = mesh.mesh().nodes.values().filter(|card| tenant.nodes.get(&card.node).is_some_and(|at| at.lessee));
-    let lessees: Vec<&NodeCard> = lessees.collect();
+    let lessees = lessees(env, tenant)?;
     if !lessees.is_empty() && !lessees.iter().any(|card| card.is_reachable()) {
         return Err(CliError::usage(format!(
             "agents cannot connect to any node of tenant {} that leases keyrings",
@@ -84,6 +84,47 @@ pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, CliError> {
         .collect())
 }
 
+fn lessees<'e>(env: &'e Env, tenant: &TenantState) -> Result<Vec<&'e NodeCard>, CliError> {
+    let members = env.mesh_document()?.mesh().nodes.values();
+    Ok(members.filter(|card| tenant.nodes.get(&card.node).is_some_and(|at| at.lessee)).collect())
+}
+
+/// Returns what agents need so that no single node can give them a false key, with the classes of these keys.
+pub fn pins(env: &Env, tenant: &TenantState, keys: &[KeyId]) -> Result<Pins, CliError> {
+    // Admins may have retired a root because others know it.
+    let roots = tenant.live_roots().filter(|root| !root.retired);
+    let roots = roots.filter_map(|root| Some(PinnedRoot { public_hash: hash_of(root)?, committees: root.specs() }));
+    let of_class = |is_quorum: bool| {
+        let keyring = |key: &KeyId| tenant.keyrings.get(&tenant.keys.get(key)?.keyring);
+        let has_class =
+            |key: &KeyId| keyring(key).is_some_and(|ring| (ring.class == CustodyClass::Quorum) == is_quorum);
+        keys.iter().copied().filter(has_class).collect()
+    };
+    Ok(Pins {
+        keymesh_pins: pins::VERSION,
+        tenant: tenant.tenant,
+        written: env.now(),
+        roots: roots.collect(),
+        lessees: lessees(env, tenant)?.iter().filter(|card| card.is_reachable()).map(|card| card.node).collect(),
+        leased_keys: of_class(false),
+        quorum_keys: of_class(true),
+    })
+}
+
+/// Writes the pins next to the configuration at `out`, unless that is a pipe or device. Returns their path.
+fn write_pins(out: &Path, new: &Pins) -> Result<Option<PathBuf>, CliError> {
+    let path = Pins::path(out);
+    if !out.is_file() || out.starts_with("/dev") || path == out {
+        return Ok(None);
+    }
+    // Tools that distribute the file should see no change if there is none.
+    let before = Pins::read(&path).unwrap_or_default();
+    if before.is_none_or(|before| Pins { written: new.written, ..before } != *new) {
+        new.write(&path).map_err(|source| CliError::file(&path, "write", source))?;
+    }
+    Ok(Some(path))
+}
+
 fn configure(
     env: &Env,
     mut part: PartialTenant,
@@ -92,6 +133,9 @@ fn configure(
     keys: &[String],
 ) -> Result<Output, CliError> {
     let keys: Vec<KeyId> = keys.iter().map(|key| part.find_key(key)).collect::<Result<_, _>>()?;
+    if crate::session::change_set::BaseState::confirmed_tenant(&part, env).is_err() {
+        env.progress("WARNING: only one node shows the tenant, and it may be out of date; write the files again when more answer");
+    }
     let tenant = part.tenant();
     let nodes = doors(env, tenant)?;
     let mut text = format!(
@@ -126,6 +170,7 @@ fn configure(
     let report = AgentConfig {
         omitted: before.map(|before| omitted(&before, &text)).unwrap_or_default(),
         config: path_text(out),
+        pins: write_pins(out, &pins(env, tenant, &keys)?)?.as_deref().map(path_text),
         identity: path_text(&identity),
         nodes,
         previous: kept.as_deref().map(path_text),
@@ -154,6 +199,8 @@ fn omitted(before: &str, now: &str) -> Vec<String> {
 struct AgentConfig {
     /// The file that was written.
     config: String,
+    /// The file with the roots and lessees, which belongs next to it.
+    pins: Option<String>,
     /// The file in which the agent will keep its key.
     identity: String,
     /// The doors of lessees, as `ZONE=ADDRESS`.
@@ -171,11 +218,14 @@ struct AgentConfig {
 
 impl Render for AgentConfig {
     fn text(&self, _: &View) -> String {
-        let Self { config, identity, nodes, previous, omitted, tenant } = self;
+        let Self { config, pins, identity, nodes, previous, omitted, tenant } = self;
         let mut lines = vec![format!(
             "{config} is for agents of {tenant}: {} nodes, the agent's key will be in {identity}",
             nodes.len()
         )];
+        lines.extend(
+            pins.iter().map(|pins| format!("{pins} pins the tenant's roots; copy it along with the configuration")),
+        );
         lines.extend(previous.iter().map(|kept| format!("The previous file is now {kept}")));
         if !omitted.is_empty() {
             lines.push(format!(
@@ -183,7 +233,9 @@ impl Render for AgentConfig {
                 omitted.join(", ")
             ));
         }
-        lines.push(format!("Next: keymesh-agent --config {config} identity new"));
+        if previous.is_none() {
+            lines.push(format!("Next: keymesh-agent --config {config} identity new"));
+        }
         lines.join("\n")
     }
 }
@@ -197,6 +249,7 @@ mod tests {
     fn a_configuration() {
         let mut report = AgentConfig {
             config: "agent.toml".into(),
+            pins: Some("agent.pins".into()),
             identity: "agent.key".into(),
             nodes: vec!["aws/a=10.0.0.1:7401".into(), "gcp/a=10.0.0.2:7401".into()],
             previous: None,

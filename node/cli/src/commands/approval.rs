@@ -6,8 +6,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use keymesh_client::custodian_answers::agreed;
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Approval, Body, CustodyClass, Role, Scope, Verdict};
+use keymesh_wire::body::{Approval, Body, CustodyClass, InstanceFacts, Role, Scope, Verdict};
 use keymesh_wire::duration::DurationError;
 use keymesh_wire::entries::{AwaitedEntry, DecisionEntry, PendingApprovals};
 use keymesh_wire::error::Code;
@@ -170,14 +171,38 @@ struct ApprovalOverview {
     decisions: Vec<DecisionEntry>,
     /// Nodes that did not answer, and why. Machines may wait there, too.
     silent: BTreeMap<String, String>,
+    /// The requests whose facts no two nodes show alike, with a node that lists them.
+    unconfirmed: BTreeMap<(PrincipalId, KeyId), String>,
+    /// The requests for which nodes show different receipts.
+    disputed: BTreeSet<(PrincipalId, KeyId)>,
 }
 
 impl ApprovalOverview {
     fn read(env: &Env, part: &mut PartialTenant) -> Result<Self, CliError> {
-        let overview = Self::query(env, part.tenant(), part.doors())?;
+        let mut overview = Self::query(env, part.tenant(), part.doors())?;
+        overview.confirm(|agent| part.facts_of(agent).unwrap_or_default());
         let requested = overview.waiting.iter().chain(&overview.received).map(|entry| entry.key);
         part.load_ids(&requested.chain(overview.decisions.iter().map(|decision| decision.key)).collect())?;
         Ok(overview)
+    }
+
+    /// Takes the facts of unconfirmed requests from the tenant's enrolments, and drops those that it does not have. A node could
+    /// otherwise list its own agent under the name of another machine.
+    fn confirm(&mut self, mut facts_of: impl FnMut(&PrincipalId) -> Vec<InstanceFacts>) {
+        for entries in [&mut self.waiting, &mut self.received] {
+            entries.retain_mut(|entry| {
+                let Some(node) = self.unconfirmed.get(&(entry.agent, entry.key)) else { return true };
+                let mut enrolled = facts_of(&entry.agent);
+                enrolled.sort_by_key(|facts| facts.instance == entry.facts.instance);
+                let Some(facts) = enrolled.pop() else {
+                    let what = format!("it lists a request of {}, whose machine no other node confirms", entry.agent);
+                    self.silent.insert(node.clone(), what);
+                    return false;
+                };
+                entry.facts = facts;
+                true
+            });
+        }
     }
 
     fn query(env: &Env, state: &TenantState, doors: &[Door]) -> Result<Self, CliError> {
@@ -189,6 +214,7 @@ impl ApprovalOverview {
         let (mut waiting, mut errors) = (BTreeMap::<(PrincipalId, KeyId), AwaitedEntry>::new(), Vec::new());
         let mut decisions: BTreeMap<StatementId, DecisionEntry> = BTreeMap::new();
         let mut receipts: BTreeMap<(PrincipalId, KeyId), BTreeSet<BlobHash>> = BTreeMap::new();
+        let mut facts: BTreeMap<(PrincipalId, KeyId), BTreeMap<String, InstanceFacts>> = BTreeMap::new();
         let (mut received, mut answered, mut silent) = (Vec::new(), false, BTreeMap::new());
         for (door, answer) in answers {
             let releases = match answer {
@@ -205,6 +231,7 @@ impl ApprovalOverview {
             answered = true;
             received.extend(releases.received);
             for entry in releases.waiting {
+                facts.entry((entry.agent, entry.key)).or_default().insert(door.name.clone(), entry.facts.clone());
                 receipts.entry((entry.agent, entry.key)).or_default().extend(entry.receipt);
                 let known = waiting.entry((entry.agent, entry.key)).or_insert_with(|| entry.clone());
                 known.combine(&entry);
@@ -228,15 +255,23 @@ impl ApprovalOverview {
                 false => CliError::no_node_succeeded("no node showed the machines that wait for approval", errors),
             });
         }
+        let (mut unconfirmed, mut disputed) = (BTreeMap::new(), BTreeSet::new());
         for (of, entry) in &mut waiting {
             // If nodes show different receipts, it is unclear with which one the machine continues.
             let shown = receipts.remove(of).unwrap_or_default();
             entry.receipt = shown.first().copied().filter(|_| shown.len() == 1);
+            disputed.extend((shown.len() > 1).then_some(*of));
+            let shown = facts.remove(of).unwrap_or_default();
+            let by_node = shown.iter().collect();
+            match agreed(by_node, |nodes| nodes.len() >= 2) {
+                Some(facts) => entry.facts = facts.clone(),
+                None => unconfirmed.extend(shown.keys().next().map(|node| (*of, node.clone()))),
+            }
         }
         let mut decisions: Vec<DecisionEntry> = decisions.into_values().collect();
         decisions.sort_by_key(|decision| Reverse((decision.time, decision.statement)));
         let (received, waiting) = waiting.into_values().partition(|entry| entry.is_received(&received));
-        Ok(Self { waiting, received, decisions, silent })
+        Ok(Self { waiting, received, decisions, silent, unconfirmed, disputed })
     }
 
     /// Returns the decisions on a request.
@@ -252,15 +287,21 @@ pub fn is_required(tenant: &TenantState) -> bool {
 }
 
 /// Returns the requests that lack approvals, and the nodes that did not answer, with the reasons.
-pub fn lacking(
-    env: &Env,
-    tenant: &TenantState,
-    doors: &[Door],
-) -> Result<(Vec<AwaitedEntry>, BTreeMap<String, String>), CliError> {
-    let ApprovalOverview { mut waiting, silent, .. } = ApprovalOverview::query(env, tenant, doors)?;
+pub fn lacking(env: &Env, part: &mut PartialTenant) -> Result<(Vec<AwaitedEntry>, BTreeMap<String, String>), CliError> {
+    let ApprovalOverview { waiting, silent, .. } = ApprovalOverview::read(env, part)?;
+    Ok((undecided(waiting, part.tenant()), silent))
+}
+
+/// Returns the instances that lack approvals according to any node. Use them only to tell the user to look.
+pub fn reported(env: &Env, tenant: &TenantState, doors: &[Door]) -> Result<Vec<String>, CliError> {
+    let waiting = ApprovalOverview::query(env, tenant, doors)?.waiting;
+    Ok(undecided(waiting, tenant).into_iter().map(|entry| entry.facts.instance).collect())
+}
+
+fn undecided(mut waiting: Vec<AwaitedEntry>, tenant: &TenantState) -> Vec<AwaitedEntry> {
     waiting.retain(|entry| entry.required.is_none_or(|required| entry.approvals < required));
     waiting.retain(|entry| tenant.denial_of(&entry.agent, &entry.facts.instance).is_none());
-    Ok((waiting, silent))
+    waiting
 }
 
 fn list(env: &Env, part: &mut PartialTenant) -> Result<Output, CliError> {
@@ -367,6 +408,14 @@ fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effec
     let overview = ApprovalOverview::read(env, &mut part)?;
     let key = word.key.as_deref().map(|text| part.find_key(text)).transpose()?;
     let meant = requests_meant(&overview, &word.instance, key)?;
+    let is_disputed = |entry: &AwaitedEntry| overview.disputed.contains(&(entry.agent, entry.key));
+    if effect == Effect::Approve && word.uses.is_none() && meant.iter().any(is_disputed) {
+        let what =
+            format!("the nodes show different requests of {}, so it is unclear which one to approve", word.instance);
+        return Err(CliError::new(ErrorKind::Refused, what).hint(
+            "if the machine just restarted, try again; `--uses 1` approves its next opening, whichever that is",
+        ));
+    }
     let until = clock::now(env)?.plus(if word.lasts.0 == 0 { DEFAULT_DURATION } else { word.lasts });
     let verdict = if effect == Effect::Deny { Verdict::Deny } else { Verdict::Approve };
     let (names, me) = (principal_names(env, part.tenant()), env.signer()?.principal());
@@ -531,8 +580,6 @@ fn withdrawn(sent: SentReport, (instance, name): (&str, &str), paths: &[String])
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::InstanceFacts;
-
     use super::*;
     use crate::report::outcome::StatementStatus;
     use crate::report::outcome::tests::sent;
@@ -546,6 +593,34 @@ mod tests {
         assert_matches("approval-approve", &decision(Verdict::Approve));
         assert_matches("approval-deny", &decision(Verdict::Deny));
         assert_matches("approval-withdraw", &withdrawn(sent(), instance, &paths));
+    }
+
+    #[test]
+    fn one_node_cannot_list_an_agent_under_the_name_of_another_machine() {
+        use crate::report::test_values::facts;
+        let (agent, key) = (|number| PrincipalId::from_bytes([number; 32]), KeyId::from_bytes([3; 32]));
+        let claimed = |number| AwaitedEntry {
+            agent: agent(number),
+            key,
+            facts: facts("i-db"),
+            approvals: 0,
+            required: Some(1),
+            since: WallTime(1),
+            last: None,
+            unusual: Vec::new(),
+            receipt: None,
+        };
+        let mut overview = ApprovalOverview {
+            waiting: [1, 2].map(claimed).into(),
+            received: Vec::new(),
+            decisions: Vec::new(),
+            silent: BTreeMap::new(),
+            unconfirmed: [1, 2].map(|number| ((agent(number), key), "n1".to_owned())).into(),
+            disputed: BTreeSet::new(),
+        };
+        overview.confirm(|asked| (*asked == agent(1)).then(|| facts("i-thief")).into_iter().collect());
+        let listed: Vec<&str> = overview.waiting.iter().map(|entry| entry.facts.instance.as_str()).collect();
+        assert_eq!((listed, overview.silent.contains_key("n1")), (vec!["aws:123456789012:i-thief"], true));
     }
 
     #[test]

@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use keymesh_mesh::evidence::snp::{Family, Firmware};
-use keymesh_mesh::evidence::{join, missing};
+use keymesh_mesh::evidence::{EvidenceRoots, describe, join, missing};
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, Role, Scope};
 use keymesh_wire::certificates::{self, CertificatesError};
 use keymesh_wire::evidence::{KIND_NAMES, kind_named};
@@ -110,7 +111,9 @@ struct Distrusted {
 /// Runs the subcommand.
 pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     match command {
-        Command::Trust { amd_firmware: Some(Firmware { family: Family::Milan, .. }), allow_milan: false, .. } => {
+        Command::Trust { amd_firmware: Some(lowest), allow_milan: false, .. }
+            if lowest.family.of_root() == Family::Milan =>
+        {
             let what = "researchers report that software alone can forge the reports of AMD's family milan";
             Err(CliError::new(ErrorKind::Certificate, what)
                 .hint("use a later family, or accept this risk with --allow-milan"))
@@ -132,6 +135,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
         Command::Distrust { which } => {
             let mut changes = ChangeSet::on_tenant(env)?;
             let fingerprint = find(&changes, &which)?;
+            ensure_only_restricts(changes.held.tenant(), &fingerprint)?;
             changes.add(env, &Body::DistrustEvidence(fingerprint))?;
             let sent = changes.send(env, NodeSelection::All)?;
             let report = Distrusted { sha256: hex(&fingerprint) };
@@ -163,6 +167,28 @@ fn incomplete(kind: EvidenceKind, roots: &[Vec<u8>]) -> Option<String> {
 
 fn hex(hash: &BlobHash) -> String {
     hash.to_string().trim_start_matches("blob_").to_owned()
+}
+
+/// Returns an error if the distrust of a file would let another one count, or would have no effect.
+fn ensure_only_restricts(tenant: &TenantState, gone: &BlobHash) -> Result<(), CliError> {
+    let Some((kind, file)) = tenant.evidence_roots.get(gone) else { return Ok(()) };
+    let without = |gone: Option<&BlobHash>| -> EvidenceRoots {
+        tenant.evidence_roots.iter().filter(|(hash, _)| Some(*hash) != gone).map(|(_, root)| root.clone()).collect()
+    };
+    let (before, after) = (without(None), without(Some(gone)));
+    let is_edition = describe(*kind, file).is_ok_and(|file| file.edition.is_some());
+    let stop_all = "to refuse all such machines, distrust Intel's root";
+    if is_edition && (before.of(*kind).contains(file) || tenant.has(Rule::EDITIONS_STAY)) {
+        return Err(CliError::usage(
+            "only the newest edition of this file counts, and earlier ones must never count again",
+        )
+        .hint(format!("trust a newer edition instead; {stop_all}")));
+    }
+    match after.beyond(&before).next().and_then(|(kind, file)| describe(kind, file).ok()) {
+        Some(revived) => Err(CliError::usage(format!("an earlier edition of {} would count again", revived.subject))
+            .hint(format!("first distrust the certificate that signed that edition; {stop_all}"))),
+        None => Ok(()),
+    }
 }
 
 fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, CliError> {

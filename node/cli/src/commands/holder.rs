@@ -1,5 +1,6 @@
 //! `keymesh holder`: the keys of recovery holders, and their answers to requests. None of this needs a node.
 
+mod admins;
 pub mod open;
 
 use std::fs;

@@ -328,7 +328,7 @@ pub fn wrap<G: BaseState>(
     material: &Material,
 ) -> Result<WrappedVersion, CliError> {
     let version = VersionId::from_bytes(keymesh_client::system::random_bytes());
-    let sealed = sealing::version(&env.authors, changes.held.tenant(), place, (key, version), material)?;
+    let sealed = sealing::version(&env.authors, changes.held.confirmed_tenant(env)?, place, (key, version), material)?;
     let (ciphertext, envelope) = (BlobHash::of(&sealed.ciphertext), sealed.named_envelope());
     changes.add_ciphertext(sealed);
     let generation = place.1.map_or(0, |generation| generation.number);

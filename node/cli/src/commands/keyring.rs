@@ -16,7 +16,7 @@ use crate::error::{CliError, ErrorKind};
 use crate::report::generations::Members;
 use crate::report::keyrings::{KeyCounts, KeyringList, KeyringReport};
 use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::ChangeSet;
+use crate::session::change_set::{BaseState as _, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
@@ -176,7 +176,8 @@ fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
     let id = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
     let class = match create.class {
         Class::Leased => {
-            let (generation, capsule) = sealing::generation(&env.authors, tenant, root, id, 1)?;
+            let (generation, capsule) =
+                sealing::generation(&env.authors, changes.held.confirmed_tenant(env)?, root, id, 1)?;
             changes.add_ciphertext(capsule);
             CustodyClass::Leased { generation, lease: create.lease.unwrap_or(DEFAULT_LEASE) }
         }

@@ -416,7 +416,8 @@ pub fn read_invite(path: &Path, mesh: MeshId) -> Result<Invited, CliError> {
     if text.trim().is_empty() {
         return Err(wrong("it is empty".into()));
     }
-    let file: InviteFile = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    let file: InviteFile =
+        serde_json::from_str(&text).map_err(|error| wrong(keymesh_wire::text::json_error_without_values(&error)))?;
     let signed =
         BASE64URL_NOPAD.decode(file.signed.as_bytes()).map_err(|_| wrong("`signed` is not base64url".into()))?;
     let invite = Verified::<Invite>::from_bytes(&signed).map_err(|error| wrong(error.to_string()))?.into_payload();

@@ -189,6 +189,7 @@ fn grant_to(
     let signer = changes.signer.principal();
     let new = NewRoles { principal: person.principal, name: person.name.clone(), scope, roles: roles.to_vec(), until };
     let body = statement(env, tenant, signer, new)?;
+    crate::session::revoked_rights::check(env, tenant, &signer, &body, &format!("rights of {}", person.name))?;
     changes.add(env, &body)?;
     let mut notes = Vec::new();
     notes.extend(namesake(changes.held.tenant(), person, roles).map(|other| same_name(person, roles, other)));

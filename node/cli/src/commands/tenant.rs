@@ -1,6 +1,6 @@
 //! `keymesh tenant`: creates tenants, places them on nodes, describes them, and reports who could open their keys.
 
-mod displace;
+pub mod displace;
 mod post_quantum;
 pub mod team;
 pub mod trust_basis;

@@ -7,7 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::Body;
+use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::tenant::Enrolment;
+use keymesh_wire::body::{Body, EvidenceKind};
 use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::suite::{LEVEL, Level};
@@ -104,7 +106,31 @@ fn upgrade(
 
 /// Returns the consequences of giving a document the rules of this version.
 pub fn effects(document: &Document, names: &Names) -> Vec<String> {
-    std::iter::once(losses(document.blocks().level())).chain(ending_roles(document, names)).collect()
+    std::iter::once(losses(document.blocks().level()))
+        .chain(ending_roles(document, names))
+        .chain(snp_machines(document))
+        .collect()
+}
+
+/// Names the machines whose reports of SEV-SNP get further checks. The tenant does not store their reports.
+fn snp_machines(document: &Document) -> Option<String> {
+    let tenant = document.tenant().filter(|tenant| !tenant.has(Rule::SNP_PLATFORMS_ARE_CHECKED))?;
+    let is_affected = |(instance, enrolment): &(&String, &std::sync::Arc<Enrolment>)| {
+        enrolment.claims.iter().any(|claim| {
+            claim.facts.confidential_kind() == Some(EvidenceKind::SnpReport)
+                && enrolment.is_held_by(&claim.agent)
+                && tenant.denial_of(&claim.agent, instance).is_none()
+        })
+    };
+    let machines: Vec<String> =
+        tenant.enrolments.iter().filter(is_affected).map(|(instance, _)| instance.clone()).collect();
+    (!machines.is_empty()).then(|| {
+        format!(
+            "These machines with SEV-SNP lose their keys unless --amd-firmware covers their very model, also with the firmware at \
+             their launch, and their host has checked its memory for aliases: {}. Try each type in an upgraded tenant first",
+            list_words(&machines)
+        )
+    })
 }
 
 /// Names the removed and suspended admins who still have roles, which end with the upgrade.

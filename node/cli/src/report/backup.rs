@@ -126,6 +126,10 @@ pub enum Outdated {
     CutOff { node: String, unreached: Vec<String> },
     /// Its node did not catch up with the others.
     Behind { node: String },
+    /// Its node no longer stores it, and so gets no changes.
+    Left { node: String },
+    /// The backup itself records one of the causes above.
+    WhenCreated,
     /// The nodes have this many earlier keys, versions and denials that it lacks.
     Lacks { changes: usize },
 }
@@ -138,6 +142,12 @@ impl Outdated {
                 format!("{may_lack} {node} is cut off from {}; start them, or check the network", list_words(unreached))
             }
             Self::Behind { node } => format!("{may_lack} {node} is behind the other nodes; see `keymesh status`"),
+            Self::Left { node } => format!("{may_lack} {node} has left and gets no changes; use another node"),
+            Self::WhenCreated => {
+                format!(
+                    "{may_lack} its node was cut off or behind; an earlier backup may have more, and a new one has all"
+                )
+            }
             Self::Lacks { changes } => format!(
                 "the backup lacks {} of keys or access from before its time, so its node was cut off or behind",
                 count(*changes, "change")
@@ -276,8 +286,10 @@ impl Render for RestoredNode {
         )
     }
 
+    /// The last node of a mesh is always cut off, and its backup may be the best one.
     fn is_bad(&self) -> bool {
-        self.backup.is_bad()
+        let is_damaged = |document: &BackedUpDocument| document.missing_ciphertexts > 0 || !document.same_state;
+        !self.backup.missing.is_empty() || self.backup.documents.iter().any(is_damaged)
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{EditionDelay, Root};
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{CustodyClass, KeyState, MaskScope};
 use keymesh_wire::ids::{KeyringId, RootId};
 use serde::Serialize;
@@ -39,6 +39,9 @@ pub struct RootProtection {
     pub needs_new_cards: bool,
     /// Former custodians that had secrets, and may have kept them.
     pub former_custodians: Vec<String>,
+    /// The providers whose present and former nodes have had all secrets for some keys.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub providers_with_all_secrets: Vec<String>,
 }
 
 /// The protection of one keyring's keys.
@@ -61,7 +64,7 @@ pub fn loot(custodians: u8) -> String {
 }
 
 impl QuantumReport {
-    pub fn of(tenant: &TenantState, names: &Names) -> Self {
+    pub fn of(document: &Document, tenant: &TenantState, names: &Names) -> Self {
         let mut versions: BTreeMap<KeyringId, BTreeMap<u8, usize>> = BTreeMap::new();
         let (mut due, mut roots_of) = (0, BTreeMap::<KeyringId, BTreeSet<RootId>>::new());
         for (id, key) in tenant.keys.iter().filter(|(_, key)| key.state < KeyState::Destroyed) {
@@ -91,7 +94,7 @@ impl QuantumReport {
         let roots = tenant.live_roots().filter(|root| root.replaced_by.is_none() && tenant.masks.scope.is_some());
         Self {
             protects: tenant.masks.scope,
-            roots: roots.map(|root| RootProtection::of(tenant, root, names)).collect(),
+            roots: roots.map(|root| RootProtection::of(document, tenant, root, names)).collect(),
             keyrings,
             due,
         }
@@ -148,7 +151,7 @@ impl QuantumReport {
 }
 
 impl RootProtection {
-    fn of(tenant: &TenantState, root: &Root, names: &Names) -> Self {
+    fn of(document: &Document, tenant: &TenantState, root: &Root, names: &Names) -> Self {
         let (delay, mut awaited) = (tenant.edition_delay(&root.id), tenant.custodians_without_used_secrets(root));
         if let Some(EditionDelay::Custodians(more)) = &delay {
             awaited.extend(more);
@@ -163,6 +166,7 @@ impl RootProtection {
             waits_for: names.sorted(&awaited),
             needs_new_cards: delay == Some(EditionDelay::HolderCards),
             former_custodians: names.sorted(former),
+            providers_with_all_secrets: document.providers_with_all_set_secrets(root, None).into_iter().collect(),
         }
     }
 
@@ -177,6 +181,9 @@ impl RootProtection {
             0 => format!("WARNING: {keys} are not protected against quantum computers yet."),
             q => format!("To open {keys}, a later quantum computer also needs {} (q = {q}).", loot(q)),
         }];
+        lines.extend(self.providers_with_all_secrets.iter().map(|provider| {
+            format!("Nodes at {provider} have had all secrets for some keys, so {provider} needs only a quantum computer for these.")
+        }));
         if self.needs_new_cards {
             lines.push(format!("WARNING: the custodians wait for new cards of the recovery holders; {NEW_CARDS}."));
         }
@@ -228,6 +235,7 @@ mod tests {
             waits_for: words(&["n6"]),
             needs_new_cards: false,
             former_custodians: words(&["n2"]),
+            providers_with_all_secrets: words(&["aws"]),
         };
         let keyring = KeyringProtection {
             keyring: KeyringId::from_bytes([3; 32]),

@@ -191,7 +191,8 @@ impl ReplacedRoot {
         if self.keys_to_rotate > 0 {
             let keys = count(self.keys_to_rotate, "key");
             steps.push(format!(
-                "anyone who opened {old} may know {keys}: keymesh key rotate --due, and then keymesh-agent volume rotate"
+                "anyone who opened {old} may know {keys}: keymesh key rotate --due, and then keymesh-agent volume rotate, \
+                 with --root-public where a volume pins the old root. Give machines a new agent.pins from `keymesh agent config`"
             ));
         }
         if self.quorum_keys_to_rotate > 0 {

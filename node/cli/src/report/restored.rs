@@ -71,7 +71,9 @@ impl Render for ActivationReport {
                  invitation: `keymesh context invite`"
                     .to_owned()
             }
-            _ => "Next: the other operators and admins run the same command".to_owned(),
+            _ => "Next: the other operators and admins run the same command. Until then, `keymesh endorse` does not reach \
+                  the new nodes from their computers"
+                .to_owned(),
         });
         parts.join("\n")
     }

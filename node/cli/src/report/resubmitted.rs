@@ -44,6 +44,9 @@ pub struct ResubmittedDenials {
     /// The admins who joined after the backup, and whom the document lacks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub later_admins: Vec<LaterAdmin>,
+    /// The removed and suspended admins for whom releases wait.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed_admins: Vec<String>,
     /// The keys that are suspended instead of destroyed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_destroyed: Vec<SuspendedKey>,
@@ -87,7 +90,11 @@ impl ResubmittedDenials {
 
     /// Returns true if there is nothing to report.
     pub fn is_empty(&self) -> bool {
-        !self.has_statements() && self.without_effect == 0 && self.not_signed.is_empty() && self.later_admins.is_empty()
+        !self.has_statements()
+            && self.without_effect == 0
+            && self.not_signed.is_empty()
+            && self.later_admins.is_empty()
+            && self.removed_admins.is_empty()
     }
 
     /// Describes what is signed.
@@ -140,16 +147,24 @@ fn describe(denials: &ResubmittedDenials) -> String {
     let mut text = denials.sent.below(&format!("{}: {what}", denials.name));
     if !denials.lifted.is_empty() {
         let lifts = count(denials.lifted.len(), "lift");
-        text.push_str(&format!("\n  signed {lifts} of denials again; each needs the same endorsements as before"));
+        text.push_str(&format!(
+            "\n  signed {lifts} of denials again; each needs the same endorsements as before. If one still \
+             waits after everyone has run this command, run it once more"
+        ));
     }
     for LaterAdmin { name, is_awaited, .. } in &denials.later_admins {
         let until = match is_awaited {
-            true => format!("No keys are released until then, unless more than half of you add `--waive {name}`"),
+            true => format!("Otherwise add `--waive {name}`; no keys are released until you do one of these"),
             false => "Releases do not wait for this".to_owned(),
         };
         text.push_str(&format!(
-            "\n  WARNING: {name} became an admin after the backup, and may have signed denials. Endorse the proposal to add {name} \
-             again (`keymesh pending`), and let {name} run this command. {until}"
+            "\n  WARNING: you signed a proposal to make {name} an admin after the backup. If that took effect, {name} may have \
+             signed denials: endorse it again (`keymesh pending`), and let {name} run this command. {until}"
+        ));
+    }
+    for name in &denials.removed_admins {
+        text.push_str(&format!(
+            "\n  releases wait for {name}, who is no active admin and cannot run this command; add `--waive {name}`"
         ));
     }
     for SuspendedKey { key, is_stored } in &denials.not_destroyed {
@@ -181,5 +196,7 @@ fn describe(denials: &ResubmittedDenials) -> String {
 
 /// Names the risk of a waiver.
 fn risk(admin: &str) -> String {
-    format!("does not wait for {admin}; machines and people that {admin} excluded after the backup get access again")
+    format!(
+        "does not wait for {admin}; machines and people that {admin} excluded after the backup can get access again"
+    )
 }

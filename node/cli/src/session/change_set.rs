@@ -76,8 +76,16 @@ pub trait BaseState {
     /// Returns a statement of the document, if it was read.
     fn find(&self, id: &StatementId) -> Option<&CheckedStatement>;
 
+    /// Returns the statements that a door needs to accept the `signed` ones, including these.
+    fn statements_for(&self, _: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        signed.to_vec()
+    }
+
     /// Reads the document again, to see what has changed since.
     fn reread(&mut self, env: &Env) -> Result<(), CliError>;
+
+    /// Returns the tenant for sealing a secret to it, unless only one node vouches for this state (I12).
+    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, CliError>;
 }
 
 /// Time that a command waits for the document's voters to confirm a change.
@@ -246,7 +254,9 @@ impl<G: BaseState> ChangeSet<G> {
         self.record_denials(env);
         let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
         let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
-        let delivery = connect::deliver(env, &self.doors, |_| statements.clone(), &self.blobs, targets)?;
+        let needed: BTreeMap<_, _> =
+            self.doors.iter().map(|door| (door.address, self.held.statements_for(door, &statements))).collect();
+        let delivery = connect::deliver(env, &self.doors, |door| needed[&door.address].clone(), &self.blobs, targets)?;
         self.wait_until_usable(env, &delivery);
         Ok(self.sent(delivery))
     }
@@ -261,8 +271,9 @@ impl<G: BaseState> ChangeSet<G> {
             };
             let proposal = endorsed.unwrap_or(signed);
             if self.is_journaled && proposal.body().is_some_and(denial_journal::is_recorded) {
-                let document = self.held.whole_document().filter(|_| proposal.body().is_some_and(replay::is_lift));
-                denials.extend(document.into_iter().flat_map(|document| replay::ended_by(document, proposal)));
+                denials.extend(
+                    self.held.whole_document().into_iter().flat_map(|whole| replay::background(whole, proposal)),
+                );
                 denials.extend(endorsed.into_iter().chain([signed]));
             }
         }
@@ -371,6 +382,10 @@ impl BaseState for FetchedDocument {
         Self::tenant(self)
     }
 
+    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, CliError> {
+        self.ensure_confirmed(env).map(|()| Self::tenant(self))
+    }
+
     /// Folds the document with the new statement, as every node will, to detect a void one.
     fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, CliError> {
         let who = signer.principal();
@@ -405,6 +420,11 @@ impl BaseState for FetchedDocument {
 
     fn whole_document(&self) -> Option<&Document> {
         Some(&self.document)
+    }
+
+    /// In a partition, each side lacks parents that the other side showed.
+    fn statements_for(&self, door: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        if self.doors.contains(door) && self.is_split() { self.lacking(door) } else { signed.to_vec() }
     }
 
     fn equal_proposal(

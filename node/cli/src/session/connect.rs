@@ -3,6 +3,8 @@
 //! Guarantees:
 //!
 //! - A document has the requested id; all its signatures are verified, and no statement lacks a parent.
+//! - A node that returns an invalid document is named and skipped. A tenant is read from at least two nodes if they answer,
+//!   because one can show an old state.
 //! - Each connection is pinned to a node's key, or to the mesh's signed membership.
 //! - Where an admin decides by the result, the command queries all nodes and merges their statements. This makes it
 //!   unlikely that a node can withhold one, and [`FetchedDocument::doors`] shows which nodes answered.
@@ -63,6 +65,45 @@ impl FetchedDocument {
         let lacks = |id: &StatementId| returned.is_none_or(|returned| !returned.contains(id));
         let entries = self.document.graph().entries().iter().map(|entry| &entry.statement);
         entries.filter(|statement| lacks(&statement.id())).map(|statement| statement.bytes().to_vec()).collect()
+    }
+
+    /// Returns true if no door showed all that the others showed.
+    pub fn is_split(&self) -> bool {
+        let most = self.shown.values().max_by_key(|shown| shown.len());
+        most.is_some_and(|most| self.shown.values().any(|other| !other.is_subset(most)))
+    }
+
+    /// Returns true if some statement was shown by none of these doors.
+    fn has_more_than(&self, doors: &[Door]) -> bool {
+        let shown: Vec<_> = doors.iter().filter_map(|door| self.shown.get(&door.address)).collect();
+        self.document.graph().ids().any(|id| shown.iter().all(|shown| !shown.contains(&id)))
+    }
+
+    /// Returns the doors that returned a tenant and whose nodes still serve it. A context can also have former nodes.
+    fn serving_doors(&self, env: &Env) -> Vec<Door> {
+        let placed = self.document.state().serving_nodes();
+        let is_member = |node: &NodeId| env.mesh_state().is_none_or(|mesh| mesh.nodes.contains_key(node));
+        let serves = |door: &&Door| door.node.is_none_or(|node| placed.contains(&node) && is_member(&node));
+        self.doors.iter().filter(serves).cloned().collect()
+    }
+
+    /// Returns the number of different nodes that returned the document. A door without a pinned key counts as one.
+    fn nodes(&self) -> usize {
+        self.doors.iter().map(|door| door.node.ok_or(door.address)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Returns an error if only one node of a tenant returned it, although it has others and the user did not choose that node. An
+    /// old state could make the command seal a key to a generation or root that former nodes know.
+    pub fn ensure_confirmed(&self, env: &Env) -> Result<(), CliError> {
+        let ([only], false) = (&self.doors[..], env.has_node_flag()) else { return Ok(()) };
+        let tenant = self.tenant();
+        // The one node could hide the tenant's other nodes, but not that doors are silent.
+        if self.failed.iter().all(|error| matches!(error.code(), Some(Code::NotServedHere | Code::Refused))) {
+            return Ok(());
+        }
+        let what = format!("only {} shows tenant {}, and one node can hide recent changes", only.name, tenant.name);
+        let hint = format!("nothing was sealed; start a second node, or rely on this one with --node {}", only.address);
+        Err(CliError::new(ErrorKind::Disagree, what).hint(hint))
     }
 
     pub fn tenant(&self) -> &TenantState {
@@ -213,26 +254,14 @@ impl<'e> Reader<'e> {
         }
     }
 
-    /// Returns the document from the first door that has it.
-    pub fn first(&self, doors: &[Door], document: DocumentId, what: &str) -> Result<FetchedDocument, CliError> {
-        let mut errors = Vec::new();
-        for door in doors {
-            match self.ask(door, document) {
-                Ok(statements) => {
-                    let folded = fold(document, &statements, &self.nodes())
-                        .map_err(|what| false_document(door.address, document, &what))?;
-                    let returned = BTreeMap::from([(door.address, folded.graph().ids().collect())]);
-                    return Ok(FetchedDocument {
-                        document: folded,
-                        doors: vec![door.clone()],
-                        failed: errors.into(),
-                        shown: returned,
-                    });
-                }
-                Err(error) => errors.push(error),
-            }
+    /// Returns the document merged from the first two doors or, if one of them fails, from all.
+    pub fn two(&self, doors: &[Door], document: DocumentId, what: &str) -> Result<FetchedDocument, CliError> {
+        let (first, others) = doors.split_at(doors.len().min(2));
+        match self.all(first, document, what) {
+            Ok(fetched) if fetched.nodes() >= 2 => Ok(fetched),
+            fetched if others.is_empty() => fetched,
+            _ => self.all(doors, document, what),
         }
-        Err(CliError::no_node_succeeded(format!("no node showed {what}"), errors))
     }
 
     /// Returns the document merged from all doors.
@@ -247,19 +276,30 @@ impl<'e> Reader<'e> {
                 Err(error) => errors.push(error),
             }
         }
-        if from.is_empty() {
-            return Err(CliError::no_node_succeeded(format!("no node showed {what}"), errors));
+        while !from.is_empty() {
+            let InvalidAnswer { index, what } = match merge(document, &answers, &self.nodes()) {
+                Ok(merged) => {
+                    let shown = from.iter().map(|door| door.address).zip(merged.returned).collect();
+                    return Ok(FetchedDocument {
+                        document: merged.document,
+                        doors: from,
+                        failed: errors.into(),
+                        shown,
+                    });
+                }
+                Err(invalid) => invalid,
+            };
+            let (Door { address, name, .. }, _) = (from.remove(index), answers.remove(index));
+            let what = format!("returned an invalid copy of {document}: {what}");
+            if from.is_empty() {
+                let error = CliError::new(ErrorKind::FalseDocument, format!("{address} {what}"));
+                return Err(error.hint("use another node (--node IP:PORT)"));
+            }
+            self.env.progress(format!("WARNING: {name} {what}; continuing without it. Tell an operator"));
+            errors.push(ClientError::Useless { address, what, passing: false });
         }
-        let merged = merge(document, &answers, &self.nodes())
-            .map_err(|InvalidAnswer { index, what }| false_document(from[index].address, document, &what))?;
-        let shown = from.iter().map(|door| door.address).zip(merged.returned).collect();
-        Ok(FetchedDocument { document: merged.document, doors: from, failed: errors.into(), shown })
+        Err(CliError::no_node_succeeded(format!("no node showed {what}"), errors))
     }
-}
-
-fn false_document(address: SocketAddr, document: DocumentId, problem: &str) -> CliError {
-    let what = format!("{address} returned an invalid copy of {document}: {problem}");
-    CliError::new(ErrorKind::FalseDocument, what).hint("use another node (--node IP:PORT)")
 }
 
 /// Fetches the mesh's document from these doors and merges it. Use [`Env::mesh_document`] unless it has to be newer, or from
@@ -338,7 +378,7 @@ pub struct FetchedTenant {
 /// The nodes to read a document from or to send statements to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeSelection {
-    /// The first node that succeeds.
+    /// The first node that succeeds. Documents are read from two.
     First,
     /// All nodes.
     All,
@@ -353,22 +393,28 @@ pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -
     let name = name.map_or_else(|| tenant.to_string(), |name| format!("{name} ({tenant})"));
     let what = format!("the document of {name} to this key");
     let read = |doors: &[Door]| match targets {
-        NodeSelection::First => reader.first(doors, tenant.into(), &what),
+        NodeSelection::First => reader.two(doors, tenant.into(), &what),
         NodeSelection::All => reader.all(doors, tenant.into(), &what),
     };
-    let fetched = match read(&doors) {
-        Ok(fetched) => fetched,
-        // Only some nodes hold a tenant, perhaps ones that are missing in the context.
-        Err(error) => {
-            let Ok(mesh) = env.mesh_document() else { return Err(error) };
-            let more = all_doors(env, &mesh.document);
-            if more.len() == doors.len() {
-                return Err(error);
-            }
+    let mut fetched = read(&doors);
+    // Only some nodes hold a tenant, perhaps ones that are missing in the context.
+    if !fetched.as_ref().is_ok_and(|fetched| fetched.serving_doors(env).len() >= 2)
+        && let Ok(mesh) = env.mesh_document()
+    {
+        let more = all_doors(env, &mesh.document);
+        let answered = fetched.as_ref().map_or(0, |fetched| fetched.doors.len() + fetched.failed.len());
+        if more.len() > doors.len() || (1..more.len()).contains(&answered) {
             doors = more;
-            read(&doors)?
+            fetched = reader.all(&doors, tenant.into(), &what);
         }
-    };
+    }
+    let mut fetched = fetched.map_err(|error| tenant_lookup::with_namesakes(env, named, tenant, error))?;
+    // The other nodes take no statements from a former one, so nothing can build on those.
+    let serving = fetched.serving_doors(env);
+    if (1..fetched.doors.len()).contains(&serving.len()) && fetched.has_more_than(&serving) {
+        doors.retain(|door| serving.contains(door) || !fetched.doors.contains(door));
+        fetched = FetchedDocument { failed: fetched.failed, ..reader.all(&serving, tenant.into(), &what)? };
+    }
     let Some(state) = fetched.document.tenant() else {
         return Err(CliError::usage(format!("{tenant} is not the id of a tenant")));
     };
@@ -556,6 +602,9 @@ fn batches(statements: &[Vec<u8>], blobs: &[Vec<u8>]) -> Vec<Submit> {
 pub fn unreached(errors: &[(Door, ClientError)]) -> BTreeMap<String, String> {
     errors.iter().map(|(door, error)| (door.name.clone(), without_address(error))).collect()
 }
+
+#[cfg(test)]
+mod dishonest_nodes;
 
 #[cfg(test)]
 mod tests {

@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 
 use super::connect;
 use super::env::{Door, Env};
-use super::merged_page::{MergedPage, dissenters};
+use super::merged_page::{MergedPage, Pace, dissenters};
 use crate::error::{CliError, ErrorKind};
 use crate::text::output::list_words;
 
@@ -35,6 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 type PageOf<E> = Page<E, <E as Entry>::Id>;
+/// The path of a page with its query, and the id after which it starts.
+type PageQuery<'q, E> = (&'q str, Option<&'q <E as Entry>::Id>);
 
 /// A custodian that answers.
 #[derive(Debug)]
@@ -56,6 +58,7 @@ pub struct CustodianQuorum {
     patience: Duration,
     /// Number of list entries on which the members did not agree.
     disagreements: usize,
+    pace: Pace,
 }
 
 /// The parameters for the search for a quorum.
@@ -134,7 +137,14 @@ impl CustodianQuorum {
             }
         }
         members.retain(|member| custodians.contains(&member.node));
-        let mut quorum = Self { document: tenant.into(), members, failed, patience: TIMEOUT, disagreements: 0 };
+        let mut quorum = Self {
+            document: tenant.into(),
+            members,
+            failed,
+            patience: TIMEOUT,
+            disagreements: 0,
+            pace: Pace::new(TIMEOUT),
+        };
         quorum.wait_for_agreement();
         let is_sound = |member: &QuorumMember| {
             is_endorsed(&member.overview, &endorsed) && member.overview.tenant == tenant && member.overview.mesh == mesh
@@ -222,12 +232,16 @@ impl CustodianQuorum {
     ///
     /// # Errors
     /// [`ErrorKind::Disagree`].
-    pub fn page<E>(&mut self, path: &str, what: impl Fn(&E::Id) -> String) -> Result<PageOf<E>, CliError>
+    pub fn page<E>(
+        &mut self,
+        (path, after): PageQuery<'_, E>,
+        what: impl Fn(&E::Id) -> String,
+    ) -> Result<PageOf<E>, CliError>
     where
         E: Entry + DeserializeOwned + Send,
         E::Id: DeserializeOwned + Send,
     {
-        let (agreed, pages) = self.query_until_settled(path, TIMEOUT)?;
+        let (agreed, pages) = self.query_until_settled((path, after), TIMEOUT)?;
         let Some(open) = agreed.open().first() else { return Ok(agreed.into_page()) };
         let shown: Vec<Option<&E>> =
             pages.iter().map(|page| page.entries.iter().find(|entry| entry.id() == open)).collect();
@@ -237,13 +251,13 @@ impl CustodianQuorum {
     /// Returns one page of a list to display. Where members do not agree, it contains the majority's entry and counts
     /// the difference: during heavy writes, some nodes are seconds behind. Before acting on an entry, read it with
     /// [`CustodianQuorum::page`].
-    pub fn list<E>(&mut self, path: &str) -> Result<PageOf<E>, CliError>
+    pub fn list<E>(&mut self, (path, after): PageQuery<'_, E>) -> Result<PageOf<E>, CliError>
     where
         E: Entry + DeserializeOwned + Send,
         E::Id: DeserializeOwned + Send,
     {
         let started = Instant::now();
-        let (mut agreed, pages) = self.query_until_settled(path, self.patience)?;
+        let (mut agreed, pages) = self.query_until_settled((path, after), self.patience)?;
         if !agreed.open().is_empty() {
             self.patience = self.patience.saturating_sub(started.elapsed());
             self.disagreements += agreed.open().len();
@@ -261,7 +275,7 @@ impl CustodianQuorum {
     /// responses.
     fn query_until_settled<E>(
         &mut self,
-        path: &str,
+        (path, after): PageQuery<'_, E>,
         patience: Duration,
     ) -> Result<(MergedPage<E>, Vec<PageOf<E>>), CliError>
     where
@@ -269,7 +283,12 @@ impl CustodianQuorum {
         E::Id: DeserializeOwned + Send,
     {
         let (until, mut pause) = (Instant::now() + patience, RETRY_DELAY);
+        let started = Instant::now();
         let mut pages: Vec<PageOf<E>> = self.ask(path)?;
+        if let Some(place) = self.pace.stalling(&pages, after, started.elapsed()) {
+            let (address, what) = (self.members[place].door.address, "its list does not end".to_owned());
+            return Err(CliError::stopped_answering(vec![ClientError::Useless { address, what, passing: false }]));
+        }
         let mut agreed = MergedPage::of(&pages, |places| self.is_enough(places));
         while !agreed.open().is_empty() && Instant::now() < until {
             thread::sleep(pause);

@@ -2,7 +2,7 @@
 //! ([`replay`]). The journal also has the lifts of denials, and the additions of admins, who may have signed further ones.
 //!
 //! The file next to the context has one statement in each line. Before its own signature, a command adds the proposal that it
-//! endorses and the denials that it lifts. Only its owner can read the file.
+//! endorses, the denials that it lifts, and those of an admin that it removes. Only its owner can read the file.
 
 pub mod replay;
 
@@ -36,7 +36,7 @@ pub struct Journal {
 pub struct Decision {
     /// The person's own statement.
     pub signature: CheckedStatement,
-    /// The same, or the proposal that it endorses.
+    /// The same, the proposal that it endorses, or a denial of the admin that it removes.
     pub proposal: CheckedStatement,
     /// The content of the proposal.
     pub body: Body,
@@ -124,7 +124,17 @@ impl Journal {
             let body = proposal.body().filter(|body| is_recorded(body))?.clone();
             Some(Decision { signature: signature.clone(), proposal: proposal.clone(), body })
         };
-        let decisions = own().filter(|signature| !withdrawn.contains(&signature.id())).filter_map(decision).collect();
+        let own = own().filter(|signature| !withdrawn.contains(&signature.id()));
+        let own: Vec<Decision> = own.filter_map(decision).collect();
+        let removals = own.iter().filter(|own| matches!(own.body, Body::RemoveAdmin(_)));
+        let inherited = removals.flat_map(|removal| {
+            known.iter().filter(|denial| replay::is_inherited(&removal.proposal, denial)).filter_map(|denial| {
+                let (signature, body) = (removal.signature.clone(), denial.body()?.clone());
+                Some(Decision { signature, proposal: denial.clone(), body })
+            })
+        });
+        // Inherited denials come first, so that the person's lifts also end their twins.
+        let decisions = inherited.chain(own.iter().cloned()).collect();
         Self { decisions, known }
     }
 

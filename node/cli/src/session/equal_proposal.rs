@@ -128,6 +128,10 @@ fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualP
                 .is_some_and(|statement| statement.body() == Some(body) && !is_outdated(document, statement))
     };
     let best = pending.iter().filter(is_equal).max_by_key(|proposal| {
+        // Each proposal creates a root of its own, so authors who endorsed each other's would create two.
+        if matches!(body, Body::ProposeRoot(_)) {
+            return (proposal.persons.len(), false, Reverse(proposal.statement));
+        }
         let is_supported = proposal.persons.contains(who);
         (proposal.persons.len() + usize::from(!is_supported), is_supported, Reverse(proposal.statement))
     })?;

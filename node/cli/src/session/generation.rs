@@ -32,6 +32,8 @@ use crate::text::output::count;
 /// Time that a command waits for a lessee.
 const ATTESTATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Number of generations in one submission.
+const BATCH_SIZE: usize = 64;
 
 impl Members {
     /// Reads the members from the mesh's document. If no node returns it, every node counts as a member.
@@ -182,7 +184,11 @@ pub fn ready(
         Some(sealer.readiness(tenant, &keyring, usual))
     };
     let path = keyring_path(changes.held.tenant(), &keyring);
-    if state(changes.held.tenant()) == Some(Readiness::None) && sealer.may_open(changes.held.tenant(), &keyring) {
+    // After the admins have turned masks on, the generations from before are usable, but too weak.
+    let tenant = changes.held.tenant();
+    let best = tenant.keyrings.get(&keyring).and_then(|known| best_readiness(tenant, known, &sealer.members));
+    let is_weak = best == Some(Readiness::None) && caution == Caution::Attested && !sealer.is_halted(tenant, &keyring);
+    if (is_weak || state(tenant) == Some(Readiness::None)) && sealer.may_open(tenant, &keyring) {
         env.progress(format!("opening a new generation of {path}"));
         let opened = renew(env, &mut changes, named)?;
         changes = send_generation(env, changes, &opened)?;
@@ -267,13 +273,36 @@ fn send_generation(
     Ok(changes)
 }
 
+/// Opens a generation in each leased keyring, of one root or of all, that has none with the best protection. Returns the number of
+/// these keyrings.
+pub fn open_missing(env: &Env, mut changes: ChangeSet, root: Option<RootId>) -> Result<(usize, ChangeSet), CliError> {
+    let (sealer, tenant) = (Sealer::of(env, &changes), changes.held.tenant());
+    let lacking = tenant.keyrings.iter().filter(|(id, keyring)| {
+        root.is_none_or(|root| keyring.root == root)
+            && best_readiness(tenant, keyring, &sealer.members) == Some(Readiness::None)
+            && sealer.may_open(tenant, id)
+    });
+    let lacking: Vec<KeyringId> = lacking.map(|(id, _)| *id).collect();
+    let mut done = 0;
+    for batch in lacking.chunks(BATCH_SIZE) {
+        for keyring in batch {
+            open(env, &mut changes, *keyring)?;
+        }
+        let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
+        changes = ChangeSet::on(changes.send(env, NodeSelection::First)?.held, doors, signer);
+        done += batch.len();
+        env.progress(format!("opened {done} of {}", count(lacking.len(), "generation")));
+    }
+    Ok((done, changes))
+}
+
 /// Adds a statement that opens a new generation of a keyring.
 pub fn open<G: BaseState>(
     env: &Env,
     changes: &mut ChangeSet<G>,
     keyring: KeyringId,
 ) -> Result<GenerationRef, CliError> {
-    let tenant = changes.held.tenant();
+    let tenant = changes.held.confirmed_tenant(env)?;
     let known = tenant.keyrings.get(&keyring);
     let Some(known) = known.filter(|known| matches!(known.class, CustodyClass::Leased { .. })) else {
         return Err(CliError::usage("a quorum keyring has no generations; each version is a separate capsule"));

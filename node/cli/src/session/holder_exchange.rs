@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_mesh::recovery::{HolderAnswer, HolderRequest, HolderTask, VerifiedCall};
+use keymesh_wire::codec::base64_list;
 use keymesh_wire::text;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 
@@ -16,9 +17,24 @@ pub const REQUEST_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum size of an answer.
 const ANSWER_BYTES: usize = 4 * 1024 * 1024;
 
+/// The file of a drill. Earlier programs ignore the second field.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DrillFile {
+    #[serde(flatten)]
+    pub request: HolderRequest,
+    /// The statements from which the present admins follow.
+    #[serde(default, with = "base64_list")]
+    pub admins: Vec<Vec<u8>>,
+}
+
+/// Reads a request, with the admins if it is for a drill.
+pub fn read_with_admins(path: &Path) -> Result<DrillFile, CliError> {
+    read(path, REQUEST_BYTES, "a request to recovery holders")
+}
+
 /// Reads a request.
 pub fn read_request(path: &Path) -> Result<HolderRequest, CliError> {
-    read(path, REQUEST_BYTES, "a request to recovery holders")
+    read_with_admins(path).map(|file| file.request)
 }
 
 /// Reads the request to which an admin got answers.
@@ -39,7 +55,8 @@ pub fn read_answers(paths: &[PathBuf]) -> Result<Vec<HolderAnswer>, CliError> {
 
 /// Reads a file of the kind that `expected` names.
 pub fn read<T: DeserializeOwned>(path: &Path, limit: usize, expected: &'static str) -> Result<T, CliError> {
-    serde_json::from_str(&text::read(path, limit)?).map_err(|error| CliError::content(path, expected, error))
+    serde_json::from_str(&text::read(path, limit)?)
+        .map_err(|error| CliError::content(path, expected, text::json_error_without_values(&error)))
 }
 
 /// Writes a file that appears complete or not at all. Replaces an existing one only if asked to.

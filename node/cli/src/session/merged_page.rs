@@ -5,6 +5,7 @@
 //! added since. A node that lacks an entry may not have received it yet, so that alone is no contradiction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use keymesh_client::custodian_answers::undisputed;
 use keymesh_wire::entries::{Entry, Page};
@@ -75,6 +76,41 @@ impl<E: Entry> MergedPage<E> {
     }
 }
 
+/// Keeps one node from making a list endless, which it could because the page that ends first sets the range.
+#[derive(Debug)]
+pub struct Pace {
+    /// Time left for pages that a node ends much earlier than others.
+    spare: Duration,
+}
+
+impl Pace {
+    pub fn new(spare: Duration) -> Self {
+        Self { spare }
+    }
+
+    /// Returns the position of a node that stalls the list. `pages` answer one query, which `took` this long.
+    pub fn stalling<E: Entry>(
+        &mut self,
+        pages: &[Page<E, E::Id>],
+        after: Option<&E::Id>,
+        took: Duration,
+    ) -> Option<usize> {
+        if let Some(place) = pages.iter().position(|page| !page.advances(after)) {
+            return Some(place);
+        }
+        let (end, place) =
+            pages.iter().enumerate().filter_map(|(place, page)| Some((page.next.as_ref()?, place))).min()?;
+        let is_cut_short = |page: &Page<E, E::Id>| {
+            let used = page.entries.iter().filter(|entry| entry.id() <= end).count();
+            page.next.as_ref() != Some(end) && 2 * used <= page.entries.len()
+        };
+        if pages.iter().any(is_cut_short) {
+            self.spare = self.spare.saturating_sub(took);
+        }
+        self.spare.is_zero().then_some(place)
+    }
+}
+
 /// Returns the positions of answers that differ from the majority. If two groups are equally large, the one with the
 /// first answer counts as the majority.
 pub fn dissenters<T: PartialEq>(answers: &[T]) -> Vec<usize> {
@@ -127,6 +163,19 @@ mod tests {
         agreed.settle(MergedPage::of(&[page(&[one.clone(), two.clone(), three], None), page(&both, None)], both_of));
         assert!(agreed.open().is_empty());
         assert_eq!(agreed.into_page(), page(&both, None));
+    }
+
+    #[test]
+    fn one_node_cannot_make_a_list_endless() {
+        let (second, entries) = (Duration::from_secs(1), [10, 20, 30].map(|id| Numbered(id, "a")));
+        let honest = page(&entries, Some(30));
+        let mut pace = Pace::new(2 * second);
+        for _ in 0..9 {
+            assert_eq!(pace.stalling(&[honest.clone(), page(&entries[..2], Some(20))], Some(&5), second), None);
+        }
+        assert_eq!(pace.stalling(&[honest.clone(), page(&[], Some(5))], Some(&5), second), Some(1));
+        let mut creep = |after: u8| pace.stalling(&[honest.clone(), page(&[], Some(after + 1))], Some(&after), second);
+        assert_eq!([creep(5), creep(6)], [None, Some(1)]);
     }
 
     #[test]

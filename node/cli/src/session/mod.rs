@@ -41,6 +41,7 @@ pub mod partial_tenant;
 pub mod period;
 pub mod places;
 pub mod presence;
+pub mod revoked_rights;
 pub mod right;
 pub mod root_lookup;
 pub mod sealing;

@@ -32,6 +32,13 @@ impl BaseState for PartialTenant {
         Self::tenant(self)
     }
 
+    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, CliError> {
+        match &self.source {
+            Source::Whole(held) => held.confirmed_tenant(env),
+            Source::Quorum(_) => Ok(Self::tenant(self)),
+        }
+    }
+
     fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, CliError> {
         let quorum = match &mut self.source {
             Source::Whole(held) => return held.sign(signer, time, body),

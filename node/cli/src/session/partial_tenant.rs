@@ -11,7 +11,7 @@ use keymesh_client::query::query;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, Keyring};
 use keymesh_server::entries::{self, overview, revocations};
-use keymesh_wire::body::{CustodyClass, MaskScope, NewKeyring, keyring_id};
+use keymesh_wire::body::{CustodyClass, InstanceFacts, MaskScope, NewKeyring, keyring_id};
 use keymesh_wire::entries::{
     InstanceEntry, InstanceQuery, KeyEntry, KeyQuery, KeyringUsage, PAGE_ENTRIES, Page, RevocationEntry,
     RevocationQuery, TenantOverview, Usage,
@@ -334,7 +334,7 @@ impl PartialTenant {
             let mut asked = asked.clone();
             loop {
                 let Page { mut entries, next } = match is_list(&asked) {
-                    true => quorum.list::<KeyEntry>(&query("/keys", &asked))?,
+                    true => quorum.list::<KeyEntry>((&query("/keys", &asked), asked.after.as_ref()))?,
                     false => key_page(quorum, &asked)?,
                 };
                 all.append(&mut entries);
@@ -355,7 +355,7 @@ impl PartialTenant {
         loop {
             asked.limit = Some((limit - found.len()).min(PAGE_ENTRIES));
             let Page { mut entries, next } = match &mut self.source {
-                Source::Quorum(quorum) => quorum.list::<KeyEntry>(&query("/keys", &asked))?,
+                Source::Quorum(quorum) => quorum.list::<KeyEntry>((&query("/keys", &asked), asked.after.as_ref()))?,
                 Source::Whole(held) => entries::keys::page(held.tenant(), &asked).map_err(wrong)?,
             };
             found.append(&mut entries);
@@ -401,16 +401,28 @@ impl PartialTenant {
     /// Returns the instances that match, at most `asked.limit`, and the id after which more follow.
     pub fn instances(&mut self, asked: &InstanceQuery) -> Result<(Vec<InstanceEntry>, Option<String>), CliError> {
         self.ensure_sees_machines("your roles do not show machines")?;
+        self.read_instances(asked)
+    }
+
+    /// Returns the facts that custodians verified about an agent's machine. Approvers may read these, too.
+    pub fn facts_of(&mut self, agent: &PrincipalId) -> Result<Vec<InstanceFacts>, CliError> {
+        let (instances, _) =
+            self.read_instances(&InstanceQuery { agent: Some(agent.to_string()), ..InstanceQuery::default() })?;
+        let claims = instances.into_iter().flat_map(|instance| instance.claims);
+        Ok(claims.filter(|claim| claim.agent == *agent && !claim.roots.is_empty()).map(|claim| claim.facts).collect())
+    }
+
+    fn read_instances(&mut self, asked: &InstanceQuery) -> Result<(Vec<InstanceEntry>, Option<String>), CliError> {
         let (mut asked, limit) = (asked.clone(), asked.limit.unwrap_or(usize::MAX));
         let mut found = Vec::new();
         loop {
             asked.limit = Some((limit - found.len()).min(PAGE_ENTRIES));
             let Page { mut entries, next } = match &mut self.source {
                 Source::Quorum(quorum) => {
-                    let path = query("/instances", &asked);
+                    let path = (&*query("/instances", &asked), asked.after.as_ref());
                     match asked.named.is_none() && asked.agent.is_none() {
-                        true => quorum.list::<InstanceEntry>(&path)?,
-                        false => quorum.page::<InstanceEntry>(&path, |id| format!("instance {id}"))?,
+                        true => quorum.list::<InstanceEntry>(path)?,
+                        false => quorum.page::<InstanceEntry>(path, |id| format!("instance {id}"))?,
                     }
                 }
                 Source::Whole(held) => entries::instances::page(held.tenant(), &asked).map_err(wrong)?,
@@ -431,7 +443,7 @@ impl PartialTenant {
             let Page { mut entries, next } = match &mut self.source {
                 Source::Quorum(quorum) => {
                     let what = |id: &StatementId| format!("revocation {}", short(id));
-                    quorum.page::<RevocationEntry>(&query("/revocations", &asked), what)?
+                    quorum.page::<RevocationEntry>((&query("/revocations", &asked), asked.after.as_ref()), what)?
                 }
                 Source::Whole(held) => {
                     let mut page = revocations::page(held.tenant(), &asked).map_err(wrong)?;
@@ -468,7 +480,7 @@ fn is_list(asked: &KeyQuery) -> bool {
 }
 
 fn key_page(quorum: &mut CustodianQuorum, asked: &KeyQuery) -> Result<Page<KeyEntry, KeyId>, CliError> {
-    quorum.page::<KeyEntry>(&query("/keys", asked), |id| format!("key {id}"))
+    quorum.page::<KeyEntry>((&query("/keys", asked), asked.after.as_ref()), |id| format!("key {id}"))
 }
 
 fn wrong(error: WireError) -> CliError {

@@ -1,9 +1,9 @@
 //! Finds a tenant by name or short id.
 //!
-//! Tenant names are not unique: every node accepts new tenants, and two can have the same name. The nodes are therefore
-//! queried for a name even if the context contains an id for it. If this key may read several tenants with the name,
-//! the command fails and describes each of them. Tenants that this key may not read are ignored, or an attacker could
-//! block a name by creating another tenant with it.
+//! Tenant names are not unique: every node accepts new tenants, and two can have the same name. The id in the context wins,
+//! because a node could otherwise offer a tenant of its own. Without one, the command fails if this key may read several
+//! tenants with the name, and describes each of them. Tenants that the nodes refuse to this key are ignored, or an attacker
+//! could block a name by creating another tenant with it. No other error removes a candidate.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,7 @@ use keymesh_wire::spelling::nearest;
 use super::connect::{self, FetchedTenant, NodeSelection};
 use super::env::Env;
 use super::names;
+use super::places::is_hidden;
 use crate::error::{CliError, ErrorKind};
 use crate::text::names::Names;
 use crate::text::output::{count, list_words};
@@ -37,13 +38,10 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, CliError> {
     let Some(name) = named.or(env.tenant_flag()).filter(|text| !text.starts_with("ten_")) else {
         return env.tenant_offline(named)?.ok_or_else(CliError::no_tenant);
     };
-    let remembered = env.context.tenants.get(name).copied();
-    let found = match called(env, name) {
-        Ok(found) => found,
-        // Without an answer, use the id in the context. The next query will report that no node answers.
-        Err(error) => return remembered.ok_or(error),
-    };
-    let candidates: BTreeSet<TenantId> = found.into_iter().chain(remembered).collect();
+    if let Some(remembered) = env.context.tenants.get(name) {
+        return Ok(*remembered);
+    }
+    let candidates = called(env, name)?;
     let Some(first) = candidates.first() else {
         return Err(CliError::not_found("tenant", name, "the documents on these nodes").hint(format!(
             "{}only the nodes on which a tenant is placed know it; name one (--node), or give its id",
@@ -53,7 +51,11 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, CliError> {
     if candidates.len() == 1 {
         return Ok(*first);
     }
-    let readable: Vec<TenantMatch> = candidates.iter().filter_map(|id| TenantMatch::read(env, *id)).collect();
+    let readable = candidates.iter().filter_map(|id| match TenantMatch::read(env, *id) {
+        Err(error) if is_hidden(&error) && error.answers.iter().all(Option::is_some) => None,
+        read => Some(read.unwrap_or_else(|error| TenantMatch { id: *id, words: format!("{id} ({error})") })),
+    });
+    let readable: Vec<TenantMatch> = readable.collect();
     match readable.as_slice() {
         [only] => Ok(only.id),
         [] => Err(CliError::ambiguous("tenant", name, candidates.iter().map(ToString::to_string).collect())),
@@ -111,10 +113,9 @@ struct TenantMatch {
 }
 
 impl TenantMatch {
-    fn read(env: &Env, id: TenantId) -> Option<Self> {
-        let FetchedTenant { held, .. } =
-            connect::tenant_document(env, Some(&id.to_string()), NodeSelection::First).ok()?;
-        Some(Self { id, words: described(&held.document, held.tenant()) })
+    fn read(env: &Env, id: TenantId) -> Result<Self, CliError> {
+        let FetchedTenant { held, .. } = connect::tenant_document(env, Some(&id.to_string()), NodeSelection::First)?;
+        Ok(Self { id, words: described(&held.document, held.tenant()) })
     }
 }
 
@@ -129,6 +130,19 @@ fn described(document: &Document, tenant: &TenantState) -> String {
     format!("{} ({content}; created {begun}; admins: {})", tenant.tenant, list_words(&admins))
 }
 
+/// Adds the other tenants with the same name to the error that the nodes do not show the one in the context.
+pub fn with_namesakes(env: &Env, named: Option<&str>, tenant: TenantId, error: CliError) -> CliError {
+    let name = named.or(env.tenant_flag()).filter(|name| is_hidden(&error) && env.context.tenants.contains_key(*name));
+    let others = name.map(|name| namesakes(env, name)).unwrap_or_default();
+    let others: Vec<String> = others.iter().filter(|other| **other != tenant).map(ToString::to_string).collect();
+    match others.is_empty() {
+        true => error,
+        false => {
+            error.hint(format!("nodes also show {} with this name; if that is yours, give its id", list_words(&others)))
+        }
+    }
+}
+
 /// Returns the tenants that already have this name, according to the nodes and the context.
 pub fn namesakes(env: &Env, name: &str) -> BTreeSet<TenantId> {
     let remembered = env.context.tenants.get(name).copied();
@@ -139,7 +153,7 @@ pub fn namesakes(env: &Env, name: &str) -> BTreeSet<TenantId> {
 pub fn taken(env: &Env, name: &str, known: &BTreeSet<TenantId>) -> CliError {
     let each = known.iter().map(|id| {
         TenantMatch::read(env, *id)
-            .map_or_else(|| format!("{id} (its admins are not shown to this key)"), |twin| twin.words)
+            .map_or_else(|_| format!("{id} (its admins are not shown to this key)"), |twin| twin.words)
     });
     CliError::usage(format!(
         "a tenant {name} exists already: {}. Nothing was created; use it with --tenant {name}, choose another name, or \

@@ -14,6 +14,7 @@ use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{MeshId, NodeId, TenantId};
 use keymesh_wire::limits;
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::LEVEL;
 
 use super::previous_nodes::ensure_lost;
@@ -154,6 +155,13 @@ fn prospects(
             }
             Err(error) => return Err(error),
         };
+        if let Some(door) = doors.iter().find(|door| lacks_keys(&held, door)) {
+            let (node, name) = (&door.name, name_of(&held.document));
+            env.progress(format_args!(
+                "WARNING: {node} lacks keys of {name} that another new node has, so they come from different backups. It gets \
+                 them only after the restore; it is safer to restore all nodes from the newest backup"
+            ));
+        }
         let mut after = None;
         if !continues_on(&held.document, cards) {
             let rules = held.document.rules_for_restore(env.now());
@@ -174,6 +182,12 @@ fn prospects(
     Ok(prospects)
 }
 
+/// Returns true if a node did not show keys or versions that another one did.
+fn lacks_keys(held: &FetchedDocument, door: &Door) -> bool {
+    let mut lacking = held.lacking(door).into_iter().filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok());
+    held.doors.contains(door) && lacking.any(|one| matches!(one.body(), Some(Body::CreateKey(_) | Body::AddVersion(_))))
+}
+
 /// Returns true if enough admins have agreed before that a document continues on these nodes.
 fn continues_on(document: &Document, cards: &[NodeCard]) -> bool {
     let nodes: BTreeSet<NodeId> = cards.iter().map(|card| card.node).collect();
@@ -182,6 +196,31 @@ fn continues_on(document: &Document, cards: &[NodeCard]) -> bool {
 
 /// Signs that a document continues on these nodes, from its last block, and that they belong to it.
 fn continue_on(
+    env: &Env,
+    changes: ChangeSet,
+    cards: &[NodeCard],
+    rules: RestoreRules,
+    add: impl Fn(&NodeCard) -> Body,
+) -> Result<ContinuedDocument, CliError> {
+    let (doors, signer, id) = (changes.doors().to_vec(), changes.signer.clone(), changes.document());
+    let restores_of_others = |document: &Document| {
+        let statements = document.graph().entries().iter().map(|entry| &entry.statement);
+        statements
+            .filter(|one| one.author() != signer.principal() && matches!(one.body(), Some(Body::Restore(_))))
+            .count()
+    };
+    let before = restores_of_others(&changes.held.document);
+    let first = sign(env, changes, cards, rules, &add)?;
+    // Two admins who sign at the same time see only their own proposals. The later one sees both now, and endorses.
+    match Reader::signed_in(env)?.all(&doors, id, "the restored document") {
+        Ok(held) if restores_of_others(&held.document) > before => {
+            sign(env, ChangeSet::on(held, doors, signer), cards, rules, &add)
+        }
+        _ => Ok(first),
+    }
+}
+
+fn sign(
     env: &Env,
     mut changes: ChangeSet,
     cards: &[NodeCard],

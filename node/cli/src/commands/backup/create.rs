@@ -192,7 +192,7 @@ fn save(
     let Snapshot { document, node, digest, audit, mut reader, outdated } = snapshot;
     let id = document.id();
     let is_same = data_encoding::HEXLOWER.encode(&document.shown_digest()) == digest;
-    backup.add(Record::Document { document: id, node, digest, audit })?;
+    backup.add(Record::Document { document: id, node, digest, audit, is_outdated: outdated.is_some() })?;
     for entry in document.graph().entries() {
         backup.add(Record::Statement { envelope: entry.statement.bytes().to_vec() })?;
     }

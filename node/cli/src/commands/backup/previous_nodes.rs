@@ -85,7 +85,7 @@ fn still_works(place: &str, nodes: &[String]) -> CliError {
 /// Returns the mesh's document as each of these nodes has it, if it continues the restored one.
 fn newer_documents(env: &Env, restored: &Document, doors: &[Door]) -> Result<Vec<Document>, CliError> {
     let (reader, mesh) = (Reader::anonymous(env)?, DocumentId::from(env.mesh()?));
-    let read = |door: &Door| Ok(reader.first(slice::from_ref(door), mesh, "the mesh's document"));
+    let read = |door: &Door| Ok(reader.all(slice::from_ref(door), mesh, "the mesh's document"));
     let answers = connect::query_all(doors, read).into_iter().filter_map(|(_, answer)| answer.ok()?.ok());
     let last = restored.blocks().last().map(|block| block.proposal);
     let is_newer = |document: &Document| last.is_some_and(|last| document.graph().contains(&last));

@@ -66,6 +66,8 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
         unknown.retain(|name| waivers.iter().all(|(_, known)| known != *name));
         denials.later_admins = later_admins(&changes.held.document, &journal);
         denials.later_admins.retain(|admin| !resubmit.waive.contains(&admin.name));
+        denials.removed_admins = removed_admins(&changes.held.document, &signer.principal());
+        denials.removed_admins.retain(|name| !resubmit.waive.contains(name));
         for (waiver, name) in waivers {
             changes.add(env, &Body::WaiveDenials(waiver))?;
             denials.waived.push(name);
@@ -76,8 +78,7 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
     }
     if let Some(name) = unknown.first() {
         return Err(CliError::usage(format!("nothing waits for the denials of {name}, so nothing was signed"))
-            .hint("`keymesh status` names the admins who are missing")
-            .hint("a tenant below level 4 needs no waiver, because more than half of its admins are enough"));
+            .hint("other admins may have waived them already; `keymesh status` names the admins who are missing"));
     }
     if !signed.is_empty() {
         resubmit.consent.ask(env, || signed.iter().flat_map(|(_, denials)| denials.lines()).collect())?;
@@ -267,6 +268,16 @@ fn later_admins(document: &Document, journal: &Journal) -> Vec<LaterAdmin> {
         _ => None,
     };
     lacking.filter_map(admin).collect()
+}
+
+/// Returns the names of the backup's admins for whom releases wait, although they have no right to confirm any more.
+fn removed_admins(document: &Document, who: &PrincipalId) -> Vec<String> {
+    let Some(restored) = restored_for(document, who).filter(|restored| restored.waits_for_all) else {
+        return Vec::new();
+    };
+    let (active, of_backup) = (document.authority().active_admins(), document.blocks().restores().admins());
+    let removed = restored.unconfirmed().filter(|(admin, _)| of_backup.contains(admin) && !active.contains(admin));
+    removed.map(|(_, name)| name.clone()).collect()
 }
 
 /// Returns the keys that the person wanted to destroy and did not try to save, and that are only suspended.

@@ -63,7 +63,8 @@ fn record(env: &Env, report: &mut BackupReport, contained: &BTreeSet<StatementId
             false => ChangeSet::on_named_tenant(env, Some(&TenantId::from(document.document).to_string())),
         };
         if let Ok(changes) = &changes {
-            document.outdated = freshness::of_backup(contained, verified.created, &changes.held.document);
+            let lacks = freshness::of_backup(contained, verified.created, &changes.held.document);
+            document.outdated = lacks.or(document.outdated.take());
         }
         present.push((document.name.clone(), changes));
     }

@@ -196,10 +196,12 @@ fn register(
         let (name, path) = (&client.name, &place.path);
         return Err(CliError::usage(format!("client {name} of {path} is registered like this already")));
     }
+    let (signer, registration) = (changes.signer.principal(), Body::AddClient(client.clone()));
+    crate::session::revoked_rights::check(env, changes.held.tenant(), &signer, &registration, "this certificate")?;
     for role in roles {
         changes.add(env, &role)?;
     }
-    changes.add(env, &Body::AddClient(client.clone()))?;
+    changes.add(env, &registration)?;
 
     let tenant = changes.held.tenant();
     let scope = Scope::Keyring(client.keyring);

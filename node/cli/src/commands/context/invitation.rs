@@ -130,7 +130,8 @@ fn parse(path: &Path, text: &str) -> Result<Invitation, CliError> {
     if text.contains("\"keymesh_join\"") {
         return Err(wrong("it is for a machine; run `keymesh-agent join` there".into()));
     }
-    let file: File = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
+    let file: File =
+        serde_json::from_str(text).map_err(|error| wrong(keymesh_wire::text::json_error_without_values(&error)))?;
     if file.keymesh_invitation != VERSION {
         let found = file.keymesh_invitation;
         return Err(wrong(format!("version {found}, but this program supports version {VERSION}")));

@@ -107,7 +107,7 @@ impl Inbox {
     }
 
     fn of_machines(env: &Env, part: &mut PartialTenant, me: &PrincipalId) -> Result<Self, CliError> {
-        let (waiting, silent) = approval::lacking(env, part.tenant(), part.doors())?;
+        let (waiting, silent) = approval::lacking(env, part)?;
         part.load_ids(&waiting.iter().map(|entry| entry.key).collect())?;
         let tenant = part.tenant();
         let describe = |entry: &AwaitedEntry| {

@@ -34,9 +34,8 @@ impl Waiting {
         let lacking = |pending: &[Pending]| pending.iter().filter(|one| one.persons.len() < one.required).count();
         let of_tenant = |tenant: &keymesh_mesh::state::TenantState, doors: &[_], may_wait: bool| {
             // Other lines name the nodes that do not answer.
-            let requests = may_wait.then(|| approval::lacking(env, tenant, doors).ok()).flatten().unwrap_or_default().0;
-            let machines: BTreeSet<String> =
-                requests.into_iter().map(|entry| entry.facts.instance).chain(inbox::held(tenant)).collect();
+            let requests = may_wait.then(|| approval::reported(env, tenant, doors).ok()).flatten().unwrap_or_default();
+            let machines: BTreeSet<String> = requests.into_iter().chain(inbox::held(tenant)).collect();
             InPlace {
                 tenant: Some(tenant.name.clone()),
                 machines: machines.len(),

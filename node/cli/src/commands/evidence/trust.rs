@@ -5,6 +5,7 @@ use std::path::Path;
 
 use keymesh_mesh::evidence::snp::Firmware;
 use keymesh_mesh::evidence::{CertificateError, Trusted, describe, is_needed, read_trusted, recognise};
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
 use keymesh_wire::ids::{BlobHash, StatementId};
 use keymesh_wire::text;
@@ -85,7 +86,18 @@ pub fn firmware(env: &Env, lowest: Firmware) -> Result<Output, CliError> {
     let (kind, root, name) = (EvidenceKind::SnpReport, lowest.to_trusted(), Path::new("--amd-firmware"));
     let trusted = describe(kind, &root).map_err(|problem| invalid(name, &problem))?;
     let file = CertificateFile { kind, is_detected: false, roots: vec![(root, trusted)] };
-    partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, name, &file))
+    partial_tenant::with(env, NodeSelection::First, |part| {
+        if !part.tenant().has(Rule::SNP_PLATFORMS_ARE_CHECKED) {
+            if lowest.family != lowest.family.of_root() {
+                return Err(needs_upgrade(part.tenant()));
+            }
+            env.progress(
+                "WARNING: under this tenant's rules, the entry covers all models with the same root, and neither the firmware at a \
+                 machine's launch nor aliases in its memory are checked; see `keymesh tenant upgrade`",
+            );
+        }
+        trust(env, part, name, &file)
+    })
 }
 
 fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<Output, CliError> {

@@ -1,22 +1,24 @@
 //! `keymesh holder open`: answers a request for a drill or for a recovery.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_client::committee_proof::{EndorsedCommittees, KnownAdmins};
 use keymesh_client::system::randomness;
 use keymesh_mesh::recovery::{AnswerPart, HolderRequest, HolderTask, VerifiedCall};
-use keymesh_server::entries::custody::EndorsedCommittees;
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{PrincipalId, TenantId};
 use serde::Serialize;
 
-use crate::error::CliError;
+use super::admins::AdminsFile;
+use crate::error::{CliError, ErrorKind};
 use crate::session::confirm::Consent;
 use crate::session::env::Env;
 use crate::session::holder::read_secret;
-use crate::session::holder_exchange::{invalid, read_answers, read_request, verified_calls, write};
+use crate::session::holder_exchange::{DrillFile, invalid, read_answers, read_with_admins, verified_calls, write};
 use crate::session::names;
 use crate::text::Render;
-use crate::text::output::{Output, path_text, printable};
+use crate::text::output::{Output, list_words, path_text, printable};
 use crate::text::view::{Detail, View};
 use crate::text::words::holder_name;
 
@@ -32,20 +34,25 @@ pub struct Open {
     /// Write the answer to this file [default: next to the request, as in drill-ann.answer]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Keep the tenant's admins in this file, from each drill until a recovery [default: next to the key, as in ann.admins]
+    #[arg(long, value_name = "FILE")]
+    admins: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
 }
 
 pub fn run(env: &Env, open: &Open) -> Result<Output, CliError> {
     let path = &open.request;
-    let request = read_request(path)?;
-    let (task, calls) = match &request.task {
-        HolderTask::Drill { .. } => ("drill", Vec::new()),
+    let DrillFile { request, admins: shown } = read_with_admins(path)?;
+    let mut file = AdminsFile::open(open.admins.as_deref(), open.holder.as_deref())?;
+    let known = file.as_ref().and_then(|file| Some((file.of(&request.tenant)?, file.path.as_path())));
+    let (task, calls, mut notes) = match &request.task {
+        HolderTask::Drill { .. } => ("drill", Vec::new(), Vec::new()),
         HolderTask::Recover { proof, .. } => {
             let calls = verified_calls(path, &request)?;
-            ensure_endorsed(path, request.tenant, proof, &calls)?;
-            open.consent.ask(env, || explain(&request, &calls))?;
-            ("recovery", calls)
+            let signed = signatures(path, request.tenant, proof, &calls, known)?;
+            open.consent.ask(env, || [explain(&request, &calls), signed.clone()].concat())?;
+            ("recovery", calls, signed)
         }
     };
     let secret = read_secret(open.holder.as_deref())?;
@@ -58,8 +65,11 @@ pub fn run(env: &Env, open: &Open) -> Result<Output, CliError> {
     let replaces = read_answers(std::slice::from_ref(&out)).is_ok();
     write(&out, &answer, replaces)?;
     let has_share = !answer.parts.iter().any(|part| matches!(part, AnswerPart::FalseDeal { .. }));
-    let report =
-        OpenedRequest { task, tenant: request.tenant, name: request.name, holder, answer: path_text(&out), has_share };
+    if !shown.is_empty() {
+        notes.push(remember(file.as_mut(), request.tenant, &shown).unwrap_or_else(|error| format!("WARNING: {error}")));
+    }
+    let (tenant, answer) = (request.tenant, path_text(&out));
+    let report = OpenedRequest { task, tenant, name: request.name, holder, answer, has_share, notes };
     Ok(Output::of(&report, Detail::Summary))
 }
 
@@ -68,13 +78,63 @@ fn answer_path(request: &Path, holder: &str) -> PathBuf {
     request.with_file_name(format!("{stem}-{holder}.answer"))
 }
 
-/// Returns an error unless more than half of the tenant's admins chose the new custodians.
-fn ensure_endorsed(path: &Path, tenant: TenantId, proof: &[Vec<u8>], calls: &[VerifiedCall]) -> Result<(), CliError> {
-    let endorsed = EndorsedCommittees::verify(tenant, proof).map_err(|error| invalid(path, &error))?;
-    if calls.iter().all(|call| endorsed.has_reshare(&call.change)) {
-        return Ok(());
+/// Stores the admins that a drill shows, as far as the known ones signed the changes. Returns a line about them.
+fn remember(file: Option<&mut AdminsFile>, tenant: TenantId, proof: &[Vec<u8>]) -> Result<String, CliError> {
+    let Some(file) = file else {
+        return Ok(
+            "NOTE: pass --admins FILE at drills and recoveries, so that former admins cannot deceive you".to_owned()
+        );
+    };
+    let verify = |known| EndorsedCommittees::verify_after(tenant, proof, known).map_err(CliError::usage);
+    let (claimed, endorsed) = (verify(None)?, verify(file.of(&tenant))?);
+    file.store(tenant, endorsed.admins())?;
+    let (path, admins) = (path_text(&file.path), described(endorsed.admins(), endorsed.admins().admins.keys()));
+    Ok(match claimed.admins().admins == endorsed.admins().admins {
+        true => format!("Keep {path} with your key. It lists the admins: {admins}"),
+        false => format!(
+            "WARNING: the request names other admins than {path}, which stays at {admins}. Telephone two of them, and delete \
+             the file only if they confirm that it is wrong"
+        ),
+    })
+}
+
+/// Describes who chose the new custodians. Returns an error unless these are more than half of the tenant's admins, starting
+/// with those that are `known` from a file.
+fn signatures(
+    path: &Path,
+    tenant: TenantId,
+    proof: &[Vec<u8>],
+    calls: &[VerifiedCall],
+    known: Option<(&KnownAdmins, &Path)>,
+) -> Result<Vec<String>, CliError> {
+    let endorsed = EndorsedCommittees::verify_after(tenant, proof, known.map(|(admins, _)| admins));
+    let endorsed = endorsed.map_err(|error| invalid(path, &error))?;
+    if !calls.iter().all(|call| endorsed.has_reshare(&call.change)) {
+        let Some((known, file)) = known else {
+            return Err(invalid(path, &"it does not prove that more than half of the admins chose the new custodians"));
+        };
+        let admins = described(known, known.admins.keys());
+        let what = format!("{} is not signed by more than half of the admins that you know: {admins}", path_text(path));
+        return Err(CliError::new(ErrorKind::Refused, what).hint(format!(
+            "a former admin may have sent it, or the restored backup is older than your last drill. Telephone two of them, and only if they confirm it, delete {} and try again",
+            path_text(file)
+        )));
     }
-    Err(invalid(path, &"it does not prove that more than half of the admins chose the new custodians"))
+    let signers: BTreeSet<&PrincipalId> = calls.iter().flat_map(|call| endorsed.signers(&call.change)).collect();
+    let signers = described(endorsed.admins(), signers);
+    Ok(vec![match known {
+        Some((_, file)) => format!("Signed by {signers}, who are admins according to {}.", path_text(file)),
+        None => format!(
+            "WARNING: signed by {signers}. You have no list of admins from a drill, so these may be former ones. Telephone two \
+             present admins before you give the answer to anyone."
+        ),
+    }])
+}
+
+/// Lists persons with their names and whole ids.
+fn described<'p>(known: &KnownAdmins, persons: impl IntoIterator<Item = &'p PrincipalId>) -> String {
+    let name = |id| known.admins.get(id).map_or_else(|| "a former admin".into(), |name| printable(name));
+    list_words(&persons.into_iter().map(|id| format!("{} ({id})", name(id))).collect::<Vec<_>>())
 }
 
 /// Explains to a holder what a recovery does.
@@ -105,11 +165,13 @@ struct OpenedRequest {
     answer: String,
     /// False if a custodian dealt a false value to the holder. The answer then proves it.
     has_share: bool,
+    /// What the holder should know about the admins.
+    notes: Vec<String>,
 }
 
 impl Render for OpenedRequest {
     fn text(&self, _: &View) -> String {
-        let Self { task, tenant, name, holder, answer, has_share } = self;
+        let Self { task, tenant, name, holder, answer, has_share, notes } = self;
         let name = printable(name);
         let mut text = format!(
             "{holder}'s answer for the {task} of tenant {name} ({tenant}) is in {answer}. Give it to the admin."
@@ -117,7 +179,7 @@ impl Render for OpenedRequest {
         if !has_share {
             text.push_str("\nWARNING: a custodian dealt a false value to this holder. The answer proves it.");
         }
-        text
+        notes.iter().fold(text, |text, note| format!("{text}\n{note}"))
     }
 }
 
@@ -135,6 +197,7 @@ mod tests {
             holder: "ann".into(),
             answer: "drill-ann.answer".into(),
             has_share,
+            notes: Vec::new(),
         };
         assert_matches("holder-open", &report(true));
         assert_matches("holder-open-false-deal", &report(false));

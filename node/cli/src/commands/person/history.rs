@@ -362,6 +362,7 @@ mod tests {
             state: "in effect".into(),
         };
         let key = KnownKey {
+            versions: Vec::new(),
             key: KeyId::from_bytes([7; 32]),
             path: "payments/disks/web".into(),
             state: KeyState::Active,

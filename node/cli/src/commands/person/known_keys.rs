@@ -142,6 +142,9 @@ pub struct KnownKey {
     /// True if this version is still the newest, so that it protects new data.
     pub is_newest: bool,
     pub because: BTreeSet<Knowledge>,
+    /// All versions that the person could have known.
+    #[serde(skip)]
+    pub versions: Vec<VersionId>,
 }
 
 impl KnownKey {
@@ -200,7 +203,9 @@ pub fn known_keys(
         let newest = key.newest()?;
         let older = key.versions.iter().rev().filter(|version| *version != newest);
         let last = std::iter::once(newest).chain(older).map(|version| (version, knowledge(id, key, version)));
-        let (version, because) = last.into_iter().find(|(_, because)| !because.is_empty())?;
+        let known: Vec<_> = last.filter(|(_, because)| !because.is_empty()).collect();
+        let versions = known.iter().map(|(version, _)| version.wrapped.version).collect();
+        let (version, because) = known.into_iter().next()?;
         Some(KnownKey {
             key: *id,
             path: key_path(tenant, id),
@@ -208,6 +213,7 @@ pub fn known_keys(
             version: version.wrapped.version,
             is_newest: version == newest,
             because,
+            versions,
         })
     });
     known.collect()

@@ -6,7 +6,8 @@
 //! takes longer, and a person with rights could learn the new ones.
 
 pub mod ending;
-pub mod next_steps;
+pub mod known_versions;
+mod next_steps;
 pub mod outcome;
 
 use std::collections::BTreeMap;
@@ -115,6 +116,10 @@ fn end(env: &Env, open: Vec<OpenPlace>, subject: &Subject) -> Vec<PlaceOutcome> 
             outcome.next = next_steps::in_tenant(&changes.held.document, tenant, subject, &machines, &names);
             let (now, later) = to_rotate(&changes.held.document, subject, &known);
             outcome.keys_later = later;
+            if subject.principal.is_some_and(|who| !can_act(&changes.held.document, &who)) {
+                (outcome.known_versions, outcome.notes) =
+                    known_versions::read(env, tenant, changes.doors(), &known, &names);
+            }
             if !now.is_empty() {
                 let which = Which { newest: Some(now), ..Which::default() };
                 match rotate::rotate(env, changes, &which, None) {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, TenantId};
+use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, TenantId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::html::{Event, Mark};
@@ -27,6 +27,8 @@ pub struct Request {
     /// The launcher of the instance.
     pub launcher: Option<String>,
     pub key: Option<KeyId>,
+    /// The key's version, if a record names it.
+    pub version: Option<VersionId>,
     /// The client for which the instance requested the key, if it is a gateway.
     pub client: Option<String>,
     /// True if a node released the key, or a part of it.
@@ -203,6 +205,7 @@ pub fn together(records: Vec<AuditRecord>) -> Vec<Request> {
             zone: record.zone,
             launcher: record.launched_by,
             key: record.key,
+            version: record.version,
             client: record.client,
             released,
             reason: record.reason,
@@ -212,6 +215,7 @@ pub fn together(records: Vec<AuditRecord>) -> Vec<Request> {
         known.released |= released;
         known.reason = known.reason.take().or(new.reason);
         known.instance = known.instance.take().or(new.instance);
+        known.version = known.version.or(new.version);
         known.zone = known.zone.take().or(new.zone);
         known.client = known.client.take().or(new.client);
     }

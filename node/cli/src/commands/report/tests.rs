@@ -20,6 +20,7 @@ const DAY: u64 = 24 * 3_600_000;
 
 fn request(day: u64, zone: &str) -> Request {
     Request {
+        version: None,
         time: WallTime((100 + day) * DAY),
         instance: Some(format!("i-{zone}")),
         zone: Some(zone.to_owned()),

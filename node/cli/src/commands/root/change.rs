@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Root, RootCommittee, Weakening};
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::time::Millis;
@@ -76,8 +76,9 @@ pub fn refresh(env: &Env, which: &Which) -> Result<Output, CliError> {
 /// Proposes new shares for other custodians.
 pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
     let which = &reshare.which;
+    let committee = |tenant: &TenantState, names: &Names| next(tenant, which, names);
     if !reshare.lost.is_empty()
-        && let Some(output) = replace_lost::prepare(env, &reshare.lost, &reshare.to, reshare.consent)?
+        && let Some(output) = replace_lost::prepare(env, committee, &reshare.lost, &reshare.to, reshare.consent)?
     {
         return Ok(output);
     }
@@ -85,8 +86,8 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
     let sharing = next(tenant, which, &names)?;
-    let spec = reshare.to.resolve(tenant, &names)?;
     let root = &tenant.roots[&sharing.root];
+    let spec = tenant.with_matched_successors(root, sharing.committee, reshare.to.resolve(tenant, &names)?);
     let specs = specs_after(root, sharing.committee, &spec);
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
@@ -127,7 +128,7 @@ pub fn propose(
     let (tenant, Reshare { sharing, spec, .. }) = (changes.held.tenant(), &reshare);
     let root = &tenant.roots[&sharing.root];
     let mut warnings = layout_change::confirm(env, consent, tenant, root, &specs_after(root, sharing.committee, spec))?;
-    if let Some(weakening) = weakening(tenant, root, sharing.committee, spec) {
+    if let Some(weakening) = weakening(&changes.held.document, root, sharing.committee, spec) {
         consent.ask(env, || vec![format!("WARNING: {weakening}.")])?;
         warnings.push(weakening);
     }
@@ -143,12 +144,19 @@ pub fn specs_after(root: &Root, committee: u8, new: &CommitteeSpec) -> Vec<Commi
 }
 
 /// Describes how a new committee would lower the protection of existing keys against quantum computers.
-pub fn weakening(tenant: &TenantState, root: &Root, committee: u8, new: &CommitteeSpec) -> Option<String> {
-    let Weakening { before, after } = tenant.weakening(root, committee, new)?;
-    Some(format!(
-        "a later quantum computer then opens existing keys with {}, instead of {before}, and this cannot be undone",
-        loot(after)
-    ))
+pub fn weakening(document: &Document, root: &Root, committee: u8, new: &CommitteeSpec) -> Option<String> {
+    let fewer = document.tenant()?.weakening(root, committee, new);
+    let fewer = fewer.map(|Weakening { before, after }| format!("{}, instead of {before}", loot(after)));
+    let providers = document.providers_gaining_set_secrets(root, committee, new);
+    let providers =
+        providers.into_iter().map(|provider| format!("the disks of present and former nodes at {provider}"));
+    let ways: Vec<String> = fewer.into_iter().chain(providers).collect();
+    (!ways.is_empty()).then(|| {
+        format!(
+            "a later quantum computer then opens existing keys with {}, and this cannot be undone",
+            ways.join(", or with ")
+        )
+    })
 }
 
 /// Returns the outcome of `keymesh root reshare` to the present custodians, for example because other admins ran the same

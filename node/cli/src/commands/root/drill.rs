@@ -13,6 +13,7 @@ use clap::Args;
 use keymesh_client::system::randomness;
 use keymesh_mesh::recovery::{DrillResult, HolderRequest, HolderTask, choose_deals};
 use keymesh_mesh::state::Document;
+use keymesh_server::entries::custody::custody_proof;
 use keymesh_wire::body::{Body, DrillPassed, HolderSet};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::time::Millis;
@@ -25,7 +26,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_newest_rules;
-use crate::session::holder_exchange::{invalid, other_task, read_answered_request, read_answers, write};
+use crate::session::holder_exchange::{DrillFile, invalid, other_task, read_answered_request, read_answers, write};
 use crate::session::holder_set_lookup;
 use crate::session::names::principal_names;
 use crate::text::Render;
@@ -60,8 +61,9 @@ fn request(env: &Env, drill: &Drill) -> Result<Output, CliError> {
         return Err(CliError::usage(format!("{path} exists already"))
             .hint("evaluate the answers to it, delete it, or choose another file with --request"));
     }
-    let request = first_request(env, drill.set.as_deref())?;
-    write(&drill.request, &request, false)?;
+    let file = first_request(env, drill.set.as_deref())?;
+    write(&drill.request, &file, false)?;
+    let request = file.request;
     let report = DrillRequest {
         set: request.set,
         holders: holder_names(&request.holders),
@@ -72,14 +74,14 @@ fn request(env: &Env, drill: &Drill) -> Result<Output, CliError> {
 }
 
 /// Creates a request for the holders. If they were just named, waits until the custodians have dealt to them.
-fn first_request(env: &Env, set: Option<&str>) -> Result<HolderRequest, CliError> {
+fn first_request(env: &Env, set: Option<&str>) -> Result<DrillFile, CliError> {
     loop {
         let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
         ensure_newest_rules(env, held.tenant())?;
         let (id, known) = holder_set_lookup::find(held.tenant(), set)?;
         match new_request(&held.document, id, &BTreeSet::new()) {
             Err(_) if env.now().distance(known.named) < DEALING_TIME => thread::sleep(Duration::from_millis(200)),
-            result => return result,
+            result => return result.map(|request| DrillFile { request, admins: custody_proof(&held.document) }),
         }
     }
 }
@@ -120,7 +122,8 @@ fn evaluate(env: &Env, drill: &Drill) -> Result<Output, CliError> {
         let authors: BTreeSet<_> = authors.map(|statement| statement.author()).collect();
         report.dishonest_custodians = names.list(&authors);
         let false_deals = known_false.union(&result.false_deals).copied().collect();
-        write(path, &new_request(document, &request.set, &false_deals)?, true)?;
+        let request = new_request(document, &request.set, &false_deals)?;
+        write(path, &DrillFile { request, admins: custody_proof(document) }, true)?;
         report.new_request = Some(path_text(path));
         drill.answers.iter().for_each(|answer| remove(env, answer));
         return Ok(report.outcome(SentReport::default()).output());

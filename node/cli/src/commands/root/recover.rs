@@ -33,7 +33,7 @@ use crate::report::recovery_sets::AnswerReport;
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::confirm::Consent;
-use crate::session::connect::{self, NodeSelection};
+use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder_exchange::{read_answered_request, read_answers, read_request, verified_calls, write};
@@ -47,6 +47,10 @@ use crate::text::words::{holder_name, holder_names};
 /// Advice if a custodian that should be lost answers.
 const ANSWERS: &str = "If enough custodians are left, replace the others: keymesh root reshare --lost. Otherwise, stop \
                        this one permanently; its machine can return as a new node with a new identity";
+/// Advice if it answers, and no other node could continue the tenant.
+const LAST_NODES_ANSWER: &str = "If enough custodians are left, replace the others: keymesh root reshare --lost. Otherwise, \
+                                 no other node stores the tenant: run `keymesh backup create`, stop the old nodes, restore \
+                                 the backup on new ones, and then recover the root there";
 
 /// A recovery of a root.
 #[derive(Debug, Args)]
@@ -105,13 +109,15 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     let places = places(root, recover)?;
     let names = principal_names(env, tenant);
     let is_done = |(place, text): &(&u8, &CommitteeText)| {
-        text.resolve(tenant, &names).is_ok_and(|spec| spec == root.committees[usize::from(**place)].spec)
+        let spec = text.resolve(tenant, &names).map(|spec| tenant.with_matched_successors(root, **place, spec));
+        spec.is_ok_and(|spec| spec == root.committees[usize::from(**place)].spec)
     };
     let open = places.iter().zip(&recover.to).filter(|one| !is_done(one)).map(|(place, _)| place);
     let former = open.flat_map(|place| &root.committees[usize::from(*place)].spec.members);
     let former: BTreeSet<NodeId> = former.copied().collect();
     let successors: Vec<String> = recover.to.iter().flat_map(|text| text.nodes.clone()).collect();
-    if let Some(output) = replace_lost::declare(env, changes, &former, &successors, ANSWERS, recover.consent)? {
+    let advice = if tenant.nodes.keys().all(|node| former.contains(node)) { LAST_NODES_ANSWER } else { ANSWERS };
+    if let Some(output) = replace_lost::declare(env, changes, &former, &successors, advice, recover.consent)? {
         return Ok(output);
     }
 
@@ -119,7 +125,7 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     let (proposals, warnings) = proposals(env, recover, &changes.held.document, &set, &places)?;
     let reshares: Vec<&Reshare> = proposals.iter().map(|proposal| &proposal.reshare).collect();
     ensure_same_secrets(env, &changes.held.document, changes.held.tenant(), &reshares)?;
-    let losses = losses(changes.held.tenant(), &holders.root, &set, &reshares);
+    let losses = losses(&changes.held, &holders.root, &set, &reshares);
     if !losses.is_empty() && proposals.iter().any(|one| one.in_effect.is_none()) {
         recover.consent.ask(env, || losses.iter().map(|loss| format!("WARNING: {loss}.")).collect())?;
     }
@@ -182,7 +188,7 @@ fn proposals(
     let mut specs: Vec<CommitteeSpec> = root.committees.iter().map(|committee| committee.spec.clone()).collect();
     let mut proposals = Vec::new();
     for (place, text) in places.iter().zip(&recover.to) {
-        let spec = text.resolve(tenant, &names)?;
+        let spec = tenant.with_matched_successors(root, *place, text.resolve(tenant, &names)?);
         if specs[usize::from(*place)] == spec {
             continue;
         }
@@ -208,8 +214,10 @@ fn proposals(
 }
 
 /// Returns what these recoveries cost the keys that are protected against quantum computers.
-fn losses(tenant: &TenantState, root: &RootId, set: &StatementId, reshares: &[&Reshare]) -> Vec<String> {
-    let weakening = |new: &&Reshare| change::weakening(tenant, &tenant.roots[root], new.sharing.committee, &new.spec);
+fn losses(held: &FetchedDocument, root: &RootId, set: &StatementId, reshares: &[&Reshare]) -> Vec<String> {
+    let tenant = held.tenant();
+    let weakening =
+        |new: &&Reshare| change::weakening(&held.document, &tenant.roots[root], new.sharing.committee, &new.spec);
     let incomplete = tenant.editions_without_backup(root, set).next().map(|_| {
         "these holders lack shares for keys that are protected against quantum computers, so these keys would not open; \
          use the newest holders if you can"

@@ -11,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
-use keymesh_mesh::state::tenant::{Keyring, Root, ServedTerm};
+use keymesh_mesh::state::tenant::{Root, ServedTerm};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, KeyState, Role, RootReplacement, RootRetirement, RootSpec, Scope};
-use keymesh_wire::ids::{KeyringId, RootId};
+use keymesh_wire::body::{Body, KeyState, RootReplacement, RootRetirement, RootSpec};
+use keymesh_wire::ids::RootId;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
@@ -22,7 +22,6 @@ use serde_json::json;
 use super::hardware::{self, TermFile};
 use super::{resolved_layout, warnings};
 use crate::error::CliError;
-use crate::report::generations::{Members, Readiness, readiness};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
 use crate::report::{hardware_terms, old_versions};
@@ -40,8 +39,6 @@ use crate::text::output::{Output, abridged, count, list_words};
 use crate::text::time::{moment, parse_span};
 use crate::text::view::Detail;
 
-/// Number of generations in one submission.
-const BATCH_SIZE: usize = 64;
 /// Time between two looks at a root that is being created.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time after a replacement in which the same command counts as a repetition.
@@ -149,7 +146,7 @@ fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Outpu
             return Ok(report.output(env, &changes, &format!("proposed to replace root {old} with {new}")));
         }
     }
-    (report.generations_opened, changes) = open_generations(env, changes, new)?;
+    (report.generations_opened, changes) = generation::open_missing(env, changes, Some(new))?;
     let Some(time) = done else { return Ok(report.output(env, &changes, &format!("root {old} is replaced by {new}"))) };
     let what = format!("root {old} was already replaced by {new}, at {}", moment(time));
     let is_retired = changes.held.tenant().roots.get(&old).is_some_and(|root| root.retired);
@@ -292,7 +289,9 @@ fn created_for(tenant: &TenantState, spec: &RootSpec, old: Option<RootId>) -> Op
             && root.hardware.iter().map(|served| &served.term).eq(&spec.hardware)
             && (is_fresh || replaced().any(|other| old.is_none_or(|old| old == other.id)))
     };
-    tenant.roots.values().find(fits).map(|root| root.id)
+    // Admins who start at the same moment can create two such roots. All continue with the same one.
+    let is_spare = |root: &&Root| tenant.roots.values().all(|other| other.replaced_by != Some(root.id));
+    tenant.roots.values().filter(fits).min_by_key(is_spare).map(|root| root.id)
 }
 
 /// Returns the root to replace if the user named none: the one that `new` has replaced already, or the only other one in
@@ -300,7 +299,15 @@ fn created_for(tenant: &TenantState, spec: &RootSpec, old: Option<RootId>) -> Op
 fn old_root(tenant: &TenantState, new: Option<RootId>) -> Result<RootId, CliError> {
     let replaced = tenant.roots.values().filter(|root| new.is_some() && root.replaced_by == new);
     let (retired, replaced): (Vec<&Root>, Vec<&Root>) = replaced.partition(|root| root.retired);
-    let others = tenant.live_roots().filter(|root| root.replaced_by.is_none() && Some(root.id) != new).collect();
+    let mut others: Vec<&Root> =
+        tenant.live_roots().filter(|root| root.replaced_by.is_none() && Some(root.id) != new).collect();
+    // A twin of the new root, from a parallel run, has no keyrings.
+    let has_keyrings = |root: &&Root| tenant.keyrings.values().any(|keyring| keyring.root == root.id);
+    let is_twin =
+        |root: &&Root| new.and_then(|new| tenant.roots.get(&new)).is_some_and(|new| new.specs() == root.specs());
+    if others.iter().any(has_keyrings) {
+        others.retain(|root| has_keyrings(root) || !is_twin(root));
+    }
     let found = [replaced, others, retired].into_iter().find(|roots| !roots.is_empty()).unwrap_or_default();
     only(&found, "the tenant has no other live root; `keymesh root status` shows why")
 }
@@ -337,29 +344,6 @@ fn await_live(env: &Env, mut changes: ChangeSet, root: RootId, span: Millis) -> 
         changes.reread(env)?;
     }
     Ok(changes)
-}
-
-/// Opens a generation in each leased keyring of a root that has none, so that new versions can be sealed there. Returns
-/// the number of these keyrings.
-fn open_generations(env: &Env, mut changes: ChangeSet, root: RootId) -> Result<(usize, ChangeSet), CliError> {
-    let members = Members::of_mesh(env);
-    let (tenant, who) = (changes.held.tenant(), changes.signer.principal());
-    let lacks_one = |(id, keyring): &(&KeyringId, &Keyring)| {
-        keyring.root == root
-            && readiness(keyring, &members) == Some(Readiness::None)
-            && tenant.may(&who, Role::KeyringMaker, Scope::Keyring(**id))
-    };
-    let lacking: Vec<KeyringId> = tenant.keyrings.iter().filter(lacks_one).map(|(id, _)| *id).collect();
-    let mut done = 0;
-    for batch in lacking.chunks(BATCH_SIZE) {
-        for keyring in batch {
-            generation::open(env, &mut changes, *keyring)?;
-        }
-        (_, changes) = send(env, changes, NodeSelection::First)?;
-        done += batch.len();
-        env.progress(format!("opened {done} of {}", count(lacking.len(), "generation")));
-    }
-    Ok((done, changes))
 }
 
 /// What `keymesh root replace` did.

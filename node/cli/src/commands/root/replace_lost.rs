@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, CommitteeSpec, EpochRef};
 use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde_json::json;
@@ -22,7 +23,8 @@ use crate::session::env::Env;
 use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::{self, principal_names};
 use crate::session::{equal_proposal, presence};
-use crate::text::output::{Output, list_words};
+use crate::text::names::Names;
+use crate::text::output::{Output, count, list_words};
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -49,13 +51,34 @@ const ANSWERS: &str = "Run the command without --lost, so that the node helps to
 
 /// Ensures that custodians are declared lost and that their successors are placed. Returns the output of these
 /// statements if they have to take effect first.
-pub fn prepare(env: &Env, lost: &[String], to: &CommitteeText, consent: Consent) -> Result<Option<Output>, CliError> {
+pub fn prepare(
+    env: &Env,
+    committee: impl FnOnce(&TenantState, &Names) -> Result<EpochRef, CliError>,
+    lost: &[String],
+    to: &CommitteeText,
+    consent: Consent,
+) -> Result<Option<Output>, CliError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
     let gone = lost.iter().map(|text| names::placed_node(tenant, &names, text));
     let gone: BTreeSet<NodeId> = gone.collect::<Result<_, CliError>>()?;
+    // If the committee cannot be selected, the caller reports that after the declaration, as for a root that is not live yet.
+    if let Ok(EpochRef { root, committee, .. }) = committee(tenant, &names) {
+        ensure_enough_remain(&tenant.roots[&root].committees[usize::from(committee)].spec, &(&gone | &tenant.lost))?;
+    }
     declare(env, changes, &gone, &to.nodes, ANSWERS, consent)
+}
+
+/// Returns an error if the custodians that are not `lost` have too few shares to deal new ones.
+fn ensure_enough_remain(committee: &CommitteeSpec, lost: &BTreeSet<NodeId>) -> Result<(), CliError> {
+    let (left, needed) =
+        (committee.members.iter().filter(|node| !lost.contains(node)).count(), committee.quorum().to_open());
+    if left >= needed {
+        return Ok(());
+    }
+    Err(CliError::usage(format!("{} would be left, and new shares need {needed}", count(left, "custodian")))
+        .hint("nothing was declared. Start the nodes if they can start; otherwise see `keymesh root recover --help`"))
 }
 
 /// Like [`prepare`], for custodians by id. `if_it_answers` is the advice for a custodian that is not lost.

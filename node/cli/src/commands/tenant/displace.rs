@@ -8,7 +8,7 @@ use clap::Args;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::ids::{NodeId, StatementId};
 use serde::Serialize;
 
 use crate::error::CliError;
@@ -49,7 +49,7 @@ pub fn run(env: &Env, command: &Displace) -> Result<Output, CliError> {
     };
     let name = names.name(&node);
     if !command.force {
-        ensure_roots_open(env, tenant, &node, &name)?;
+        ensure_roots_open(env, tenant, &node, &name, "pass --force")?;
     }
     let mut warnings: Vec<String> = Vec::new();
     for root in tenant.kept_roots().filter(|root| root.has_custodian(&node)) {
@@ -72,8 +72,22 @@ pub fn run(env: &Env, command: &Displace) -> Result<Output, CliError> {
     Ok(outcome.facts(displaced).lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).output())
 }
 
-/// Returns an error if a needed root can be opened now, but not without this node.
-fn ensure_roots_open(env: &Env, tenant: &TenantState, node: &NodeId, name: &str) -> Result<(), CliError> {
+/// Returns an error if a proposal displaces a node that the tenant needs. It may not have needed it when that was proposed.
+pub fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), CliError> {
+    let body = document.graph().get(proposal).and_then(|statement| statement.body());
+    let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
+    let name = principal_names(env, tenant).name(node);
+    ensure_roots_open(env, tenant, node, &name, &format!("run `keymesh tenant displace {name} --force`"))
+}
+
+/// Returns an error if a needed root can be opened now, but not without this node. `to_force` says how to do it anyway.
+fn ensure_roots_open(
+    env: &Env,
+    tenant: &TenantState,
+    node: &NodeId,
+    name: &str,
+    to_force: &str,
+) -> Result<(), CliError> {
     for root in tenant.needed_roots().filter(|root| root.live && root.has_custodian(node)) {
         // A custodian that is only stopped can return, so it counts.
         if !opens(tenant, root, |_| true) || opens(tenant, root, |member| member != node) {
@@ -89,7 +103,7 @@ fn ensure_roots_open(env: &Env, tenant: &TenantState, node: &NodeId, name: &str)
         };
         let what =
             format!("without {name}, too few custodians would be left to open the keys under {}", short(&root.id));
-        return Err(CliError::usage(what).hint(format!("{remedy}; if {name} was stolen, pass --force")));
+        return Err(CliError::usage(what).hint(format!("{remedy}; if {name} was stolen, {to_force}")));
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::confirm::Consent;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
+use crate::session::generation;
 use crate::session::names::principal_names;
 use crate::text::output::Output;
 use crate::text::view::Detail;
@@ -68,6 +69,9 @@ pub fn run(env: &Env, command: &PostQuantum) -> Result<Output, CliError> {
     loop {
         let report = report(env)?;
         let is_ready = report.roots.iter().all(RootProtection::is_ready);
+        if is_ready {
+            generation::open_missing(env, ChangeSet::on_tenant(env)?, None)?;
+        }
         if is_ready || Instant::now() >= until {
             return Ok(outcome.lines(report.summary()).facts(&report).bad_if(!is_ready).output());
         }
@@ -78,7 +82,7 @@ pub fn run(env: &Env, command: &PostQuantum) -> Result<Output, CliError> {
 fn report(env: &Env) -> Result<QuantumReport, CliError> {
     let read = connect::tenant_document(env, None, NodeSelection::All)?;
     let tenant = read.held.tenant();
-    Ok(QuantumReport::of(tenant, &principal_names(env, tenant)))
+    Ok(QuantumReport::of(&read.held.document, tenant, &principal_names(env, tenant)))
 }
 
 /// Returns an error if recovery holders could not restore protected keys.

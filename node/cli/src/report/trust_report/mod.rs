@@ -81,7 +81,7 @@ impl TrustReport {
                 .map(|root| RootTrust::of(document, root, tenant, names, now))
                 .collect(),
             keyrings: keyrings::readers(tenant, names),
-            post_quantum: QuantumReport::of(tenant, names),
+            post_quantum: QuantumReport::of(document, tenant, names),
             halts: active.map(|(scope, halt)| KnownHalt::of_tenant(tenant, scope, halt, names)).collect(),
         }
     }

@@ -7,6 +7,7 @@
 //! - A denial returns, unless the document shows that enough admins had lifted it. So deny wins in doubt.
 //! - A lift returns as a proposal, and needs the same endorsements again. It names the original denials and their twins.
 //! - A destruction returns as a suspension, because only a new decision may erase a key (I11).
+//! - The denials of a removed admin return through those who signed the removal, because this person can sign nothing any more.
 //! - An admin who is newer than the backup returns only as a proposal, which makes the document wait for this person's denials.
 //!   Endorsing it is a new decision, because one more admin can raise the majority that the rest of the restore needs.
 
@@ -20,6 +21,9 @@ use keymesh_wire::time::WallTime;
 use keymesh_wire::{limits, rfc3339};
 
 use super::{Decision, Journal};
+
+/// Maximum number of denials that the journal takes over from one removed admin, so that its owner's own ones keep their space.
+const MAX_INHERITED: usize = 2000;
 
 /// A statement to sign for a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,8 +42,42 @@ pub fn is_lift(body: &Body) -> bool {
 }
 
 /// Returns the denials in a document that a lift ends.
-pub fn ended_by<'d>(document: &'d Document, lift: &'d CheckedStatement) -> impl Iterator<Item = &'d CheckedStatement> {
+fn ended_by<'d>(document: &'d Document, lift: &'d CheckedStatement) -> impl Iterator<Item = &'d CheckedStatement> {
     statements(document).filter(move |denial| ends(document, lift, denial))
+}
+
+/// Returns the statements that the journal needs in addition to a decision: the denials that it lifts, or the newest ones of the
+/// admin that it removes.
+pub fn background<'d>(document: &'d Document, decision: &'d CheckedStatement) -> Vec<&'d CheckedStatement> {
+    match decision.body() {
+        Some(body) if is_lift(body) => ended_by(document, decision).collect(),
+        Some(Body::RemoveAdmin(_)) => {
+            let lifts = || frame(document).filter(|lift| lift.body().is_some_and(is_lift) && is_agreed(document, lift));
+            let stands = |denial: &&CheckedStatement| {
+                document.is_in_effect(&denial.id()) && !lifts().any(|lift| ends(document, lift, denial))
+            };
+            let mut denials: Vec<_> = statements(document).filter(|denial| is_inherited(decision, denial)).collect();
+            denials.drain(..denials.len().saturating_sub(MAX_INHERITED));
+            denials.retain(stands);
+            denials
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns true if those who sign this removal of an admin take over a statement. Suspensions of admins and halts are left out,
+/// because these are what a thief signs before the removal.
+pub(super) fn is_inherited(removal: &CheckedStatement, denial: &CheckedStatement) -> bool {
+    let excludes = |body: &Body| match body {
+        Body::SetKeyState(change) => change.state != KeyState::Active,
+        Body::SetExpiry(_) => body.restricts(),
+        other => {
+            matches!(other, Body::Revoke(_) | Body::RevokeClient(_) | Body::RevokeGrant(_) | Body::DistrustEvidence(_))
+        }
+    };
+    removal.body() == Some(&Body::RemoveAdmin(denial.author()))
+        && removal.document() == denial.document()
+        && denial.body().is_some_and(excludes)
 }
 
 impl Journal {
@@ -69,6 +107,9 @@ impl Journal {
                 };
                 let is_due = self.lacks_admin(document, decision) && !frame(document).any(is_again);
                 is_due.then(|| Step::SignAt(now, body.clone()))
+            }
+            (_, None) if original.author() != decision.signature.author() && document.is_in_effect(&original.id()) => {
+                None
             }
             (body, None) => Some(Step::Sign(body.clone())),
             (_, Some(_)) if self.has_denial(document, original) => None,

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use data_encoding::BASE64;
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_client::pins::Pins;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
@@ -34,6 +35,7 @@ struct JoinFile<'f> {
     nodes: Vec<String>,
     instance: &'f str,
     key: Option<DiskKey>,
+    pins: Pins,
     /// The launch ticket, as base64.
     ticket: &'f str,
 }
@@ -42,16 +44,18 @@ struct JoinFile<'f> {
 struct DiskKey {
     id: KeyId,
     path: String,
-    /// The public hash of the root of a quorum key, so that the agent need not trust a node for it.
+    /// The public hash of the root of a quorum key, for agents that do not read `pins`.
     root_public: Option<String>,
 }
 
 impl DiskKey {
     fn of(tenant: &TenantState, id: KeyId) -> Self {
-        let keyring = tenant.keys.get(&id).and_then(|key| tenant.keyrings.get(&key.keyring));
-        // After a root was replaced, the key may still be sealed to the earlier one.
-        let quorum = keyring.filter(|keyring| keyring.class == CustodyClass::Quorum && keyring.first_root.is_none());
-        let root_public = quorum.and_then(|keyring| hash_of(tenant.roots.get(&keyring.root)?));
+        // After a root was replaced, the newest version may still be sealed to the earlier one.
+        let root = tenant.keys.get(&id).and_then(|key| {
+            let keyring = tenant.keyrings.get(&key.keyring).filter(|keyring| keyring.class == CustodyClass::Quorum)?;
+            key.newest().map_or(Some(keyring.root), |newest| keyring.root_of(&newest.wrapped.sealed_to(key.keyring)))
+        });
+        let root_public = root.and_then(|root| hash_of(tenant.roots.get(&root)?));
         Self { id, path: key_path(tenant, &id), root_public }
     }
 }
@@ -83,6 +87,7 @@ pub fn write(
         nodes: agent::doors(env, tenant)?,
         instance,
         key: key.map(|id| DiskKey::of(tenant, id)),
+        pins: agent::pins(env, tenant, key.as_slice())?,
         ticket: &ticket,
     };
     let written = AtomicFile::create(out).and_then(|(draft, mut new)| {

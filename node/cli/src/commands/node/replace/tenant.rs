@@ -162,7 +162,7 @@ impl Run<'_> {
             ));
         }
         let sharing = EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 };
-        Some(Ok(Reshare { sharing, spec, recovery: None }))
+        Some(Ok(Reshare { sharing, spec: state.with_matched_successors(root, place, spec), recovery: None }))
     }
 
     /// Waits until the nodes that stay have the ciphertexts of all keys. A new node gets them after the statements.
@@ -197,16 +197,20 @@ impl Run<'_> {
         let (state, what) = (tenant.state, format!("displace {}", list_words(&self.report.leaving)));
         let placed = tenant.leaving.iter().filter(|node| state.nodes.contains_key(node));
         let bodies: Vec<Body> = placed.map(|node| Body::DisplaceNode(*node)).collect();
-        let is_new = |node: &NodeId| self.nodes.successors.iter().any(|card| card.node == *node);
-        let keeps_a_door = state.nodes.keys().any(|node| !tenant.leaving.contains(node) && !is_new(node));
-        if !(bodies.is_empty() || keeps_a_door || state.enrolments.is_empty() || self.command.machines_ready) {
+        let blocked = |why: &str| Ok(Some((what.clone(), StepState::Blocked { why: why.to_owned() })));
+        if !bodies.is_empty() && state.live_roots().next().is_none() && tenant.has_leaving_voter() {
+            return blocked(
+                "until it has a root, its first nodes vote on its changes; first run `keymesh root create`",
+            );
+        }
+        if !(bodies.is_empty() || tenant.keeps_known_node() || self.command.machines_ready) {
             let why = format!(
                 "its machines may know only nodes that leave. Give them and the gateways the nodes from `keymesh agent \
-                 config --tenant {} --out agent.toml`, run `keymesh-agent boot install` where disks open at boot, and add \
-                 --machines-ready",
+                 config --tenant {} --out agent.toml`, with the same --key and --metadata as before. Then run \
+                 `keymesh-agent boot install` where disks open at boot, and add --machines-ready",
                 shell_word(&state.name)
             );
-            return Ok(Some((what, StepState::Blocked { why })));
+            return blocked(&why);
         }
         let waits = match self.claim(env, &tenant.read.held, &bodies)? {
             Some(StepState::Done) if tenant.depends_on_them() => turn::confirming(),
@@ -242,6 +246,24 @@ impl Tenant<'_> {
             matches!(statement.body(), Some(Body::DeclareLost(nodes)) if nodes.contains(node))
                 && status_of(document, &statement.id()) == StatementStatus::Effective
         }) || self.state.lost.contains(node)
+    }
+
+    fn has_leaving_voter(&self) -> bool {
+        self.read.held.document.voters().iter().any(|committee| self.has_one_of(committee))
+    }
+
+    /// Returns true if a node stays that the configurations of all machines should have, because it was placed before the
+    /// first one enrolled.
+    fn keeps_known_node(&self) -> bool {
+        let bodies = self.read.held.document.graph().entries().iter().filter_map(|entry| entry.statement.body());
+        let earlier = bodies.take_while(|body| !matches!(body, Body::VoteEnrolment(_)));
+        let mut placed = earlier.flat_map(|body| match body {
+            Body::TenantGenesis(genesis) => genesis.nodes.iter().map(|at| at.node).collect(),
+            Body::PlaceNode(at) => vec![at.node],
+            _ => Vec::new(),
+        });
+        self.state.enrolments.is_empty()
+            || placed.any(|node| self.state.nodes.contains_key(&node) && !self.leaving.contains(&node))
     }
 
     fn has_one_of(&self, committee: &CommitteeSpec) -> bool {
@@ -324,7 +346,7 @@ impl Tenant<'_> {
         let usual = [
             format!("list the keys that these nodes could read: keymesh key rotate --due --dry-run --tenant {name}"),
             format!(
-                "give machines and gateways the present nodes: keymesh agent config --tenant {name} --out agent.toml"
+                "give machines and gateways a new agent.toml and agent.pins: keymesh agent config --tenant {name} --out agent.toml"
             ),
         ];
         exposed.chain(usual).collect()

@@ -8,6 +8,7 @@ use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use serde::Serialize;
 
 use super::ending::admins_of;
+use super::known_versions::{self, KnownVersion};
 use super::next_steps::NextStep;
 use crate::commands::key::rotate::RotationReport;
 use crate::commands::person::rights::gaps;
@@ -55,6 +56,12 @@ pub struct PlaceOutcome {
     pub keys: Option<RotationReport>,
     /// The number of keys that are rotated once the person has no rights.
     pub keys_later: usize,
+    /// Once the person has no rights: every version that the person could have known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub known_versions: Vec<KnownVersion>,
+    /// Why machines may be missing there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// What remains here.
@@ -119,7 +126,7 @@ impl PlaceOutcome {
     fn is_idle(&self) -> bool {
         let Self { planned, changes, blocked, keys, keys_later, error, .. } = self;
         let has_rights = !(planned.is_empty() && changes.is_empty() && blocked.is_empty());
-        !has_rights && keys.is_none() && *keys_later == 0 && error.is_none()
+        !has_rights && keys.is_none() && *keys_later == 0 && error.is_none() && self.known_versions.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -127,6 +134,11 @@ impl PlaceOutcome {
     }
 
     pub fn is_complete(&self) -> bool {
+        self.has_ended_all() && self.known_versions.iter().all(|known| known.machines.is_empty())
+    }
+
+    /// Returns true if only machines can have something left to do.
+    fn has_ended_all(&self) -> bool {
         let is_rotated = self.keys.as_ref().is_none_or(RotationReport::is_complete) && self.keys_later == 0;
         let is_ended = self.changes.iter().all(|change| change.status == StatementStatus::Effective);
         is_rotated && is_ended && self.blocked.is_empty() && self.error.is_none()
@@ -144,6 +156,8 @@ impl PlaceOutcome {
                 false => format!("once {name} has no rights, rotate {keys} that {name} could have known"),
             });
         }
+        lines.extend(known_versions::describe(&self.known_versions, name));
+        lines.extend(self.notes.iter().cloned());
         lines.extend(self.error.iter().map(|error| format!("FAILED: {error}")));
         format!("{}:\n{}", self.place, indent(&lines.join("\n")))
     }
@@ -175,7 +189,9 @@ impl Render for RevokedPerson {
         if !awaited.is_empty() {
             let command = format!("keymesh person revoke {}", self.subject.argument());
             parts.push(format!("To continue, {} runs the same command: {command}", awaited.join(" or ")));
-        } else if self.complete || self.places.iter().all(PlaceOutcome::is_idle) {
+        } else if !self.dry_run && self.unread.is_empty() && self.places.iter().all(PlaceOutcome::has_ended_all)
+            || self.places.iter().all(PlaceOutcome::is_idle)
+        {
             parts.push(format!("{name} has no rights left in the documents that this key may read"));
         }
         let next: Vec<&NextStep> = self.places.iter().flat_map(|place| &place.next).chain(&self.next).collect();

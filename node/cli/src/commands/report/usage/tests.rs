@@ -45,6 +45,7 @@ fn a_log_that_is_too_long_is_read_in_parts_without_gaps() {
 #[test]
 fn requests_of_clients_are_counted_separately_and_refused_ones_make_no_machine_active() {
     let request = |instance: &str, client: Option<&str>, released| Request {
+        version: None,
         time: WallTime(0),
         instance: Some(instance.to_owned()),
         zone: None,

@@ -43,7 +43,7 @@ impl Past {
             self.journals
                 .entry(admin)
                 .or_default()
-                .extend(ended_by(document, proposal).chain([proposal, own]).cloned());
+                .extend(background(document, proposal).into_iter().chain([proposal, own]).cloned());
         }
         self.tenant.make_block();
         id
@@ -59,7 +59,8 @@ impl Past {
         order.iter().for_each(|admin| self.replay(&mut tenant, admin));
         let statements = tenant.document.graph().len();
         order.iter().for_each(|admin| self.replay(&mut tenant, admin));
-        assert_eq!(tenant.document.graph().len(), statements + order.len() * 2, "only blocks are new");
+        let new = tenant.document.graph().entries().iter().skip(statements).filter_map(|entry| entry.statement.body());
+        assert_eq!(new.filter(|body| !matches!(body, Body::Block(_))).collect::<Vec<_>>(), Vec::<&Body>::new());
         tenant.state().clone()
     }
 
@@ -167,4 +168,17 @@ fn a_new_admin_is_proposed_again_unless_it_was_removed() {
     assert_eq!(result(&past), (false, 1));
     past.decide(&["ann", "bob", "cem"], &Body::RemoveAdmin(dan.principal));
     assert_eq!(result(&past), (false, 0));
+}
+
+#[test]
+fn the_revocations_of_a_removed_admin_return_through_the_others_unless_they_were_lifted() {
+    for is_lifted in [false, true] {
+        let mut past = Past::new();
+        let denial = past.decide(&["cem"], &revocation());
+        if is_lifted {
+            past.decide(&["ann", "bob"], &Body::Lift(vec![denial]));
+        }
+        past.decide(&["ann", "bob"], &Body::RemoveAdmin(key_of("cem").principal()));
+        assert_eq!(past.replayed(&["ann", "bob"]).denials.is_empty(), is_lifted);
+    }
 }
