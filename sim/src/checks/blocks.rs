@@ -82,7 +82,9 @@ impl Blocks {
             return;
         }
         context.coverage.count("blocks");
-        if let (Some(before), Some(block)) = (before.filter(|_| newest.number() == known + 1), newest.proposal()) {
+        // A block that was only on destroyed disks is replaced by another one with its number.
+        let before = before.filter(|before| newest.follows(before));
+        if let (Some(before), Some(block)) = (before, newest.proposal()) {
             let number = newest.number();
             let wrong = [
                 wrong_leader(log, &before, block),

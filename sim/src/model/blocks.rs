@@ -72,6 +72,11 @@ impl Settled {
         self.blocks.last().map(|(proposal, _)| *proposal)
     }
 
+    /// Returns true if the last block is the next one after those of `before`.
+    pub fn follows(&self, before: &Self) -> bool {
+        self.blocks.split_last().is_some_and(|(_, earlier)| earlier == before.blocks)
+    }
+
     /// Returns the time of the last of the first `blocks` blocks, or of all.
     pub fn time_after(&self, blocks: Option<usize>) -> WallTime {
         let last = blocks.unwrap_or(self.blocks.len()).checked_sub(1);

@@ -31,7 +31,14 @@ fn spec() -> InstanceSpec {
 /// Returns what a custodian expects now.
 fn asked() -> EvidenceExpectation {
     let challenge = Challenge::new(&TenantId::from_bytes([1; 32]), None, &PrincipalId::from_bytes([2; 32]));
-    EvidenceExpectation { challenge, now: wall_now(), tolerance: Millis::seconds(60), tpm: None, is_enrolled: false }
+    EvidenceExpectation {
+        challenge,
+        now: wall_now(),
+        tolerance: Millis::seconds(60),
+        tpm: None,
+        is_enrolled: false,
+        checks_platform: true,
+    }
 }
 
 fn roots(kind: EvidenceKind, root: &[u8]) -> EvidenceRoots {

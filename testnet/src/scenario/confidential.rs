@@ -250,8 +250,8 @@ fn other_image(byte: u8) -> Chip {
 
 /// Returns the condition for the image of a chip's machine.
 fn image_of(chip: &Chip) -> String {
-    let [mrtd, _, rtmr1, rtmr2, _] = chip.registers.map(|value| HEXLOWER.encode(&value));
-    format!("context.measured.containsAll([\"mrtd:{mrtd}\", \"rtmr1:{rtmr1}\", \"rtmr2:{rtmr2}\"])")
+    let [mrtd, rtmr0, rtmr1, rtmr2, _] = chip.registers.map(|value| HEXLOWER.encode(&value));
+    format!("context.measured.containsAll([\"mrtd:{mrtd}\", \"rtmr0:{rtmr0}\", \"rtmr1:{rtmr1}\", \"rtmr2:{rtmr2}\"])")
 }
 
 fn now() -> u64 {
@@ -290,7 +290,7 @@ const POLICY: Step<Confidential> = Step {
     run: |scenario, report| {
         let file = scenario.policy("context.memory_encrypted")?;
         let check = scenario.mesh.net.text_cli_as("ann").run(["policy", "check", "--file", text(&file)])?;
-        report.say(expect_refusal(&check, "does not require mrtd, rtmr1, rtmr2")?);
+        report.say(expect_refusal(&check, "does not require mrtd, rtmr0, rtmr1, rtmr2")?);
         scenario.permit(&format!("context.memory_encrypted && {}", image_of(&Chip::default())))
     },
 };

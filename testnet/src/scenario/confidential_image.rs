@@ -151,6 +151,8 @@ const BUILT: Step<ConfidentialImage> = Step {
             text(&image()),
             "--firmware",
             &firmware,
+            "--machine-type",
+            &HEXLOWER.encode(&Chip::default().registers[1]),
         ])?;
         let (condition, disk) = (measured.text("/condition")?, net.dir.join("data.img"));
         report.say(format!("the build took {} s; the policy requires\n{condition}", built.took.as_secs()));

@@ -71,7 +71,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "turn-masks-on",
-        weight: |model| model.weight(!model.has_masks, 3),
+        weight: |model| model.weight(!model.has_masks && !model.has_lost_node(), 3),
         run: |life| {
             life.must_agree("tenant post-quantum --protect all")?;
             life.model.has_masks = true;

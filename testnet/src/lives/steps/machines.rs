@@ -102,6 +102,9 @@ pub fn rotate_volume(life: &mut Life, file: &str) -> Result<(), Fault> {
     let may_miss_warning = life.interruption.is_some();
     life.interrupt(&life.agent(&before.machine), &line)?;
     let warns = life.on_machine(&before.machine, &line)?.contains("backup") || may_miss_warning;
+    let checked = life.on_machine(&before.machine, &format!("volume status --check --file {file}"))?;
+    Check::Effect
+        .require(!checked.contains("dishonest node"), format!("{file} does not have the real key: {checked}"))?;
     let was_warned = warns || (version == before.version && before.was_warned);
     note_volume(life, file, MachineData { version, was_warned, ..before })
 }

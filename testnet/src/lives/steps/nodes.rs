@@ -1,7 +1,7 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
-use super::Step;
-use crate::lives::commands::words;
+use super::{Step, time};
+use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FOUNDERS, Model, NodeState, Root};
@@ -142,18 +142,27 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
 fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
     let place = life.next_place();
     life.net.launch(place)?;
-    let (line, order) = (format!("node replace {old} --with {}/invite.json", place.name), life.dice.shuffle(FOUNDERS));
+    let (mut line, order) =
+        (format!("node replace {old} --with {}/invite.json", place.name), life.dice.shuffle(FOUNDERS));
     life.interrupt(&life.keymesh(&order[0]), &line)?;
+    life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
     let mut is_done = false;
     for person in order.iter().cycle().take(REPLACEMENT_RUNS) {
         life.say(format!("{person}$ keymesh {line}"));
-        is_done = life.keymesh(person).run(words(&line))?.succeeded();
+        let answer = life.keymesh(person).run(words(&line))?;
+        is_done = answer.succeeded();
         if is_done {
             break;
         }
+        let advice = output(&answer);
+        if advice.contains("repeat the command then") {
+            time::pass(life, 2)?;
+        } else if advice.contains("add --machines-ready") {
+            configure_machines(life)?;
+            line += " --machines-ready";
+        }
     }
     Check::Manual.require(is_done, format!("`keymesh {line}` does not end although everyone has run it"))?;
-    life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
     life.model.nodes.remove(old);
     life.net.kill(&[life.net.at(old)]);
     announce(life)?;

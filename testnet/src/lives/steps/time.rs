@@ -21,7 +21,7 @@ pub fn days(count: u64) -> Duration {
     Duration::from_secs(count * 24 * 3600)
 }
 
-fn pass(life: &mut Life, count: u64) -> Result<(), Fault> {
+pub fn pass(life: &mut Life, count: u64) -> Result<(), Fault> {
     life.say(format!("{count} days pass"));
     let nodes = life.indexes(&life.model.running_nodes());
     life.net.stop(&nodes, TIMEOUT);

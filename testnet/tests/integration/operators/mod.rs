@@ -4,6 +4,7 @@
 mod addresses;
 mod approvals;
 mod audit;
+mod authenticity;
 mod boot;
 mod custodians;
 mod enrolment;

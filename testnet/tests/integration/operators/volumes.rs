@@ -502,17 +502,19 @@ fn an_instance_works_without_its_metadata_service(fixture: &Fixture) {
     let unlock = [&words(&["volume", "unlock", "--test", "--file"])[..], &[file.as_os_str()]].concat();
     let show = [&words(&["volume", "show", "--file"])[..], &[file.as_os_str()]].concat();
     let identity = words(&["identity", "show"]);
-    for (zone, arguments, warned) in [
-        (None, &unlock, false),
-        (Some("metadata"), &show, false),
-        (Some("metadata"), &identity, false),
-        // The user requested this zone, so the agent warns, but still gets the key.
-        (Some("metadata"), &unlock, true),
+    for (zone, arguments, warnings) in [
+        // The check for a copied disk is skipped.
+        (None, &unlock, 1),
+        (Some("metadata"), &show, 0),
+        (Some("metadata"), &identity, 0),
+        // The user also requested this zone, but the agent still gets the key.
+        (Some("metadata"), &unlock, 2),
     ] {
         let zone = zone.map(|zone| words(&["--zone", zone])).unwrap_or_default();
         let output = fixture.agent(&[&zone[..], arguments].concat());
         succeeds(&output);
-        assert_eq!(stderr(&output).contains("metadata service"), warned, "{arguments:?}: {}", stderr(&output));
+        let warned = stderr(&output).lines().filter(|line| line.contains("metadata service")).count();
+        assert_eq!(warned, warnings, "{arguments:?}: {}", stderr(&output));
     }
     let ticket = fixture.prepared.instance.ticket().as_os_str();
     let enrol = fixture.agent(&[&words(&["--wait", "1", "enrol", "--ticket"])[..], &[ticket]].concat());
