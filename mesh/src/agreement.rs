@@ -260,8 +260,12 @@ impl<M: Copy + Ord, V: Copy + Ord> Agreement<M, V> {
     /// Returns the latest ballot that more than f members of a committee have reached. At least one of them is honest,
     /// so members that are behind may move there.
     pub fn reached(&self) -> Option<Ballot> {
+        self.reached_by(|member| self.latest_ballot(member))
+    }
+
+    fn reached_by(&self, latest: impl Fn(M) -> Option<Ballot>) -> Option<Ballot> {
         let by = |committee: &Committee<M>| {
-            let latest = committee.members.iter().filter_map(|member| self.latest_ballot(*member));
+            let latest = committee.members.iter().filter_map(|member| latest(*member));
             let mut latest: Vec<Ballot> = latest.collect();
             latest.sort_unstable_by(|a, b| b.cmp(a));
             latest.get(committee.faults).copied()
@@ -272,10 +276,13 @@ impl<M: Copy + Ord, V: Copy + Ord> Agreement<M, V> {
     /// Returns true if a member in this ballot has to wait for the others, so that it does not lead again before they have
     /// reached the ballot that it led last. It would then vote in no ballot together with them, permanently.
     ///
-    /// Members that propose whenever they lead never all wait: within one round, more than f of them vote.
+    /// Members that propose whenever they lead never all wait: within one round, more than f of them propose. A proposal
+    /// counts without a vote, because a leader can find its own one outdated.
     pub fn is_ahead(&self, ballot: Ballot) -> bool {
         let round = Ballot::try_from(self.members.len()).unwrap_or(Ballot::MAX);
-        ballot >= self.reached().map_or(round.saturating_sub(1), |reached| reached.saturating_add(round))
+        let led = |member| self.proposals.keys().rev().copied().find(|ballot| self.leader(*ballot) == Some(member));
+        let reached = self.reached_by(|member| self.latest_ballot(member).max(led(member)));
+        ballot >= reached.map_or(round.saturating_sub(1), |reached| reached.saturating_add(round))
     }
 
     /// Returns the ballots in which `member` can still vote once it has reached `current`, latest first: those with a

@@ -138,6 +138,15 @@ fn a_member_waits_when_it_is_a_round_ahead_of_the_others() {
 }
 
 #[test]
+fn members_continue_after_a_round_in_which_no_one_voted() {
+    let mut said = five();
+    for leader in 0..5 {
+        said.propose(leader, leader.into(), Proposal { value: 'a', prepared: None });
+    }
+    assert!(!said.is_ahead(4));
+}
+
+#[test]
 fn remaining_members_are_enough_if_they_share_an_honest_one_with_each_former_quorum() {
     // Members, faults, number of lost members, whether the others can continue.
     for (n, f, lost, can) in [(3, 1, 1, true), (3, 1, 2, false), (5, 1, 2, true), (5, 1, 3, false), (5, 2, 2, false)] {

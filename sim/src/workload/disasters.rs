@@ -98,6 +98,8 @@ impl Run {
         }
         self.wait_for("the nodes agree", |run| run.agree(&honest))?;
         let Some(node) = self.hosts(self.document()).first().copied() else { return Ok(None) };
+        // Until a block has the last reshare, the former custodians vote, and a further loss could leave too few of them.
+        self.until(4 * BRIEFLY, |run| run.have_present_voters(node));
         let can_decide = |document| self.has_majority(node, document) && self.has_voters(node, document);
         if !can_decide(self.document()) || !can_decide(self.mesh.into()) || self.is_frozen(TENANT) {
             return Ok(None);
@@ -107,6 +109,12 @@ impl Run {
         }
         self.name_holders(node)?;
         Ok(Some(node))
+    }
+
+    /// Returns true if the present custodians of one of the tenant's roots vote on its next block.
+    fn have_present_voters(&self, node: usize) -> bool {
+        let voters = self.world.document(node, self.document()).map(|held| held.voters());
+        self.state(node, TENANT).is_some_and(|state| state.live_roots().any(|root| Some(root.specs()) == voters))
     }
 
     fn name_holders(&mut self, node: usize) -> Step {

@@ -227,10 +227,13 @@ impl Authority<'_> {
     /// Lets the nodes in a restore agree on the next block.
     pub(super) fn follow(&mut self, index: Index) {
         let Some(restore) = self.restore(index).cloned() else { return };
+        // Otherwise, the result would depend on which later removals a node has when it follows the restore.
+        self.held.to_mut().blocks.consider_only_final(restore.heads.is_some());
         let mut before: BTreeSet<NodeId> = match self.placed.is_empty() {
             true => self.members(Viewpoint::End).into_keys().collect(),
             false => self.placed(Viewpoint::End).into_keys().collect(),
         };
+        self.held.to_mut().blocks.consider_only_final(false);
         // If this corrects a restore from the same block, the nodes that only that one named have decided nothing, and can
         // still be admitted.
         if self.blocks.restores.last().is_none_or(|last| last.block != restore.block) {

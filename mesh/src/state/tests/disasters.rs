@@ -305,3 +305,12 @@ fn two_admins_can_declare_the_same_loss_at_the_same_time() {
         assert_eq!(tenant.block(&FIRST_THREE), is_enough, "level {level}");
     }
 }
+
+#[test]
+fn a_restore_leaves_the_same_nodes_behind_whether_or_not_their_displacement_is_known() {
+    let mut tenant = Tenant::at(5);
+    tenant.decide(&Body::PlaceNode(placement("n9")), &NODES);
+    tenant.builder().sign("ann", &Body::DisplaceNode(who("n9")));
+    tenant.restore("r1", RestoreRules::Newest);
+    assert!(tenant.state().lost.contains(&who("n9")));
+}
