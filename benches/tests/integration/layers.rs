@@ -1,9 +1,7 @@
 //! Checks the direction of dependencies, and which crates may be used, with `cargo metadata`.
 //!
-//! wire → client, listener; wire, custody → opening → mesh → advisor; client, listener, advisor → server → cli → keymesh; client,
-//! opening → agent; agent, listener → gateway; advisor → sim; manual → agent, gateway, cli. The pure crates contain no
-//! runtimes or sockets. No crate may depend, even indirectly, on one that reconstructs secrets or has a licence that we
-//! cannot ship.
+//! The pure crates contain no runtimes. No crate may depend, even indirectly, on one that reconstructs secrets or has a
+//! licence that we cannot ship.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -63,79 +61,33 @@ fn dependencies_point_one_way() {
     let ours = |names: BTreeSet<String>| -> BTreeSet<String> {
         names.into_iter().filter(|name| name == "keymesh" || name.starts_with("keymesh-")).collect()
     };
-    let allowed = [
-        ("keymesh-wire", vec![]),
-        ("keymesh-custody", vec![]),
-        ("keymesh-opening", vec!["keymesh-wire", "keymesh-custody"]),
-        ("keymesh-mesh", vec!["keymesh-opening", "keymesh-wire", "keymesh-custody"]),
-        ("keymesh-advisor", vec!["keymesh-mesh", "keymesh-opening", "keymesh-wire", "keymesh-custody"]),
-        ("keymesh-client", vec!["keymesh-wire"]),
-        ("keymesh-manual", vec![]),
-        (
-            "keymesh-agent",
-            vec!["keymesh-opening", "keymesh-client", "keymesh-wire", "keymesh-custody", "keymesh-manual"],
-        ),
-        ("keymesh-sim", vec!["keymesh-advisor", "keymesh-mesh", "keymesh-opening", "keymesh-wire", "keymesh-custody"]),
-        ("keymesh-listener", vec!["keymesh-wire"]),
-        ("keymesh-appliance", vec!["keymesh-client", "keymesh-wire"]),
-        (
-            "keymesh-gateway",
-            vec![
-                "keymesh-agent",
-                "keymesh-listener",
-                "keymesh-client",
-                "keymesh-wire",
-                "keymesh-custody",
-                "keymesh-opening",
-                "keymesh-manual",
-            ],
-        ),
-        (
-            "keymesh-server",
-            vec![
-                "keymesh-listener",
-                "keymesh-advisor",
-                "keymesh-mesh",
-                "keymesh-opening",
-                "keymesh-client",
-                "keymesh-wire",
-                "keymesh-custody",
-            ],
-        ),
-        (
-            "keymesh-cli",
-            vec![
-                "keymesh-manual",
-                "keymesh-server",
-                "keymesh-listener",
-                "keymesh-advisor",
-                "keymesh-mesh",
-                "keymesh-client",
-                "keymesh-wire",
-                "keymesh-custody",
-                "keymesh-opening",
-            ],
-        ),
-        (
-            "keymesh",
-            vec![
-                "keymesh-cli",
-                "keymesh-manual",
-                "keymesh-server",
-                "keymesh-listener",
-                "keymesh-advisor",
-                "keymesh-mesh",
-                "keymesh-client",
-                "keymesh-wire",
-                "keymesh-custody",
-                "keymesh-opening",
-            ],
-        ),
-    ];
-    for (package, allowed) in allowed {
-        let found = ours(metadata.reachable(package));
-        let allowed: BTreeSet<String> = allowed.into_iter().map(str::to_owned).collect();
-        assert!(found.is_subset(&allowed), "{package} depends on {:?}", found.difference(&allowed));
+    // Each crate with those that it may use directly.
+    let direct: BTreeMap<&str, &[&str]> = BTreeMap::from([
+        ("wire", &[][..]),
+        ("custody", &[]),
+        ("manual", &[]),
+        ("opening", &["wire", "custody"]),
+        ("client", &["wire"]),
+        ("listener", &["wire"]),
+        ("mesh", &["opening"]),
+        ("advisor", &["mesh"]),
+        ("entries", &["advisor", "client"]),
+        ("admin", &["entries"]),
+        ("agent", &["opening", "client", "manual"]),
+        ("gateway", &["agent", "listener"]),
+        ("server", &["entries", "listener"]),
+        ("cli", &["admin", "server", "manual"]),
+        ("sim", &["admin"]),
+        ("appliance", &["client"]),
+    ]);
+    for name in direct.keys() {
+        let (mut allowed, mut open) = (BTreeSet::new(), direct[name].to_vec());
+        while let Some(next) = open.pop() {
+            allowed.insert(format!("keymesh-{next}"));
+            open.extend(direct[next]);
+        }
+        let found = ours(metadata.reachable(&format!("keymesh-{name}")));
+        assert!(found.is_subset(&allowed), "{name} depends on {:?}", found.difference(&allowed));
     }
 }
 
@@ -149,6 +101,8 @@ fn pure_crates_have_no_runtime_and_no_sockets() {
         "keymesh-client",
         "keymesh-mesh",
         "keymesh-advisor",
+        "keymesh-entries",
+        "keymesh-admin",
         "keymesh-sim",
         "keymesh-agent",
     ];
@@ -226,9 +180,12 @@ fn modules_of_the_server_depend_in_one_direction() {
 
 #[test]
 fn modules_of_the_command_line_depend_in_one_direction() {
-    let modules = ["text", "report", "session", "backup", "commands"];
-    for (place, module) in modules.iter().enumerate() {
-        verify_uses(&without_tests(files_of("node/cli", module)), &modules[place + 1..]);
+    let crates: [(&str, &[&str]); 2] =
+        [("mesh/admin", &["text", "report", "session", "backup"]), ("node/cli", &["output", "input", "commands"])];
+    for (folder, modules) in crates {
+        for (place, module) in modules.iter().enumerate() {
+            verify_uses(&without_tests(files_of(folder, module)), &modules[place + 1..]);
+        }
     }
 }
 

@@ -11,7 +11,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keymesh_wire::api::{
     HYBRID_KEY_HEADER, LEVEL_HEADER, Membership, NodeInfo, QuorumReleased, Release, Released, SessionOpen,
@@ -23,7 +23,7 @@ use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId, RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::membership::{ConfirmedRoster, MEMBERSHIP_BYTES, Members, RosterError, RosterPin};
-use keymesh_wire::request::{EXPORTER_LABEL, Receipt, SessionProof, session_info};
+use keymesh_wire::request::{Receipt, SessionProof, session_info};
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sealing::{ENCAPSULATED, SealingSecret, SessionOpener};
 use keymesh_wire::sign::{Identity, Signer};
@@ -34,8 +34,9 @@ use serde::de::DeserializeOwned;
 use crate::data_key::DataKey;
 use crate::error::ClientError;
 use crate::http::{self, HttpError};
+use crate::platform::{Connection, Platform, System};
 use crate::roster_file::RosterFile;
-use crate::{system, tls};
+use crate::system;
 
 /// Maximum size of the response to a `POST`, in bytes.
 pub const ANSWER_BYTES: usize = limits::FRAME_BYTES;
@@ -68,7 +69,8 @@ pub enum Trust {
 /// A connection to an authenticated node.
 #[derive(Debug)]
 pub struct Client {
-    stream: tls::Stream,
+    platform: Arc<dyn Platform>,
+    stream: Box<dyn Connection>,
     address: SocketAddr,
     host: String,
     node: NodeId,
@@ -85,17 +87,31 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; the connection is then closed, and no secret or proof was sent.
     pub fn connect(address: SocketAddr, trust: &Trust, timeout: Duration) -> Result<Self, ClientError> {
-        let started = Instant::now();
+        Self::connect_on(&System::shared(), address, trust, timeout)
+    }
+
+    /// Does the same as [`Client::connect`] on another platform.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub fn connect_on(
+        platform: &Arc<dyn Platform>,
+        address: SocketAddr,
+        trust: &Trust,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let started = platform.instant();
         let (stream, node) =
-            tls::connect(address, started + timeout).map_err(|error| connecting(address, timeout, error))?;
+            platform.connect(address, started + timeout).map_err(|error| connecting(address, timeout, error))?;
         let mut client = Self {
+            platform: platform.clone(),
             stream,
             address,
             host: address.to_string(),
             node,
             mesh: None,
             members: None,
-            timeout: timeout.saturating_sub(started.elapsed()),
+            timeout: timeout.saturating_sub(platform.since(started)),
             round_trip: Duration::ZERO,
             usable: true,
         };
@@ -124,7 +140,7 @@ impl Client {
             Trust::Members(members) => client.admit(members.clone())?,
         }
         client.timeout = timeout;
-        client.round_trip = started.elapsed();
+        client.round_trip = platform.since(started);
         Ok(client)
     }
 
@@ -171,6 +187,10 @@ impl Client {
         self.mesh = Some(mesh);
         self.members = Some(members);
         Ok(())
+    }
+
+    pub fn platform(&self) -> &Arc<dyn Platform> {
+        &self.platform
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -304,12 +324,8 @@ impl Client {
     /// Signs the proof that opens a session.
     fn begin_session(&mut self, signer: &dyn Signer, tenant: TenantId) -> Result<Opening, ClientError> {
         let mesh = self.mesh()?;
-        let exporter = self
-            .stream
-            .conn
-            .export_keying_material([0; 32], EXPORTER_LABEL, Some(&[]))
-            .map_err(|source| ClientError::Tls { address: self.address, source })?;
-        let recipient = SealingSecret::random(&mut system::randomness());
+        let exporter = self.stream.exporter().map_err(|source| ClientError::Tls { address: self.address, source })?;
+        let recipient = SealingSecret::random(&mut self.platform.rng());
         let proof = SessionProof {
             suite: Suite::V1,
             mesh,
@@ -370,7 +386,7 @@ impl Client {
         if !std::mem::take(&mut self.usable) {
             return Err(ClientError::Closed { address: self.address });
         }
-        self.stream.sock.set_deadline(Instant::now() + self.timeout);
+        self.stream.set_deadline(self.platform.instant() + self.timeout);
         let json: Vec<_> = [("Content-Type", "application/json")].into_iter().chain(field).collect();
         let level = LEVEL.to_string();
         let level: &[_] = &[(LEVEL_HEADER, level.as_str())];

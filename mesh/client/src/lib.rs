@@ -4,6 +4,8 @@
 //! [`keyfile`]. The other modules are what this needs, and what agent and command line must do in the same way:
 //! [`passphrase_input`] reads passphrases, and [`tpm`] seals a launch ticket to a machine and opens it there.
 //!
+//! [`platform`] is the seam to the operating system, which the simulator replaces.
+//!
 //! [`committee_proof`] determines who the custodians are, and [`custodian_answers`] whether enough of them agree.
 //! [`pins`] is the file in which an admin names the roots and lessees for agents.
 //! [`holder`] has the keys of recovery holders, and [`recovery`] the passphrases that open volumes without the mesh.
@@ -26,6 +28,7 @@ pub mod keyfile;
 pub mod names;
 pub mod passphrase_input;
 pub mod pins;
+pub mod platform;
 pub mod programs;
 pub mod query;
 pub mod recovery;

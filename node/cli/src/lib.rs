@@ -7,29 +7,24 @@
 //! - Every command has `--help` with an example, prints text or with `--json` one value with stable keys, and exits
 //!   with a documented status.
 //!
-//! Each of these modules uses only those before it:
+//! This crate parses, confirms and prints; [`keymesh_admin`] does the work. Each of these modules uses only those before it:
 //!
-//! - `text` formats names, ids, times and tables.
-//! - `report` has what commands print; `node/cli/tests/golden/` has examples.
-//! - `session` reads from nodes and signs changes.
+//! - `output` prints results; `node/cli/tests/golden/` has examples.
+//! - `input` has shared flags, and asks the user.
 //! - `commands` has a file for each noun.
 //!
-//! `error` has the exit statuses, `help` the order of `--help`, and `backup` the content of backups.
-//!
-//! Not here: the meaning of statements (`keymesh_mesh`), the connection to a node (`keymesh_client::client`), and the
-//! node itself.
+//! `help` has the order of `--help`. Commands that set up or restore a node use the server's code, so they are here.
 
-mod backup;
 mod commands;
-mod error;
 mod help;
-mod report;
-mod session;
+mod input;
+mod node_error;
+mod output;
 #[cfg(test)]
-mod test_document;
+#[path = "../../../mesh/admin/src/testing/mod.rs"]
+mod testing;
 #[cfg(test)]
 mod tests;
-mod text;
 
 use std::error::Error as _;
 use std::process::ExitCode;
@@ -38,16 +33,13 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-// For the fake node, whose file other crates share.
-#[cfg(test)]
-use keymesh_client::system;
+use keymesh_admin::error::{self, AdminError};
 use keymesh_wire::name::NameError;
 use serde_json::json;
 
-use crate::session::env::Flags;
-use crate::text::output::{self, Output};
-use commands::Command;
-pub use error::CliError;
+use crate::commands::Command;
+use crate::input::flags::Flags;
+use crate::output::Output;
 
 /// Time that a stopping node gives the reader of its output.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,6 +87,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return refuse(&error),
     };
+    output::fit_tables();
     let (as_json, is_node) = (cli.flags.json, matches!(cli.command, Command::Run(_)));
     let result = commands::run(cli.flags, cli.command);
     if !is_node {
@@ -123,17 +116,17 @@ fn parse_arguments() -> Result<Cli, clap::Error> {
 fn refuse(error: &clap::Error) -> ExitCode {
     let name = error.source().and_then(|source| source.downcast_ref::<NameError>());
     let Some(name) = name else { help::GUESSES.exit(definition(), error) };
-    let name = CliError::from(name.clone());
+    let name = AdminError::from(name.clone());
     print_error(&name, std::env::args_os().any(|argument| argument == "--json"));
     name.exit_code()
 }
 
-fn print_error(error: &CliError, as_json: bool) {
+fn print_error(error: &AdminError, as_json: bool) {
     let (text, kind) = (error.to_string(), error.kind);
     output::print_error(&text, &json!({"kind": kind.name(), "message": text, "status": kind.status()}), as_json);
 }
 
-fn exit_code(result: &Result<Output, CliError>) -> ExitCode {
+fn exit_code(result: &Result<Output, AdminError>) -> ExitCode {
     match result {
         Ok(output) => ExitCode::from(if output.bad { error::status::FAILED } else { 0 }),
         Err(error) => error.exit_code(),
@@ -141,10 +134,11 @@ fn exit_code(result: &Result<Output, CliError>) -> ExitCode {
 }
 
 /// Prints a command's result or error, and returns the exit status.
-fn print(result: Result<Output, CliError>, as_json: bool) -> ExitCode {
+fn print(result: Result<Output, AdminError>, as_json: bool) -> ExitCode {
     let status = exit_code(&result);
-    let printed = result
-        .and_then(|output| output.print(as_json).map_err(|source| CliError::file("standard output", "write", source)));
+    let printed = result.and_then(|output| {
+        output.print(as_json).map_err(|source| AdminError::file("standard output", "write", source))
+    });
     match printed {
         Ok(()) => status,
         Err(error) => {

@@ -8,6 +8,7 @@ use keymesh_server::node_key::{NodeKeyError, SecretSource};
 use keymesh_server::runtime::RuntimeError;
 
 use super::*;
+use crate::node_error::failed;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(std::iter::once("keymesh").chain(words(line)))
@@ -410,13 +411,13 @@ fn the_help_lists_exit_statuses_and_every_noun() {
 
 #[test]
 fn errors_have_the_documented_statuses() {
-    let status = |error: CliError| error.kind.status();
-    assert_eq!(status(CliError::usage("x")), 2);
-    assert_eq!(status(CliError::no_node_succeeded("x", Vec::new())), 4);
-    assert_eq!(status(CliError::no_root("acme")), 1);
-    assert_eq!(status(RuntimeError::Core.into()), 5);
+    let status = |error: AdminError| error.kind.status();
+    assert_eq!(status(AdminError::usage("x")), 2);
+    assert_eq!(status(AdminError::no_node_succeeded("x", Vec::new())), 4);
+    assert_eq!(status(AdminError::no_root("acme")), 1);
+    assert_eq!(status(failed(RuntimeError::Core)), 5);
     let rejected = || NodeKeyError::PinRejected { token: "hsm".into(), from: SecretSource::Descriptor };
-    assert_eq!(status(rejected().into()), 6);
-    assert_eq!(status(RuntimeError::Key(rejected()).into()), 6);
-    assert_eq!(status(NodeKeyError::NotGiven.into()), 1);
+    assert_eq!(status(failed(rejected())), 6);
+    assert_eq!(status(failed(RuntimeError::Key(rejected()))), 6);
+    assert_eq!(status(failed(NodeKeyError::NotGiven)), 1);
 }

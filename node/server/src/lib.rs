@@ -3,7 +3,7 @@
 //! | question | module |
 //! |---|---|
 //! | Which protocols do clients speak, and where is the web console? | [`doors`] |
-//! | Where are their requests served, whatever the protocol? | [`ops`]; parts of large tenants in [`entries`] |
+//! | Where are their requests served, whatever the protocol? | [`ops`]; parts of large tenants in [`keymesh_entries`] |
 //! | Where does the node answer as a custodian? | [`custodian`]; with a key in an HSM, [`hardware`] |
 //! | What does a running node remember? | [`node`] |
 //! | What does it do without a request? | [`runtime`] |
@@ -17,7 +17,6 @@ pub mod critical_tasks;
 pub mod custodian;
 pub mod disk;
 pub mod doors;
-pub mod entries;
 pub mod forward;
 mod gather;
 pub mod hardening;
@@ -37,3 +36,5 @@ pub use keymesh_listener::sockets;
 
 // A node must not contain the code that makes it misbehave on purpose.
 const _: () = assert!(!keymesh_mesh::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
+
+pub use keymesh_entries as entries;

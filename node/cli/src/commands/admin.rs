@@ -3,22 +3,24 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::lockout::{Admins, Role};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::{ChangeSet, name_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::{author, equal_proposal, names};
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, Person};
 use keymesh_wire::ids::PrincipalId;
 use serde_json::json;
 
 use crate::commands::person::rights;
-use crate::error::CliError;
-use crate::report::lockout::{Admins, Role};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::{author, equal_proposal, grantee, names};
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
+use crate::input::confirm::Consent;
+use crate::input::grantee;
+use crate::output::Output;
 
 /// Manage admins of a tenant or operators of the mesh.
 #[derive(Debug, Subcommand)]
@@ -86,18 +88,18 @@ pub struct Place {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match &command {
         Command::Add { person, place, allow_same_name } => {
             let person = grantee::find(env, person)?;
             let changes = open(env, place)?;
             if people(&changes).get(&person.principal).is_some_and(|known| known.person == person && !known.suspended) {
                 let what = format!("{} is an admin of {} already", person.name, name_of(&changes.held.document));
-                return Ok(changed(SentReport::default(), &what, person.principal, None).output());
+                return Ok(changed(SentReport::default(), &what, person.principal, None).into());
             }
             expect_new(&changes, &person, *allow_same_name)?;
             let what = format!("proposed admin {}", person.name);
-            Ok(propose(env, changes, &Body::AddAdmin(person.clone()), what)?.output())
+            Ok(propose(env, changes, &Body::AddAdmin(person.clone()), what)?.into())
         }
         Command::Remove(target) => {
             let changes = open(env, &target.place)?;
@@ -106,7 +108,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
                 known => known?,
             };
             if people(&changes).len() == 1 {
-                return Err(CliError::usage(format!(
+                return Err(AdminError::usage(format!(
                     "{} is the only one, and without any, no further changes are possible",
                     who.person.name
                 ))
@@ -119,7 +121,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             let note = "There are only two, so both have to agree, including the one who is removed (keymesh endorse works \
                         while suspended)";
             let elsewhere = rights::elsewhere(env, who.person.principal, place);
-            Ok(with_rights_elsewhere(change, &who.person, elsewhere).lines(both.then_some(note)).output())
+            Ok(with_rights_elsewhere(change, &who.person, elsewhere).lines(both.then_some(note)).into())
         }
         Command::Suspend(target) => {
             let mut changes = open(env, &target.place)?;
@@ -132,19 +134,19 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
                 target.consent.ask(env, || lines.collect())?;
             }
             let what = format!("suspended admin {}", who.person.name);
-            Ok(send(env, changes, what, who.person.principal)?.output())
+            Ok(send(env, changes, what, who.person.principal)?.into())
         }
         Command::Restore(target) => {
             let changes = open(env, &target.place)?;
             let who = admin(&changes, &target.who)?;
             let what = format!("proposed to lift the suspension of {}", who.person.name);
-            Ok(propose(env, changes, &Body::LiftSuspension(who.person.principal), what)?.output())
+            Ok(propose(env, changes, &Body::LiftSuspension(who.person.principal), what)?.into())
         }
     }
 }
 
 /// Returns the outcome of removing someone whom others have removed already, or `None` if there was no such admin.
-fn already_removed(env: &Env, changes: ChangeSet, text: &str) -> Result<Option<Output>, CliError> {
+fn already_removed(env: &Env, changes: ChangeSet, text: &str) -> Result<Option<Output>, AdminError> {
     let document = &changes.held.document;
     let Ok(former) = author::find(document, text) else { return Ok(None) };
     let removal = Body::RemoveAdmin(former.principal);
@@ -152,7 +154,7 @@ fn already_removed(env: &Env, changes: ChangeSet, text: &str) -> Result<Option<O
         return Ok(None);
     }
     let what = format!("{} is no longer an admin of {}", former.name, name_of(document));
-    Ok(Some(propose(env, changes, &removal, what)?.output()))
+    Ok(Some(propose(env, changes, &removal, what)?.into()))
 }
 
 /// Returns the outcome of a change of one admin. `warning` says that one lost key would now prevent changes of who the
@@ -162,7 +164,11 @@ fn changed(sent: SentReport, what: &str, who: PrincipalId, warning: Option<Strin
 }
 
 /// Adds the rights that a removed person has in other documents, because a removal ends those in one document only.
-fn with_rights_elsewhere(change: ChangeOutcome, who: &Person, places: Result<Vec<String>, CliError>) -> ChangeOutcome {
+fn with_rights_elsewhere(
+    change: ChangeOutcome,
+    who: &Person,
+    places: Result<Vec<String>, AdminError>,
+) -> ChangeOutcome {
     let id = who.principal;
     match places {
         Ok(places) if places.is_empty() => change,
@@ -174,11 +180,11 @@ fn with_rights_elsewhere(change: ChangeOutcome, who: &Person, places: Result<Vec
     }
 }
 
-fn open(env: &Env, place: &Place) -> Result<ChangeSet, CliError> {
+fn open(env: &Env, place: &Place) -> Result<ChangeSet, AdminError> {
     if place.mesh { ChangeSet::on_mesh(env) } else { ChangeSet::on_tenant(env) }
 }
 
-fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Result<ChangeOutcome, CliError> {
+fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Result<ChangeOutcome, AdminError> {
     changes.add(env, body)?;
     let who = match body {
         Body::AddAdmin(person) => person.principal,
@@ -189,7 +195,7 @@ fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Resu
 }
 
 /// Sends the statements, and warns if one lost key would now prevent changes of who the admins are.
-fn send(env: &Env, changes: ChangeSet, what: String, who: PrincipalId) -> Result<ChangeOutcome, CliError> {
+fn send(env: &Env, changes: ChangeSet, what: String, who: PrincipalId) -> Result<ChangeOutcome, AdminError> {
     let role = role(&changes);
     let sent = if changes.held.document.mesh().is_some() {
         changes.send_everything(env)?
@@ -215,15 +221,15 @@ fn people(changes: &ChangeSet) -> &BTreeMap<PrincipalId, Admin> {
 
 /// Returns an error if the person is an admin already, or if another admin has the name, because commands select admins
 /// by name.
-fn expect_new(changes: &ChangeSet, new: &Person, allow_same_name: bool) -> Result<(), CliError> {
+fn expect_new(changes: &ChangeSet, new: &Person, allow_same_name: bool) -> Result<(), AdminError> {
     let people = people(changes);
     if let Some(known) = people.get(&new.principal) {
         let state = if known.suspended { ", suspended for now; see `keymesh admin restore`" } else { "" };
         let place = name_of(&changes.held.document);
-        return Err(CliError::usage(format!("{} is an admin of {place} already{state}", known.person.name)));
+        return Err(AdminError::usage(format!("{} is an admin of {place} already{state}", known.person.name)));
     }
     match people.values().find(|known| known.person.name == new.name) {
-        Some(known) if !allow_same_name => Err(CliError::usage(format!(
+        Some(known) if !allow_same_name => Err(AdminError::usage(format!(
             "an admin {} exists already, with the key {}",
             new.name, known.person.principal
         ))
@@ -235,17 +241,17 @@ fn expect_new(changes: &ChangeSet, new: &Person, allow_same_name: bool) -> Resul
     }
 }
 
-fn admin(changes: &ChangeSet, text: &str) -> Result<Admin, CliError> {
+fn admin(changes: &ChangeSet, text: &str) -> Result<Admin, AdminError> {
     let people = people(changes);
     let fits = |admin: &&Admin| names::is_called(text, &admin.person.name, &admin.person.principal);
     let found: Vec<&Admin> = people.values().filter(fits).collect();
     match found.as_slice() {
         [one] => Ok((*one).clone()),
-        [] => Err(CliError::not_found("admin", text, name_of(&changes.held.document))
+        [] => Err(AdminError::not_found("admin", text, name_of(&changes.held.document))
             .hint(format!("the admins are {}", Names::of_admins(people).sorted(people.keys()).join(", ")))),
         several => {
             let ids = several.iter().map(|admin| admin.person.principal.to_string()).collect();
-            Err(CliError::ambiguous("admin", text, ids))
+            Err(AdminError::ambiguous("admin", text, ids))
         }
     }
 }
@@ -253,7 +259,7 @@ fn admin(changes: &ChangeSet, text: &str) -> Result<Admin, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn changes_of_admins() {

@@ -8,6 +8,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::roots::hash_of;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::pins::{self, PinnedRoot, Pins};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{CustodyClass, NodeCard};
@@ -16,16 +25,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::revocation;
-use crate::error::CliError;
-use crate::report::roots::hash_of;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::names::key_path;
-use crate::text::output::{Output, path_text};
-use crate::text::view::{Detail, View};
-use crate::text::{Render, generated};
+use crate::input::confirm::Consent;
+use crate::output::Output;
+use crate::output::generated;
 
 /// Manage agents.
 #[derive(Debug, Subcommand)]
@@ -59,7 +61,7 @@ pub enum Command {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Config { out, metadata, keys } => partial_tenant::with(env, NodeSelection::First, |part| {
             configure(env, part, &out, metadata.as_deref(), &keys)
@@ -69,10 +71,10 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
 }
 
 /// Returns the doors at which agents of a tenant request keys, as `ZONE=ADDRESS`.
-pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, CliError> {
+pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, AdminError> {
     let lessees = lessees(env, tenant)?;
     if !lessees.is_empty() && !lessees.iter().any(|card| card.is_reachable()) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "agents cannot connect to any node of tenant {} that leases keyrings",
             tenant.name
         ))
@@ -84,13 +86,13 @@ pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, CliError> {
         .collect())
 }
 
-fn lessees<'e>(env: &'e Env, tenant: &TenantState) -> Result<Vec<&'e NodeCard>, CliError> {
+fn lessees<'e>(env: &'e Env, tenant: &TenantState) -> Result<Vec<&'e NodeCard>, AdminError> {
     let members = env.mesh_document()?.mesh().nodes.values();
     Ok(members.filter(|card| tenant.nodes.get(&card.node).is_some_and(|at| at.lessee)).collect())
 }
 
 /// Returns what agents need so that no single node can give them a false key, with the classes of these keys.
-pub fn pins(env: &Env, tenant: &TenantState, keys: &[KeyId]) -> Result<Pins, CliError> {
+pub fn pins(env: &Env, tenant: &TenantState, keys: &[KeyId]) -> Result<Pins, AdminError> {
     // Admins may have retired a root because others know it.
     let roots = tenant.live_roots().filter(|root| !root.retired);
     let roots = roots.filter_map(|root| Some(PinnedRoot { public_hash: hash_of(root)?, committees: root.specs() }));
@@ -112,7 +114,7 @@ pub fn pins(env: &Env, tenant: &TenantState, keys: &[KeyId]) -> Result<Pins, Cli
 }
 
 /// Writes the pins next to the configuration at `out`, unless that is a pipe or device. Returns their path.
-fn write_pins(out: &Path, new: &Pins) -> Result<Option<PathBuf>, CliError> {
+fn write_pins(out: &Path, new: &Pins) -> Result<Option<PathBuf>, AdminError> {
     let path = Pins::path(out);
     if !out.is_file() || out.starts_with("/dev") || path == out {
         return Ok(None);
@@ -120,7 +122,7 @@ fn write_pins(out: &Path, new: &Pins) -> Result<Option<PathBuf>, CliError> {
     // Tools that distribute the file should see no change if there is none.
     let before = Pins::read(&path).unwrap_or_default();
     if before.is_none_or(|before| Pins { written: new.written, ..before } != *new) {
-        new.write(&path).map_err(|source| CliError::file(&path, "write", source))?;
+        new.write(&path).map_err(|source| AdminError::file(&path, "write", source))?;
     }
     Ok(Some(path))
 }
@@ -131,9 +133,9 @@ fn configure(
     out: &Path,
     metadata: Option<&str>,
     keys: &[String],
-) -> Result<Output, CliError> {
+) -> Result<Output, AdminError> {
     let keys: Vec<KeyId> = keys.iter().map(|key| part.find_key(key)).collect::<Result<_, _>>()?;
-    if crate::session::change_set::BaseState::confirmed_tenant(&part, env).is_err() {
+    if keymesh_admin::session::change_set::BaseState::confirmed_tenant(&part, env).is_err() {
         env.progress("WARNING: only one node shows the tenant, and it may be out of date; write the files again when more answer");
     }
     let tenant = part.tenant();
@@ -165,7 +167,7 @@ fn configure(
     for id in &keys {
         text.push_str(&format!("{} = \"{id}\"\n", json!(key_path(tenant, id))));
     }
-    let kept = generated::write(out, &text).map_err(|source| CliError::file(out, "write", source))?;
+    let kept = generated::write(out, &text).map_err(|source| AdminError::file(out, "write", source))?;
     let before = kept.as_deref().map(|kept| fs::read_to_string(kept).unwrap_or_default());
     let report = AgentConfig {
         omitted: before.map(|before| omitted(&before, &text)).unwrap_or_default(),
@@ -243,7 +245,7 @@ impl Render for AgentConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_configuration() {

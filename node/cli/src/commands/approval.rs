@@ -6,6 +6,23 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::{AdminError, ErrorKind, without_address};
+use keymesh_admin::report::approvals::{
+    ApprovalList, ApprovalRequest, Decision, InstanceApprovals, NO_REQUEST, WaitingRelease,
+};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::clock;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::time::{moment, parse_span};
+use keymesh_admin::text::view::Detail;
+use keymesh_admin::text::words::machine;
 use keymesh_client::custodian_answers::agreed;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Approval, Body, CustodyClass, InstanceFacts, Role, Scope, Verdict};
@@ -19,23 +36,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::colleagues::Colleagues;
-use crate::error::{CliError, ErrorKind, without_address};
-use crate::report::approvals::{
-    ApprovalList, ApprovalRequest, Decision, InstanceApprovals, NO_REQUEST, WaitingRelease,
-};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::ChangeSet;
-use crate::session::clock;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::{Door, Env};
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::names::{key_path, scope_path};
-use crate::text::output::{Output, count, list_words};
-use crate::text::time::{moment, parse_span};
-use crate::text::view::Detail;
-use crate::text::words::machine;
+use crate::output::Output;
 
 /// Default duration of an approval: enough for a machine that boots.
 const DEFAULT_DURATION: Millis = Millis::seconds(15 * 60);
@@ -120,7 +121,7 @@ const NEW_FACTS: &[&str] = &["age", "approvals", "attested_by", "boot_count", "c
 /// # Errors
 /// If the policy reads new facts while a node of the tenant may still be downgraded to a release that does not support
 /// them.
-pub fn advice(env: &Env, tenant: &TenantState, scope: &Scope, policy: &str) -> Result<Option<String>, CliError> {
+pub fn advice(env: &Env, tenant: &TenantState, scope: &Scope, policy: &str) -> Result<Option<String>, AdminError> {
     let reads = |fact: &str| policy.contains(&format!("context.{fact}")) || policy.contains(&format!("has {fact}"));
     if NEW_FACTS.iter().any(|fact| reads(fact)) {
         ensure_final_rights(env, tenant)?;
@@ -143,7 +144,7 @@ pub fn advice(env: &Env, tenant: &TenantState, scope: &Scope, policy: &str) -> R
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::List => partial_tenant::with(env, NodeSelection::All, |mut part| list(env, &mut part)),
         Command::Show { instance } => {
@@ -178,7 +179,7 @@ struct ApprovalOverview {
 }
 
 impl ApprovalOverview {
-    fn read(env: &Env, part: &mut PartialTenant) -> Result<Self, CliError> {
+    fn read(env: &Env, part: &mut PartialTenant) -> Result<Self, AdminError> {
         let mut overview = Self::query(env, part.tenant(), part.doors())?;
         overview.confirm(|agent| part.facts_of(agent).unwrap_or_default());
         let requested = overview.waiting.iter().chain(&overview.received).map(|entry| entry.key);
@@ -205,10 +206,10 @@ impl ApprovalOverview {
         }
     }
 
-    fn query(env: &Env, state: &TenantState, doors: &[Door]) -> Result<Self, CliError> {
+    fn query(env: &Env, state: &TenantState, doors: &[Door]) -> Result<Self, AdminError> {
         let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, state.tenant);
         let path = format!("/v1/documents/{}/approvals", DocumentId::from(tenant));
-        let answers = connect::query_all(doors, |door| {
+        let answers = connect::query_all(env, doors, |door| {
             connect::open_session(env, door, mesh, &*signer, tenant)?.get_json::<PendingApprovals>(&path)
         });
         let (mut waiting, mut errors) = (BTreeMap::<(PrincipalId, KeyId), AwaitedEntry>::new(), Vec::new());
@@ -250,9 +251,9 @@ impl ApprovalOverview {
             return Err(match errors.iter().all(|error| error.code() == Some(Code::Refused)) {
                 true => {
                     let what = "you do not have the role approver: only approvers see waiting machines";
-                    CliError::new(ErrorKind::Hidden, what).hint(format!("ask {}", list_words(&approvers)))
+                    AdminError::new(ErrorKind::Hidden, what).hint(format!("ask {}", list_words(&approvers)))
                 }
-                false => CliError::no_node_succeeded("no node showed the machines that wait for approval", errors),
+                false => AdminError::no_node_succeeded("no node showed the machines that wait for approval", errors),
             });
         }
         let (mut unconfirmed, mut disputed) = (BTreeMap::new(), BTreeSet::new());
@@ -287,13 +288,16 @@ pub fn is_required(tenant: &TenantState) -> bool {
 }
 
 /// Returns the requests that lack approvals, and the nodes that did not answer, with the reasons.
-pub fn lacking(env: &Env, part: &mut PartialTenant) -> Result<(Vec<AwaitedEntry>, BTreeMap<String, String>), CliError> {
+pub fn lacking(
+    env: &Env,
+    part: &mut PartialTenant,
+) -> Result<(Vec<AwaitedEntry>, BTreeMap<String, String>), AdminError> {
     let ApprovalOverview { waiting, silent, .. } = ApprovalOverview::read(env, part)?;
     Ok((undecided(waiting, part.tenant()), silent))
 }
 
 /// Returns the instances that lack approvals according to any node. Use them only to tell the user to look.
-pub fn reported(env: &Env, tenant: &TenantState, doors: &[Door]) -> Result<Vec<String>, CliError> {
+pub fn reported(env: &Env, tenant: &TenantState, doors: &[Door]) -> Result<Vec<String>, AdminError> {
     let waiting = ApprovalOverview::query(env, tenant, doors)?.waiting;
     Ok(undecided(waiting, tenant).into_iter().map(|entry| entry.facts.instance).collect())
 }
@@ -304,7 +308,7 @@ fn undecided(mut waiting: Vec<AwaitedEntry>, tenant: &TenantState) -> Vec<Awaite
     waiting
 }
 
-fn list(env: &Env, part: &mut PartialTenant) -> Result<Output, CliError> {
+fn list(env: &Env, part: &mut PartialTenant) -> Result<Output, AdminError> {
     let overview = ApprovalOverview::read(env, part)?;
     let (now, names) = (clock::best(env), principal_names(env, part.tenant()));
     let path = |key| key_path(part.tenant(), key);
@@ -314,7 +318,7 @@ fn list(env: &Env, part: &mut PartialTenant) -> Result<Output, CliError> {
 }
 
 /// Returns the pending requests of an instance.
-fn of_instance(waiting: Vec<AwaitedEntry>, instance: &str) -> Result<Vec<AwaitedEntry>, CliError> {
+fn of_instance(waiting: Vec<AwaitedEntry>, instance: &str) -> Result<Vec<AwaitedEntry>, AdminError> {
     let is_called = |entry: &AwaitedEntry| {
         entry.facts.instance == instance || machine(&entry.facts.instance).eq_ignore_ascii_case(instance)
     };
@@ -322,16 +326,16 @@ fn of_instance(waiting: Vec<AwaitedEntry>, instance: &str) -> Result<Vec<Awaited
     let hint = "see `keymesh approval list`; nodes forget a machine 10 minutes after its last request".to_owned();
     if found.is_empty() {
         let place = "the machines that wait for approval".to_owned();
-        return Err(CliError::not_found("instance", instance, place).hint(hint));
+        return Err(AdminError::not_found("instance", instance, place).hint(hint));
     }
     Ok(found)
 }
 
-fn show(env: &Env, part: &mut PartialTenant, instance: &str) -> Result<Output, CliError> {
+fn show(env: &Env, part: &mut PartialTenant, instance: &str) -> Result<Output, AdminError> {
     let overview = ApprovalOverview::read(env, part)?;
     let (now, names) = (clock::best(env), principal_names(env, part.tenant()));
     let found = match of_instance(overview.waiting.clone(), instance) {
-        Err(CliError { kind: ErrorKind::NotFound, .. })
+        Err(AdminError { kind: ErrorKind::NotFound, .. })
             if overview.decisions.iter().any(|decision| is_about(decision, instance)) =>
         {
             Vec::new()
@@ -403,7 +407,7 @@ impl DecisionLimit {
     }
 }
 
-fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effect) -> Result<Output, CliError> {
+fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effect) -> Result<Output, AdminError> {
     ensure_final_rights(env, part.tenant())?;
     let overview = ApprovalOverview::read(env, &mut part)?;
     let key = word.key.as_deref().map(|text| part.find_key(text)).transpose()?;
@@ -412,7 +416,7 @@ fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effec
     if effect == Effect::Approve && word.uses.is_none() && meant.iter().any(is_disputed) {
         let what =
             format!("the nodes show different requests of {}, so it is unclear which one to approve", word.instance);
-        return Err(CliError::new(ErrorKind::Refused, what).hint(
+        return Err(AdminError::new(ErrorKind::Refused, what).hint(
             "if the machine just restarted, try again; `--uses 1` approves its next opening, whichever that is",
         ));
     }
@@ -431,7 +435,7 @@ fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effec
     if effect != Effect::Deny {
         if meant.iter().any(|entry| colleagues.is_launched_by_me(entry)) {
             let what = format!("your approval would not count: you launched {}, or the one who did", word.instance);
-            return Err(CliError::new(ErrorKind::Refused, what).hint("ask another approver; see `keymesh role list`"));
+            return Err(AdminError::new(ErrorKind::Refused, what).hint("ask another approver; see `keymesh role list`"));
         }
         let mine = if effect == Effect::ApproveAny { None } else { Some(word.uses.unwrap_or(1)) };
         denials = colleagues.denials(meant.iter().map(|entry| (entry.agent, entry.key)));
@@ -457,7 +461,7 @@ fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effec
     }
     let sent = changes.send(env, NodeSelection::All)?.report();
     let instance = (&*meant[0].facts.instance, &*word.instance);
-    Ok(with_denials(decided(sent, instance, &paths, verdict, until, &limits).lines(other_limits), &denials).output())
+    Ok(with_denials(decided(sent, instance, &paths, verdict, until, &limits).lines(other_limits), &denials).into())
 }
 
 /// Adds a warning for each colleague's denial that keeps the keys from the machine.
@@ -471,7 +475,7 @@ fn requests_meant(
     overview: &ApprovalOverview,
     instance: &str,
     key: Option<KeyId>,
-) -> Result<Vec<AwaitedEntry>, CliError> {
+) -> Result<Vec<AwaitedEntry>, AdminError> {
     let waiting = of_instance(overview.waiting.clone(), instance);
     let received = of_instance(overview.received.clone(), instance).unwrap_or_default();
     let Some(key) = key else {
@@ -479,7 +483,7 @@ fn requests_meant(
             true => error,
             false => {
                 let what = format!("{instance} does not wait: it got the keys that it requested");
-                CliError::usage(what).hint("to decide about its next request for a key, name the key with --key")
+                AdminError::usage(what).hint("to decide about its next request for a key, name the key with --key")
             }
         });
     };
@@ -489,7 +493,7 @@ fn requests_meant(
     };
     let meant: Vec<AwaitedEntry> = all.filter(|entry| entry.key == key).collect();
     if meant.is_empty() {
-        return Err(CliError::usage(format!("{instance} does not wait for that key")));
+        return Err(AdminError::usage(format!("{instance} does not wait for that key")));
     }
     Ok(meant)
 }
@@ -512,7 +516,7 @@ fn decided(
 }
 
 /// Ends the signer's decisions about an instance by replacing them with approvals that permit nothing.
-fn withdraw(env: &Env, mut part: PartialTenant, instance: &str, key: Option<&str>) -> Result<Output, CliError> {
+fn withdraw(env: &Env, mut part: PartialTenant, instance: &str, key: Option<&str>) -> Result<Output, AdminError> {
     ensure_final_rights(env, part.tenant())?;
     let overview = ApprovalOverview::read(env, &mut part)?;
     let key = key.map(|text| part.find_key(text)).transpose()?;
@@ -533,11 +537,11 @@ fn withdraw(env: &Env, mut part: PartialTenant, instance: &str, key: Option<&str
     let about: BTreeSet<(PrincipalId, KeyId)> = about.map(|said| (said.agent, said.key)).collect();
     let denials = colleagues.denials(about.into_iter().filter(|(_, about)| key.is_none_or(|key| key == *about)));
     if own.is_empty() {
-        let error = CliError::usage(format!(
+        let error = AdminError::usage(format!(
             "the latest decisions contain no approval or denial of yours that is in effect for {instance}"
         ));
         let error = error.hint(format!("see `keymesh approval show {instance}`"));
-        return Err(denials.into_iter().fold(error, CliError::hint));
+        return Err(denials.into_iter().fold(error, AdminError::hint));
     }
     let name = instance;
     let instance = own.iter().find_map(|decision| decision.instance.clone()).unwrap_or_else(|| name.to_owned());
@@ -556,7 +560,7 @@ fn withdraw(env: &Env, mut part: PartialTenant, instance: &str, key: Option<&str
         changes.add(env, &Body::Approve(ended))?;
     }
     let sent = changes.send(env, NodeSelection::All)?.report();
-    Ok(with_denials(withdrawn(sent, (&instance, name), &paths), &denials).output())
+    Ok(with_denials(withdrawn(sent, (&instance, name), &paths), &denials).into())
 }
 
 /// Returns an approver's decisions about an instance that are in effect. Those about keys that it may not approve any
@@ -580,10 +584,11 @@ fn withdrawn(sent: SentReport, (instance, name): (&str, &str), paths: &[String])
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
+
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn decisions() {
@@ -597,7 +602,7 @@ mod tests {
 
     #[test]
     fn one_node_cannot_list_an_agent_under_the_name_of_another_machine() {
-        use crate::report::test_values::facts;
+        use crate::testing::values::facts;
         let (agent, key) = (|number| PrincipalId::from_bytes([number; 32]), KeyId::from_bytes([3; 32]));
         let claimed = |number| AwaitedEntry {
             agent: agent(number),

@@ -11,10 +11,10 @@ mod test;
 mod verify;
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
 
-use crate::error::CliError;
-use crate::session::env::Env;
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// Arguments of `keymesh backup`.
 #[derive(Debug, Args)]
@@ -90,10 +90,10 @@ name. Machines that these revoked after the backup then get keys again.")]
     Resubmit(resubmit::Resubmit),
 }
 
-pub fn run(env: &mut Env, backup: Backup) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, backup: Backup) -> Result<Output, AdminError> {
     let Some(command) = backup.command else { return routine::run(env, &backup.routine) };
     if backup.routine.has_flags() {
-        return Err(CliError::usage("--out, --to and --holder belong after the subcommand"));
+        return Err(AdminError::usage("--out, --to and --holder belong after the subcommand"));
     }
     match command {
         Command::Create(create) => create::run(env, &create),

@@ -11,22 +11,22 @@ mod revoke;
 mod uses;
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::clients::{ClientDetails, ClientList, ClientReport};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::names::keyring_path;
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::tenant::Client;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::spelling::nearest;
 use keymesh_wire::text::trim_copied;
 
-use crate::error::CliError;
-use crate::report::clients::{ClientDetails, ClientList, ClientReport};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::names::keyring_path;
-use crate::text::natural_order::natural_key;
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::output::Output;
 
 /// Manage clients of gateways.
 #[derive(Debug, Subcommand)]
@@ -82,7 +82,7 @@ pub struct Target {
 
 impl Target {
     /// Finds the client.
-    fn find(&self, part: &mut PartialTenant) -> Result<Client, CliError> {
+    fn find(&self, part: &mut PartialTenant) -> Result<Client, AdminError> {
         part.load_clients()?;
         let tenant = part.tenant();
         let keyring = names::keyring(tenant, &self.keyring)?;
@@ -90,14 +90,14 @@ impl Target {
         tenant.client(&keyring, &name).cloned().ok_or_else(|| {
             let known = tenant.clients.get(&keyring).into_iter().flat_map(|clients| clients.keys());
             let meant = nearest(&name, known.map(String::as_str)).map(|near| format!("did you mean `{near}`? "));
-            CliError::not_found("client", name, format!("keyring {}", keyring_path(tenant, &keyring)))
+            AdminError::not_found("client", name, format!("keyring {}", keyring_path(tenant, &keyring)))
                 .hint(format!("{}see `keymesh client list`", meant.unwrap_or_default()))
         })
     }
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Add(add) => add::run(env, &add),
         Command::List { place } => {
@@ -108,7 +108,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn list(env: &Env, mut part: PartialTenant, place: Option<&str>) -> Result<Output, CliError> {
+fn list(env: &Env, mut part: PartialTenant, place: Option<&str>) -> Result<Output, AdminError> {
     part.load_clients()?;
     let place = place.map(|text| names::scope(part.tenant(), text)).transpose()?;
     let tenant = part.tenant();
@@ -127,7 +127,7 @@ fn list(env: &Env, mut part: PartialTenant, place: Option<&str>) -> Result<Outpu
     Ok(Output::of(&ClientList { clients: clients.iter().map(report).collect() }, Detail::Summary))
 }
 
-fn show(env: &Env, mut part: PartialTenant, target: &Target) -> Result<Output, CliError> {
+fn show(env: &Env, mut part: PartialTenant, target: &Target) -> Result<Output, AdminError> {
     let client = target.find(&mut part)?;
     let instances = gateways::instances(&mut part, client.new.gateways.iter().copied())?;
     part.load_ids(&client.new.keys.iter().copied().collect())?;

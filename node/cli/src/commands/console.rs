@@ -3,19 +3,19 @@
 use std::net::{IpAddr, SocketAddr};
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::tenant_lookup::tenant_id;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::time::exact_span;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_server::config::HttpsUrl;
 use keymesh_wire::api::{ConsoleLink, OpenConsole};
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::connect;
-use crate::session::env::Env;
-use crate::session::tenant_lookup::tenant_id;
-use crate::text::Render;
-use crate::text::output::Output;
-use crate::text::time::exact_span;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// Use the web console.
 #[derive(Debug, Subcommand)]
@@ -33,14 +33,14 @@ serve it only if their node.toml has the section [console].")]
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Login => login(env),
     }
 }
 
 /// Gets a link from the first node that serves a console.
-fn login(env: &Env) -> Result<Output, CliError> {
+fn login(env: &Env) -> Result<Output, AdminError> {
     let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, tenant_id(env, None)?);
     let mut errors = Vec::new();
     for door in env.doors() {
@@ -50,7 +50,7 @@ fn login(env: &Env) -> Result<Output, CliError> {
             Err(error) => errors.push(error),
         }
     }
-    Err(CliError::no_node_succeeded("no node opened its web console", errors))
+    Err(AdminError::no_node_succeeded("no node opened its web console", errors))
 }
 
 /// The result of `keymesh console login`.
@@ -103,7 +103,7 @@ impl Render for Login {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_link_with_what_is_needed_to_open_it() {

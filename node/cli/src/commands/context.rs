@@ -7,23 +7,24 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use invitation::Invitation;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect;
+use keymesh_admin::session::context::ContextNode;
+use keymesh_admin::session::env::{Door, DoorFlag, Env};
+use keymesh_admin::session::signer;
+use keymesh_admin::session::tenant_lookup;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, path_text};
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
+use keymesh_server::keyfile::{KeyFileError, KeyKind};
 use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, TenantId};
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::connect;
-use crate::session::context::ContextNode;
-use crate::session::env::{Door, DoorFlag, Env};
-use crate::session::signer;
-use crate::session::tenant_lookup;
-use crate::text::Render;
-use crate::text::output::{Output, count, path_text};
-use crate::text::table::Table;
-use crate::text::view::{Detail, View};
-use invitation::Invitation;
-use keymesh_server::keyfile::{KeyFileError, KeyKind};
+use crate::output::Output;
 
 /// Manage the context.
 #[derive(Debug, Subcommand)]
@@ -100,7 +101,7 @@ impl Set {
     }
 }
 
-pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Set(set) => remember(env, set),
         Command::Invite { out } => invitation::write(env, &out, None),
@@ -108,7 +109,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn remember(env: &mut Env, set: Set) -> Result<Output, CliError> {
+fn remember(env: &mut Env, set: Set) -> Result<Output, AdminError> {
     let mut notes = unused(env, &set);
     let set = set.or_flags(env);
     let (mut aside, before) = (None, env.context.clone());
@@ -168,7 +169,7 @@ fn remember(env: &mut Env, set: Set) -> Result<Output, CliError> {
         }
         env.context.tenant = Some(id);
     }
-    if let Some(copy) = aside.map(|before| before.set_aside(&env.context_path)).transpose()?.flatten() {
+    if let Some(copy) = aside.map(|before| before.set_aside(env.context_path()?)).transpose()?.flatten() {
         notes.push(kept_context_note(&copy));
     }
     env.save()?;
@@ -203,7 +204,7 @@ fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>) -> V
 
 /// Deletes the record of the mesh's voters. After a restore, these can no longer confirm who follows them.
 pub fn forget_voters(env: &Env) {
-    let _ = fs::remove_file(env.context_path.with_extension("roster"));
+    let _ = env.context_path().map(|context| fs::remove_file(context.with_extension("roster")));
 }
 
 /// Returns a note for each general flag that is not saved, because other flags set what to save.
@@ -234,13 +235,13 @@ pub fn remember_card(env: &mut Env, card: &keymesh_wire::body::NodeCard) {
 }
 
 /// Makes a path absolute, so that it works from every directory.
-pub fn absolute(path: &Path) -> Result<PathBuf, CliError> {
-    std::path::absolute(path).map_err(|source| CliError::file(path, "find", source))
+pub fn absolute(path: &Path) -> Result<PathBuf, AdminError> {
+    std::path::absolute(path).map_err(|source| AdminError::file(path, "find", source))
 }
 
 /// Finds out which node is behind a door: by its pinned key, by the mesh's membership, or by an operator's proposal to
 /// admit it.
-fn learn(env: &Env, door: &Door, notes: &mut Vec<String>) -> Result<ContextNode, CliError> {
+fn learn(env: &Env, door: &Door, notes: &mut Vec<String>) -> Result<ContextNode, AdminError> {
     let trust = match door.node {
         Some(node) => Trust::Pinned(node),
         None => connect::trust(env, env.mesh()?),
@@ -253,7 +254,7 @@ fn learn(env: &Env, door: &Door, notes: &mut Vec<String>) -> Result<ContextNode,
             Ok(ContextNode { name, node: client.node(), door: door.address })
         }
         (Err(error @ ClientError::OtherNode { .. }), _) => {
-            Err(CliError::no_node_succeeded("this door belongs to another node", vec![error]))
+            Err(AdminError::no_node_succeeded("this door belongs to another node", vec![error]))
         }
         // A pinned node may be down at the moment.
         (Err(_), Some(node)) => Ok(ContextNode { name: known_name(env, &node, door), node, door: door.address }),
@@ -266,7 +267,7 @@ fn learn(env: &Env, door: &Door, notes: &mut Vec<String>) -> Result<ContextNode,
                 ));
                 Ok(node)
             }
-            None => Err(CliError::no_node_succeeded("the node at this door did not prove its identity", vec![error])),
+            None => Err(AdminError::no_node_succeeded("the node at this door did not prove its identity", vec![error])),
         },
     }
 }
@@ -305,7 +306,7 @@ impl<'c> ContextReport<'c> {
     fn of(env: &'c Env, notes: Vec<String>) -> Self {
         let context = &env.context;
         Self {
-            file: path_text(&env.context_path),
+            file: context_text(env),
             mesh: context.mesh,
             key: context.key.as_deref().map(path_text),
             tenant: context.tenant,
@@ -343,13 +344,17 @@ impl Render for ContextReport<'_> {
 
 /// Describes how many nodes the context has.
 pub fn saved_nodes(env: &Env) -> String {
-    format!("{} saved in {}", count(env.context.nodes.len(), "node"), env.context_path.display())
+    format!("{} saved in {}", count(env.context.nodes.len(), "node"), context_text(env))
+}
+
+fn context_text(env: &Env) -> String {
+    env.context_path().map(path_text).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn contexts() {

@@ -8,6 +8,13 @@ mod trust;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::session::partial_tenant;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::evidence::snp::{Family, Firmware};
 use keymesh_mesh::evidence::{EvidenceRoots, describe, join, missing};
 use keymesh_mesh::state::TenantState;
@@ -18,17 +25,10 @@ use keymesh_wire::evidence::{KIND_NAMES, kind_named};
 use keymesh_wire::hash::read_prefix;
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::text;
+use list::EvidenceList;
 use serde::Serialize;
 
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::partial_tenant;
-use crate::text::output::Output;
-use crate::text::view::Detail;
-use list::EvidenceList;
+use crate::output::Output;
 
 /// Manage evidence.
 #[derive(Debug, Subcommand)]
@@ -109,13 +109,13 @@ struct Distrusted {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Trust { amd_firmware: Some(lowest), allow_milan: false, .. }
             if lowest.family.of_root() == Family::Milan =>
         {
             let what = "researchers report that software alone can forge the reports of AMD's family milan";
-            Err(CliError::new(ErrorKind::Certificate, what)
+            Err(AdminError::new(ErrorKind::Certificate, what)
                 .hint("use a later family, or accept this risk with --allow-milan"))
         }
         Command::Trust { amd_firmware: Some(lowest), .. } => trust::firmware(env, lowest),
@@ -127,7 +127,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             let sent = changes.send(env, NodeSelection::All)?;
             let verb = if sent.is_effective() { "" } else { "proposed: " };
             let text = format!("{verb}machines may enrol with only a launch ticket for join:NAME");
-            Ok(sent.outcome(text).facts(AcceptedKind { kind: EvidenceKind::JoinToken }).output())
+            Ok(sent.outcome(text).facts(AcceptedKind { kind: EvidenceKind::JoinToken }).into())
         }
         Command::Trust { cert: Some(cert), kind, trust_domain, .. } => {
             trust::run(env, &cert, kind, trust_domain.as_deref())
@@ -139,7 +139,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             changes.add(env, &Body::DistrustEvidence(fingerprint))?;
             let sent = changes.send(env, NodeSelection::All)?;
             let report = Distrusted { sha256: hex(&fingerprint) };
-            Ok(sent.outcome(format!("{} is no longer trusted", report.sha256)).facts(report).output())
+            Ok(sent.outcome(format!("{} is no longer trusted", report.sha256)).facts(report).into())
         }
         Command::Facts { instance } => {
             partial_tenant::with(env, NodeSelection::All, |mut part| facts::run(env, &mut part, &instance))
@@ -170,7 +170,7 @@ fn hex(hash: &BlobHash) -> String {
 }
 
 /// Returns an error if the distrust of a file would let another one count, or would have no effect.
-fn ensure_only_restricts(tenant: &TenantState, gone: &BlobHash) -> Result<(), CliError> {
+fn ensure_only_restricts(tenant: &TenantState, gone: &BlobHash) -> Result<(), AdminError> {
     let Some((kind, file)) = tenant.evidence_roots.get(gone) else { return Ok(()) };
     let without = |gone: Option<&BlobHash>| -> EvidenceRoots {
         tenant.evidence_roots.iter().filter(|(hash, _)| Some(*hash) != gone).map(|(_, root)| root.clone()).collect()
@@ -179,19 +179,19 @@ fn ensure_only_restricts(tenant: &TenantState, gone: &BlobHash) -> Result<(), Cl
     let is_edition = describe(*kind, file).is_ok_and(|file| file.edition.is_some());
     let stop_all = "to refuse all such machines, distrust Intel's root";
     if is_edition && (before.of(*kind).contains(file) || tenant.has(Rule::EDITIONS_STAY)) {
-        return Err(CliError::usage(
+        return Err(AdminError::usage(
             "only the newest edition of this file counts, and earlier ones must never count again",
         )
         .hint(format!("trust a newer edition instead; {stop_all}")));
     }
     match after.beyond(&before).next().and_then(|(kind, file)| describe(kind, file).ok()) {
-        Some(revived) => Err(CliError::usage(format!("an earlier edition of {} would count again", revived.subject))
+        Some(revived) => Err(AdminError::usage(format!("an earlier edition of {} would count again", revived.subject))
             .hint(format!("first distrust the certificate that signed that edition; {stop_all}"))),
         None => Ok(()),
     }
 }
 
-fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, CliError> {
+fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, AdminError> {
     let path = Path::new(which);
     let tenant = changes.held.tenant();
     if path.exists() {
@@ -201,7 +201,7 @@ fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, CliError> {
             [one] => Ok(BlobHash::of(one)),
             several => {
                 let ids = several.iter().map(|root| hex(&BlobHash::of(root))).collect();
-                Err(CliError::ambiguous("certificate", which, ids))
+                Err(AdminError::ambiguous("certificate", which, ids))
             }
         };
     }
@@ -211,7 +211,7 @@ fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, CliError> {
     let found: Vec<BlobHash> = tenant.evidence_roots.keys().filter(fits).copied().collect();
     match found.as_slice() {
         [one] => Ok(*one),
-        [] => Err(CliError::not_found(
+        [] => Err(AdminError::not_found(
             "certificate",
             which,
             format!("the trusted certificates of tenant {}", tenant.name),
@@ -219,7 +219,7 @@ fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, CliError> {
         .hint("see `keymesh evidence list`")),
         several => {
             let ids = several.iter().map(hex).collect();
-            Err(CliError::ambiguous("certificate", which, ids))
+            Err(AdminError::ambiguous("certificate", which, ids))
         }
     }
 }
@@ -227,7 +227,7 @@ fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn facts_about_sent_statements() {

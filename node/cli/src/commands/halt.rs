@@ -5,6 +5,19 @@ mod halted_nodes;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
+use halted_nodes::{Answer, Halted, HaltedNodes};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::halts::{HaltList, HaltReport, KnownHalt};
+use keymesh_admin::report::revocations::longest_lease;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::{clock, equal_proposal, partial_tenant};
+use keymesh_admin::text::names::{Names, scope_path};
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::halts::{ALONE, Halt as HaltState};
 use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::body::{Body, NewHalt, Scope};
@@ -13,21 +26,8 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use crate::commands::mesh;
-use crate::error::CliError;
-use crate::report::halts::{HaltList, HaltReport, KnownHalt};
-use crate::report::revocations::longest_lease;
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::{Door, Env};
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::names::{self, principal_names};
-use crate::session::{clock, equal_proposal, partial_tenant};
-use crate::text::names::{Names, scope_path};
-use crate::text::output::Output;
-use crate::text::time::moment;
-use crate::text::view::Detail;
-use halted_nodes::{Answer, Halted, HaltedNodes};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// The effect of a halt, before the user confirms it.
 const EFFECT: &str = "No machine gets a key, so volumes do not open after a restart. Open volumes stay open.";
@@ -97,7 +97,7 @@ More than half of the admins have to agree, or of the operators with --mesh.")]
 }
 
 /// Runs the command.
-pub fn run(env: &Env, halt: Halt) -> Result<Output, CliError> {
+pub fn run(env: &Env, halt: Halt) -> Result<Output, AdminError> {
     let Halt { command, place, reason, consent } = halt;
     let reason = reason.unwrap_or_default();
     match command {
@@ -145,7 +145,7 @@ impl SignedHalt {
     }
 }
 
-fn halt_tenant(env: &Env, path: &str, reason: String, consent: Consent) -> Result<Output, CliError> {
+fn halt_tenant(env: &Env, path: &str, reason: String, consent: Consent) -> Result<Output, AdminError> {
     // With a clock that is an hour behind, the halt would end at once.
     let time = clock::best(env);
     let (mut changes, halt) = partial_tenant::with(env, NodeSelection::First, |part| {
@@ -173,10 +173,10 @@ fn halt_tenant(env: &Env, path: &str, reason: String, consent: Consent) -> Resul
     if report.halt.effective {
         report.leases_end_at_latest = Some(clock::best(env).plus(longest_lease(&tenant)));
     }
-    Ok(report.outcome(sent).output())
+    Ok(report.outcome(sent).into())
 }
 
-fn halt_mesh(env: &Env, reason: String, consent: Consent) -> Result<Output, CliError> {
+fn halt_mesh(env: &Env, reason: String, consent: Consent) -> Result<Output, AdminError> {
     let time = clock::best(env);
     let mut changes = ChangeSet::on_mesh(env)?;
     mesh::ensure_newest_rules(&changes.held.document)?;
@@ -191,11 +191,11 @@ fn halt_mesh(env: &Env, reason: String, consent: Consent) -> Result<Output, CliE
     let sent = changes.send_everything(env)?.report();
     let nodes = HaltedNodes::wait(env, &doors, &mesh.nodes.keys().copied().collect(), halt)?;
     let signed = SignedHalt { halt, by, time, reason, path: None };
-    Ok(signed.report(&nodes, &Names::of_mesh(&mesh)).outcome(sent).output())
+    Ok(signed.report(&nodes, &Names::of_mesh(&mesh)).outcome(sent).into())
 }
 
 /// Shows the halts of the tenant, and that of all tenants.
-fn status(env: &Env) -> Result<Output, CliError> {
+fn status(env: &Env) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |part| {
         let (tenant, now) = (part.tenant(), env.now());
         let names = principal_names(env, tenant);
@@ -216,7 +216,7 @@ fn status(env: &Env) -> Result<Output, CliError> {
     })
 }
 
-fn status_of_mesh(env: &Env) -> Result<Output, CliError> {
+fn status_of_mesh(env: &Env) -> Result<Output, AdminError> {
     let held = env.mesh_document()?;
     let (mesh, now) = (held.mesh(), env.now());
     let answers = connect::statuses(env, &connect::every_door(env, &held.document), mesh.mesh);
@@ -253,7 +253,7 @@ struct Lifted {
     all_tenants: bool,
 }
 
-fn lift(env: &Env, path: &str) -> Result<Output, CliError> {
+fn lift(env: &Env, path: &str) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let (tenant, now) = (changes.held.tenant(), env.now());
     ensure_newest_rules(env, tenant)?;
@@ -263,7 +263,7 @@ fn lift(env: &Env, path: &str) -> Result<Output, CliError> {
     let is_lifted = || equal_proposal::done(&changes.held.document, &Body::Resume(scope)).is_some();
     if !halted.iter().any(|halted| tenant.covers(&scope, halted)) && !is_lifted() {
         let wider = halted.into_iter().find(|halted| tenant.covers(halted, &scope));
-        return Err(CliError::usage(match wider {
+        return Err(AdminError::usage(match wider {
             Some(wider) => {
                 let wider = scope_path(tenant, wider);
                 format!("{path} is halted as a part of {wider}; to lift that, run: keymesh halt lift --scope {wider}")
@@ -278,24 +278,21 @@ fn lift(env: &Env, path: &str) -> Result<Output, CliError> {
     changes.add(env, &Body::Resume(scope))?;
     let sent = changes.send(env, NodeSelection::All)?;
     let verb = sent.report().verb();
-    Ok(sent.outcome(format!("the halt of {path} {verb} lifted")).facts(Lifted { scope, all_tenants: false }).output())
+    Ok(sent.outcome(format!("the halt of {path} {verb} lifted")).facts(Lifted { scope, all_tenants: false }).into())
 }
 
-fn lift_in_mesh(env: &Env) -> Result<Output, CliError> {
+fn lift_in_mesh(env: &Env) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let halt = changes.held.mesh().halt.as_ref();
     let scope = Scope::Tenant;
     let is_lifted = || equal_proposal::done(&changes.held.document, &Body::Resume(scope)).is_some();
     if !halt.is_some_and(|halt| halt.is_active(env.now())) && !is_lifted() {
-        return Err(CliError::usage(nothing_to_lift("all tenants", halt)));
+        return Err(AdminError::usage(nothing_to_lift("all tenants", halt)));
     }
     changes.add(env, &Body::Resume(scope))?;
     let sent = changes.send_everything(env)?;
     let verb = sent.report().verb();
-    Ok(sent
-        .outcome(format!("the halt of all tenants {verb} lifted"))
-        .facts(Lifted { scope, all_tenants: true })
-        .output())
+    Ok(sent.outcome(format!("the halt of all tenants {verb} lifted")).facts(Lifted { scope, all_tenants: true }).into())
 }
 
 /// Explains why there is nothing to lift in `place`. `ended` are the halts there, none of which is active.
@@ -322,7 +319,7 @@ mod tests {
     use keymesh_wire::ids::StatementId;
 
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn a_halt_that_has_ended_is_not_lifted() {

@@ -8,6 +8,12 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::{holder_exchange, names};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::holder::{HolderCard, HolderSecret};
 use keymesh_client::system::randomness;
 use keymesh_custody::epochs::holder::{MAX_HOLDERS, public_key, public_keys};
@@ -15,13 +21,8 @@ use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_server::keyfile;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::env::Env;
-use crate::session::holder::{read_card, read_secret};
-use crate::session::{holder_exchange, names};
-use crate::text::Render;
-use crate::text::output::{Output, path_text};
-use crate::text::view::{Detail, View};
+use crate::input::holder::{read_card, read_secret};
+use crate::output::Output;
 
 /// Manage the keys of recovery holders.
 #[derive(Debug, Subcommand)]
@@ -85,7 +86,7 @@ Take the request to a machine without a network, and only the answer back. The a
     Open(open::Open),
 }
 
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::New { name, out } => create(env, &name, out.as_deref()),
         Command::Show { card, holder, check } => show(&card, holder.as_deref(), check),
@@ -94,15 +95,15 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, CliError> {
+fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, AdminError> {
     let name = names::new_name(name)?;
     let card_name = format!("{name}.holder");
     let path = out.map_or_else(|| PathBuf::from(&card_name), |out| out.with_file_name(&card_name));
     if path.exists() {
-        return Err(CliError::usage(format!("{} exists already", path.display())).hint("choose another name"));
+        return Err(AdminError::usage(format!("{} exists already", path.display())).hint("choose another name"));
     }
     if out.is_none() && env.is_json() {
-        return Err(CliError::usage("with --json, name a file for the key: --out FILE"));
+        return Err(AdminError::usage("with --json, name a file for the key: --out FILE"));
     }
     let secret = HolderSecret::generate(&mut randomness());
     let card = card_of(name, &secret);
@@ -118,11 +119,11 @@ fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, CliError>
 
 /// Writes the card at `path`, and then the key to `out` or the terminal. A card without its key would be useless, and so would
 /// a key that someone wrote down before the card failed.
-fn save(path: &Path, card: &HolderCard, secret: &HolderSecret, out: Option<&Path>) -> Result<(), CliError> {
+fn save(path: &Path, card: &HolderCard, secret: &HolderSecret, out: Option<&Path>) -> Result<(), AdminError> {
     holder_exchange::write(path, card, false)?;
     let saved = match out {
-        Some(out) => keyfile::create_with(out, secret.to_text().expose_secret()).map_err(CliError::from),
-        None => print(secret).map_err(|source| CliError::file("standard output", "show the key on", source)),
+        Some(out) => keyfile::create_with(out, secret.to_text().expose_secret()).map_err(AdminError::from),
+        None => print(secret).map_err(|source| AdminError::file("standard output", "show the key on", source)),
     };
     saved.inspect_err(|_| drop(fs::remove_file(path)))
 }
@@ -148,10 +149,10 @@ fn belongs_to(card: &HolderCard, secret: &HolderSecret) -> bool {
     *card == HolderCard { hybrid: full.hybrid.filter(|_| card.hybrid.is_some()), ..full }
 }
 
-fn upgrade(path: &Path, holder: Option<&Path>) -> Result<Output, CliError> {
+fn upgrade(path: &Path, holder: Option<&Path>) -> Result<Output, AdminError> {
     let (old, secret) = (read_card(path)?, read_secret(holder)?);
     if !belongs_to(&old, &secret) {
-        return Err(CliError::usage(format!("this key does not belong to {}", path.display()))
+        return Err(AdminError::usage(format!("this key does not belong to {}", path.display()))
             .hint(format!("use the key of {}", old.name)));
     }
     let card = card_of(old.name, &secret);
@@ -160,11 +161,11 @@ fn upgrade(path: &Path, holder: Option<&Path>) -> Result<Output, CliError> {
     Ok(Output::of(&report, Detail::Summary))
 }
 
-fn show(path: &Path, holder: Option<&Path>, check: bool) -> Result<Output, CliError> {
+fn show(path: &Path, holder: Option<&Path>, check: bool) -> Result<Output, AdminError> {
     let card = read_card(path)?;
     for index in (1..=MAX_HOLDERS).filter_map(MemberIndex::new) {
         public_key::<Ristretto>(&card.shares, index)
-            .map_err(|error| CliError::content(path, "the card of a recovery holder", error))?;
+            .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
     }
     let key = if holder.is_some() || check { Some(read_secret(holder)?) } else { None };
     let key_belongs_to_it = key.map(|key| belongs_to(&card, &key));
@@ -239,7 +240,7 @@ impl Render for HolderReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_card_belongs_to_one_key() {

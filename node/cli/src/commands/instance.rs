@@ -6,19 +6,19 @@ pub mod fork;
 pub mod permits;
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::instances::{InstanceList, InstanceReport};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::view::Detail;
 use keymesh_wire::entries::InstanceQuery;
 use keymesh_wire::ids::RootId;
 
 use super::revocation;
-use crate::error::CliError;
-use crate::report::instances::{InstanceList, InstanceReport};
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::paging::PageArgs;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::input::confirm::Consent;
+use crate::input::paging::PageArgs;
+use crate::output::Output;
 
 /// Manage instances.
 #[derive(Debug, Subcommand)]
@@ -85,7 +85,7 @@ Forgotten instances still get no keys and cannot enrol again. If their revocatio
 }
 
 /// Runs the subcommand.
-pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Add(add) => add::run(env, &add),
         Command::List(page) => partial_tenant::with(env, NodeSelection::All, |part| list(env, part, &page)),
@@ -101,7 +101,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn list(env: &Env, mut part: PartialTenant, page: &PageArgs) -> Result<Output, CliError> {
+fn list(env: &Env, mut part: PartialTenant, page: &PageArgs) -> Result<Output, AdminError> {
     let asked = InstanceQuery { after: page.after()?, limit: page.limit(), ..InstanceQuery::default() };
     let (instances, next) = part.instances(&asked)?;
     part.warn_disagreement(env);

@@ -13,6 +13,23 @@ pub mod rotate;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::generations::Members;
+use keymesh_admin::report::keys::{DuplicateKeys, KeyList, KeyReport};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::{BaseState, ChangeSet};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::generation::{self, Caution, Recipient};
+use keymesh_admin::session::key_lengths;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::sealing::{self, KeyBytes, Material};
+use keymesh_admin::text::names::{key_path, keyring_path};
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::time::{moment, parse_age};
+use keymesh_admin::text::view::Detail;
+use keymesh_admin::text::words::{class_word, state_word};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{DESTROY_DELAY, Key, Keyring};
 use keymesh_wire::body::{
@@ -21,33 +38,17 @@ use keymesh_wire::body::{
 use keymesh_wire::entries::KeyQuery;
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, Nonce, StatementId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
+use rotate::Which;
 use serde_json::json;
 
 use crate::commands::impact;
 use crate::commands::keyring::defaults::{self, KeyringOfKey};
 use crate::commands::revocation::lift;
-use crate::error::CliError;
-use crate::report::generations::Members;
-use crate::report::keys::{DuplicateKeys, KeyList, KeyReport};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::{BaseState, ChangeSet};
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::generation::{self, Caution, Recipient};
-use crate::session::key_lengths;
-use crate::session::key_material::{self, Encoding};
-use crate::session::names::{self, principal_names};
-use crate::session::paging::PageArgs;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::sealing::{self, KeyBytes, Material};
-use crate::text::names::{key_path, keyring_path};
-use crate::text::natural_order::natural_key;
-use crate::text::output::Output;
-use crate::text::time::{moment, parse_age};
-use crate::text::view::Detail;
-use crate::text::words::{class_word, state_word};
-use rotate::Which;
+use crate::input::confirm::Consent;
+use crate::input::key_bytes;
+use crate::input::key_material::{self, Encoding};
+use crate::input::paging::PageArgs;
+use crate::output::Output;
 
 /// Manage keys.
 #[derive(Debug, Subcommand)]
@@ -63,7 +64,7 @@ In a tenant without keyrings, the command creates the keyring, of class quorum: 
         /// Keyring and name, such as payments/volumes/web-1; the keyring may be given by id: ring_51f0…/web-1
         path: String,
         /// Generate a data key of this length, in bytes
-        #[arg(long, default_value = "32")]
+        #[arg(long, default_value = "32", value_parser = key_bytes::parser())]
         bytes: KeyBytes,
         /// Seal to an unattested generation if there is no attested one
         #[arg(long)]
@@ -218,7 +219,7 @@ pub struct Rotate {
     #[arg(long, requires = "several", conflicts_with = "key")]
     dry_run: bool,
     /// Generate data keys of this length, in bytes [default: each key's present length]
-    #[arg(long)]
+    #[arg(long, value_parser = key_bytes::parser())]
     bytes: Option<KeyBytes>,
     /// Seal to an unattested generation if there is no attested one
     #[arg(long, conflicts_with_all = ["due", "older_than"])]
@@ -281,7 +282,7 @@ fn changed(sent: SentReport, path: &str, key: KeyId, state: KeyState, erased: Op
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Create { path, bytes, unattested } => {
             create(env, &path, &Material::Generated(bytes), caution(unattested))
@@ -326,9 +327,9 @@ pub fn wrap<G: BaseState>(
     place: (KeyringId, Option<GenerationRef>),
     key: KeyId,
     material: &Material,
-) -> Result<WrappedVersion, CliError> {
+) -> Result<WrappedVersion, AdminError> {
     let version = VersionId::from_bytes(keymesh_client::system::random_bytes());
-    let sealed = sealing::version(&env.authors, changes.held.confirmed_tenant(env)?, place, (key, version), material)?;
+    let sealed = sealing::version(env, changes.held.confirmed_tenant(env)?, place, (key, version), material)?;
     let (ciphertext, envelope) = (BlobHash::of(&sealed.ciphertext), sealed.named_envelope());
     changes.add_ciphertext(sealed);
     let generation = place.1.map_or(0, |generation| generation.number);
@@ -350,7 +351,7 @@ pub fn add_new<G: BaseState>(
     (keyring, generation): (KeyringId, Option<GenerationRef>),
     name: String,
     material: &Material,
-) -> Result<(KeyId, VersionId), CliError> {
+) -> Result<(KeyId, VersionId), AdminError> {
     let nonce = Nonce::from_bytes(keymesh_client::system::random_bytes());
     let id = key_id(&changes.document(), &changes.signer.principal(), &nonce);
     let version = wrap(env, changes, (keyring, generation), id, material)?;
@@ -370,7 +371,7 @@ fn caution(unattested: bool) -> Caution {
     if unattested { Caution::Unattested } else { Caution::Attested }
 }
 
-fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Result<Output, CliError> {
+fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
     let (ring, name) = match defaults::keyring_of_key(env, &mut changes, path)? {
         (KeyringOfKey::Named(ring), name) => (ring, name),
@@ -380,7 +381,7 @@ fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Resul
             let sent = changes.send(env, NodeSelection::First)?;
             let class = Some(class_word(&CustodyClass::Quorum));
             let outcome = created(sent.report(), sent.held.tenant(), (keyring, class), &path, new);
-            return Ok(outcome.line(defaults::first_keyring_note(&ring)).output());
+            return Ok(outcome.line(defaults::first_keyring_note(&ring)).into());
         }
     };
     let keyring = names::keyring(changes.held.tenant(), &ring)?;
@@ -388,7 +389,7 @@ fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Resul
     changes.held.load_named(keyring, &name)?;
     let same = |key: &Key| key.has_name(keyring, &name);
     if let Some((known, _)) = changes.held.tenant().keys.iter().find(|(_, key)| same(key)) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "key {path} exists already: {known}; `keymesh key rotate` adds a version"
         )));
     }
@@ -397,23 +398,23 @@ fn create(env: &Env, path: &str, material: &Material, caution: Caution) -> Resul
     let sent = changes.send(env, NodeSelection::First)?;
     let tenant = sent.held.tenant();
     let class = tenant.keyrings.get(&keyring).map(|keyring| class_word(&keyring.class));
-    Ok(created(sent.report(), tenant, (keyring, class), path, new).output())
+    Ok(created(sent.report(), tenant, (keyring, class), path, new).into())
 }
 
 /// Adds a version to one key. Without `material`, generates one of the key's length.
-fn rotate(env: &Env, text: &str, material: Option<Material>, caution: Caution) -> Result<Output, CliError> {
+fn rotate(env: &Env, text: &str, material: Option<Material>, caution: Caution) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
     let id = changes.held.find_key(text)?;
     let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.versions.len() + 1));
     let Some((keyring, state, versions)) = known else { unreachable!("a key that was found is there") };
     if state > KeyState::Suspended {
-        return Err(CliError::usage(format!("key {text} is {}", state_word(state))).hint("create a new key instead"));
+        return Err(AdminError::usage(format!("key {text} is {}", state_word(state))).hint("create a new key instead"));
     }
     of_clients::check_rotation(&mut changes.held, &id)?;
     let previous = changes.held.tenant().keys.get(&id).and_then(|key| key.newest()).map(|old| old.wrapped.version);
     let as_before = || key_lengths::read(env, &changes, &[id]).remove(&id).map(Material::Generated);
     let material = material.or_else(as_before).ok_or_else(|| {
-        CliError::usage(format!("the nodes do not show how long key {text} is"))
+        AdminError::usage(format!("the nodes do not show how long key {text} is"))
             .hint("try again, or pass --bytes 32 or --bytes 64")
     })?;
     let (mut changes, Recipient { generation, .. }) = generation::ready(env, changes, &keyring.to_string(), caution)?;
@@ -424,14 +425,14 @@ fn rotate(env: &Env, text: &str, material: Option<Material>, caution: Caution) -
     let sent = changes.send(env, NodeSelection::First)?.report();
     let note =
         previous.map(|previous| format!("{}: keymesh-agent key get {text} --key-version {previous}", rotate::PROGRAMS));
-    Ok(rotated(sent, text, (id, version_id), versions).lines(note).output())
+    Ok(rotated(sent, text, (id, version_id), versions).lines(note).into())
 }
 
-fn end(env: &Env, ending: &Ending, state: KeyState) -> Result<Output, CliError> {
+fn end(env: &Env, ending: &Ending, state: KeyState) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| set_state(env, ending, state, part))
 }
 
-fn set_state(env: &Env, ending: &Ending, state: KeyState, part: PartialTenant) -> Result<Output, CliError> {
+fn set_state(env: &Env, ending: &Ending, state: KeyState, part: PartialTenant) -> Result<Output, AdminError> {
     let text = &ending.key;
     let mut changes = ChangeSet::on_part(env, part)?;
     let id = changes.held.find_key(text)?;
@@ -440,10 +441,10 @@ fn set_state(env: &Env, ending: &Ending, state: KeyState, part: PartialTenant) -
     };
     if now == state {
         let erased = changes.held.tenant().keys.get(&id).and_then(|key| key.erase_after);
-        return Ok(changed(SentReport::default(), text, id, state, erased).output());
+        return Ok(changed(SentReport::default(), text, id, state, erased).into());
     }
     if now > state {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "key {text} is {}; this command cannot return it to an earlier state",
             state_word(now)
         )));
@@ -453,10 +454,10 @@ fn set_state(env: &Env, ending: &Ending, state: KeyState, part: PartialTenant) -
     // A restriction should reach all nodes at once.
     let sent = changes.send(env, NodeSelection::All)?.report();
     let erased = (state == KeyState::Destroyed).then(|| env.now().plus(DESTROY_DELAY));
-    Ok(changed(sent, text, id, state, erased).output())
+    Ok(changed(sent, text, id, state, erased).into())
 }
 
-fn show(env: &Env, text: &str, mut part: PartialTenant) -> Result<Output, CliError> {
+fn show(env: &Env, text: &str, mut part: PartialTenant) -> Result<Output, AdminError> {
     let id = part.find_key(text)?;
     let called = part.tenant().keys.get(&id).map(|key| (key.keyring, key.names.clone()));
     for (keyring, name) in called.iter().flat_map(|(keyring, names)| names.iter().map(|name| (*keyring, name))) {
@@ -470,7 +471,7 @@ fn show(env: &Env, text: &str, mut part: PartialTenant) -> Result<Output, CliErr
     Ok(Output::of(&report, Detail::Summary))
 }
 
-fn list(env: &Env, mut part: PartialTenant, keyring: Option<&str>, paging: &PageArgs) -> Result<Output, CliError> {
+fn list(env: &Env, mut part: PartialTenant, keyring: Option<&str>, paging: &PageArgs) -> Result<Output, AdminError> {
     let only = keyring.map(|text| names::keyring(part.tenant(), text)).transpose()?;
     let page = if paging.is_all() {
         part.load_keys(only)?;
@@ -499,12 +500,12 @@ fn list(env: &Env, mut part: PartialTenant, keyring: Option<&str>, paging: &Page
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::ids::{MeshId, TenantId};
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn changes_of_keys() {

@@ -4,6 +4,21 @@ pub mod defaults;
 mod rotate;
 
 use clap::{Args, Subcommand, ValueEnum};
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::generations::Members;
+use keymesh_admin::report::keyrings::{KeyCounts, KeyringList, KeyringReport};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::{BaseState as _, ChangeSet};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::{generation, root_lookup, sealing};
+use keymesh_admin::text::names::keyring_path;
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::time::parse_span;
+use keymesh_admin::text::view::Detail;
+use keymesh_admin::text::words::class_word;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, CustodyClass, GenerationRef, NewKeyring, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce, RootId};
@@ -12,22 +27,7 @@ use keymesh_wire::time::Millis;
 use serde_json::json;
 
 use super::key::expire;
-use crate::error::{CliError, ErrorKind};
-use crate::report::generations::Members;
-use crate::report::keyrings::{KeyCounts, KeyringList, KeyringReport};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::{BaseState as _, ChangeSet};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::{self, principal_names};
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::{generation, root_lookup, sealing};
-use crate::text::names::keyring_path;
-use crate::text::natural_order::natural_key;
-use crate::text::output::Output;
-use crate::text::time::parse_span;
-use crate::text::view::Detail;
-use crate::text::words::class_word;
+use crate::output::Output;
 
 /// Manage keyrings.
 #[derive(Debug, Subcommand)]
@@ -145,7 +145,7 @@ fn renewed(sent: SentReport, path: &str, GenerationRef { keyring, number, opened
         .facts(json!({"keyring": keyring, "generation": number, "opened": opened}))
 }
 
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Create(create) => begin(env, &create),
         Command::Show(target) => partial_tenant::with(env, NodeSelection::All, |part| show(env, &target.keyring, part)),
@@ -156,13 +156,13 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
+fn begin(env: &Env, create: &Create) -> Result<Output, AdminError> {
     if create.class == Class::Quorum && create.lease.is_some() {
-        return Err(CliError::usage("--lease is for leased keyrings; keys of a quorum keyring are never leased")
+        return Err(AdminError::usage("--lease is for leased keyrings; keys of a quorum keyring are never leased")
             .hint("add --class leased, if nodes may read its keys"));
     }
     if create.lease.is_some_and(|lease| !(limits::LEASE_MIN_MS..=limits::LEASE_MAX_MS).contains(&lease.0)) {
-        return Err(CliError::new(ErrorKind::Statement, "--lease has to be 1 second to 1 day"));
+        return Err(AdminError::new(ErrorKind::Statement, "--lease has to be 1 second to 1 day"));
     }
     let whole = defaults::keyring_path(&create.path);
     let (path, name) = names::new_path(&whole)?;
@@ -176,8 +176,7 @@ fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
     let id = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
     let class = match create.class {
         Class::Leased => {
-            let (generation, capsule) =
-                sealing::generation(&env.authors, changes.held.confirmed_tenant(env)?, root, id, 1)?;
+            let (generation, capsule) = sealing::generation(env, changes.held.confirmed_tenant(env)?, root, id, 1)?;
             changes.add_ciphertext(capsule);
             CustodyClass::Leased { generation, lease: create.lease.unwrap_or(DEFAULT_LEASE) }
         }
@@ -189,7 +188,7 @@ fn begin(env: &Env, create: &Create) -> Result<Output, CliError> {
         CustodyClass::Leased { lease, .. } => Some(*lease),
         CustodyClass::Quorum => None,
     };
-    Ok(created(sent, id, &whole, class_word(&class), lease, root, is_chosen).output())
+    Ok(created(sent, id, &whole, class_word(&class), lease, root, is_chosen).into())
 }
 
 /// Like [`place`], and adds the namespace to `changes` if [`defaults`] permit that.
@@ -198,7 +197,7 @@ fn place_new(
     changes: &mut ChangeSet<PartialTenant>,
     namespace: &str,
     root: Option<&str>,
-) -> Result<(NamespaceId, RootId), CliError> {
+) -> Result<(NamespaceId, RootId), AdminError> {
     if !defaults::is_created(&changes.held, namespace) {
         return place(env, &mut changes.held, namespace, root);
     }
@@ -212,7 +211,7 @@ pub fn place(
     part: &mut PartialTenant,
     namespace: &str,
     root: Option<&str>,
-) -> Result<(NamespaceId, RootId), CliError> {
+) -> Result<(NamespaceId, RootId), AdminError> {
     with_root(env, part, root, |tenant| names::namespace_at(tenant, namespace))
 }
 
@@ -221,8 +220,8 @@ fn with_root<T: PartialEq>(
     env: &Env,
     part: &mut PartialTenant,
     root: Option<&str>,
-    find: impl Fn(&TenantState) -> Result<T, CliError>,
-) -> Result<(T, RootId), CliError> {
+    find: impl Fn(&TenantState) -> Result<T, AdminError>,
+) -> Result<(T, RootId), AdminError> {
     let names = principal_names(env, part.tenant());
     let place = |tenant: &TenantState| {
         let found = find(tenant)?;
@@ -231,27 +230,27 @@ fn with_root<T: PartialEq>(
             None => root_lookup::for_new_keyring(tenant, &names)?,
         };
         if let Some(next) = root.replaced_by {
-            return Err(CliError::usage(format!("root {} was replaced by {next}", root.id)).hint("use that one"));
+            return Err(AdminError::usage(format!("root {} was replaced by {next}", root.id)).hint("use that one"));
         }
-        Ok::<_, CliError>((found, root.id))
+        Ok::<_, AdminError>((found, root.id))
     };
     let found = place(part.tenant())?;
     part.agree_on_root(found.1, |tenant| place(tenant).is_ok_and(|other| other == found))?;
     Ok(found)
 }
 
-fn renew(env: &Env, text: &str) -> Result<Output, CliError> {
+fn renew(env: &Env, text: &str) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
     let opened = generation::renew(env, &mut changes, text)?;
     let sent = changes.send(env, NodeSelection::First)?.report();
-    Ok(renewed(sent, text, opened).output())
+    Ok(renewed(sent, text, opened).into())
 }
 
-fn counts(env: &Env, part: &mut PartialTenant) -> Result<KeyCounts, CliError> {
+fn counts(env: &Env, part: &mut PartialTenant) -> Result<KeyCounts, AdminError> {
     Ok(KeyCounts { usage: part.usage()?, members: Members::of_mesh(env) })
 }
 
-fn show(env: &Env, text: &str, mut part: PartialTenant) -> Result<Output, CliError> {
+fn show(env: &Env, text: &str, mut part: PartialTenant) -> Result<Output, AdminError> {
     let id = names::keyring(part.tenant(), text)?;
     let (counts, tenant) = (counts(env, &mut part)?, part.tenant());
     let Some(keyring) = tenant.keyrings.get(&id) else { unreachable!("a keyring that was found is there") };
@@ -259,7 +258,7 @@ fn show(env: &Env, text: &str, mut part: PartialTenant) -> Result<Output, CliErr
     Ok(Output::of(&report, Detail::Summary))
 }
 
-fn list(env: &Env, mut part: PartialTenant) -> Result<Output, CliError> {
+fn list(env: &Env, mut part: PartialTenant) -> Result<Output, AdminError> {
     let (counts, tenant) = (counts(env, &mut part)?, part.tenant());
     let names = principal_names(env, tenant);
     let mut keyrings: Vec<_> = tenant.keyrings.iter().collect();
@@ -270,12 +269,12 @@ fn list(env: &Env, mut part: PartialTenant) -> Result<Output, CliError> {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::ids::StatementId;
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn changes_of_keyrings() {

@@ -2,18 +2,20 @@
 
 use std::path::Path;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::session::signer;
+use keymesh_admin::text::format::{count, path_text};
+use keymesh_admin::text::names::{key_path, keyring_path, namespace_path};
+use keymesh_admin::text::words::machine;
 use keymesh_manual::{Shell, Typing};
 use keymesh_wire::entries::{InstanceQuery, KeyQuery};
 use keymesh_wire::time::Millis;
 use serde_json::json;
 
-use crate::error::CliError;
-use crate::session::env::{Env, Flags};
-use crate::session::partial_tenant::PartialTenant;
-use crate::session::signer;
-use crate::text::names::{key_path, keyring_path, namespace_path};
-use crate::text::output::{Output, count, path_text};
-use crate::text::words::machine;
+use crate::input::flags::Flags;
+use crate::output::Output;
 
 /// Time that a user waits for each node after pressing the tab key.
 const TIMEOUT: Millis = Millis::seconds(2);
@@ -29,19 +31,19 @@ pub fn completions(shell: Shell) -> Output {
 }
 
 /// Returns the names that fit the last of these words.
-pub fn complete(mut flags: Flags, words: &[String]) -> Result<Output, CliError> {
+pub fn complete(mut flags: Flags, words: &[String]) -> Result<Output, AdminError> {
     let Some(typing) = Typing::of(crate::definition(), words) else { return Ok(Output::printed()) };
     flags.context = typing.value_of("--context").map(Into::into).or(flags.context);
     flags.key = typing.value_of("--as").map(Into::into).or(flags.key);
     flags.tenant = typing.value_of("--tenant").map(Into::into).or(flags.tenant);
     // The scripts pass no flags, so only a longer time than the default was given on purpose.
     flags.timeout = if flags.timeout > Millis::seconds(5) { flags.timeout } else { TIMEOUT };
-    let names = typing.offer(names(&Env::new(flags)?, &typing.argument)?);
+    let names = typing.offer(names(&flags.open()?, &typing.argument)?);
     Ok(if names.is_empty() { Output::printed() } else { Output::new(&names, names.lines().collect()) })
 }
 
 /// Returns the names that an argument accepts.
-fn names(env: &Env, argument: &clap::Arg) -> Result<Vec<String>, CliError> {
+fn names(env: &Env, argument: &clap::Arg) -> Result<Vec<String>, AdminError> {
     let id = argument.get_id().as_str();
     if argument.get_value_names().is_some_and(|names| names.iter().any(|name| name == "NODE")) {
         return Ok(env.context.nodes.iter().map(|node| node.name.clone()).collect());
@@ -71,9 +73,9 @@ fn names(env: &Env, argument: &clap::Arg) -> Result<Vec<String>, CliError> {
 }
 
 /// Writes the man pages, and the completions for all shells that packages support.
-pub fn write(folder: &Path) -> Result<Output, CliError> {
+pub fn write(folder: &Path) -> Result<Output, AdminError> {
     let pages = keymesh_manual::write(&crate::definition(), folder)
-        .map_err(|source| CliError::file(folder, "write to", source))?;
+        .map_err(|source| AdminError::file(folder, "write to", source))?;
     let folder = path_text(folder);
     Ok(Output::new(
         format!("wrote {} to {folder}", count(pages, "man page")),

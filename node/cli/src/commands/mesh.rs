@@ -7,6 +7,18 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::lockout::{Admins, Role};
+use keymesh_admin::session::context::Context;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, list_words, path_text};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::document::{Pending, Quarantined};
 use keymesh_mesh::state::tenant::Admin;
@@ -17,24 +29,12 @@ use keymesh_wire::name::new_name;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::{membership, text};
 use serde::Serialize;
+pub use voters::ensure_newest_rules;
 
 use crate::commands::context::{absolute, kept_context_note};
 use crate::commands::upgrade;
-use crate::error::CliError;
-use crate::report::lockout::{Admins, Role};
-use crate::session::confirm::Consent;
-use crate::session::context::Context;
-use crate::session::env::Env;
-use crate::session::names;
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::natural_order::natural_key;
-use crate::text::output::{Output, count, list_words, path_text};
-use crate::text::table::Table;
-use crate::text::view::{Detail, View};
-
-pub use voters::ensure_newest_rules;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Manage the mesh.
 #[derive(Debug, Subcommand)]
@@ -84,7 +84,7 @@ pub struct Found {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Found(found) => begin(env, &found),
         Command::Show => {
@@ -98,11 +98,11 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn begin(env: &mut Env, found: &Found) -> Result<Output, CliError> {
+fn begin(env: &mut Env, found: &Found) -> Result<Output, AdminError> {
     let (key, signer) = (env.key_file()?, env.signer()?);
     let founders = names::people(&found.founders)?;
     if !founders.iter().any(|founder| founder.principal == signer.principal()) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "the key in {}, {}, belongs to none of the founders",
             key.display(),
             signer.principal()
@@ -111,7 +111,7 @@ fn begin(env: &mut Env, found: &Found) -> Result<Output, CliError> {
     }
     names::ensure_endorsements(found.endorsements, founders.len())?;
     if found.out.exists() {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{} exists already, and a genesis is never overwritten",
             found.out.display()
         ))
@@ -120,9 +120,9 @@ fn begin(env: &mut Env, found: &Found) -> Result<Output, CliError> {
     if !found.allow_same_name && !env.context.nodes.is_empty() {
         let known = env.mesh_document().ok();
         if let Some(known) = known.as_ref().map(|held| held.mesh()).filter(|known| known.name == found.name) {
-            return Err(CliError::usage(format!(
+            return Err(AdminError::usage(format!(
                 "the mesh in {} already has the name {}: {}",
-                env.context_path.display(),
+                env.context_path()?.display(),
                 known.name,
                 known.mesh
             ))
@@ -151,7 +151,7 @@ fn begin(env: &mut Env, found: &Found) -> Result<Output, CliError> {
         mesh,
         name: found.name.clone(),
         genesis: path_text(&found.out),
-        context: path_text(&env.context_path),
+        context: path_text(env.context_path()?),
         previous_context: aside.as_deref().map(path_text),
         warning: Admins::new(people, Role::Operator).warning(),
         endorsements: found.endorsements,
@@ -200,22 +200,22 @@ impl Render for FoundedMesh {
 }
 
 /// Switches the context to this mesh and key. Returns the copy of the old context, if it was for another mesh.
-fn switch_context(env: &mut Env, mesh: MeshId, key: PathBuf) -> Result<Option<PathBuf>, CliError> {
-    let aside = env.context.set_aside(&env.context_path)?;
+fn switch_context(env: &mut Env, mesh: MeshId, key: PathBuf) -> Result<Option<PathBuf>, AdminError> {
+    let aside = env.context.set_aside(env.context_path()?)?;
     env.context = Context { mesh: Some(mesh), key: Some(key), ..Context::default() };
     env.save()?;
     Ok(aside)
 }
 
 /// Reads a genesis file.
-pub fn read_genesis(path: &Path) -> Result<CheckedStatement, CliError> {
+pub fn read_genesis(path: &Path) -> Result<CheckedStatement, AdminError> {
     let file = text::read_bytes(path, 4 * STATEMENT_BYTES)?;
-    membership::read_genesis(file).map_err(|error| CliError::content(path, "the genesis of a mesh", error))
+    membership::read_genesis(file).map_err(|error| AdminError::content(path, "the genesis of a mesh", error))
 }
 
 /// Writes a new file durably. Fails if it exists.
-pub fn write_new(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    let failed = |source| CliError::file(path, "write", source);
+pub fn write_new(path: &Path, bytes: &[u8]) -> Result<(), AdminError> {
+    let failed = |source| AdminError::file(path, "write", source);
     let mut file = fs::File::create_new(path).map_err(failed)?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(|source| {
         // An incomplete file would prevent the next attempt.
@@ -350,8 +350,8 @@ mod tests {
     use keymesh_wire::ids::StatementId;
 
     use super::*;
-    use crate::report::test_values::node_card;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::values::node_card;
 
     const MESH: MeshId = MeshId::from_bytes([1; 32]);
 

@@ -40,13 +40,14 @@ pub mod version;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::right;
 use keymesh_manual::Shell;
 
-use crate::error::CliError;
-use crate::session::confirm;
-use crate::session::env::{Env, Flags};
-use crate::session::right;
-use crate::text::output::Output;
+use crate::input::confirm;
+use crate::input::flags::Flags;
+use crate::output::Output;
 
 /// A command with its arguments.
 #[derive(Debug, Subcommand)]
@@ -202,7 +203,7 @@ needs a passphrase.")]
 }
 
 /// Runs a command.
-pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
+pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
     let command = match command {
         // A node has its own configuration, and the others need none.
         Command::Run(run) => return run::run(&run),
@@ -222,14 +223,14 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
     if let Command::Complete { words } = &command {
         return manual::complete(flags, words);
     }
-    let env = &mut Env::new(flags)?;
+    let env = &mut flags.open()?;
     let done = run_in(env, command);
     env.save_new_doors();
     done.map_err(|error| right::explained(env, error))
 }
 
 /// Runs a command that needs the context.
-fn run_in(env: &mut Env, command: Command) -> Result<Output, CliError> {
+fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Run(_)
         | Command::Plan(_)

@@ -1,6 +1,18 @@
 //! `keymesh namespace` and `keymesh rename`: manage namespaces, their quotas, and the names of objects.
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::session::names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::names::namespace_path;
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, Named, NewNamespace, Quota, Renaming, Scope};
 use keymesh_wire::ids::NamespaceId;
@@ -9,19 +21,7 @@ use keymesh_wire::text::trim_copied;
 use serde::Serialize;
 
 use crate::commands::key::of_clients;
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::Render;
-use crate::text::names::namespace_path;
-use crate::text::natural_order::natural_key;
-use crate::text::output::Output;
-use crate::text::table::Table;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// Manage namespaces.
 #[derive(Debug, Subcommand)]
@@ -54,7 +54,7 @@ Examples:
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Create { path } => partial_tenant::with(env, NodeSelection::First, |part| create(env, part, &path)),
         Command::Quota { scope, keys: QuotaValue(keys) } => {
@@ -146,7 +146,7 @@ fn quota_value(text: &str) -> Result<QuotaValue, String> {
     }
 }
 
-fn set_quota(env: &Env, part: PartialTenant, path: &str, keys: Option<u64>) -> Result<Output, CliError> {
+fn set_quota(env: &Env, part: PartialTenant, path: &str, keys: Option<u64>) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let scope = names::scope(changes.held.tenant(), path)?;
     ensure_final_rights(env, changes.held.tenant())?;
@@ -154,10 +154,10 @@ fn set_quota(env: &Env, part: PartialTenant, path: &str, keys: Option<u64>) -> R
     let sent = changes.send(env, NodeSelection::All)?;
     let verb = if sent.is_effective() { "may hold" } else { "is proposed to hold" };
     let number = keys.map_or_else(|| "any number of keys".to_owned(), |keys| format!("at most {keys} keys"));
-    Ok(sent.outcome(format!("{path} {verb} {number}")).facts(QuotaChange { scope, quota: keys }).output())
+    Ok(sent.outcome(format!("{path} {verb} {number}")).facts(QuotaChange { scope, quota: keys }).into())
 }
 
-fn create(env: &Env, part: PartialTenant, path: &str) -> Result<Output, CliError> {
+fn create(env: &Env, part: PartialTenant, path: &str) -> Result<Output, AdminError> {
     let (parent, name) = match path.rsplit_once('/') {
         Some(_) => names::new_path(path).map(|(parent, name)| (Some(parent), name))?,
         None => (None, names::new_name(path)?),
@@ -169,7 +169,7 @@ fn create(env: &Env, part: PartialTenant, path: &str) -> Result<Output, CliError
     names::ensure_free("namespace", path, twins.map(|(id, _)| id))?;
     let id = NamespaceId::from(changes.add(env, &Body::CreateNamespace(NewNamespace { parent, name }))?);
     let sent = changes.send(env, NodeSelection::First)?;
-    Ok(sent.outcome(format!("namespace {path} is {id}")).facts(CreatedNamespace { namespace: id, path }).output())
+    Ok(sent.outcome(format!("namespace {path} is {id}")).facts(CreatedNamespace { namespace: id, path }).into())
 }
 
 /// An object to rename, and its new name.
@@ -190,11 +190,11 @@ pub struct Rename {
 }
 
 /// Renames a namespace, keyring or key.
-pub fn rename(env: &Env, rename: &Rename) -> Result<Output, CliError> {
+pub fn rename(env: &Env, rename: &Rename) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| rename_in(env, part, rename))
 }
 
-fn rename_in(env: &Env, part: PartialTenant, rename: &Rename) -> Result<Output, CliError> {
+fn rename_in(env: &Env, part: PartialTenant, rename: &Rename) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let object = object(&mut changes.held, &rename.object)?;
     if let Named::Key(id) = object
@@ -206,7 +206,7 @@ fn rename_in(env: &Env, part: PartialTenant, rename: &Rename) -> Result<Output, 
         changes.held.load_named(keyring, &rename.name)?;
     }
     if let Some(other) = neighbour(changes.held.tenant(), object, &rename.name) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "cannot rename {}: the name {} is already used next to it, by {other}",
             rename.object, rename.name
         ))
@@ -215,7 +215,7 @@ fn rename_in(env: &Env, part: PartialTenant, rename: &Rename) -> Result<Output, 
     changes.add(env, &Body::Rename(Renaming { object, name: rename.name.clone() }))?;
     let sent = changes.send(env, NodeSelection::First)?;
     let message = format!("{} is now called {}", rename.object, rename.name);
-    Ok(sent.outcome(message).facts(RenamedObject { object, name: &rename.name }).output())
+    Ok(sent.outcome(message).facts(RenamedObject { object, name: &rename.name }).into())
 }
 
 /// Returns the id of another object of the same kind and parent with this name.
@@ -240,13 +240,13 @@ fn neighbour(tenant: &TenantState, object: Named, name: &str) -> Option<String> 
     }
 }
 
-fn object(part: &mut PartialTenant, text: &str) -> Result<Named, CliError> {
+fn object(part: &mut PartialTenant, text: &str) -> Result<Named, AdminError> {
     // A whole path wins over the names of keys and keyrings.
     if let (false, Ok(id)) = (text.contains('/'), names::namespace_at(part.tenant(), text)) {
         return Ok(Named::Namespace(id));
     }
     let key = match part.find_key(text) {
-        Err(error @ CliError { kind: ErrorKind::Disagree | ErrorKind::StoppedAnswering, .. }) => return Err(error),
+        Err(error @ AdminError { kind: ErrorKind::Disagree | ErrorKind::StoppedAnswering, .. }) => return Err(error),
         found => found,
     };
     let tenant = part.tenant();
@@ -265,7 +265,7 @@ fn object(part: &mut PartialTenant, text: &str) -> Result<Named, CliError> {
     }
     match found.as_slice() {
         [one] => Ok(*one),
-        [] => Err(CliError::not_found("namespace, keyring or key", text, format!("tenant {}", tenant.name))
+        [] => Err(AdminError::not_found("namespace, keyring or key", text, format!("tenant {}", tenant.name))
             .hint("give a path such as payments/volumes/web-1, or an id")),
         several => {
             let ids = several.iter().map(|named| match named {
@@ -273,7 +273,7 @@ fn object(part: &mut PartialTenant, text: &str) -> Result<Named, CliError> {
                 Named::Keyring(id) => id.to_string(),
                 Named::Key(id) => id.to_string(),
             });
-            Err(CliError::ambiguous("name", text, ids.collect()))
+            Err(AdminError::ambiguous("name", text, ids.collect()))
         }
     }
 }
@@ -283,7 +283,7 @@ mod tests {
     use keymesh_wire::ids::KeyId;
 
     use super::*;
-    use crate::text::golden::{assert_json_matches, assert_matches};
+    use crate::testing::golden::{assert_json_matches, assert_matches};
 
     const PAYMENTS: NamespaceId = NamespaceId::from_bytes([4; 32]);
 

@@ -13,6 +13,7 @@ pub mod protect;
 pub mod reconnect;
 mod remove;
 mod replace;
+mod report;
 pub mod unpack;
 
 use std::io::{self, ErrorKind};
@@ -24,6 +25,15 @@ use std::{fs, thread};
 
 use clap::{Args, Subcommand};
 use data_encoding::BASE64URL_NOPAD;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::founders::missing_signatures;
+use keymesh_admin::report::outcome::ChangeOutcome;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect;
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::node_levels::founders_adoption;
+use keymesh_admin::text::format::{count, path_text};
+use keymesh_admin::text::view::Detail;
 use keymesh_server::config::{Addresses, Config, Zone, is_hint};
 use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_server::node_key::{self, NewProtection, NodeKey, Protection, SecretSource};
@@ -43,19 +53,12 @@ use serde_json::json;
 use self::protect::{Method, PassphraseArgs, SecretArgs};
 use super::mesh::{read_genesis, write_new};
 use crate::commands::context::{remember_card, saved_nodes};
-use crate::error::CliError;
-use crate::report::founders::missing_signatures;
-use crate::report::nodes::{AdmittedNodes, NewNode, NodeInvite};
-use crate::report::outcome::ChangeOutcome;
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::{Consent, is_asked};
-use crate::session::connect;
-use crate::session::env::{Door, Env};
-use crate::session::new_passphrase;
-use crate::session::node_levels::founders_adoption;
-use crate::text::generated;
-use crate::text::output::{Output, count, path_text};
-use crate::text::view::Detail;
+use crate::commands::node::report::{AdmittedNodes, NewNode, NodeInvite};
+use crate::input::confirm::{Consent, is_asked};
+use crate::input::new_passphrase;
+use crate::node_error::failed;
+use crate::output::Output;
+use crate::output::generated;
 
 /// Time that a node which was just started has until its door answers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -228,11 +231,11 @@ impl InitArgs {
     }
 
     /// Returns the protection of the key. Offers one to a user who did not choose it.
-    pub fn protection(&self, env: &Env) -> Result<Option<NewProtection>, CliError> {
+    pub fn protection(&self, env: &Env) -> Result<Option<NewProtection>, AdminError> {
         match self.protect_with {
             Some(method) => self.secret.read(env, method, &self.name).map(Some),
             None if self.secret != SecretArgs::default() => {
-                Err(CliError::usage("add --protect-with to encrypt the node's key"))
+                Err(AdminError::usage("add --protect-with to encrypt the node's key"))
             }
             None if is_asked(env) => {
                 env.progress(
@@ -285,7 +288,7 @@ pub struct Invited {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Init { node: init, if_new } => {
             let config = init.dir.join("node.toml");
@@ -293,14 +296,16 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
                 let config = path_text(&config);
                 return Ok(Output::new(format!("{config} exists; nothing was changed"), json!({"config": config})));
             }
-            let genesis =
-                init.genesis.as_ref().ok_or_else(|| CliError::usage("pass the mesh's genesis with --genesis FILE"))?;
+            let genesis = init
+                .genesis
+                .as_ref()
+                .ok_or_else(|| AdminError::usage("pass the mesh's genesis with --genesis FILE"))?;
             Ok(Output::of(&set_up(&init, &read_genesis(genesis)?, || init.protection(env))?, Detail::Summary))
         }
         Command::Join(join) => add::join(env, join),
         Command::Add(add) => add::add(env, &add),
         Command::Replace(replace) => replace::run(env, &replace),
-        Command::Admit { invites } => Ok(admit(env, &invites)?.output()),
+        Command::Admit { invites } => Ok(admit(env, &invites)?.into()),
         Command::Reconnect => reconnect::run(env),
         Command::Invite { config, out, passphrase } => rewrite_invite(&config, &out, &passphrase),
         Command::Protect(protect) => protect::run(env, &protect),
@@ -316,25 +321,25 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
 pub fn set_up(
     init: &InitArgs,
     genesis: &CheckedStatement,
-    protection: impl FnOnce() -> Result<Option<NewProtection>, CliError>,
-) -> Result<NewNode, CliError> {
+    protection: impl FnOnce() -> Result<Option<NewProtection>, AdminError>,
+) -> Result<NewNode, AdminError> {
     let mesh = MeshId::from(genesis.id());
     let (dir, file) = (&init.dir, |name: &str| init.dir.join(name));
     let listen = Addresses { mesh: init.mesh_listen, door: init.door_listen };
     let mut config = Config::new(dir, mesh, init.name.clone(), init.zone.clone(), listen);
-    config.advertise_at(init.mesh_advertise.as_deref(), init.door_advertise.as_deref())?;
+    config.advertise_at(init.mesh_advertise.as_deref(), init.door_advertise.as_deref()).map_err(failed)?;
     config.reachable = !init.unreachable;
     config.hints.clone_from(&init.hints);
     for (flag, address) in [("mesh", config.advertise.mesh), ("door", config.advertise.door)] {
         if config.reachable && (address.ip().is_unspecified() || address.port() == 0) {
-            return Err(CliError::usage(format!("others cannot reach {address}"))
+            return Err(AdminError::usage(format!("others cannot reach {address}"))
                 .hint(format!("pass a reachable address with --{flag}-advertise IP:PORT")));
         }
     }
     let protection = protection()?;
-    fs::create_dir_all(dir).map_err(|source| CliError::file(dir, "create", source))?;
+    fs::create_dir_all(dir).map_err(|source| AdminError::file(dir, "create", source))?;
     let identity = create_key(&config.key_file, protection)?;
-    config.write_new(&file("node.toml"))?;
+    config.write_new(&file("node.toml")).map_err(failed)?;
     write_new(&file("mesh.genesis"), genesis.bytes())?;
     let card = card(&config, &identity);
     write_new(&file("invite.json"), invite(&config, &card, &identity).as_bytes())?;
@@ -350,7 +355,7 @@ pub fn set_up(
 }
 
 /// Generates the key of a new node.
-fn create_key(path: &Path, protection: Option<NewProtection>) -> Result<Arc<Identity>, CliError> {
+fn create_key(path: &Path, protection: Option<NewProtection>) -> Result<Arc<Identity>, AdminError> {
     let rng = &mut keymesh_client::system::randomness();
     let Some(protection) = protection else {
         let identity = Identity::generate(rng);
@@ -358,22 +363,22 @@ fn create_key(path: &Path, protection: Option<NewProtection>) -> Result<Arc<Iden
         return Ok(Arc::new(identity));
     };
     let key = NodeKey::generate(rng);
-    node_key::create(path, &key, &protection)?;
+    node_key::create(path, &key, &protection).map_err(failed)?;
     Ok(key.identity)
 }
 
 /// Writes the invite of a node that is already set up.
-fn rewrite_invite(config: &Path, out: &Path, passphrase: &PassphraseArgs) -> Result<Output, CliError> {
-    let mut config = Config::load(config)?;
-    config.advertise = config.advertised_names.look_up(config.advertise)?;
-    let identity = node_key::open(&config.key_file, passphrase.read()?.as_ref())?.identity;
+fn rewrite_invite(config: &Path, out: &Path, passphrase: &PassphraseArgs) -> Result<Output, AdminError> {
+    let mut config = Config::load(config).map_err(failed)?;
+    config.advertise = config.advertised_names.look_up(config.advertise).map_err(failed)?;
+    let identity = node_key::open(&config.key_file, passphrase.read()?.as_ref()).map_err(failed)?.identity;
     let card = card(&config, &identity);
     let text = invite(&config, &card, &identity);
     if out == Path::new("-") {
         let json = serde_json::from_str(&text).unwrap_or_default();
         return Ok(Output::new(text, json));
     }
-    let kept = generated::write(out, &text).map_err(|source| CliError::file(out, "write", source))?;
+    let kept = generated::write(out, &text).map_err(|source| AdminError::file(out, "write", source))?;
     let report = NodeInvite { invite: path_text(out), node: card.node, card, previous: kept.as_deref().map(path_text) };
     Ok(Output::of(&report, Detail::Summary))
 }
@@ -404,14 +409,14 @@ fn card(config: &Config, identity: &Identity) -> NodeCard {
 }
 
 /// Reads an invite. The readable card in the file has to be the one that the node signed.
-pub fn read_invite(path: &Path, mesh: MeshId) -> Result<Invited, CliError> {
+pub fn read_invite(path: &Path, mesh: MeshId) -> Result<Invited, AdminError> {
     let expected = "a node's invite";
-    let wrong = |what: String| CliError::content(path, expected, what);
+    let wrong = |what: String| AdminError::content(path, expected, what);
     let text = text::read(path, INVITE_BYTES).map_err(|error| match error.is_missing() {
         // A node that was set up again from a few files has none.
-        true => CliError::file(path, "read", io::Error::new(ErrorKind::NotFound, "the file does not exist"))
+        true => AdminError::file(path, "read", io::Error::new(ErrorKind::NotFound, "the file does not exist"))
             .hint("if the node has none, write it there: keymesh node invite --config node.toml --out invite.json"),
-        false => CliError::unreadable(error, expected),
+        false => AdminError::unreadable(error, expected),
     })?;
     if text.trim().is_empty() {
         return Err(wrong("it is empty".into()));
@@ -451,12 +456,12 @@ pub fn wait_for_start(doors: &[Door]) {
 }
 
 /// Refuses invites of two nodes with the same name or address.
-pub fn ensure_distinct(cards: &[NodeCard]) -> Result<(), CliError> {
+pub fn ensure_distinct(cards: &[NodeCard]) -> Result<(), AdminError> {
     for (place, card) in cards.iter().enumerate() {
         for other in cards[..place].iter().filter(|other| other.node != card.node) {
             if other.name == card.name {
                 let (first, second) = (other.node, card.node);
-                return Err(CliError::usage(format!(
+                return Err(AdminError::usage(format!(
                     "two of the nodes are called {}: {first} and {second}",
                     card.name
                 ))
@@ -469,7 +474,7 @@ pub fn ensure_distinct(cards: &[NodeCard]) -> Result<(), CliError> {
                 .filter(|address| **address != NO_ADDRESS)
                 .find(|address| card.door.contains(address) || card.mesh.contains(address));
             if let Some(address) = shared {
-                return Err(CliError::usage(format!("{} and {} both advertise {address}", other.name, card.name))
+                return Err(AdminError::usage(format!("{} and {} both advertise {address}", other.name, card.name))
                     .hint("set up one of them again with its own addresses"));
             }
         }
@@ -477,7 +482,7 @@ pub fn ensure_distinct(cards: &[NodeCard]) -> Result<(), CliError> {
     Ok(())
 }
 
-fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, CliError> {
+fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, AdminError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
     let invited = invites.iter().map(|path| read_invite(path, mesh)).collect::<Result<Vec<_>, _>>()?;
     let cards: Vec<NodeCard> = invited.iter().map(|node| node.card.clone()).collect();
@@ -505,14 +510,14 @@ fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, CliError> 
     for card in &cards {
         let state = changes.held.mesh();
         if state.replaced.contains_key(&card.node) {
-            return Err(CliError::usage(format!(
+            return Err(AdminError::usage(format!(
                 "{} cannot return, because the mesh was restored on other nodes, which replaced it permanently",
                 card.name
             ))
             .hint("set up a new node in an empty directory: keymesh node init"));
         }
         if let Some(other) = state.nodes.values().find(|other| other.name == card.name && other.node != card.node) {
-            return Err(CliError::usage(format!("the mesh has a node {} already ({})", other.name, other.node))
+            return Err(AdminError::usage(format!("the mesh has a node {} already ({})", other.name, other.node))
                 .hint("set this one up with another name"));
         }
         if state.nodes.get(&card.node) != Some(card) {

@@ -5,6 +5,20 @@ mod withdraw;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::outcome::{SentReport, StatementStatus};
+use keymesh_admin::report::pending::{PendingList, PendingProposal, lost_right_words};
+use keymesh_admin::report::proposal::details;
+use keymesh_admin::report::proposal::summary::describe;
+use keymesh_admin::session::change_set::{ChangeSet, SubmitReport, name_of, status_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, is_called};
+use keymesh_admin::session::places::{Place, Places};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
@@ -17,22 +31,8 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::commands::{approval, impact};
-use crate::error::{CliError, ErrorKind};
-use crate::report::outcome::{SentReport, StatementStatus};
-use crate::report::pending::{PendingList, PendingProposal, lost_right_words};
-use crate::report::proposal::details;
-use crate::report::proposal::summary::describe;
-use crate::session::change_set::{ChangeSet, SubmitReport, name_of, status_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::{self, is_called};
-use crate::session::places::{Place, Places};
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::output::Output;
-use crate::text::view::{Detail, View};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// List pending proposals.
 #[derive(Debug, Args)]
@@ -58,7 +58,7 @@ Others can still endorse a proposal from which you withdraw only your endorsemen
 }
 
 /// Lists the proposals, or runs the subcommand.
-pub fn run(env: &Env, proposals: &Proposals) -> Result<Output, CliError> {
+pub fn run(env: &Env, proposals: &Proposals) -> Result<Output, AdminError> {
     match &proposals.command {
         Some(Command::Withdraw { statement }) => withdraw::run(env, statement),
         None => list(env),
@@ -66,7 +66,7 @@ pub fn run(env: &Env, proposals: &Proposals) -> Result<Output, CliError> {
 }
 
 /// Lists the pending proposals with everything that each would change.
-fn list(env: &Env) -> Result<Output, CliError> {
+fn list(env: &Env) -> Result<Output, AdminError> {
     let mut places = Places::read(env)?;
     let mut proposals = Vec::new();
     for place in &places.read {
@@ -112,7 +112,7 @@ pub fn proposal(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingPr
 
 /// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses those whose
 /// authors could not make them any more, except those of the person `by`.
-pub fn endorse(env: &Env, texts: &[String], by: Option<&str>, consent: Consent) -> Result<Output, CliError> {
+pub fn endorse(env: &Env, texts: &[String], by: Option<&str>, consent: Consent) -> Result<Output, AdminError> {
     let me = env.signer()?.principal();
     let places = Places::read(env)?;
     let targets = targets(&places, texts)?;
@@ -174,13 +174,13 @@ fn ensure_intended(
     names: &Names,
     by: Option<&str>,
     me: &PrincipalId,
-) -> Result<(), CliError> {
+) -> Result<(), AdminError> {
     let author = proposal.author;
     let is_named = by.is_some_and(|by| is_called(by, &names.name(&author), &author));
     let is_suspended = admins.get(me).is_some_and(|admin| admin.suspended);
     let Some(lost) = proposal.lost_right(admins).filter(|_| !is_named && !is_suspended) else { return Ok(()) };
     let (id, why) = (short(&proposal.statement), lost_right_words(&names.with_id(&author), lost));
-    Err(CliError::usage(format!("{id} was not endorsed: {why}"))
+    Err(AdminError::usage(format!("{id} was not endorsed: {why}"))
         .hint(format!("to endorse it in spite of this: keymesh endorse {id} --by {}", short(&author))))
 }
 
@@ -188,7 +188,7 @@ fn ensure_intended(
 type Endorsed = (StatementId, Map<String, Value>);
 
 /// Finds the proposals that the user named.
-fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, CliError> {
+fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, AdminError> {
     let all = &places.read;
     let waiting = all.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
     let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();
@@ -196,14 +196,14 @@ fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, C
     let body = |id: &StatementId| all.iter().find_map(|place| place.held.document.graph().get(id)?.body());
     let find = |text: &String| match names::statement(text, &waiting) {
         // Other admins were faster, so the proposal is already in effect.
-        Err(CliError { kind: ErrorKind::NotFound, .. }) => match names::statement(text, &everything) {
+        Err(AdminError { kind: ErrorKind::NotFound, .. }) => match names::statement(text, &everything) {
             Ok(statement) if matches!(body(&statement), Some(Body::Halt(_))) => {
                 let what = "is a halt; to support it, run the same `keymesh halt` command as its author";
                 Err(not_pending(statement, what))
             }
             Ok(id) if is_settled(&id) => Ok(id),
             Ok(statement) => Err(not_pending(statement, "is not a pending proposal")),
-            Err(error) if error.kind == ErrorKind::NotFound => Err(places.gaps().iter().fold(error, CliError::hint)),
+            Err(error) if error.kind == ErrorKind::NotFound => Err(places.gaps().iter().fold(error, AdminError::hint)),
             Err(error) => Err(error),
         },
         found => found,
@@ -212,8 +212,8 @@ fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, C
 }
 
 /// Returns the error for a statement that cannot be endorsed or withdrawn. `why` is a predicate.
-fn not_pending(statement: StatementId, why: &str) -> CliError {
-    CliError::new(ErrorKind::NotPending, format!("{statement} {why}"))
+fn not_pending(statement: StatementId, why: &str) -> AdminError {
+    AdminError::new(ErrorKind::NotPending, format!("{statement} {why}"))
 }
 
 fn is_settled(document: &Document, id: &StatementId) -> bool {
@@ -302,9 +302,9 @@ mod tests {
     use keymesh_wire::body::Person;
 
     use super::*;
-    use crate::report::outcome::tests::sent;
-    use crate::test_document::person;
-    use crate::text::golden::assert_matches;
+    use crate::testing::document::person;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn proposals_of_former_admins_are_endorsed_only_on_purpose() {

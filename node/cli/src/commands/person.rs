@@ -12,20 +12,23 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::{right, signer};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{path_text, printable};
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_server::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::text::trim_copied;
+use rights::PersonList;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::env::{Env, Flags};
-use crate::session::{right, signer};
-use crate::text::Render;
-use crate::text::output::{Output, path_text, printable};
-use crate::text::view::{Detail, View};
-use keymesh_server::keyfile::{self, KeyFileError, KeyKind};
-use rights::PersonList;
+use crate::input::flags::Flags;
+use crate::input::new_passphrase;
+use crate::output::Output;
 
 /// Manage people's keys and rights.
 #[derive(Debug, Subcommand)]
@@ -84,7 +87,7 @@ Copies of the old file still work without a passphrase. Versions up to 0.1.0 can
 }
 
 /// Runs the subcommand.
-pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
+pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::New { name, out, passphrase } => create(name, &out, passphrase),
         Command::Show { file, rights } => match signer::whose(&file) {
@@ -93,7 +96,7 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
                 if !rights {
                     return Ok(Output::of(&key, Detail::Summary));
                 }
-                let env = Env::new(flags)?;
+                let env = flags.open()?;
                 let rights = rights::of_key(&env, id).map_err(|error| right::explained(&env, error))?;
                 Ok(Output::of(&KeyFileWithRights { key, rights }, Detail::Summary))
             }
@@ -109,11 +112,11 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, CliError> {
 }
 
 /// Creates a key file, with a passphrase or without.
-pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, CliError> {
+pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, AdminError> {
     let identity = Identity::generate(&mut keymesh_client::system::randomness());
     if passphrase {
         expect_no_other(out, identity.principal())?;
-        let (private, public) = signer::protect(&identity, &printable(&name))?;
+        let (private, public) = signer::protect(&identity, &printable(&name), &new_passphrase::ask()?)?;
         keyfile::create_with(out, private.expose_secret())?;
         write_public(out, &public)?;
     } else {
@@ -123,22 +126,22 @@ pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, CliE
 }
 
 /// Runs a command that needs the mesh, unlike those for key files.
-fn with_mesh(flags: Flags, run: impl Fn(&Env) -> Result<Output, CliError>) -> Result<Output, CliError> {
-    let mut env = Env::new(flags)?;
+fn with_mesh(flags: Flags, run: impl Fn(&Env) -> Result<Output, AdminError>) -> Result<Output, AdminError> {
+    let mut env = flags.open()?;
     let done = run(&env).map_err(|error| right::explained(&env, error));
     env.save_new_doors();
     done
 }
 
 /// Shows the rights of a person named `file`, because no file has this name.
-fn show_named(flags: Flags, file: &Path, source: io::Error) -> Result<Output, CliError> {
+fn show_named(flags: Flags, file: &Path, source: io::Error) -> Result<Output, AdminError> {
     let missing = || {
         let doing = "find a person with this name, or read the";
-        CliError::from(KeyFileError::Io { path: file.to_owned(), doing, source })
+        AdminError::from(KeyFileError::Io { path: file.to_owned(), doing, source })
     };
     let Some(text) = file.to_str().map(trim_copied) else { return Err(missing()) };
     let find = |env: Env| rights::of_named(&env, text).map_err(|error| right::explained(&env, error));
-    match Env::new(flags).and_then(find) {
+    match flags.open().and_then(find) {
         Ok(Some(found)) => Ok(Output::of(&found, Detail::Summary)),
         Ok(None) => Err(missing()),
         // Text that looks like a path was meant as one.
@@ -147,14 +150,14 @@ fn show_named(flags: Flags, file: &Path, source: io::Error) -> Result<Output, Cl
     }
 }
 
-fn protect(file: &Path) -> Result<Output, CliError> {
+fn protect(file: &Path) -> Result<Output, AdminError> {
     let identity = signer::plain(file)?;
     let id = identity.principal();
     expect_no_other(file, id)?;
     let name = file.file_stem().unwrap_or_default().to_string_lossy();
-    let (private, public) = signer::protect(&identity, &name)?;
+    let (private, public) = signer::protect(&identity, &name, &new_passphrase::ask()?)?;
     write_public(file, &public)?;
-    let failed = |source| CliError::file(file, "write", source);
+    let failed = |source| AdminError::file(file, "write", source);
     // Replace the target of a symbolic link.
     let (draft, mut new) = file.canonicalize().and_then(|file| AtomicFile::create(&file)).map_err(failed)?;
     new.write_all(private.expose_secret()).and_then(|()| draft.replace()).map_err(failed)?;
@@ -233,17 +236,17 @@ fn public_path(private: &Path) -> PathBuf {
 }
 
 /// Returns an error if the path for the public key contains anything else.
-fn expect_no_other(private: &Path, id: PrincipalId) -> Result<(), CliError> {
+fn expect_no_other(private: &Path, id: PrincipalId) -> Result<(), AdminError> {
     let path = public_path(private);
     if path.exists() && signer::whose(&path).ok() != Some((KeyKind::Person, id)) {
         let path = path.display();
-        return Err(CliError::usage(format!("{path} exists already and does not belong to this key"))
+        return Err(AdminError::usage(format!("{path} exists already and does not belong to this key"))
             .hint("move it away first"));
     }
     Ok(())
 }
 
-fn write_public(private: &Path, line: &str) -> Result<(), CliError> {
+fn write_public(private: &Path, line: &str) -> Result<(), AdminError> {
     let path = public_path(private);
     if path.exists() { Ok(()) } else { Ok(keyfile::create_with(&path, line.as_bytes())?) }
 }
@@ -253,7 +256,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn key_files() {

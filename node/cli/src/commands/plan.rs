@@ -10,14 +10,15 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::plan::{PlanReport, markdown};
+use keymesh_admin::text::format::{path_text, to_json};
+use keymesh_admin::text::view::Detail;
 use keymesh_wire::printable::shell_word;
 use serde_json::json;
 
-use crate::error::CliError;
-use crate::report::plan::{PlanReport, markdown};
-use crate::text::generated;
-use crate::text::output::{Output, path_text, to_json};
-use crate::text::view::Detail;
+use crate::output::Output;
+use crate::output::generated;
 
 /// The directory for plans that were made in a dialog.
 const DIR: &str = "keymesh-plan";
@@ -46,7 +47,7 @@ pub struct Wanted {
 }
 
 /// Plans the mesh, or prints an example of the answers.
-pub fn run(wanted: &Wanted) -> Result<Output, CliError> {
+pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
     if wanted.example {
         let text = answers_file::render(&answers_file::example());
         return Ok(Output::new(text.clone(), json!({ "answers": text })));
@@ -58,7 +59,7 @@ pub fn run(wanted: &Wanted) -> Result<Output, CliError> {
             (plan, Some(wanted.out.clone().unwrap_or_else(|| DIR.into())))
         }
         None => {
-            return Err(CliError::usage("questions need a terminal")
+            return Err(AdminError::usage("questions need a terminal")
                 .hint("in a script, pass --answers FILE (`keymesh plan --example` prints such a file)"));
         }
     };
@@ -77,10 +78,10 @@ pub fn run(wanted: &Wanted) -> Result<Output, CliError> {
 }
 
 /// Writes the files of a plan. Returns their names, and those of older files that were kept.
-fn write(report: &PlanReport, out: &Path) -> Result<Vec<String>, CliError> {
+fn write(report: &PlanReport, out: &Path) -> Result<Vec<String>, AdminError> {
     let failed = |path: &Path, doing| {
         let path = path.to_owned();
-        move |source| CliError::file(path, doing, source)
+        move |source| AdminError::file(path, doing, source)
     };
     fs::create_dir_all(out).map_err(failed(out, "create"))?;
     let mut files = Vec::new();
@@ -99,7 +100,7 @@ fn write(report: &PlanReport, out: &Path) -> Result<Vec<String>, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn scripts_can_read_a_plan() {

@@ -20,28 +20,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Subcommand;
+use evaluation_context::read;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::needs_upgrade;
+use keymesh_admin::session::{clock, names, partial_tenant};
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::view::Detail;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::policy::review::unmeasured;
+use keymesh_entries::instances::machine;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::policy::facts::MEMORY_ENCRYPTED;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
 use keymesh_mesh::state::{DocumentState, TenantState};
-use keymesh_server::entries::instances::machine;
 use keymesh_wire::body::{Body, NewPolicy, Scope};
+use preview::{Preview, ScopeCheck, TextCheck};
 use serde::Serialize;
 
 use super::approval;
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
-use crate::session::{clock, confirm, names, partial_tenant};
-use crate::text::output::{Output, list_words};
-use crate::text::view::Detail;
-use evaluation_context::read;
-use preview::{Preview, ScopeCheck, TextCheck};
+use crate::input::confirm;
+use crate::output::Output;
 
 /// Manage policies.
 #[derive(Debug, Subcommand)]
@@ -115,12 +117,12 @@ Exits with 1 if the policy cannot be used, looks like a mistake, or takes keys f
     Diff(history::Diff),
 }
 
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Set { scope, file, edited: _, yes } => {
             let given = file.as_deref().map(read).transpose()?;
             let mut changes = match ChangeSet::on_tenant(env) {
-                Err(refused @ CliError { kind: ErrorKind::Refused, .. }) => {
+                Err(refused @ AdminError { kind: ErrorKind::Refused, .. }) => {
                     return given.map_or(Err(refused), |(text, policy)| set_unseen(env, &scope, &text, &policy));
                 }
                 changes => changes?,
@@ -151,7 +153,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
             let what = if sent.is_effective() { "set" } else { "proposed" };
             let weakens =
                 preview.weakens.iter().map(|forbid| format!("WARNING: this removes an existing forbid: {forbid}"));
-            Ok(sent.outcome(format!("{what} the policy of {scope}")).lines(weakens).facts(&preview).output())
+            Ok(sent.outcome(format!("{what} the policy of {scope}")).lines(weakens).facts(&preview).into())
         }
         Command::Check { scope: None, file } => {
             let (text, policy) = read(&file)?;
@@ -162,7 +164,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
         Command::Check { scope: Some(scope), file } => {
             let (text, policy) = read(&file)?;
             let read = match connect::tenant_document(env, None, NodeSelection::All) {
-                Err(CliError { kind: ErrorKind::Refused, .. }) => {
+                Err(AdminError { kind: ErrorKind::Refused, .. }) => {
                     return check_unseen(env, &scope, &file, &text, &policy);
                 }
                 read => read?,
@@ -186,7 +188,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
 }
 
 /// Fails if nodes of an earlier version may still serve the tenant, and could not read the policy.
-fn ensure_readable(tenant: &TenantState, policy: &Policy) -> Result<(), CliError> {
+fn ensure_readable(tenant: &TenantState, policy: &Policy) -> Result<(), AdminError> {
     let is_readable = tenant.has(Rule::POLICIES_READ_MEMORY_ENCRYPTION) || !policy.reads(MEMORY_ENCRYPTED);
     if is_readable { Ok(()) } else { Err(needs_upgrade(tenant)) }
 }
@@ -198,7 +200,7 @@ struct UnseenPolicy {
 }
 
 /// Sets the policy of a namespace for a user whose roles show no other parts of the tenant, and so no instances.
-fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Output, CliError> {
+fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let place = names::scope(changes.held.tenant(), scope)?;
@@ -207,12 +209,12 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Out
         changes.add(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let sent = changes.send(env, NodeSelection::All)?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");
-        Ok(sent.outcome(what).facts(UnseenPolicy { scope: place }).output())
+        Ok(sent.outcome(what).facts(UnseenPolicy { scope: place }).into())
     })
 }
 
 /// Checks a policy for a user whose roles show one namespace and no instances: only the text, and what it replaces.
-fn check_unseen(env: &Env, scope: &str, file: &Path, text: &str, policy: &Policy) -> Result<Output, CliError> {
+fn check_unseen(env: &Env, scope: &str, file: &Path, text: &str, policy: &Policy) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| {
         let tenant = part.tenant();
         let place = names::scope(tenant, scope)?;

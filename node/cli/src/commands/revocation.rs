@@ -13,6 +13,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::revocations::{RevocationList, RevocationStatus, longest_lease};
+use keymesh_admin::session::change_set::{BaseState, ChangeSet};
+use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::right::Right;
+use keymesh_admin::session::subject::{self, Named};
+use keymesh_admin::text::format::{count, list_words, printable};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::{keyring_path, scope_path};
+use keymesh_admin::text::view::Detail;
+use keymesh_admin::text::words::subject_words;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Claim, GrantedRole};
 use keymesh_wire::body::{Body, ClientProtocol, InstanceFacts, Revocation, Role, RoleRevocation, Subject};
@@ -23,22 +38,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::impact;
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::revocations::{RevocationList, RevocationStatus, longest_lease};
-use crate::session::change_set::{BaseState, ChangeSet};
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedTenant, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::right::Right;
-use crate::session::subject::{self, Named};
-use crate::text::ids::short;
-use crate::text::names::{keyring_path, scope_path};
-use crate::text::output::{Output, count, list_words, printable};
-use crate::text::view::Detail;
-use crate::text::words::subject_words;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// The status of a revocation that was just sent.
 pub const PENDING: &str = "pending until enough custodians have it: keymesh revocation status";
@@ -74,7 +75,7 @@ keys. Suspend or remove the person first; otherwise, more revocations can follow
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Lift { by: Some(author), consent, .. } => lift::by_author(env, &author, consent),
         Command::Lift { what, .. } => lift::revocation(env, &what.unwrap_or_default()),
@@ -82,7 +83,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn status(env: &Env) -> Result<Output, CliError> {
+fn status(env: &Env) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |mut part| {
         let revocations = part.revocations()?;
         let names = principal_names(env, part.tenant());
@@ -157,20 +158,20 @@ fn stored(sent: SentReport, what: &str, notes: &[String]) -> ChangeOutcome {
 }
 
 /// Revokes an instance.
-pub fn instance(env: &Env, text: &str, reason: &str, consent: Consent) -> Result<Output, CliError> {
+pub fn instance(env: &Env, text: &str, reason: &str, consent: Consent) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
         let Named { id, seen, similar } = subject::instance(&mut part, text)?;
-        Ok(revoke(env, part, Named { id: Subject::Instance(id), seen, similar }, reason, consent)?.output())
+        Ok(revoke(env, part, Named { id: Subject::Instance(id), seen, similar }, reason, consent)?.into())
     })
 }
 
 /// Revokes an agent's key.
-pub fn agent(env: &Env, text: &str, reason: &str, consent: Consent) -> Result<Output, CliError> {
-    Ok(revoke_agent(env, text, reason, consent)?.output())
+pub fn agent(env: &Env, text: &str, reason: &str, consent: Consent) -> Result<Output, AdminError> {
+    Ok(revoke_agent(env, text, reason, consent)?.into())
 }
 
 /// Revokes an agent's key, and returns the outcome for the caller to complete.
-pub fn revoke_agent(env: &Env, text: &str, reason: &str, consent: Consent) -> Result<ChangeOutcome, CliError> {
+pub fn revoke_agent(env: &Env, text: &str, reason: &str, consent: Consent) -> Result<ChangeOutcome, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
         let names = principal_names(env, part.tenant());
         let Named { id, seen, similar } = subject::agent(&mut part, &names, text)?;
@@ -184,7 +185,7 @@ fn revoke(
     named: Named<Subject>,
     reason: &str,
     consent: Consent,
-) -> Result<ChangeOutcome, CliError> {
+) -> Result<ChangeOutcome, AdminError> {
     let known = named.is_known();
     let Named { id: subject, seen, similar } = named;
     let mut changes = ChangeSet::on_part(env, part)?;
@@ -218,7 +219,7 @@ fn end_roles<G: BaseState>(
     env: &Env,
     changes: &mut ChangeSet<G>,
     agents: &BTreeSet<PrincipalId>,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, AdminError> {
     let signer = changes.signer.principal();
     let mut lines = Vec::new();
     for role in roles_of(changes.held.tenant(), agents) {
@@ -235,7 +236,7 @@ fn end_roles<G: BaseState>(
 }
 
 /// Returns a line about the clients that trust the certificates of revoked gateways.
-fn trust_to_end(clients: &Result<Vec<String>, CliError>) -> Option<String> {
+fn trust_to_end(clients: &Result<Vec<String>, AdminError>) -> Option<String> {
     let line = match clients {
         Ok(clients) if clients.is_empty() => return None,
         Ok(clients) => {
@@ -277,18 +278,18 @@ fn roles_of(tenant: &TenantState, agents: &BTreeSet<PrincipalId>) -> Vec<RoleRev
 }
 
 /// Sends revocations to all nodes, because a revocation takes effect only where it is known.
-fn send<G: BaseState>(env: &Env, changes: ChangeSet<G>) -> Result<SentReport, CliError> {
+fn send<G: BaseState>(env: &Env, changes: ChangeSet<G>) -> Result<SentReport, AdminError> {
     Ok(changes.send(env, NodeSelection::All)?.report())
 }
 
 /// Revokes all machines that enrolled with tickets of a launcher.
-pub fn launched_by(env: &Env, launcher: &str, reason: &str, consent: Consent) -> Result<Output, CliError> {
+pub fn launched_by(env: &Env, launcher: &str, reason: &str, consent: Consent) -> Result<Output, AdminError> {
     let launcher = trim_copied(launcher);
     // A single node could omit machines.
     let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
     let launched = launched(held.tenant(), launcher);
     if launched.is_empty() {
-        return Err(CliError::not_found(
+        return Err(AdminError::not_found(
             "machine launched by",
             launcher,
             format!("tenant {} that is not revoked yet", held.tenant().name),
@@ -320,7 +321,7 @@ pub fn launched_by(env: &Env, launcher: &str, reason: &str, consent: Consent) ->
         [vec![what], machines, effect.to_vec(), notes.clone()].concat()
     })?;
     let sent = send(env, changes)?;
-    Ok(revoked_of(sent, launcher, reason, &revoked, &notes).output())
+    Ok(revoked_of(sent, launcher, reason, &revoked, &notes).into())
 }
 
 /// Returns what to revoke for a launcher: its instances, and agents that claimed an instance which belongs to another
@@ -353,14 +354,14 @@ fn notes(subject: &Subject, known: bool, similar: Option<&str>) -> Vec<String> {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_mesh::state::tenant::Client;
     use keymesh_wire::body::{NewClient, Scope};
     use keymesh_wire::ids::{KeyringId, MeshId, TenantId};
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     const REVOCATION: StatementId = StatementId::from_bytes([5; 32]);
 

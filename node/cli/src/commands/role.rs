@@ -3,6 +3,21 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand, ValueEnum};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::{ChangeSet, not_entitled};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::{ensure_final_rights, ensure_newest_rules};
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::right::FROM_ADMINS;
+use keymesh_admin::session::{clock, names};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::{Names, scope_path};
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_wire::body::{Body, Delegation, NewRoles, Person, Role, RoleGrant, RoleRevocation, Scope};
@@ -11,21 +26,8 @@ use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::change_set::{ChangeSet, not_entitled};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules};
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::right::FROM_ADMINS;
-use crate::session::{clock, grantee, names};
-use crate::text::Render;
-use crate::text::names::{Names, scope_path};
-use crate::text::natural_order::natural_key;
-use crate::text::output::{Output, list_words};
-use crate::text::table::Table;
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::input::grantee;
+use crate::output::Output;
 
 /// Manage roles.
 #[derive(Debug, Subcommand)]
@@ -146,7 +148,7 @@ fn describe(roles: &[Role]) -> String {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Grant { who, roles, place, until } => grant(env, &who, &of(roles), &place, until),
         Command::Revoke { who, roles, place } => revoke(env, &who, &of(roles), &place),
@@ -157,7 +159,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
 }
 
 /// Runs a subcommand of `keymesh launcher`.
-pub fn run_launcher(env: &Env, command: LauncherCommand) -> Result<Output, CliError> {
+pub fn run_launcher(env: &Env, command: LauncherCommand) -> Result<Output, AdminError> {
     match command {
         LauncherCommand::Add { who, place } => grant(env, &who, &[Role::Launcher], &place, None),
         LauncherCommand::Revoke { who, place } => revoke(env, &who, &[Role::Launcher], &place),
@@ -169,7 +171,7 @@ fn of(words: Vec<RoleWord>) -> Vec<Role> {
     words.into_iter().map(Role::from).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-fn grant(env: &Env, who: &str, roles: &[Role], place: &Place, until: Option<TimeInput>) -> Result<Output, CliError> {
+fn grant(env: &Env, who: &str, roles: &[Role], place: &Place, until: Option<TimeInput>) -> Result<Output, AdminError> {
     let person = grantee::find(env, who)?;
     let until = until.map(|until| clock::ahead(env, "--until", until)).transpose()?;
     partial_tenant::with(env, NodeSelection::First, |part| grant_to(env, part, &person, roles, place, until))
@@ -182,14 +184,14 @@ fn grant_to(
     roles: &[Role],
     place: &Place,
     until: Option<WallTime>,
-) -> Result<Output, CliError> {
+) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let tenant = changes.held.tenant();
     let scope = names::scope(tenant, &place.scope)?;
     let signer = changes.signer.principal();
     let new = NewRoles { principal: person.principal, name: person.name.clone(), scope, roles: roles.to_vec(), until };
     let body = statement(env, tenant, signer, new)?;
-    crate::session::revoked_rights::check(env, tenant, &signer, &body, &format!("rights of {}", person.name))?;
+    keymesh_admin::session::revoked_rights::check(env, tenant, &signer, &body, &format!("rights of {}", person.name))?;
     changes.add(env, &body)?;
     let mut notes = Vec::new();
     notes.extend(namesake(changes.held.tenant(), person, roles).map(|other| same_name(person, roles, other)));
@@ -215,11 +217,11 @@ fn grant_to(
         until: until.map(moment),
         ..RoleChange::new(person.principal, roles, scope)
     };
-    Ok(sent.outcome(text).facts(change).output())
+    Ok(sent.outcome(text).facts(change).into())
 }
 
 /// Returns the statement that assigns roles, in a form that all nodes of the tenant support.
-pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, CliError> {
+pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     if tenant.is_at_level_3() { assignment(tenant, signer, new) } else { older(env, tenant, signer, new) }
 }
 
@@ -227,9 +229,9 @@ pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewR
 ///
 /// # Errors
 /// If nodes would accept the statement, but it would have no effect.
-fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, CliError> {
+fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     if new.roles.contains(&Role::CertificateRenewer) && new.scope != Scope::Tenant {
-        return Err(CliError::usage("a tenant trusts certificates as a whole")
+        return Err(AdminError::usage("a tenant trusts certificates as a whole")
             .hint("assign certificate-renewer without --scope"));
     }
     let is_taken = |other: &&GrantedRole| {
@@ -237,7 +239,7 @@ fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Resul
     };
     let is_delegated = !tenant.is_admin(&signer) && new.roles.contains(&Role::Launcher);
     if let Some(other) = tenant.grants.iter().find(is_taken).filter(|_| is_delegated) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "another launcher is called {}: {}. Policies trust launchers by name, so only admins give a \
              second key the same name",
             new.name, other.principal
@@ -248,7 +250,7 @@ fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Resul
 }
 
 /// Like [`assignment`], for a tenant in which a node may still run an earlier version.
-fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, CliError> {
+fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     let NewRoles { principal, name, scope, roles, until } = new;
     if roles.contains(&Role::CertificateRenewer) {
         ensure_newest_rules(env, tenant)?;
@@ -262,10 +264,10 @@ fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) ->
     }
     let Scope::Namespace(namespace) = scope else {
         if !is_admin {
-            return Err(CliError::usage("only admins assign roles in the whole tenant or in a keyring")
+            return Err(AdminError::usage("only admins assign roles in the whole tenant or in a keyring")
                 .hint("name a namespace with --scope"));
         }
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{} {} one namespace",
             describe(&roles),
             if roles.len() == 1 && until.is_none() { "needs" } else { "together or with an end need" }
@@ -325,26 +327,26 @@ impl<'a> RoleChange<'a> {
     }
 }
 
-fn revoke(env: &Env, who: &str, roles: &[Role], place: &Place) -> Result<Output, CliError> {
+fn revoke(env: &Env, who: &str, roles: &[Role], place: &Place) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| revoke_from(env, part, who, roles, place))
 }
 
-fn revoke_from(env: &Env, part: PartialTenant, who: &str, roles: &[Role], place: &Place) -> Result<Output, CliError> {
+fn revoke_from(env: &Env, part: PartialTenant, who: &str, roles: &[Role], place: &Place) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let scope = names::scope(changes.held.tenant(), &place.scope)?;
-    let holders: Result<BTreeSet<PrincipalId>, CliError> =
+    let holders: Result<BTreeSet<PrincipalId>, AdminError> =
         roles.iter().map(|role| holder(changes.held.tenant(), who, *role, scope)).collect();
     let holders: Vec<PrincipalId> = holders?.into_iter().collect();
     let [principal] = holders[..] else {
         let ids = holders.iter().map(ToString::to_string).collect();
-        return Err(CliError::ambiguous("holder of these roles", who, ids));
+        return Err(AdminError::ambiguous("holder of these roles", who, ids));
     };
     for role in roles {
         changes.add(env, &Body::RevokeGrant(RoleRevocation { principal, role: *role, scope }))?;
     }
     let sent = changes.send(env, NodeSelection::All)?;
     let text = format!("{who} is no longer {} in {}", describe(roles), place.scope);
-    Ok(sent.outcome(text).facts(RoleChange::new(principal, roles, scope)).output())
+    Ok(sent.outcome(text).facts(RoleChange::new(principal, roles, scope)).into())
 }
 
 /// Returns the name of a role's holder, for errors.
@@ -357,14 +359,14 @@ fn kind(role: Role) -> &'static str {
     }
 }
 
-fn holder(tenant: &TenantState, who: &str, role: Role, scope: Scope) -> Result<PrincipalId, CliError> {
+fn holder(tenant: &TenantState, who: &str, role: Role, scope: Scope) -> Result<PrincipalId, AdminError> {
     let holds = |grant: &&GrantedRole| grant.role == role && grant.scope == scope;
     let named = |grant: &&GrantedRole| names::is_called(who, &grant.name, &grant.principal);
     let mut found: Vec<PrincipalId> = tenant.grants.iter().filter(holds).filter(named).map(|g| g.principal).collect();
     found.dedup();
     match found.as_slice() {
         [one] => Ok(*one),
-        [] => Err(CliError::not_found(
+        [] => Err(AdminError::not_found(
             kind(role),
             who,
             format!("{} of tenant {}", scope_path(tenant, &scope), tenant.name),
@@ -372,7 +374,7 @@ fn holder(tenant: &TenantState, who: &str, role: Role, scope: Scope) -> Result<P
         .hint("see `keymesh role list`")),
         several => {
             let ids = several.iter().map(ToString::to_string).collect();
-            Err(CliError::ambiguous(kind(role), who, ids))
+            Err(AdminError::ambiguous(kind(role), who, ids))
         }
     }
 }
@@ -444,7 +446,7 @@ mod tests {
     use keymesh_wire::ids::{MeshId, NamespaceId, TenantId};
 
     use super::*;
-    use crate::text::golden::{assert_json_matches, assert_matches};
+    use crate::testing::golden::{assert_json_matches, assert_matches};
 
     const ANN: PrincipalId = PrincipalId::from_bytes([10; 32]);
     const DORA: PrincipalId = PrincipalId::from_bytes([11; 32]);

@@ -18,6 +18,26 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::fault_tolerance::{self, default_faults};
+use keymesh_admin::report::final_rights::Awaited;
+use keymesh_admin::report::layout::{self, Committee};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::roots::RootStatus;
+use keymesh_admin::report::trust_report::layout::layout_text;
+use keymesh_admin::report::trust_report::root::CommitteeReport;
+use keymesh_admin::report::{hardware_terms, trust_report};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::committee::CommitteeText;
+use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::root_lookup;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::time::parse_span;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, RootSpec};
@@ -27,28 +47,9 @@ use keymesh_wire::time::Millis;
 use serde::Serialize;
 
 use self::hardware::TermFile;
-use crate::error::CliError;
-use crate::report::fault_tolerance::{self, default_faults};
-use crate::report::final_rights::Awaited;
-use crate::report::layout::{self, Committee};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::roots::RootStatus;
-use crate::report::trust_report::layout::layout_text;
-use crate::report::trust_report::root::CommitteeReport;
-use crate::report::{hardware_terms, trust_report};
-use crate::session::change_set::ChangeSet;
-use crate::session::committee::CommitteeText;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedDocument, NodeSelection};
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::layout_change;
-use crate::session::names::principal_names;
-use crate::session::root_lookup;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
-use crate::text::time::parse_span;
-use crate::text::view::{Detail, View};
+use crate::input::confirm::Consent;
+use crate::input::layout_change;
+use crate::output::Output;
 
 /// Manage roots.
 #[derive(Debug, Subcommand)]
@@ -200,7 +201,7 @@ impl Create {
     }
 }
 
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Create(create) => propose(env, &create),
         Command::AcceptProvider(acceptance) => accept_provider::run(env, &acceptance),
@@ -216,7 +217,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     }
 }
 
-fn propose(env: &Env, create: &Create) -> Result<Output, CliError> {
+fn propose(env: &Env, create: &Create) -> Result<Output, AdminError> {
     let hardware = hardware::read_terms(&create.hardware)?;
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
@@ -259,7 +260,7 @@ fn propose(env: &Env, create: &Create) -> Result<Output, CliError> {
         beside,
         layout: committees,
     };
-    Ok(report.outcome(sent, &View::of_stdout(Detail::All)).output())
+    Ok(report.outcome(sent, &crate::output::view(Detail::All)).into())
 }
 
 /// Returns the root in use that an equal proposal created, for example because other admins ran the same command.
@@ -276,7 +277,7 @@ fn resolved_layout(
     tenant: &TenantState,
     names: &Names,
     texts: &[CommitteeText],
-) -> Result<(Vec<CommitteeSpec>, Vec<Committee>), CliError> {
+) -> Result<(Vec<CommitteeSpec>, Vec<Committee>), AdminError> {
     let specs = texts.iter().map(|text| text.resolve(tenant, names)).collect::<Result<Vec<_>, _>>()?;
     let committees: Vec<Committee> =
         specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
@@ -354,14 +355,14 @@ pub fn warnings(committees: &[Committee]) -> Vec<String> {
     .collect()
 }
 
-fn status(env: &Env, wait: Option<Millis>) -> Result<Output, CliError> {
+fn status(env: &Env, wait: Option<Millis>) -> Result<Output, AdminError> {
     let started = Instant::now();
     loop {
         let read = connect::tenant_document(env, None, NodeSelection::All)?;
         let tenant = read.held.tenant();
         let live = tenant.live_root().is_some();
         if wait.is_some() && !is_root_requested(tenant) {
-            return Err(CliError::no_root(&tenant.name));
+            return Err(AdminError::no_root(&tenant.name));
         }
         let within = wait.map(|span| Duration::from_millis(span.0));
         // Many commands need final rights, which follow within seconds after the first root.
@@ -374,7 +375,7 @@ fn status(env: &Env, wait: Option<Millis>) -> Result<Output, CliError> {
             Some(within) if !live => {
                 let what = format!("no root of tenant {} became live", tenant.name);
                 let hint = "`keymesh root status` shows missing attestations, `keymesh pending` missing endorsements";
-                return Err(CliError::timed_out(what, within).hint(hint));
+                return Err(AdminError::timed_out(what, within).hint(hint));
             }
             _ => {
                 let names = principal_names(env, tenant);
@@ -404,14 +405,13 @@ fn is_root_requested(tenant: &TenantState) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_mesh::state::document::Pending;
 
     use super::*;
-    use crate::report::layout::tests::committee;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::test_document::{TestDocument, key_of};
-    use crate::text::golden::assert_matches;
+    use crate::testing::document::{TestDocument, key_of};
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::{committee, sent};
 
     #[test]
     fn a_root_is_awaited_only_once_an_admin_has_proposed_one() {

@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::view::{Detail, View};
+use keymesh_server::config::Config;
 use serde::Serialize;
 
 use crate::commands::node::protect::PassphraseArgs;
-use crate::error::CliError;
-use crate::text::Render;
-use crate::text::output::Output;
-use crate::text::view::{Detail, View};
-use keymesh_server::config::Config;
+use crate::node_error::failed;
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -26,10 +27,10 @@ pub struct Run {
     passphrase: PassphraseArgs,
 }
 
-pub fn run(run: &Run) -> Result<Output, CliError> {
-    let config = Config::load(&run.config)?;
+pub fn run(run: &Run) -> Result<Output, AdminError> {
+    let config = Config::load(&run.config).map_err(failed)?;
     let report = StoppedNode { stopped: config.name.clone() };
-    keymesh_server::runtime::run(config, run.passphrase.passphrase_fd)?;
+    keymesh_server::runtime::run(config, run.passphrase.passphrase_fd).map_err(failed)?;
     Ok(Output::of(&report, Detail::Summary))
 }
 
@@ -49,7 +50,7 @@ impl Render for StoppedNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_stopped_node() {

@@ -5,6 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::founders::missing_signatures;
+use keymesh_admin::report::recovery_sets::{LastDrill, recovery_sets};
+use keymesh_admin::report::removed_nodes::{needed_by_tenants, removed_nodes};
+use keymesh_admin::report::status::conditions as reports;
+use keymesh_admin::report::status::conditions::{ConditionReport, Places};
+use keymesh_admin::report::status::{
+    self, DigestReport, DocumentReport, MeshStatus, NodeAnswer, NodeReport, PendingRevocation,
+};
+use keymesh_admin::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::forgotten_denials;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::view::Detail;
 use keymesh_advisor::conditions::{self, Surroundings, Survey};
 use keymesh_client::error::ClientError;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -14,22 +31,7 @@ use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 use keymesh_wire::time::WallTime;
 
 use super::everyday::waiting::Waiting;
-use crate::error::CliError;
-use crate::report::founders::missing_signatures;
-use crate::report::recovery_sets::{LastDrill, recovery_sets};
-use crate::report::removed_nodes::{needed_by_tenants, removed_nodes};
-use crate::report::status::conditions::{self as reports, ConditionReport, Places};
-use crate::report::status::{
-    self, DigestReport, DocumentReport, MeshStatus, NodeAnswer, NodeReport, PendingRevocation,
-};
-use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
-use crate::session::env::{Door, Env};
-use crate::session::forgotten_denials;
-use crate::session::names::principal_names;
-use crate::text::ids::short;
-use crate::text::natural_order::natural_key;
-use crate::text::output::{Output, list_words};
-use crate::text::view::Detail;
+use crate::output::Output;
 
 /// Arguments of `keymesh status`.
 #[derive(Debug, Args)]
@@ -58,7 +60,7 @@ pub struct Compare {
 }
 
 /// Runs `keymesh status`.
-pub fn run(env: &Env, show: &Show) -> Result<Output, CliError> {
+pub fn run(env: &Env, show: &Show) -> Result<Output, AdminError> {
     let (held, nodes) = query_nodes(env)?;
     let documents = status::compare(&nodes);
     let tenants = Tenants::read(env, &documents);
@@ -105,7 +107,7 @@ fn node_names(env: &Env, mesh: Option<&FetchedDocument>) -> BTreeMap<NodeId, Str
     remembered.chain(cards.map(|card| (card.node, card.name.clone()))).collect()
 }
 
-fn places(env: &Env, mesh: Option<&FetchedDocument>, documents: &[DocumentReport]) -> Result<Places, CliError> {
+fn places(env: &Env, mesh: Option<&FetchedDocument>, documents: &[DocumentReport]) -> Result<Places, AdminError> {
     let id = DocumentId::from(env.mesh()?);
     let tenants = documents.iter().filter(|held| held.document != id);
     Ok(Places {
@@ -142,7 +144,7 @@ fn survey(
 }
 
 /// Runs `keymesh digest`.
-pub fn digest(env: &Env, compare: &Compare) -> Result<Output, CliError> {
+pub fn digest(env: &Env, compare: &Compare) -> Result<Output, AdminError> {
     let (_, nodes) = query_nodes(env)?;
     let mut documents = status::compare(&nodes);
     record_missing(env, &mut documents, &nodes);
@@ -156,14 +158,14 @@ pub fn digest(env: &Env, compare: &Compare) -> Result<Output, CliError> {
 }
 
 /// Queries every known node for its status.
-pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), CliError> {
+pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), AdminError> {
     let mesh_id = env.mesh()?;
     let mesh = env.mesh_document().ok();
     let doors = mesh.map_or_else(|| env.doors(), |held| connect::all_doors(env, &held.document));
     let answers = connect::timed_statuses(env, &doors, mesh_id);
     if answers.iter().all(|(_, answer)| answer.is_err()) {
         let failed = answers.into_iter().filter_map(|(_, answer)| answer.err()).collect();
-        return Err(CliError::no_node_succeeded("no node showed its status", failed));
+        return Err(AdminError::no_node_succeeded("no node showed its status", failed));
     }
     let state = mesh.map(|held| held.mesh());
     let mut nodes: Vec<NodeReport> = answers.into_iter().map(|(door, answer)| node(door, answer, state)).collect();
@@ -351,8 +353,8 @@ fn pending_revocations(env: &Env, tenants: &[FetchedTenant]) -> Vec<PendingRevoc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::status::tests::{answering, silent};
-    use crate::test_document::{TestDocument, key_of};
+    use crate::testing::document::{TestDocument, key_of};
+    use crate::testing::reports::{answering, silent};
 
     #[test]
     fn nodes_whose_admission_needs_other_operators_are_named() {

@@ -8,32 +8,33 @@ pub mod trust_basis;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::final_rights::{Awaited, AwaitedUpgrade};
+use keymesh_admin::report::lockout::{Admins, Role};
+use keymesh_admin::report::tenant::TenantReport;
+use keymesh_admin::report::tenants::{CreatedTenant, PlacedNode, TenantEntry, TenantList};
+use keymesh_admin::report::trust_report::TrustReport;
+use keymesh_admin::session::change_set::{ChangeSet, SubmitReport};
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::node_levels::{founders_adoption, founders_choice};
+use keymesh_admin::session::{author, tenant_lookup};
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::natural_order::natural_key;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
 use keymesh_wire::name::new_name;
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
+use trust_basis::TrustBasisReport;
 
 use crate::commands::upgrade;
-use crate::error::{CliError, ErrorKind};
-use crate::report::final_rights::{Awaited, AwaitedUpgrade};
-use crate::report::lockout::{Admins, Role};
-use crate::report::tenant::TenantReport;
-use crate::report::tenants::{CreatedTenant, PlacedNode, TenantEntry, TenantList};
-use crate::report::trust_report::TrustReport;
-use crate::session::change_set::{ChangeSet, SubmitReport};
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::{Door, Env};
-use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
-use crate::session::names::{self, principal_names};
-use crate::session::node_levels::{founders_adoption, founders_choice};
-use crate::session::{author, tenant_lookup};
-use crate::text::natural_order::natural_key;
-use crate::text::output::{Output, count};
-use crate::text::view::Detail;
-use trust_basis::TrustBasisReport;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Manage tenants.
 #[derive(Debug, Subcommand)]
@@ -193,14 +194,14 @@ struct Settings {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Create(create) => begin(env, &create),
         Command::Show { name } => {
             let known = |name: Option<&str>| env.tenant_offline(name).ok().flatten();
             let is_usual = name.is_none() || (known(None).is_some() && known(name.as_deref()) == known(None));
             let read = match settled_document(env, name.as_deref(), NodeSelection::All) {
-                Err(refused @ CliError { kind: ErrorKind::Refused, .. }) if is_usual => {
+                Err(refused @ AdminError { kind: ErrorKind::Refused, .. }) if is_usual => {
                     return team::show(env).map_err(|_| refused);
                 }
                 read => read?,
@@ -246,7 +247,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
                 card.name
             );
             let placed = Placed { node: card.node };
-            Ok(sent.outcome(format!("proposed to place {}", card.name)).facts(placed).line(next).output())
+            Ok(sent.outcome(format!("proposed to place {}", card.name)).facts(placed).line(next).into())
         }
         Command::Displace(command) => displace::run(env, &command),
     }
@@ -254,7 +255,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, CliError> {
 
 /// Sends statements that place nodes. Nodes that hold the tenant's data forward it to the new ones. A node of an
 /// earlier version accepts the data only from a command that runs after its placement took effect.
-pub fn send_placements(env: &Env, mut changes: ChangeSet, cards: &[NodeCard]) -> Result<SubmitReport, CliError> {
+pub fn send_placements(env: &Env, mut changes: ChangeSet, cards: &[NodeCard]) -> Result<SubmitReport, AdminError> {
     let placed: Vec<&NodeCard> =
         cards.iter().filter(|card| changes.held.tenant().nodes.contains_key(&card.node)).collect();
     if placed.is_empty() {
@@ -277,7 +278,7 @@ pub fn placement(card: &NodeCard, lessee: bool) -> Placement {
 }
 
 /// Returns the nodes on which a tenant is to be placed, with their placements.
-fn placements(mesh: &MeshState, create: &Create) -> Result<Vec<(NodeCard, Placement)>, CliError> {
+fn placements(mesh: &MeshState, create: &Create) -> Result<Vec<(NodeCard, Placement)>, AdminError> {
     let cards: Vec<&NodeCard> = if create.zones.is_empty() && create.nodes.is_empty() {
         mesh.nodes.values().collect()
     } else if create.zones.is_empty() {
@@ -287,16 +288,16 @@ fn placements(mesh: &MeshState, create: &Create) -> Result<Vec<(NodeCard, Placem
             let known: BTreeSet<&str> = mesh.nodes.values().map(|card| card.zone.as_str()).collect();
             let known = known.into_iter().collect::<Vec<_>>().join(", ");
             return Err(
-                CliError::usage(format!("no node is in zone {empty}")).hint(format!("zones with nodes: {known}"))
+                AdminError::usage(format!("no node is in zone {empty}")).hint(format!("zones with nodes: {known}"))
             );
         }
         mesh.nodes.values().filter(|card| create.zones.contains(&card.zone)).collect()
     };
-    let named = |flag: &str, texts: &[String]| -> Result<BTreeSet<NodeId>, CliError> {
+    let named = |flag: &str, texts: &[String]| -> Result<BTreeSet<NodeId>, AdminError> {
         let named: BTreeSet<NodeId> = names::nodes(mesh, texts)?.iter().map(|card| card.node).collect();
         match named.iter().find(|node| !cards.iter().any(|card| card.node == **node)) {
             Some(stranger) => {
-                Err(CliError::usage(format!("{flag} names {stranger}, which is not among the tenant's nodes")))
+                Err(AdminError::usage(format!("{flag} names {stranger}, which is not among the tenant's nodes")))
             }
             None => Ok(named),
         }
@@ -311,20 +312,20 @@ fn placements(mesh: &MeshState, create: &Create) -> Result<Vec<(NodeCard, Placem
 }
 
 /// Returns the user under the name that the mesh knows.
-fn own_person(env: &Env) -> Result<Person, CliError> {
+fn own_person(env: &Env) -> Result<Person, AdminError> {
     let operator = env.mesh_document()?.mesh().admins.get(&env.signer()?.principal());
     operator.map(|operator| operator.person.clone()).ok_or_else(|| {
-        CliError::usage("you are not an operator, so the mesh has no name for you")
+        AdminError::usage("you are not an operator, so the mesh has no name for you")
             .hint("pass --admin NAME=KEYFILE, --endorsements and --nodes")
     })
 }
 
-fn begin(env: &mut Env, create: &Create) -> Result<Output, CliError> {
+fn begin(env: &mut Env, create: &Create) -> Result<Output, AdminError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
     let admins = if create.admins.is_empty() { vec![own_person(env)?] } else { names::people(&create.admins)? };
     let endorsements = create.endorsements.unwrap_or(1);
     if !admins.iter().any(|admin| admin.principal == signer.principal()) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "the key that signs, {}, belongs to none of the admins",
             signer.principal()
         ))
@@ -384,7 +385,7 @@ fn begin(env: &mut Env, create: &Create) -> Result<Output, CliError> {
     Ok(Output::of(&report, Detail::Summary))
 }
 
-fn list(env: &Env) -> Result<Output, CliError> {
+fn list(env: &Env) -> Result<Output, AdminError> {
     let mesh = env.mesh()?;
     let answers = connect::statuses(env, &env.doors(), mesh);
     let mut held: BTreeMap<DocumentId, (String, BTreeSet<String>)> = BTreeMap::new();
@@ -403,7 +404,7 @@ fn list(env: &Env) -> Result<Output, CliError> {
     }
     if reached == 0 {
         let failed = failed.into_iter().map(|(_, error)| error).collect();
-        return Err(CliError::no_node_succeeded("no node listed its tenants", failed));
+        return Err(AdminError::no_node_succeeded("no node listed its tenants", failed));
     }
     let mut aliases: BTreeMap<&str, usize> = BTreeMap::new();
     for (name, _) in held.values() {
@@ -426,13 +427,13 @@ fn list(env: &Env) -> Result<Output, CliError> {
     Ok(Output::of(&report, Detail::Summary))
 }
 
-fn set(env: &Env, endorsements: u8) -> Result<Output, CliError> {
+fn set(env: &Env, endorsements: u8) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
     let admins = tenant.admins.len();
     if endorsements == 0 || usize::from(endorsements) > admins {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "--endorsements has to be 1 to {admins}, because tenant {} has {}",
             tenant.name,
             count(admins, "admin")
@@ -442,27 +443,27 @@ fn set(env: &Env, endorsements: u8) -> Result<Output, CliError> {
     let sent = changes.send(env, NodeSelection::All)?;
     let verb = if sent.is_effective() { "need" } else { "are proposed to need" };
     let what = format!("guarded changes {verb} {}", count(endorsements.into(), "admin"));
-    Ok(sent.outcome(what).facts(Settings { endorsements }).output())
+    Ok(sent.outcome(what).facts(Settings { endorsements }).into())
 }
 
-fn describe(env: &Env, fields: &[String]) -> Result<Output, CliError> {
+fn describe(env: &Env, fields: &[String]) -> Result<Output, AdminError> {
     let op = |field: &String| {
         let (key, value) = field.split_once('=').ok_or_else(|| {
-            CliError::usage(format!("`{field}` is not KEY=VALUE, such as contact/mail=ops@acme.example"))
+            AdminError::usage(format!("`{field}` is not KEY=VALUE, such as contact/mail=ops@acme.example"))
         })?;
         let path = key.split('/').map(str::to_owned).collect();
         Ok(if value.is_empty() { EditOp::Delete { path } } else { EditOp::Put { path, value: value.to_owned() } })
     };
-    let ops = fields.iter().map(op).collect::<Result<Vec<_>, CliError>>()?;
+    let ops = fields.iter().map(op).collect::<Result<Vec<_>, AdminError>>()?;
     let mut changes = ChangeSet::on_tenant(env)?;
     changes.add(env, &Body::Edit(ops))?;
-    Ok(changes.send(env, NodeSelection::First)?.outcome(format!("described {}", count(fields.len(), "field"))).output())
+    Ok(changes.send(env, NodeSelection::First)?.outcome(format!("described {}", count(fields.len(), "field"))).into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn changes_of_tenants() {

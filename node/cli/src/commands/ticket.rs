@@ -7,6 +7,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand};
 use data_encoding::HEXLOWER;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::clock;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::session::tenant_lookup;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::time::{moment, parse_span};
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::tpm;
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
@@ -21,15 +29,7 @@ use keymesh_wire::tpm::TpmKeys;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-use crate::error::CliError;
-use crate::session::clock;
-use crate::session::env::Env;
-use crate::session::names;
-use crate::session::tenant_lookup;
-use crate::text::Render;
-use crate::text::output::Output;
-use crate::text::time::{moment, parse_span};
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// Manage launch tickets.
 #[derive(Debug, Subcommand)]
@@ -76,7 +76,7 @@ pub struct Issue {
     out: PathBuf,
 }
 
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     let Command::Issue(issue) = command;
     let tenant = match env.tenant_offline(None)? {
         Some(tenant) => tenant,
@@ -88,7 +88,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
     let machine = machine.as_deref().and_then(TpmKeys::read);
     let holder = Holder { instance: issue.instance.clone(), agent, tpm: machine.as_ref() };
     let (signed, file) = sign(env, tenant, holder, &*launcher, issue.valid)?;
-    write_private(&issue.out, &file).map_err(|source| CliError::file(&issue.out, "write", source))?;
+    write_private(&issue.out, &file).map_err(|source| AdminError::file(&issue.out, "write", source))?;
     let report = IssuedTicket {
         ticket: issue.out.to_string_lossy().into_owned(),
         tenant,
@@ -121,7 +121,7 @@ pub fn for_instance(
     instance: &str,
     launcher: &dyn Signer,
     valid: Millis,
-) -> Result<(Secret, WallTime), CliError> {
+) -> Result<(Secret, WallTime), AdminError> {
     let holder = Holder { instance: Some(instance.to_owned()), agent: None, tpm: None };
     sign(env, tenant, holder, launcher, valid).map(|(ticket, file)| (file, ticket.expires))
 }
@@ -132,7 +132,7 @@ fn sign(
     Holder { instance, agent, tpm: machine }: Holder<'_>,
     launcher: &dyn Signer,
     valid: Millis,
-) -> Result<(Verified<Ticket>, Secret), CliError> {
+) -> Result<(Verified<Ticket>, Secret), AdminError> {
     // Without an agent's key to name, the ticket names a one-time key, which is delivered with it. A node that only
     // forwards the ticket to the custodians does not have this key, so it cannot use the ticket.
     let bearer = agent.is_none().then(|| Identity::generate(&mut keymesh_client::system::randomness()));
@@ -148,13 +148,14 @@ fn sign(
         expires: issued.plus(valid),
         tpm: machine.map(TpmKeys::name),
     };
-    let signed = Verified::sign_by(ticket, launcher).map_err(CliError::usage)?;
+    let signed = Verified::sign_by(ticket, launcher).map_err(AdminError::usage)?;
     // Refuse a ticket here that nodes would reject as too large.
-    Verified::<Ticket>::from_bytes(signed.bytes()).map_err(|error| CliError::usage(format!("--instance: {error}")))?;
+    Verified::<Ticket>::from_bytes(signed.bytes())
+        .map_err(|error| AdminError::usage(format!("--instance: {error}")))?;
     let mut file = TicketFile { ticket: signed.bytes().to_vec(), bearer: None, sealed: None };
     if let Some(bearer) = &bearer {
         match machine {
-            Some(keys) => file.sealed = Some(tpm::seal(keys, bearer.expose_seed()).map_err(CliError::usage)?),
+            Some(keys) => file.sealed = Some(tpm::seal(keys, bearer.expose_seed()).map_err(AdminError::usage)?),
             None => file.bearer = Some(bearer.expose_seed().to_vec()),
         }
     }
@@ -191,20 +192,20 @@ impl Render for IssuedTicket {
 }
 
 /// Reads the output of `keymesh-agent identity tpm`, and verifies the endorsement key.
-fn read_tpm(path: &Path, expected: Option<&str>) -> Result<Vec<u8>, CliError> {
-    let bytes = text::read_bytes(path, 4 * TpmKeys::SIZE).map_err(CliError::usage)?;
+fn read_tpm(path: &Path, expected: Option<&str>) -> Result<Vec<u8>, AdminError> {
+    let bytes = text::read_bytes(path, 4 * TpmKeys::SIZE).map_err(AdminError::usage)?;
     let bytes = text::decode_armour(bytes);
     let Some(keys) = TpmKeys::read(&bytes) else {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{} does not contain the keys of a TPM; save the output of `keymesh-agent identity tpm` on the machine",
             path.display()
         )));
     };
     let found = keys.endorsement.hash();
     let expected =
-        expected.map(hash::read).transpose().map_err(|error| CliError::usage(format!("--endorsement: {error}")))?;
+        expected.map(hash::read).transpose().map_err(|error| AdminError::usage(format!("--endorsement: {error}")))?;
     match expected.filter(|expected| expected != found.as_bytes()) {
-        Some(_) => Err(CliError::usage(format!(
+        Some(_) => Err(AdminError::usage(format!(
             "{} belongs to another TPM than --endorsement; the SHA-256 of its endorsement key is {}",
             path.display(),
             HEXLOWER.encode(found.as_bytes())
@@ -223,7 +224,7 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn tickets() {

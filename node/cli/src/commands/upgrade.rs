@@ -6,6 +6,16 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::final_rights::AwaitedUpgrade;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::{BaseState as _, ChangeSet, name_of};
+use keymesh_admin::session::connect::{FetchedDocument, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::node_levels::node_levels;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
@@ -15,26 +25,17 @@ use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::suite::{LEVEL, Level};
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::report::final_rights::AwaitedUpgrade;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::{BaseState as _, ChangeSet, name_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::{FetchedDocument, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::node_levels::node_levels;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Time that the command waits until the nodes apply the rules.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Adopts the rules of this version for a tenant.
-pub fn tenant(env: &Env, named: Option<&str>, consent: Consent) -> Result<Output, CliError> {
+pub fn tenant(env: &Env, named: Option<&str>, consent: Consent) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_named_tenant(env, named)?;
     let names = principal_names(env, changes.held.tenant());
-    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.output())
+    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.into())
 }
 
 /// Adopts the rules of this version for a tenant whose present ones would lose keys with the `lost` nodes. Until these are
@@ -44,7 +45,7 @@ pub fn before_loss(
     changes: ChangeSet,
     lost: &BTreeSet<NodeId>,
     consent: Consent,
-) -> Result<Output, CliError> {
+) -> Result<Output, AdminError> {
     let names = principal_names(env, changes.held.tenant());
     env.progress(format_args!(
         "WARNING: under the present rules of {}, the loss of these nodes undoes earlier decisions, so that keys do not open. \
@@ -52,14 +53,14 @@ pub fn before_loss(
         name_of(&changes.held.document)
     ));
     let outcome = upgrade(env, changes, &names, lost, consent)?;
-    Ok(outcome.line("Run the same command again once more than half of the admins have agreed").output())
+    Ok(outcome.line("Run the same command again once more than half of the admins have agreed").into())
 }
 
 /// Adopts the rules of this version for the mesh.
-pub fn mesh(env: &Env, consent: Consent) -> Result<Output, CliError> {
+pub fn mesh(env: &Env, consent: Consent) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_mesh(env)?;
     let names = Names::of_mesh(changes.held.mesh());
-    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.output())
+    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.into())
 }
 
 /// What the command adds to the JSON of its statements.
@@ -76,7 +77,7 @@ fn upgrade(
     names: &Names,
     lost: &BTreeSet<NodeId>,
     consent: Consent,
-) -> Result<ChangeOutcome, CliError> {
+) -> Result<ChangeOutcome, AdminError> {
     let (document, name) = (&changes.held.document, name_of(&changes.held.document));
     let level = document.blocks().level();
     if level >= LEVEL {
@@ -87,7 +88,7 @@ fn upgrade(
     let awaited = AwaitedUpgrade::new(&nodes, LEVEL, &node_levels(env), names);
     if !awaited.is_over() {
         let what = format!("{name} cannot use the rules of this version yet: {}", awaited.describe());
-        return Err(CliError::usage(what).hint("upgrade and start all of its nodes, and remove those that are gone"));
+        return Err(AdminError::usage(what).hint("upgrade and start all of its nodes, and remove those that are gone"));
     }
     let effects = effects(document, names);
     consent.ask(env, || [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat())?;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use keymesh_admin::text::Render;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_manual::version;
 use keymesh_server::config;
 use keymesh_server::disk::redb_store;
 use keymesh_wire::suite::LEVEL;
 use serde::Serialize;
 
-use crate::text::Render;
-use crate::text::output::Output;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// The formats: statements and protocols (`level`), `node.toml`, and a node's store.
 const FORMATS: [(&str, u64); 3] =
@@ -45,7 +45,7 @@ impl Render for ProgramVersion {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn scripts_can_read_the_version() {

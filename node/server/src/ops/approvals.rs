@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::{Caller, Node, Reader};
 use crate::clock;
-use crate::entries::document_query::DocumentQuery;
+use crate::node::document_query::DocumentQuery;
 
 impl Node {
     /// Returns the error for a refused request. If it lacks only approvals, adds this to its record, and remembers it for

@@ -28,10 +28,10 @@ pub use self::waiting::AllWaiting;
 use super::entries::VisiblePart;
 use super::{Caller, Reader};
 use crate::clock;
-use crate::entries::changes::Change;
-use crate::entries::document_query::DocumentQuery;
 use crate::node::Node;
 use crate::node::console::{LINK_LIFETIME, Visitor};
+use crate::node::document_query::DocumentQuery;
+use keymesh_entries::changes::Change;
 
 /// Maximum number of entries on a page.
 pub const PAGE: usize = 100;

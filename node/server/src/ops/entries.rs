@@ -22,11 +22,11 @@ use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, PrincipalId, StatementId, T
 use tokio::sync::oneshot;
 
 use super::{Caller, Reader, served};
-use crate::entries::document_query::DocumentQuery;
-use crate::entries::key_lengths::{self, KeyLength};
-use crate::entries::{self, overview};
+use crate::node::document_query::DocumentQuery;
 use crate::node::entries::Trust;
 use crate::node::{Command, Node, unavailable};
+use keymesh_entries::key_lengths::{self, KeyLength};
+use keymesh_entries::{self as entries, overview};
 
 /// Maximum number of tenants whose custody proof is cached.
 const MAX_CACHED_PROOFS: usize = 1024;

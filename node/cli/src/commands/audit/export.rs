@@ -2,20 +2,21 @@
 
 use std::io::{self, BufWriter, Write};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::audit::RecordReport;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::text::format::printable;
 use keymesh_server::ocsf;
 use serde_json::Value;
 
 use super::Format;
 use super::filter::Filter;
 use super::history::History;
-use crate::error::CliError;
-use crate::report::audit::RecordReport;
-use crate::session::env::Env;
-use crate::session::partial_tenant::PartialTenant;
-use crate::text::output::{Output, printable};
+use crate::output::Output;
 
 /// Writes the matching records to standard output, and the state of the logs to standard error.
-pub fn run(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, CliError> {
+pub fn run(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, AdminError> {
     let history = History::read(env, &mut part, filter)?;
     let mut lines = Lines::new();
     for record in history.records(part.tenant()) {
@@ -68,7 +69,7 @@ impl Lines {
     ///
     /// # Errors
     /// If writing fails, for example to a file on a full disk.
-    pub fn write(&mut self, line: &str) -> Result<bool, CliError> {
+    pub fn write(&mut self, line: &str) -> Result<bool, AdminError> {
         Self::written(writeln!(self.0, "{line}"))
     }
 
@@ -76,15 +77,15 @@ impl Lines {
     ///
     /// # Errors
     /// Like [`Lines::write`].
-    pub fn flush(&mut self) -> Result<bool, CliError> {
+    pub fn flush(&mut self) -> Result<bool, AdminError> {
         Self::written(self.0.flush())
     }
 
-    fn written(result: io::Result<()>) -> Result<bool, CliError> {
+    fn written(result: io::Result<()>) -> Result<bool, AdminError> {
         match result {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-            Err(source) => Err(CliError::file("standard output", "write", source)),
+            Err(source) => Err(AdminError::file("standard output", "write", source)),
         }
     }
 }

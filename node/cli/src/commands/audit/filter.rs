@@ -1,6 +1,10 @@
 //! The filter flags of `keymesh audit`, and their conversion to a query.
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::names;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::session::subject::{self, Named};
 use keymesh_advisor::policy::review::completed;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, Outcome};
@@ -8,11 +12,7 @@ use keymesh_wire::ids::KeyId;
 use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::WallTime;
 
-use crate::error::CliError;
-use crate::session::names;
-use crate::session::partial_tenant::PartialTenant;
-use crate::session::period::Period;
-use crate::session::subject::{self, Named};
+use crate::input::period::Period;
 
 /// Flags that filter records. A record has to match all of them.
 #[derive(Debug, Clone, Default, Args)]
@@ -79,8 +79,8 @@ impl Filter {
     /// Resolves the names in the flags for a tenant.
     ///
     /// # Errors
-    /// [`CliError`] for names that the tenant does not have, and for an empty period.
-    pub fn resolve(&self, part: &mut PartialTenant, now: WallTime) -> Result<Resolved, CliError> {
+    /// [`AdminError`] for names that the tenant does not have, and for an empty period.
+    pub fn resolve(&self, part: &mut PartialTenant, now: WallTime) -> Result<Resolved, AdminError> {
         let (since, until) = self.period.bounds(now)?;
         // An instance that never enrolled may have been refused, so it can have records.
         let instance = self.instance.as_deref().map(|text| subject::instance(part, text)).transpose()?;
@@ -111,7 +111,7 @@ impl Filter {
 }
 
 /// Finds a key by path or id. A key that is no longer in the tenant can still have records, so its full id is accepted.
-fn key(part: &mut PartialTenant, text: &str) -> Result<KeyId, CliError> {
+fn key(part: &mut PartialTenant, text: &str) -> Result<KeyId, AdminError> {
     match trim_copied(text).parse() {
         Ok(id) => Ok(id),
         Err(_) => part.find_key(text),

@@ -5,6 +5,14 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::audit::RecordReport;
+use keymesh_admin::session::audit_log::{Pages, placed_doors, read};
+use keymesh_admin::session::connect;
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::names::key_path;
 use keymesh_client::client::Session;
 use keymesh_wire::api::{AuditEntry, AuditQuery};
 use keymesh_wire::ids::NodeId;
@@ -13,15 +21,7 @@ use keymesh_wire::time::WallTime;
 use super::Format;
 use super::export::{Lines, line};
 use super::filter::{Filter, Resolved};
-use crate::error::CliError;
-use crate::report::audit::RecordReport;
-use crate::session::audit_log::{Pages, placed_doors, read};
-use crate::session::connect;
-use crate::session::env::{Door, Env};
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::names::key_path;
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// Delay between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,16 +38,16 @@ struct Followed {
 }
 
 /// Prints new records until the reader closes the output.
-pub fn run(env: &Env, filter: &Filter, format: Format) -> Result<Output, CliError> {
+pub fn run(env: &Env, filter: &Filter, format: Format) -> Result<Output, AdminError> {
     if filter.period.has_end() {
         return Err(
-            CliError::usage("--follow never ends, so it cannot be combined with --until").hint("omit one of them")
+            AdminError::usage("--follow never ends, so it cannot be combined with --until").hint("omit one of them")
         );
     }
     partial_tenant::with(env, connect::NodeSelection::First, |part| follow(env, part, filter, format))
 }
 
-fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, CliError> {
+fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, AdminError> {
     let Resolved { query, .. } = filter.resolve(&mut part, env.now())?;
     let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().tenant);
     let names = principal_names(env, part.tenant());
@@ -100,7 +100,7 @@ fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -
             }
         }
         if is_first && logs.iter().all(|log| log.is_silent) {
-            return Err(CliError::no_node_succeeded("no node showed its audit log", Vec::new()));
+            return Err(AdminError::no_node_succeeded("no node showed its audit log", Vec::new()));
         }
         is_first = false;
         new.sort_by_key(|(node, entry)| (entry.record.time, *node, entry.sequence));

@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::audit::{AuditReport, ChainReport, CopiedLog, LogsReport, RecordReport};
+use keymesh_admin::session::audit_log::copies::Copied;
+use keymesh_admin::session::audit_log::{Gathered, Pages, gather, placed_doors};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::text::names::{Names, key_path};
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditEntry;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::spelling::nearest;
 
 use super::filter::{Filter, Resolved};
-use crate::error::CliError;
-use crate::report::audit::{AuditReport, ChainReport, CopiedLog, LogsReport, RecordReport};
-use crate::session::audit_log::copies::Copied;
-use crate::session::audit_log::{Gathered, Pages, gather, placed_doors};
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::PartialTenant;
-use crate::text::names::{Names, key_path};
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::output::Output;
 
 /// Audit records with the names to display.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct History {
 
 impl History {
     /// Reads the records that match the filter.
-    pub fn read(env: &Env, part: &mut PartialTenant, filter: &Filter) -> Result<Self, CliError> {
+    pub fn read(env: &Env, part: &mut PartialTenant, filter: &Filter) -> Result<Self, AdminError> {
         let Resolved { query, instance } = filter.resolve(part, env.now())?;
         let names = principal_names(env, part.tenant());
         let mut gathered = gather(env, &placed_doors(env, part.tenant(), part.doors()), &query)?;
@@ -106,7 +106,7 @@ impl History {
 }
 
 /// Shows the records that match the filter.
-pub fn show(env: &Env, mut part: PartialTenant, filter: &Filter) -> Result<Output, CliError> {
+pub fn show(env: &Env, mut part: PartialTenant, filter: &Filter) -> Result<Output, AdminError> {
     let history = History::read(env, &mut part, filter)?;
     let (records, logs) = (history.records(part.tenant()).collect(), history.logs());
     Ok(Output::of(&AuditReport { records, logs, notes: history.notes }, Detail::Summary))

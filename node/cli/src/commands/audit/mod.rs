@@ -6,19 +6,20 @@ pub mod filter;
 mod follow;
 mod history;
 mod offline;
+mod stored_log;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use filter::Filter;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant;
+use keymesh_admin::text::time::parse_span;
 use keymesh_wire::time::Millis;
 
-use crate::error::CliError;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::partial_tenant;
-use crate::text::output::Output;
-use crate::text::time::parse_span;
-use filter::Filter;
+use crate::output::Output;
 
 /// Search the audit logs.
 #[derive(Debug, Args)]
@@ -103,7 +104,7 @@ directory and remove archived.json there. Also do this before you downgrade to a
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, audit: Audit) -> Result<Output, CliError> {
+pub fn run(env: &Env, audit: Audit) -> Result<Output, AdminError> {
     match audit.offline {
         Some(Offline::Verify { dir, config, archive }) => {
             return offline::verify(&dir, config.as_deref(), archive.as_deref());
@@ -115,7 +116,7 @@ pub fn run(env: &Env, audit: Audit) -> Result<Output, CliError> {
     }
     if env.is_json() && (audit.format != Format::Table || audit.follow) {
         let what = "--json prints one value at the end; for one object per line, use --format jsonl";
-        return Err(CliError::usage(what));
+        return Err(AdminError::usage(what));
     }
     match (audit.follow, audit.format) {
         (true, format) => follow::run(env, &audit.filter, format),

@@ -5,31 +5,32 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use keymesh_wire::audit::AuditRecord;
-use keymesh_wire::codec;
-use keymesh_wire::ids::NodeId;
-use keymesh_wire::time::{Millis, WallTime};
-
-use crate::error::CliError;
-use crate::report::stored_log::{ArchivedFiles, Contradiction, LogDamage, StoredCopies, StoredLog};
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::text::view::Detail;
 use keymesh_server::config::Config;
 use keymesh_server::disk::DiskError;
 use keymesh_server::disk::audit_log::archived::{Moved, archive as move_files};
 use keymesh_server::disk::audit_log::{Records, log_id};
 use keymesh_server::disk::record_copies::{self, StoredCopy, Writers};
 use keymesh_server::node_key;
+use keymesh_wire::audit::AuditRecord;
+use keymesh_wire::codec;
+use keymesh_wire::ids::NodeId;
+use keymesh_wire::time::{Millis, WallTime};
+
+use crate::commands::audit::stored_log::{ArchivedFiles, Contradiction, LogDamage, StoredCopies, StoredLog};
+use crate::node_error::failed;
+use crate::output::Output;
 
 /// Returns a node's data directory and configuration. `dir` is the node's directory or its data directory.
-fn locate(dir: &Path, config: Option<&Path>) -> Result<(PathBuf, Config), CliError> {
+fn locate(dir: &Path, config: Option<&Path>) -> Result<(PathBuf, Config), AdminError> {
     let beside = || [dir.join("node.toml"), dir.join("../node.toml")].into_iter().find(|path| path.is_file());
     let path = config.map(Path::to_owned).or_else(beside).ok_or_else(|| {
         let what =
             format!("neither {0}/node.toml nor {0}/../node.toml exists; name it with --config FILE", dir.display());
-        CliError::usage(what)
+        AdminError::usage(what)
     })?;
-    let config = Config::load(&path)?;
+    let config = Config::load(&path).map_err(failed)?;
     if dir.join(LOG).is_dir() {
         return Ok((dir.to_owned(), config));
     }
@@ -37,7 +38,7 @@ fn locate(dir: &Path, config: Option<&Path>) -> Result<(PathBuf, Config), CliErr
     // its log.
     let is_inside = |path: &Path| fs::canonicalize(path).ok()?.starts_with(fs::canonicalize(dir).ok()?).then_some(());
     if is_inside(&path).or_else(|| is_inside(&config.data_dir)).is_none() {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{} has no audit log; the node's data is in {}",
             dir.display(),
             config.data_dir.display()
@@ -51,19 +52,19 @@ const LOG: &str = "audit";
 
 /// Opens a log with its archived files. If `archive` does not contain exactly those, opens the log without them and
 /// returns the reason.
-fn open_log(log: &Path, id: [u8; 32], archive: Option<&Path>) -> Result<(Records, Option<String>), CliError> {
-    let records = Records::open(log, id, None)?;
+fn open_log(log: &Path, id: [u8; 32], archive: Option<&Path>) -> Result<(Records, Option<String>), AdminError> {
+    let records = Records::open(log, id, None).map_err(failed)?;
     let Some(archive) = archive else { return Ok((records, None)) };
     let archived = records.archived().map_or(0, |archived| archived.files);
     match wrong_archive(archive, archived)? {
         Some(what) => Ok((records, Some(what))),
-        None => Ok((Records::open_with_archive(log, id, archive)?, None)),
+        None => Ok((Records::open_with_archive(log, id, archive).map_err(failed)?, None)),
     }
 }
 
 /// Returns the reason why a directory is not the archive of a log whose first `archived` files were moved.
-fn wrong_archive(folder: &Path, archived: u32) -> Result<Option<String>, CliError> {
-    let failed = |source| CliError::file(folder, "list the archive", source);
+fn wrong_archive(folder: &Path, archived: u32) -> Result<Option<String>, AdminError> {
+    let failed = |source| AdminError::file(folder, "list the archive", source);
     let (mut found, mut is_archive) = (BTreeSet::new(), false);
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -103,7 +104,7 @@ fn verify_copies(
     config: &Config,
     keeper: &NodeId,
     archive: Option<&Path>,
-) -> Result<Option<StoredCopies>, CliError> {
+) -> Result<Option<StoredCopies>, AdminError> {
     let log = data.join(record_copies::FOLDER);
     if !log.is_dir() {
         return Ok(None);
@@ -111,7 +112,7 @@ fn verify_copies(
     let (mut writers, mut unreadable, mut damage) = (Writers::default(), 0u64, None);
     // The archive contains this directory only after copies were moved there.
     let id = record_copies::log_id(&config.mesh, keeper);
-    let archived = Records::open(&log, id, None)?.archived().map(|archived| archived.head.seq);
+    let archived = Records::open(&log, id, None).map_err(failed)?.archived().map(|archived| archived.head.seq);
     let archive = archive.filter(|_| archived.is_some()).map(|archive| archive.join(record_copies::FOLDER));
     let (records, wrong) = open_log(&log, id, archive.as_deref())?;
     for record in records {
@@ -141,10 +142,10 @@ fn verify_copies(
 /// Verifies a log, including the files that were moved to `archive`.
 ///
 /// The result is successful only if there are records and every requested file was read.
-pub fn verify(dir: &Path, config: Option<&Path>, archive: Option<&Path>) -> Result<Output, CliError> {
+pub fn verify(dir: &Path, config: Option<&Path>, archive: Option<&Path>) -> Result<Output, AdminError> {
     let (data, config) = locate(dir, config)?;
     let log = data.join(LOG);
-    let node = node_key::inspect(&config.key_file)?.0;
+    let node = node_key::inspect(&config.key_file).map_err(failed)?.0;
     let id = log_id(&config.mesh, &node);
     // Read this before the log, which may grow in the meantime.
     let copied = record_copies::read_note(&log).map_or(0, |saved| saved.taken);
@@ -202,26 +203,28 @@ pub fn archive(
     config: Option<&Path>,
     to: &Path,
     older_than: Millis,
-) -> Result<Output, CliError> {
+) -> Result<Output, AdminError> {
     if older_than < MIN_AGE {
-        return Err(CliError::usage("--older-than has to be at least 1d: a node needs its latest records"));
+        return Err(AdminError::usage("--older-than has to be at least 1d: a node needs its latest records"));
     }
     let (data, config) = locate(dir, config)?;
     let log = data.join(LOG);
-    let node = node_key::inspect(&config.key_file)?.0;
+    let node = node_key::inspect(&config.key_file).map_err(failed)?.0;
     let limit = WallTime(now.0.saturating_sub(older_than.0));
     // Records of newer versions cannot be read, so their time is unknown.
     let is_old = |payload: &[u8]| {
         codec::decode::<AuditRecord>(payload, AuditRecord::LIMIT).is_ok_and(|record| record.time < limit)
     };
-    let Moved { files, bytes, upto } = move_files(&log, log_id(&config.mesh, &node), to, is_old)?;
+    let Moved { files, bytes, upto } = move_files(&log, log_id(&config.mesh, &node), to, is_old).map_err(failed)?;
     let kept = data.join(record_copies::FOLDER);
     let copies = if kept.is_dir() {
         let is_old = |payload: &[u8]| {
             let record = StoredCopy::from_payload(payload).ok().and_then(|copy| copy.record());
             record.is_some_and(|record| record.time < limit)
         };
-        move_files(&kept, record_copies::log_id(&config.mesh, &node), &to.join(record_copies::FOLDER), is_old)?.files
+        move_files(&kept, record_copies::log_id(&config.mesh, &node), &to.join(record_copies::FOLDER), is_old)
+            .map_err(failed)?
+            .files
     } else {
         0
     };
@@ -239,8 +242,9 @@ pub fn archive(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use keymesh_server::disk::audit_log::{AuditLog, Options};
+
+    use super::*;
 
     const ID: [u8; 32] = [7; 32];
 

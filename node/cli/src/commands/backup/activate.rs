@@ -9,6 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::recovery_sets::{UnrecoverableRoot, unrecoverable_roots};
+use keymesh_admin::report::restored::{ActivationReport, ContinuedDocument};
+use keymesh_admin::session::change_set::{ChangeSet, name_of};
+use keymesh_admin::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection, Reader};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::node_levels::common_level;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
@@ -22,17 +31,8 @@ use crate::commands::context::{forget_voters, remember_card};
 use crate::commands::node::{ensure_distinct, read_invite, wait_for_start};
 use crate::commands::tenant::placement;
 use crate::commands::upgrade;
-use crate::error::CliError;
-use crate::report::recovery_sets::{UnrecoverableRoot, unrecoverable_roots};
-use crate::report::restored::{ActivationReport, ContinuedDocument};
-use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection, Reader};
-use crate::session::env::{Door, Env};
-use crate::session::names::principal_names;
-use crate::session::node_levels::common_level;
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// The last line before the question whether to continue.
 const NOT_A_TEST: &str = "This is not a test of the backup; for that, use `keymesh backup test`.";
@@ -47,7 +47,7 @@ pub struct Activate {
     consent: Consent,
 }
 
-pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, AdminError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
     let invited = activate.invites.iter().map(|path| read_invite(path, mesh)).collect::<Result<Vec<_>, _>>()?;
     let (cards, doors): (Vec<NodeCard>, Vec<Vec<Door>>) =
@@ -55,14 +55,14 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
     let doors = doors.concat();
     ensure_distinct(&cards)?;
     if cards.len() > limits::VOTERS {
-        return Err(CliError::usage(format!("name at most {} nodes", limits::VOTERS))
+        return Err(AdminError::usage(format!("name at most {} nodes", limits::VOTERS))
             .hint("admit the others afterwards with `keymesh node admit`"));
     }
     wait_for_start(&doors);
     let held = connect::read_mesh(env, &doors)?;
     if !held.failed.is_empty() {
         let silent: Vec<String> = held.failed.iter().map(ToString::to_string).collect();
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "all new nodes have to run; start the others first: {}",
             silent.join("; ")
         )));
@@ -73,7 +73,9 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, CliError> {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
     if let Some(upgrade) = upgraded.values().next().filter(|_| common_level(env, &doors) < LEVEL) {
-        return Err(CliError::usage(format!("the new nodes have to run this version; nothing was changed. {upgrade}")));
+        return Err(AdminError::usage(format!(
+            "the new nodes have to run this version; nothing was changed. {upgrade}"
+        )));
     }
     let state = held.mesh();
     let previous = state.nodes.values().filter(|old| cards.iter().all(|card| card.node != old.node));
@@ -144,7 +146,7 @@ fn prospects(
     doors: &[Door],
     tenants: &BTreeMap<TenantId, String>,
     cards: &[NodeCard],
-) -> Result<Prospects, CliError> {
+) -> Result<Prospects, AdminError> {
     let (reader, mut prospects) = (Reader::signed_in(env)?, Prospects::default());
     for (tenant, name) in tenants {
         let held = match reader.all(doors, (*tenant).into(), "the tenant") {
@@ -201,7 +203,7 @@ fn continue_on(
     cards: &[NodeCard],
     rules: RestoreRules,
     add: impl Fn(&NodeCard) -> Body,
-) -> Result<ContinuedDocument, CliError> {
+) -> Result<ContinuedDocument, AdminError> {
     let (doors, signer, id) = (changes.doors().to_vec(), changes.signer.clone(), changes.document());
     let restores_of_others = |document: &Document| {
         let statements = document.graph().entries().iter().map(|entry| &entry.statement);
@@ -226,11 +228,11 @@ fn sign(
     cards: &[NodeCard],
     rules: RestoreRules,
     add: impl Fn(&NodeCard) -> Body,
-) -> Result<ContinuedDocument, CliError> {
+) -> Result<ContinuedDocument, AdminError> {
     let document = &changes.held.document;
     let name = name_of(document);
     let Some(restore) = document.restore_on(&cards.iter().map(|card| card.node).collect(), rules) else {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{name} cannot continue on new nodes, because its rights were not final at the time of the backup"
         )));
     };

@@ -4,6 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::backup::contents::{describe, needed_ciphertexts};
+use keymesh_admin::backup::file::{BackupWriter, Recipient};
+use keymesh_admin::backup::last_backups::{LastBackups, Tenants};
+use keymesh_admin::backup::snapshot::{Snapshot, Source};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::tenant_lookup;
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::Document;
 use keymesh_wire::backup::{RECIPIENTS, Record};
 use keymesh_wire::ids::{BlobHash, TenantId};
@@ -12,17 +22,9 @@ use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
-use crate::backup::contents::{describe, needed_ciphertexts};
-use crate::backup::file::{BackupWriter, Recipient};
-use crate::backup::last_backups::{LastBackups, Tenants};
-use crate::backup::snapshot::{Snapshot, Source};
 use crate::commands::node::protect::PassphraseArgs;
-use crate::error::CliError;
-use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
-use crate::session::env::{Door, Env};
-use crate::session::{holder, tenant_lookup};
-use crate::text::output::{Output, count};
-use crate::text::view::Detail;
+use crate::input::holder;
+use crate::output::Output;
 
 /// A backup to create.
 #[derive(Debug, Args)]
@@ -46,19 +48,19 @@ pub struct Create {
     passphrase: PassphraseArgs,
 }
 
-pub fn run(env: &Env, create: &Create) -> Result<Output, CliError> {
+pub fn run(env: &Env, create: &Create) -> Result<Output, AdminError> {
     let file = &match create.file.is_dir() {
         true => create.file.join(format!("{}.backup", file_time(env.now()))),
         false => create.file.clone(),
     };
     if file.exists() {
         return Err(
-            CliError::usage(format!("{} exists already", file.display())).hint("name a new file, or a directory")
+            AdminError::usage(format!("{} exists already", file.display())).hint("name a new file, or a directory")
         );
     }
     let recipients = recipients(create)?;
     let source = match &create.config {
-        Some(config) => Source::own_node(env, config, create.passphrase.read()?.as_ref())?,
+        Some(config) => create.passphrase.own_node(env, config)?,
         None => Source::all_nodes(env)?,
     };
     let mut places = source.documents()?;
@@ -67,12 +69,12 @@ pub fn run(env: &Env, create: &Create) -> Result<Output, CliError> {
         places.retain(|document, _| *document == tenant.into() || *document == source.mesh.into());
         if places.len() < 2 {
             return Err(
-                CliError::usage(format!("no node that answered stores {tenant}")).hint("start one of its nodes")
+                AdminError::usage(format!("no node that answered stores {tenant}")).hint("start one of its nodes")
             );
         }
     }
     let (time, key) = (env.now(), source.signer().principal());
-    let last = LastBackups::beside(create.config.as_deref().unwrap_or(&env.context_path))?;
+    let last = LastBackups::beside(create.config.as_deref().unwrap_or(env.context_path()?))?;
     let mut tenants = match named {
         Some(tenant) => Tenants::from([(tenant, String::new())]),
         None => expected(env, create, last.of(&key)),
@@ -93,7 +95,7 @@ pub fn run(env: &Env, create: &Create) -> Result<Output, CliError> {
                 documents.push(saved);
             }
             None if named.is_some() => {
-                return Err(CliError::usage(format!("this key may not read {document}"))
+                return Err(AdminError::usage(format!("this key may not read {document}"))
                     .hint("use the key of one of its admins (--as KEYFILE)"));
             }
             None => {
@@ -159,17 +161,17 @@ fn file_time(time: WallTime) -> String {
 }
 
 /// Reads the holders' cards.
-fn recipients(create: &Create) -> Result<Vec<Recipient>, CliError> {
+fn recipients(create: &Create) -> Result<Vec<Recipient>, AdminError> {
     let mut found: BTreeMap<SealingPublic, Recipient> = BTreeMap::new();
     for path in &create.to {
         let card = holder::read_card(path)?;
         let key = SealingPublic::from_bytes(card.sealing)
-            .map_err(|error| CliError::content(path, "the card of a recovery holder", error))?;
+            .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
         let hybrid = card.hybrid.or_else(|| found.remove(&key)?.hybrid);
         found.insert(key, Recipient { name: card.name, key, hybrid });
     }
     if found.len() > RECIPIENTS {
-        return Err(CliError::usage(format!("a backup can have at most {RECIPIENTS} recipients")));
+        return Err(AdminError::usage(format!("a backup can have at most {RECIPIENTS} recipients")));
     }
     Ok(found.into_values().collect())
 }
@@ -188,7 +190,7 @@ fn save(
     source: &Source<'_>,
     snapshot: Snapshot,
     doors: &[Door],
-) -> Result<BackedUpDocument, CliError> {
+) -> Result<BackedUpDocument, AdminError> {
     let Snapshot { document, node, digest, audit, mut reader, outdated } = snapshot;
     let id = document.id();
     let is_same = data_encoding::HEXLOWER.encode(&document.shown_digest()) == digest;
@@ -215,14 +217,18 @@ fn save(
 }
 
 /// Adds a ciphertext if it is missing.
-fn add_ciphertext(backup: &mut BackupWriter, missing: &mut BTreeSet<BlobHash>, bytes: Vec<u8>) -> Result<(), CliError> {
+fn add_ciphertext(
+    backup: &mut BackupWriter,
+    missing: &mut BTreeSet<BlobHash>,
+    bytes: Vec<u8>,
+) -> Result<(), AdminError> {
     if missing.remove(&BlobHash::of(&bytes)) { backup.add(Record::Ciphertext { bytes }) } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_document::key_of;
+    use crate::testing::document::key_of;
 
     #[test]
     fn a_recipient_with_only_the_name_of_a_recovery_holder_is_found() {

@@ -8,19 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{iter, slice};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::name_of;
+use keymesh_admin::session::connect::{self, FetchedDocument, Reader};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
 use keymesh_client::error::ClientError;
 use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
 use keymesh_wire::body::{CommitteeSpec, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId};
-
-use crate::error::CliError;
-use crate::session::change_set::name_of;
-use crate::session::connect::{self, FetchedDocument, Reader};
-use crate::session::env::{Door, Env};
-use crate::text::names::Names;
-use crate::text::output::list_words;
 
 /// Number of nodes that have to report a connection to a node that accepts none itself. One of them may be stolen.
 const WITNESSES: usize = 2;
@@ -35,7 +34,7 @@ pub fn ensure_lost(
     restored: &FetchedDocument,
     irreplaceable: &[FetchedDocument],
     new: &[NodeCard],
-) -> Result<(), CliError> {
+) -> Result<(), AdminError> {
     let restored = &restored.document;
     let is_previous = |door: &Door| door.node.is_some_and(|node| new.iter().all(|card| card.node != node));
     let doors = connect::every_door(env, restored).into_iter().filter(is_previous).collect::<Vec<_>>();
@@ -71,9 +70,9 @@ fn can_decide(voters: &[CommitteeSpec], working: &BTreeSet<NodeId>) -> bool {
     })
 }
 
-fn still_works(place: &str, nodes: &[String]) -> CliError {
+fn still_works(place: &str, nodes: &[String]) -> AdminError {
     let (who, answer) = (list_words(nodes), if nodes.len() == 1 { "answers and is" } else { "answer and are" });
-    CliError::usage(format!(
+    AdminError::usage(format!(
         "{place} still works: {who} {answer} enough to make decisions. This command would exclude all previous nodes \
          permanently, so nothing was changed"
     ))
@@ -83,10 +82,10 @@ fn still_works(place: &str, nodes: &[String]) -> CliError {
 }
 
 /// Returns the mesh's document as each of these nodes has it, if it continues the restored one.
-fn newer_documents(env: &Env, restored: &Document, doors: &[Door]) -> Result<Vec<Document>, CliError> {
+fn newer_documents(env: &Env, restored: &Document, doors: &[Door]) -> Result<Vec<Document>, AdminError> {
     let (reader, mesh) = (Reader::anonymous(env)?, DocumentId::from(env.mesh()?));
     let read = |door: &Door| Ok(reader.all(slice::from_ref(door), mesh, "the mesh's document"));
-    let answers = connect::query_all(doors, read).into_iter().filter_map(|(_, answer)| answer.ok()?.ok());
+    let answers = connect::query_all(env, doors, read).into_iter().filter_map(|(_, answer)| answer.ok()?.ok());
     let last = restored.blocks().last().map(|block| block.proposal);
     let is_newer = |document: &Document| last.is_some_and(|last| document.graph().contains(&last));
     // Most nodes have the same voters.

@@ -4,20 +4,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::backup::contents::{self, Item};
+use keymesh_admin::backup::file::BackupReader;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::backup::{BackupReport, RestoredNode};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::view::Detail;
 use keymesh_server::runtime::new_data::NewData;
 use keymesh_wire::ids::DocumentId;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
-use crate::backup::contents::{self, Item};
-use crate::backup::file::BackupReader;
 use crate::commands::node::{self, InitArgs};
-use crate::error::CliError;
-use crate::report::backup::{BackupReport, RestoredNode};
-use crate::session::env::Env;
-use crate::session::holder;
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::input::holder;
+use crate::node_error::failed;
+use crate::output::Output;
 
 /// A backup to restore, and the new node.
 #[derive(Debug, Args)]
@@ -32,13 +33,13 @@ pub struct Restore {
     node: InitArgs,
 }
 
-pub fn run(env: &Env, restore: &Restore) -> Result<Output, CliError> {
+pub fn run(env: &Env, restore: &Restore) -> Result<Output, AdminError> {
     let Restore { file, holder, node: init } = restore;
     if init.genesis.is_some() {
-        return Err(CliError::usage("the backup contains the mesh's genesis").hint("leave out --genesis"));
+        return Err(AdminError::usage("the backup contains the mesh's genesis").hint("leave out --genesis"));
     }
     if fs::read_dir(&init.dir).is_ok_and(|mut files| files.next().is_some()) {
-        return Err(CliError::usage(format!("{} is not empty", init.dir.display()))
+        return Err(AdminError::usage(format!("{} is not empty", init.dir.display()))
             .hint("name a new directory, because a restored node gets a new key"));
     }
     let protection = init.protection(env)?;
@@ -46,7 +47,7 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, CliError> {
     let mut backup = BackupReader::open(file, &secret)?;
     // The same path as in the node's configuration.
     let data = init.dir.join("data");
-    fs::create_dir_all(&init.dir).map_err(|source| CliError::file(&init.dir, "create", source))?;
+    fs::create_dir_all(&init.dir).map_err(|source| AdminError::file(&init.dir, "create", source))?;
     // Without a key and a configuration, nobody can start a node with a part of the data.
     let restored = fill(&data, file, &mut backup, env.now(), |_| ()).and_then(|(backup, genesis)| {
         Ok(RestoredNode { backup, node: node::set_up(init, &genesis, || Ok(protection))? })
@@ -62,10 +63,10 @@ pub(super) fn fill(
     backup: &mut BackupReader,
     now: WallTime,
     mut examine: impl FnMut(&Item<'_>),
-) -> Result<(BackupReport, CheckedStatement), CliError> {
+) -> Result<(BackupReport, CheckedStatement), AdminError> {
     let beginning = contents::begin(backup)?;
     let mesh = beginning.mesh;
-    let mut new = NewData::create(data, mesh)?;
+    let mut new = NewData::create(data, mesh).map_err(failed)?;
     let (mut genesis, mut last) = (None, DocumentId::from(mesh));
     let documents = contents::documents(backup, |item| {
         examine(&item);
@@ -75,13 +76,13 @@ pub(super) fn fill(
                 if last == DocumentId::from(mesh) {
                     genesis = document.graph().entries().first().map(|entry| entry.statement.clone());
                 }
-                new.add_document(document)?;
+                new.add_document(document).map_err(failed)?;
             }
-            Item::Ciphertext { hash, bytes } => new.add_ciphertext(last, hash, bytes)?,
+            Item::Ciphertext { hash, bytes } => new.add_ciphertext(last, hash, bytes).map_err(failed)?,
         }
         Ok(())
     })?;
-    new.complete()?;
+    new.complete().map_err(failed)?;
     let genesis = genesis.ok_or_else(|| {
         backup.invalid("it lacks the mesh's own document; nodes can only be restored from the backup of an operator")
     })?;

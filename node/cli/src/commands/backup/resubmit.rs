@@ -1,29 +1,29 @@
 //! `keymesh backup resubmit`: signs denials again that a restored mesh lacks, because they are newer than its backup.
 //!
-//! [`crate::session::denial_journal::replay`] decides what is missing.
+//! [`keymesh_admin::session::denial_journal::replay`] decides what is missing.
 
 use clap::Args;
+use keymesh_admin::backup::snapshot::Source;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::proposal::summary::describe;
+use keymesh_admin::report::resubmitted::{LaterAdmin, ResubmitReport, ResubmittedDenials, SuspendedKey};
+use keymesh_admin::session::change_set::{ChangeSet, name_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::denial_journal::replay::{self, Step};
+use keymesh_admin::session::denial_journal::{self, Decision, Journal};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant;
+use keymesh_admin::session::places::{Place, Places};
+use keymesh_admin::text::names::{Names, key_path};
+use keymesh_admin::text::view::Detail;
+use keymesh_admin::text::words::subject_words;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 
-use crate::backup::snapshot::Source;
-use crate::error::{CliError, ErrorKind};
-use crate::report::proposal::summary::describe;
-use crate::report::resubmitted::{LaterAdmin, ResubmitReport, ResubmittedDenials, SuspendedKey};
-use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::denial_journal::replay::{self, Step};
-use crate::session::denial_journal::{self, Decision, Journal};
-use crate::session::env::Env;
-use crate::session::partial_tenant;
-use crate::session::places::{Place, Places};
-use crate::text::names::{Names, key_path};
-use crate::text::output::Output;
-use crate::text::view::Detail;
-use crate::text::words::subject_words;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Number of denials that an error lists.
 const SHOWN_DENIALS: usize = 10;
@@ -38,10 +38,11 @@ pub struct Resubmit {
     consent: Consent,
 }
 
-pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
+pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, AdminError> {
     let signer = env.signer()?;
-    let journal = Journal::read(&env.context_path, &signer.principal())
-        .map_err(|source| CliError::file(denial_journal::path(&env.context_path), "read", source))?;
+    let context = env.context_path()?;
+    let journal = Journal::read(context, &signer.principal())
+        .map_err(|source| AdminError::file(denial_journal::path(context), "read", source))?;
     let recorded = journal.denials().count();
     let places = match Places::read(env) {
         Err(error) if error.is_denied() && recorded > 0 => {
@@ -77,7 +78,7 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
         }
     }
     if let Some(name) = unknown.first() {
-        return Err(CliError::usage(format!("nothing waits for the denials of {name}, so nothing was signed"))
+        return Err(AdminError::usage(format!("nothing waits for the denials of {name}, so nothing was signed"))
             .hint("other admins may have waived them already; `keymesh status` names the admins who are missing"));
     }
     if !signed.is_empty() {
@@ -94,7 +95,7 @@ pub fn run(env: &Env, resubmit: &Resubmit) -> Result<Output, CliError> {
 }
 
 /// Does the same for a person whose roles show only a part of the tenant, such as a delegator. No release waits for these.
-fn in_part(env: &Env, resubmit: &Resubmit, journal: &Journal) -> Result<Output, CliError> {
+fn in_part(env: &Env, resubmit: &Resubmit, journal: &Journal) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let mut denials = ResubmittedDenials::of(format!("tenant {}", changes.held.tenant().name));
@@ -109,12 +110,12 @@ fn in_part(env: &Env, resubmit: &Resubmit, journal: &Journal) -> Result<Output, 
             bodies.push(body);
             match changes.add(env, body) {
                 Ok(_) => denials.again.push(body.kind().to_owned()),
-                Err(CliError { kind: ErrorKind::NotEntitled, .. })
+                Err(AdminError { kind: ErrorKind::NotEntitled, .. })
                     if is_of_newer_keyring(changes.held.tenant(), body) =>
                 {
                     denials.without_effect += 1;
                 }
-                Err(CliError { kind: ErrorKind::NotEntitled, .. }) => denials.not_signed.push(words(body)),
+                Err(AdminError { kind: ErrorKind::NotEntitled, .. }) => denials.not_signed.push(words(body)),
                 Err(error) => return Err(error),
             }
         }
@@ -130,7 +131,7 @@ fn in_part(env: &Env, resubmit: &Resubmit, journal: &Journal) -> Result<Output, 
 }
 
 /// Adds to a refusal which denials the restored tenant may lack, because it does not know their author.
-fn without_rights(error: CliError, journal: &Journal) -> CliError {
+fn without_rights(error: AdminError, journal: &Journal) -> AdminError {
     if !error.is_denied() {
         return error;
     }
@@ -182,7 +183,11 @@ fn awaits_confirmation(document: &Document, who: &PrincipalId) -> Option<Stateme
 }
 
 /// Returns a waiver for each of these admins for whom a restored document waits, with the name that the user typed.
-fn waivers(document: &Document, who: &PrincipalId, names: &[String]) -> Result<Vec<(DenialWaiver, String)>, CliError> {
+fn waivers(
+    document: &Document,
+    who: &PrincipalId,
+    names: &[String],
+) -> Result<Vec<(DenialWaiver, String)>, AdminError> {
     let waits_for_all = document.blocks().has(Rule::RESTORES_MAY_LACK_DENIALS);
     let Some(restored) = restored_for(document, who).filter(|_| waits_for_all) else { return Ok(Vec::new()) };
     let mut waivers = Vec::new();
@@ -194,7 +199,7 @@ fn waivers(document: &Document, who: &PrincipalId, names: &[String]) -> Result<V
             [admin] => waivers.push((DenialWaiver { block: restored.block, admin: *admin }, name.clone())),
             several => {
                 let ids = several.iter().map(ToString::to_string).collect();
-                return Err(CliError::ambiguous("admin", name, ids));
+                return Err(AdminError::ambiguous("admin", name, ids));
             }
         }
     }
@@ -207,7 +212,7 @@ fn sign_again(
     changes: &mut ChangeSet,
     journal: &Journal,
     names: &Names,
-) -> Result<ResubmittedDenials, CliError> {
+) -> Result<ResubmittedDenials, AdminError> {
     let mut denials = ResubmittedDenials::of(name_of(&changes.held.document));
     for step in journal.awaited_endorsements(&changes.held.document) {
         if let Some(lift) = sign(env, changes, &step)? {
@@ -240,7 +245,7 @@ fn sign_again(
 
 /// Signs one step, and returns the statement that it is about. Returns `None` if it would have no effect, such as the
 /// suspension of a key in a keyring that is newer than the backup.
-fn sign(env: &Env, changes: &mut ChangeSet, step: &Step) -> Result<Option<StatementId>, CliError> {
+fn sign(env: &Env, changes: &mut ChangeSet, step: &Step) -> Result<Option<StatementId>, AdminError> {
     let before = changes.held.document.clone();
     let signed = match step {
         Step::Sign(body) => changes.add(env, body),
@@ -248,7 +253,7 @@ fn sign(env: &Env, changes: &mut ChangeSet, step: &Step) -> Result<Option<Statem
         Step::Endorse(twin) => changes.add_at(env.now(), &Body::Endorse(*twin)).map(|_| *twin),
     };
     match signed {
-        Err(CliError { kind: ErrorKind::NotEntitled, .. }) => {
+        Err(AdminError { kind: ErrorKind::NotEntitled, .. }) => {
             changes.held.document = before;
             Ok(None)
         }
@@ -281,7 +286,7 @@ fn removed_admins(document: &Document, who: &PrincipalId) -> Vec<String> {
 }
 
 /// Returns the keys that the person wanted to destroy and did not try to save, and that are only suspended.
-fn not_destroyed(env: &Env, changes: &ChangeSet, journal: &Journal) -> Result<Vec<SuspendedKey>, CliError> {
+fn not_destroyed(env: &Env, changes: &ChangeSet, journal: &Journal) -> Result<Vec<SuspendedKey>, AdminError> {
     let document = &changes.held.document;
     let Some(tenant) = document.tenant() else { return Ok(Vec::new()) };
     let is_cancelled = |destruction: StatementId| {

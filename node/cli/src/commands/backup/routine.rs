@@ -5,13 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
 use keymesh_wire::name::new_name;
 
 use crate::commands::everyday::{Steps, call};
-use crate::error::CliError;
-use crate::session::confirm;
-use crate::session::env::Env;
-use crate::text::output::Output;
+use crate::input::confirm;
+use crate::output::Output;
 
 /// A backup to write and check.
 #[derive(Debug, Args)]
@@ -33,9 +33,9 @@ impl Routine {
     }
 }
 
-pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, AdminError> {
     // Each mesh has its own holders, although a context can change its mesh.
-    let folder = env.context_path.with_file_name(format!("holders-{}", env.mesh()?.short()));
+    let folder = env.context_path()?.with_file_name(format!("holders-{}", env.mesh()?.short()));
     let mut steps = Steps::default();
     let mut cards = if routine.to.is_empty() { cards_in(&folder)? } else { routine.to.clone() };
     if cards.is_empty() {
@@ -80,12 +80,12 @@ pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, CliError> {
 }
 
 /// Returns the holders' cards in a directory.
-fn cards_in(folder: &Path) -> Result<Vec<PathBuf>, CliError> {
+fn cards_in(folder: &Path) -> Result<Vec<PathBuf>, AdminError> {
     if !folder.exists() {
         return Ok(Vec::new());
     }
     let paths = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut paths: Vec<PathBuf> = paths.map_err(|source| CliError::file(folder, "read", source))?;
+    let mut paths: Vec<PathBuf> = paths.map_err(|source| AdminError::file(folder, "read", source))?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "holder"));
     paths.sort();
     Ok(paths)
@@ -99,12 +99,12 @@ fn key_name(operator: Option<&str>) -> String {
 }
 
 /// Creates the first key that opens backups.
-fn create_holder(env: &mut Env, folder: &Path, steps: &mut Steps) -> Result<(), CliError> {
+fn create_holder(env: &mut Env, folder: &Path, steps: &mut Steps) -> Result<(), AdminError> {
     let me = env.signer()?.principal();
     let name = key_name(env.mesh_document()?.mesh().admins.get(&me).map(|operator| operator.person.name.as_str()));
     let key = folder.join(format!("{name}.holder-key"));
     confirm::ask(env, &format!("A backup opens with a key that you keep offline. Create one in {}?", key.display()))?;
-    fs::create_dir_all(folder).map_err(|source| CliError::file(folder, "create", source))?;
+    fs::create_dir_all(folder).map_err(|source| AdminError::file(folder, "create", source))?;
     steps.record("holder", call(env, &[&"holder", &"new", &"--out", &key, &"--", &name])?.json);
     steps.say(format!("created {}; for more holders, copy their cards (NAME.holder) next to it", key.display()));
     Ok(())

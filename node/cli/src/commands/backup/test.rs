@@ -10,6 +10,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::backup::contents::Item;
+use keymesh_admin::backup::file::BackupReader;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::backup::BackupReport;
+use keymesh_admin::report::recovery_sets::unrecoverable_roots;
+use keymesh_admin::report::restore_test::{HolderTest, NextSigners, RestoreTest, TestRequest};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::holder_exchange::{
+    REQUEST_BYTES, invalid, other_task, read, read_answered_request, read_answers, write,
+};
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::view::Detail;
+use keymesh_admin::text::words::holder_names;
 use keymesh_client::system::random_bytes;
 use keymesh_mesh::recovery::{HolderAnswer, HolderRequest, HolderTask};
 use keymesh_mesh::state::Document;
@@ -18,21 +31,10 @@ use serde::{Deserialize, Serialize};
 
 use super::prospect::Prospect;
 use super::restore::fill;
-use crate::backup::contents::Item;
-use crate::backup::file::BackupReader;
 use crate::commands::root::drill::new_request;
-use crate::error::CliError;
-use crate::report::backup::BackupReport;
-use crate::report::recovery_sets::unrecoverable_roots;
-use crate::report::restore_test::{HolderTest, NextSigners, RestoreTest, TestRequest};
-use crate::session::env::Env;
-use crate::session::holder;
-use crate::session::holder_exchange::{
-    REQUEST_BYTES, invalid, other_task, read, read_answered_request, read_answers, write,
-};
-use crate::text::output::{Output, path_text};
-use crate::text::view::Detail;
-use crate::text::words::holder_names;
+use crate::input::holder;
+use crate::node_error::failed;
+use crate::output::Output;
 
 /// A test of a backup, or the holders' answers.
 #[derive(Debug, Args)]
@@ -74,17 +76,17 @@ struct TestFile<R> {
 #[derive(Debug, Deserialize)]
 struct Unread {}
 
-pub fn run(env: &Env, test: &Test) -> Result<Output, CliError> {
+pub fn run(env: &Env, test: &Test) -> Result<Output, AdminError> {
     match &test.file {
         Some(file) => begin(env, test, file),
         None => evaluate(env, test),
     }
 }
 
-fn begin(env: &Env, test: &Test, file: &Path) -> Result<Output, CliError> {
+fn begin(env: &Env, test: &Test, file: &Path) -> Result<Output, AdminError> {
     if test.request.exists() {
         let path = test.request.display();
-        return Err(CliError::usage(format!("{path} exists already"))
+        return Err(AdminError::usage(format!("{path} exists already"))
             .hint("evaluate the answers to it, delete it, or choose another file with --request"));
     }
     let secret = holder::read_secret(test.holder.as_deref())?;
@@ -131,18 +133,22 @@ fn restore_temporarily(
     file: &Path,
     backup: &mut BackupReader,
     examine: impl FnMut(&Item<'_>),
-) -> Result<BackupReport, CliError> {
+) -> Result<BackupReport, AdminError> {
     let name = format!("restore-test-{}", data_encoding::HEXLOWER.encode(&random_bytes::<8>()));
     let dir = test.request.with_file_name(name);
-    fs::create_dir(&dir).map_err(|source| CliError::file(&dir, "create", source))?;
+    fs::create_dir(&dir).map_err(|source| AdminError::file(&dir, "create", source))?;
     let data = dir.join("data");
     let restored = fill(&data, file, backup, env.now(), examine).and_then(|(report, _)| {
-        let statements = NewData::read_back(&data, report.mesh)?;
+        let statements = NewData::read_back(&data, report.mesh).map_err(failed)?;
         let expected: usize = report.documents.iter().map(|document| document.statements).sum();
         if statements == expected {
             return Ok(report);
         }
-        Err(CliError::file(&data, "read back", std::io::Error::other(format!("{statements} of {expected} statements"))))
+        Err(AdminError::file(
+            &data,
+            "read back",
+            std::io::Error::other(format!("{statements} of {expected} statements")),
+        ))
     });
     if let Err(error) = fs::remove_dir_all(&dir) {
         env.progress(format_args!("WARNING: delete {}, which contains the restored data: {error}", dir.display()));
@@ -151,7 +157,7 @@ fn restore_temporarily(
 }
 
 /// Returns the tenant whose recovery holders are tested: the one in the flag or context, or the only one with holders.
-fn choose<'t>(env: &Env, tenants: &[&'t Prospect]) -> Result<Option<&'t Prospect>, CliError> {
+fn choose<'t>(env: &Env, tenants: &[&'t Prospect]) -> Result<Option<&'t Prospect>, AdminError> {
     let named = env.tenant_flag();
     let wanted = env.tenant_offline(None).ok().flatten();
     let is_wanted = |prospect: &&&Prospect| {
@@ -161,14 +167,14 @@ fn choose<'t>(env: &Env, tenants: &[&'t Prospect]) -> Result<Option<&'t Prospect
     match (tenants.iter().find(is_wanted), named, tenants) {
         (Some(tenant), ..) | (None, None, [tenant]) => Ok(Some(*tenant)),
         (None, Some(named), _) => {
-            Err(CliError::usage(format!("the backup contains no tenant {named} with recovery holders")))
+            Err(AdminError::usage(format!("the backup contains no tenant {named} with recovery holders")))
         }
         (None, None, _) => Ok(None),
     }
 }
 
 /// Writes a request for the newest recovery holders of each needed root, beginning with the roots in use.
-fn requests(test: &Test, prospect: &Prospect, is_intact: bool) -> Result<Vec<TestRequest>, CliError> {
+fn requests(test: &Test, prospect: &Prospect, is_intact: bool) -> Result<Vec<TestRequest>, AdminError> {
     let tenant = prospect.tenant();
     let mut roots: Vec<_> = tenant.needed_roots().filter(|root| root.live).collect();
     roots.sort_by_key(|root| root.replaced_by.is_some());
@@ -196,12 +202,12 @@ fn request_path(first: &Path, number: usize) -> PathBuf {
     if number == 1 { first.to_owned() } else { first.with_file_name(format!("{stem}-{number}.request")) }
 }
 
-fn evaluate(env: &Env, test: &Test) -> Result<Output, CliError> {
+fn evaluate(env: &Env, test: &Test) -> Result<Output, AdminError> {
     let first = read_answered_request(&test.request)?;
     let file: TestFile<Unread> = read(&test.request, REQUEST_BYTES, "a request to recovery holders")?;
     let part = file.test.unwrap_or(TestPart { number: 1, requests: 1, is_complete: true });
     if part.number != 1 {
-        return Err(CliError::usage(format!("{} is only for one of several roots", test.request.display()))
+        return Err(AdminError::usage(format!("{} is only for one of several roots", test.request.display()))
             .hint("name the first request of the test with --request, and the answers to all of them"));
     }
     let mut requests = vec![(test.request.clone(), first)];

@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::backup::contents::{self, Item};
+use keymesh_admin::backup::file::BackupReader;
+use keymesh_admin::backup::freshness;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::backup::{BackedUpDocument, BackupReport};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::body::{Body, VerifiedBackup};
 use keymesh_wire::ids::{DocumentId, StatementId, TenantId};
 
-use crate::backup::contents::{self, Item};
-use crate::backup::file::BackupReader;
-use crate::backup::freshness;
-use crate::error::CliError;
-use crate::report::backup::{BackedUpDocument, BackupReport};
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::holder;
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::input::holder;
+use crate::output::Output;
 
 /// A backup to check.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub struct Verify {
     holder: Option<PathBuf>,
 }
 
-pub fn run(env: &Env, verify: &Verify) -> Result<Output, CliError> {
+pub fn run(env: &Env, verify: &Verify) -> Result<Output, AdminError> {
     let secret = holder::read_secret(verify.holder.as_deref())?;
     let mut backup = BackupReader::open(&verify.file, &secret)?;
     let beginning = contents::begin(&mut backup)?;
@@ -80,13 +80,13 @@ fn record(env: &Env, report: &mut BackupReport, contained: &BTreeSet<StatementId
     }
 }
 
-fn record_in(env: &Env, mut changes: ChangeSet, verified: VerifiedBackup) -> Result<(), CliError> {
+fn record_in(env: &Env, mut changes: ChangeSet, verified: VerifiedBackup) -> Result<(), AdminError> {
     let document = &changes.held.document;
     if document.state().backup() == Some(verified) {
         return Ok(());
     }
     if document.blocks().level() < EVERY_DOCUMENT {
-        return Err(CliError::usage("not all of its nodes run this version"));
+        return Err(AdminError::usage("not all of its nodes run this version"));
     }
     changes.add(env, &Body::VerifyBackup(verified))?;
     changes.send(env, NodeSelection::First).map(drop)

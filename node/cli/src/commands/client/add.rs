@@ -9,6 +9,20 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::clients::{AddedClient, ClientCertificate, Gateway};
+use keymesh_admin::report::outcome::SentReport;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::clock;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::session::sealing::{KeyBytes, Material};
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::names::joined;
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, ClientOperation, ClientProtocol, NewClient, Scope};
 use keymesh_wire::gateway::INDEX_KEY;
@@ -24,21 +38,8 @@ use super::gateways;
 use super::place::Place;
 use super::protocols::{OperationWord, ProtocolWord, defaults, has_own_key, needs_secret};
 use crate::commands::key;
-use crate::error::CliError;
-use crate::report::clients::{AddedClient, ClientCertificate, Gateway};
-use crate::report::outcome::SentReport;
-use crate::session::change_set::ChangeSet;
-use crate::session::clock;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::names::{self, principal_names};
-use crate::session::partial_tenant::PartialTenant;
-use crate::session::sealing::{KeyBytes, Material};
-use crate::text::names::joined;
-use crate::text::output::{Output, path_text};
-use crate::text::time::moment;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// A client to register. Options that the user omits keep their values if it exists.
 #[derive(Debug, Args)]
@@ -106,10 +107,12 @@ struct Plan {
 }
 
 /// Registers a client or changes its registration.
-pub fn run(env: &Env, add: &Add) -> Result<Output, CliError> {
+pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
     let name = names::new_name(&add.name)?;
     if name == INDEX_KEY {
-        return Err(CliError::usage(format!("gateways use the name {INDEX_KEY} themselves")).hint("choose another one"));
+        return Err(
+            AdminError::usage(format!("gateways use the name {INDEX_KEY} themselves")).hint("choose another one")
+        );
     }
     let certificates = add.certificate.iter().map(|path| certificate::read(path, env.now()));
     let certificates = certificates.collect::<Result<Vec<_>, _>>()?.concat();
@@ -138,7 +141,7 @@ pub fn run(env: &Env, add: &Add) -> Result<Output, CliError> {
     let gateways = gateways.collect();
     place.confirm(env, add.consent)?;
     let (sent, report) = register(env, add, changes, Plan { place, client, known, certificates, missing_keys })?;
-    Ok(AddedClient { gateways, ..report }.outcome(sent).output())
+    Ok(AddedClient { gateways, ..report }.outcome(sent).into())
 }
 
 /// Returns true if registrations in this tenant can name the key for attributes. Nodes of earlier releases cannot read such
@@ -154,7 +157,7 @@ fn register(
     add: &Add,
     mut changes: ChangeSet<PartialTenant>,
     plan: Plan,
-) -> Result<(SentReport, AddedClient), CliError> {
+) -> Result<(SentReport, AddedClient), AdminError> {
     let Plan { place, mut client, known, certificates, missing_keys } = plan;
     let (mut issued, mut written) = (Issued::new(certificates), WrittenFiles::default());
     let mut created: Vec<String> = place.create(env, &mut changes)?.into_iter().collect();
@@ -194,10 +197,16 @@ fn register(
     let roles = gateways::assignments(changes.held.tenant(), &client);
     if known.as_ref() == Some(&client) && roles.is_empty() {
         let (name, path) = (&client.name, &place.path);
-        return Err(CliError::usage(format!("client {name} of {path} is registered like this already")));
+        return Err(AdminError::usage(format!("client {name} of {path} is registered like this already")));
     }
     let (signer, registration) = (changes.signer.principal(), Body::AddClient(client.clone()));
-    crate::session::revoked_rights::check(env, changes.held.tenant(), &signer, &registration, "this certificate")?;
+    keymesh_admin::session::revoked_rights::check(
+        env,
+        changes.held.tenant(),
+        &signer,
+        &registration,
+        "this certificate",
+    )?;
     for role in roles {
         changes.add(env, &role)?;
     }
@@ -248,11 +257,11 @@ fn register(
 }
 
 /// Shows a configuration with a secret. Writes it directly, because other output is copied in memory.
-fn show(configuration: &SecretBytes) -> Result<(), CliError> {
+fn show(configuration: &SecretBytes) -> Result<(), AdminError> {
     let mut stdout = io::stdout().lock();
     let shown = stdout.write_all(configuration.expose_secret()).and_then(|()| stdout.write_all(b"\n"));
     shown.and_then(|()| stdout.flush()).map_err(|source| {
-        CliError::file("standard output", "show the new secret, which --new-secret can replace, on", source)
+        AdminError::file("standard output", "show the new secret, which --new-secret can replace, on", source)
     })
 }
 
@@ -264,13 +273,13 @@ impl Add {
         part: &mut PartialTenant,
         place: &Place,
         (name, known): (&str, Option<&NewClient>),
-    ) -> Result<NewClient, CliError> {
+    ) -> Result<NewClient, AdminError> {
         let missing = |flag: &str| {
-            CliError::usage(format!("{} has no client {name} yet", place.path)).hint(format!("add {flag}"))
+            AdminError::usage(format!("{} has no client {name} yet", place.path)).hint(format!("add {flag}"))
         };
         let protocol = match (self.protocol.map(ClientProtocol::from), known.map(|known| known.protocol)) {
             (Some(new), Some(known)) if new != known => {
-                return Err(CliError::usage(format!("client {name} of {} uses {known}", place.path))
+                return Err(AdminError::usage(format!("client {name} of {} uses {known}", place.path))
                     .hint("choose another name, or revoke it first"));
             }
             (new, known) => new.or(known).ok_or_else(|| missing("--protocol PROTOCOL"))?,
@@ -321,7 +330,7 @@ impl Add {
         }
         match client.until.filter(|until| *until <= env.now()) {
             Some(ended) => {
-                Err(CliError::usage(format!("the registration of client {name} ended at {}", moment(ended)))
+                Err(AdminError::usage(format!("the registration of client {name} ended at {}", moment(ended)))
                     .hint("set a new end with --until"))
             }
             None => Ok(client),
@@ -334,7 +343,7 @@ impl Add {
     }
 
     /// Returns an error if the options for credentials do not fit the protocol, or if a new secret could not be shown.
-    fn check_credentials(&self, env: &Env, protocol: ClientProtocol, is_new: bool) -> Result<(), CliError> {
+    fn check_credentials(&self, env: &Env, protocol: ClientProtocol, is_new: bool) -> Result<(), AdminError> {
         let has_certificate = !self.certificate.is_empty() || self.new_certificate.is_some();
         let creates_secret = self.creates_secret(protocol, is_new);
         let refused = if has_certificate && protocol != ClientProtocol::Kmip {
@@ -352,6 +361,6 @@ impl Add {
         } else {
             return self.out.as_deref().map_or(Ok(()), certificate::ensure_new);
         };
-        Err(CliError::usage(refused))
+        Err(AdminError::usage(refused))
     }
 }

@@ -9,6 +9,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::clients::ClientCertificate;
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::time::moment;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::certificates;
 use keymesh_wire::ids::BlobHash;
@@ -21,11 +25,6 @@ use x509_cert::der::{self, Decode as _, Encode as _};
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 use x509_cert::{Certificate, TbsCertificate, Version};
 use zeroize::Zeroize as _;
-
-use crate::error::CliError;
-use crate::report::clients::ClientCertificate;
-use crate::text::output::path_text;
-use crate::text::time::moment;
 
 /// The maximum size of a file with certificates.
 const MAX_BYTES: usize = 256 * 1024;
@@ -42,8 +41,8 @@ const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1
 const RSA_BYTES: RangeInclusive<usize> = 256..=1024;
 
 /// Reads the clients' certificates in a file. Ignores those of the authorities that signed them.
-pub fn read(path: &Path, now: WallTime) -> Result<Vec<ClientCertificate>, CliError> {
-    let refused = |what: String| CliError::content(path, "a usable certificate of a client", what);
+pub fn read(path: &Path, now: WallTime) -> Result<Vec<ClientCertificate>, AdminError> {
+    let refused = |what: String| AdminError::content(path, "a usable certificate of a client", what);
     let mut bytes = text::read_bytes(path, MAX_BYTES)?;
     if has_private_key(&bytes) {
         bytes.zeroize();
@@ -144,18 +143,18 @@ pub struct NewCertificate {
 }
 
 /// Creates a key and a certificate that it signs itself: `NAME.key` and `NAME.crt` in `folder`. Replaces no file.
-pub fn create(folder: &Path, name: &str, now: WallTime) -> Result<NewCertificate, CliError> {
+pub fn create(folder: &Path, name: &str, now: WallTime) -> Result<NewCertificate, AdminError> {
     let (key_path, certificate_path) = (folder.join(format!("{name}.key")), folder.join(format!("{name}.crt")));
     for path in [&key_path, &certificate_path] {
         ensure_new(path)?;
     }
     let (key, certificate) =
-        generate(name, now).map_err(|error| CliError::file(&key_path, "generate", io::Error::other(error)))?;
+        generate(name, now).map_err(|error| AdminError::file(&key_path, "generate", io::Error::other(error)))?;
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(folder)
-        .map_err(|source| CliError::file(folder, "create", source))?;
+        .map_err(|source| AdminError::file(folder, "create", source))?;
     let parsed = parse(&certificate_path, certificate.der()).ok().flatten();
     let Some(parsed) = parsed else { unreachable!("a certificate of a client was just created") };
     write_new(&key_path, key.expose_secret())?;
@@ -181,19 +180,17 @@ fn generate(name: &str, now: WallTime) -> Result<(SecretBytes, rcgen::Certificat
 }
 
 /// Returns an error if a file exists that the command would have to replace.
-pub fn ensure_new(path: &Path) -> Result<(), CliError> {
+pub fn ensure_new(path: &Path) -> Result<(), AdminError> {
     match path.exists() {
-        true => {
-            Err(CliError::usage(format!("{} exists already", path.display()))
-                .hint("choose another path, or move it away"))
-        }
+        true => Err(AdminError::usage(format!("{} exists already", path.display()))
+            .hint("choose another path, or move it away")),
         false => Ok(()),
     }
 }
 
 /// Writes a new file that only its owner can read.
-pub fn write_new(path: &Path, content: &[u8]) -> Result<(), CliError> {
-    let failed = |source| CliError::file(path, "write", source);
+pub fn write_new(path: &Path, content: &[u8]) -> Result<(), AdminError> {
+    let failed = |source| AdminError::file(path, "write", source);
     let (draft, mut file) = AtomicFile::create(path).map_err(failed)?;
     file.write_all(content).map_err(failed)?;
     draft.place().map_err(failed)

@@ -4,6 +4,8 @@ use std::fs;
 use std::mem;
 use std::path::{Path, PathBuf};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::clients::ClientCertificate;
 use keymesh_wire::body::{ClientProtocol, Credential, NewClient};
 use keymesh_wire::gateway::{client_identity, client_token};
 use keymesh_wire::ids::{BlobHash, KeyId, TenantId};
@@ -12,8 +14,6 @@ use keymesh_wire::time::WallTime;
 
 use super::certificate::{self, NewCertificate};
 use super::configuration::{ClientSettings, new_access_key, new_secret};
-use crate::error::CliError;
-use crate::report::clients::ClientCertificate;
 
 /// New credentials, and what the client needs to use them.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl Issued {
         client: &str,
         now: WallTime,
         written: &mut WrittenFiles,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), AdminError> {
         let NewCertificate { certificate, certificate_path, key_path } = certificate::create(folder, client, now)?;
         written.0.extend([certificate_path.clone(), key_path.clone()]);
         self.certificates.push(certificate);
@@ -163,7 +163,7 @@ pub struct WrittenFiles(Vec<PathBuf>);
 
 impl WrittenFiles {
     /// Writes a new file that only its owner can read.
-    pub fn write(&mut self, path: &Path, content: &[u8]) -> Result<(), CliError> {
+    pub fn write(&mut self, path: &Path, content: &[u8]) -> Result<(), AdminError> {
         certificate::write_new(path, content)?;
         self.0.push(path.to_owned());
         Ok(())

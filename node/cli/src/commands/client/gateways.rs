@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::Path;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::session::subject::{self, Named};
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
@@ -14,13 +18,8 @@ use keymesh_wire::ids::{KeyringId, PrincipalId};
 use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::WallTime;
 
-use crate::error::CliError;
-use crate::session::partial_tenant::PartialTenant;
-use crate::session::subject::{self, Named};
-use crate::text::names::Names;
-
 /// Finds the agent of a machine by the instance's id or the last part of it, or by the agent's id or key file.
-pub fn find(part: &mut PartialTenant, names: &Names, text: &str) -> Result<PrincipalId, CliError> {
+pub fn find(part: &mut PartialTenant, names: &Names, text: &str) -> Result<PrincipalId, AdminError> {
     let text = trim_copied(text);
     if text.starts_with("who_") || Path::new(text).is_file() {
         return Ok(subject::agent(part, names, text)?.id);
@@ -29,7 +28,7 @@ pub fn find(part: &mut PartialTenant, names: &Names, text: &str) -> Result<Princ
     let mut claims = seen.iter().flat_map(|entry| &entry.claims);
     let bound = claims.find(|claim| !claim.roots.is_empty() && claim.denial.is_none());
     bound.map(|claim| claim.agent).ok_or_else(|| {
-        CliError::usage(format!("{id} is not enrolled or is revoked (`keymesh instance list`)"))
+        AdminError::usage(format!("{id} is not enrolled or is revoked (`keymesh instance list`)"))
             .hint("enrol the gateway's agent first, or name it by the agent's id")
     })
 }
@@ -38,7 +37,7 @@ pub fn find(part: &mut PartialTenant, names: &Names, text: &str) -> Result<Princ
 pub fn instances(
     part: &mut PartialTenant,
     agents: impl IntoIterator<Item = PrincipalId>,
-) -> Result<BTreeMap<PrincipalId, String>, CliError> {
+) -> Result<BTreeMap<PrincipalId, String>, AdminError> {
     let mut found = BTreeMap::new();
     for agent in agents {
         if let Entry::Vacant(place) = found.entry(agent) {

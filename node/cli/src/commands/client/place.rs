@@ -2,6 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::generation::{self, Caution};
+use keymesh_admin::session::names;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::text::names::keyring_path;
+use keymesh_admin::text::words::state_word;
 use keymesh_custody::SeatPlan;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Root;
@@ -10,15 +18,7 @@ use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::{KeyId, KeyringId, Nonce, RootId};
 
 use crate::commands::keyring;
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::env::Env;
-use crate::session::generation::{self, Caution};
-use crate::session::names;
-use crate::session::partial_tenant::PartialTenant;
-use crate::text::names::keyring_path;
-use crate::text::words::state_word;
+use crate::input::confirm::Consent;
 
 /// A quorum keyring, which may not exist yet.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Place {
         mut changes: ChangeSet<PartialTenant>,
         text: &str,
         root: Option<&str>,
-    ) -> Result<(ChangeSet<PartialTenant>, Self), CliError> {
+    ) -> Result<(ChangeSet<PartialTenant>, Self), AdminError> {
         let tenant = changes.held.tenant();
         match names::keyring(tenant, text) {
             Err(error) if error.kind == ErrorKind::Ambiguous => Err(error),
@@ -54,13 +54,13 @@ impl Place {
                 let path = keyring_path(tenant, &id);
                 let known = tenant.keyrings.get(&id).map(|known| (known.class == CustodyClass::Quorum, known.root));
                 let Some((true, known_root)) = known else {
-                    return Err(CliError::usage(format!(
+                    return Err(AdminError::usage(format!(
                         "keyring {path} is leased, but gateways use only quorum keyrings"
                     ))
                     .hint("name another one, or a new one"));
                 };
                 if root.is_some() {
-                    return Err(CliError::usage(format!("--root is for a new keyring, and {path} exists already")));
+                    return Err(AdminError::usage(format!("--root is for a new keyring, and {path} exists already")));
                 }
                 let (changes, _) = generation::ready(env, changes, text, Caution::Attested)?;
                 Ok((changes, Self { keyring: id, path, root: known_root, new: None }))
@@ -69,16 +69,16 @@ impl Place {
     }
 
     /// Returns an error if the keyring's root cannot derive the keys that a protocol needs.
-    pub fn check_root(&self, tenant: &TenantState, protocol: ClientProtocol) -> Result<(), CliError> {
+    pub fn check_root(&self, tenant: &TenantState, protocol: ClientProtocol) -> Result<(), AdminError> {
         let Some(root) = tenant.roots.get(&self.root) else { return Ok(()) };
         unsuitable(root, protocol).map_or(Ok(()), |why| {
-            Err(CliError::usage(format!("{} is guarded by {}, {why}", self.path, self.root))
+            Err(AdminError::usage(format!("{} is guarded by {}, {why}", self.path, self.root))
                 .hint("name a new keyring, and another root for it with --root"))
         })
     }
 
     /// Finds the active key with this name.
-    pub fn find_key(&self, part: &mut PartialTenant, name: &str) -> Result<Option<KeyId>, CliError> {
+    pub fn find_key(&self, part: &mut PartialTenant, name: &str) -> Result<Option<KeyId>, AdminError> {
         if self.new.is_some() {
             return Ok(None);
         }
@@ -88,11 +88,11 @@ impl Place {
         match keys.as_slice() {
             [] => Ok(None),
             [(id, KeyState::Active)] => Ok(Some(*id)),
-            [(_, state)] => Err(CliError::usage(format!("key {}/{name} is {}", self.path, state_word(*state)))
+            [(_, state)] => Err(AdminError::usage(format!("key {}/{name} is {}", self.path, state_word(*state)))
                 .hint("resume or rename it, or use another keyring")),
             several => {
                 let ids = several.iter().map(|(id, _)| id.to_string()).collect();
-                Err(CliError::ambiguous("key", format!("{}/{name}", self.path), ids))
+                Err(AdminError::ambiguous("key", format!("{}/{name}", self.path), ids))
             }
         }
     }
@@ -102,7 +102,7 @@ impl Place {
     ///
     /// Everyone who may create keys there could have created another key with this name. So the clients' present
     /// registrations decide, as far as they can name a key (`is_named`).
-    pub fn index_key(&self, part: &mut PartialTenant, is_named: bool) -> Result<Option<KeyId>, CliError> {
+    pub fn index_key(&self, part: &mut PartialTenant, is_named: bool) -> Result<Option<KeyId>, AdminError> {
         if !is_named || self.new.is_some() {
             return self.find_key(part, INDEX_KEY);
         }
@@ -121,20 +121,23 @@ impl Place {
     }
 
     /// Finds the key that the user names: by its name in this keyring, by path or by id.
-    pub fn named_key(&self, part: &mut PartialTenant, text: &str) -> Result<KeyId, CliError> {
+    pub fn named_key(&self, part: &mut PartialTenant, text: &str) -> Result<KeyId, AdminError> {
         if self.new.is_some() {
-            return Err(CliError::usage(format!("keyring {} does not exist yet, so it has no key {text}", self.path)));
+            return Err(AdminError::usage(format!(
+                "keyring {} does not exist yet, so it has no key {text}",
+                self.path
+            )));
         }
         let is_path_or_id = text.contains('/') || names::id_prefix(text, KeyId::PREFIX).is_some();
         let key = part.find_key(&if is_path_or_id { text.to_owned() } else { format!("{}/{text}", self.path) })?;
         match part.tenant().keys.get(&key) {
             Some(known) if known.keyring == self.keyring => Ok(key),
-            _ => Err(CliError::usage(format!("key {text} is in another keyring than the client, {}", self.path))),
+            _ => Err(AdminError::usage(format!("key {text} is in another keyring than the client, {}", self.path))),
         }
     }
 
     /// Asks whether to create the keyring, because the user may have mistyped its name.
-    pub fn confirm(&self, env: &Env, consent: Consent) -> Result<(), CliError> {
+    pub fn confirm(&self, env: &Env, consent: Consent) -> Result<(), AdminError> {
         if self.new.is_none() {
             return Ok(());
         }
@@ -147,7 +150,7 @@ impl Place {
     }
 
     /// Creates the keyring if it does not exist, and returns its path then.
-    pub fn create(&self, env: &Env, changes: &mut ChangeSet<PartialTenant>) -> Result<Option<String>, CliError> {
+    pub fn create(&self, env: &Env, changes: &mut ChangeSet<PartialTenant>) -> Result<Option<String>, AdminError> {
         let Some(new) = &self.new else { return Ok(None) };
         changes.add(env, &Body::CreateKeyring(new.clone()))?;
         Ok(Some(self.path.clone()))

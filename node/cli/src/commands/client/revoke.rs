@@ -1,6 +1,18 @@
 //! `keymesh client revoke`: ends the access of a client, or of one machine that uses it, as soon as custodians know it.
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::clients::ClientUse;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::right::Right;
+use keymesh_admin::text::format::{list_words, printable};
+use keymesh_admin::text::names::keyring_path;
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, ClientProtocol, ClientRevocation};
 use keymesh_wire::ids::{KeyringId, NodeId};
@@ -9,19 +21,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{Target, gateways, uses};
-use crate::error::CliError;
-use crate::report::clients::ClientUse;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::right::Right;
-use crate::text::names::keyring_path;
-use crate::text::output::{Output, list_words, printable};
-use crate::text::time::moment;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// A client to revoke.
 #[derive(Debug, Args)]
@@ -67,11 +68,11 @@ fn revoked(
         .facts(custodians)
 }
 
-pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, CliError> {
+pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| send(env, part, revoke))
 }
 
-fn send(env: &Env, mut part: PartialTenant, revoke: &Revoke) -> Result<Output, CliError> {
+fn send(env: &Env, mut part: PartialTenant, revoke: &Revoke) -> Result<Output, AdminError> {
     let client = revoke.target.find(&mut part)?.new;
     if let Some(machine) = &revoke.machine {
         check_machine(client.protocol, machine)?;
@@ -103,16 +104,16 @@ fn send(env: &Env, mut part: PartialTenant, revoke: &Revoke) -> Result<Output, C
         refused_by: names.sorted(&refused_by),
         not_yet_refused_by: names.sorted(&missing),
     };
-    Ok(revoked(sent.report(), &name, (keyring, &path), machine.as_deref(), &custodians).output())
+    Ok(revoked(sent.report(), &name, (keyring, &path), machine.as_deref(), &custodians).into())
 }
 
-fn check_machine(protocol: ClientProtocol, machine: &str) -> Result<(), CliError> {
+fn check_machine(protocol: ClientProtocol, machine: &str) -> Result<(), AdminError> {
     if protocol != ClientProtocol::Tang {
-        return Err(CliError::usage("--machine is for Tang, where machines share a client")
+        return Err(AdminError::usage("--machine is for Tang, where machines share a client")
             .hint(format!("without it, this {protocol} client is revoked as a whole")));
     }
     if machine.is_empty() || machine.len() > CLIENT_MACHINE_BYTES {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "--machine: the name in the URL has 1 to {CLIENT_MACHINE_BYTES} characters"
         ))
         .hint("`clevis luks list -d DEVICE` shows it"));
@@ -137,7 +138,7 @@ fn custodians(tenant: &TenantState, keyring: &KeyringId, informed: &[NodeId]) ->
     (effective, known, missing)
 }
 
-fn describe_uses(uses: Result<Vec<ClientUse>, CliError>) -> Vec<String> {
+fn describe_uses(uses: Result<Vec<ClientUse>, AdminError>) -> Vec<String> {
     let line = |latest: &ClientUse| {
         let key = latest.key_path.as_deref().unwrap_or("an unknown key");
         printable(&format!("  used {key}, last {}", moment(latest.time)))
@@ -172,10 +173,11 @@ fn impact(protocol: ClientProtocol, name: &str, machine: Option<&str>) -> Vec<St
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
+
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn revoked_clients() {

@@ -3,18 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::clients::ClientUse;
+use keymesh_admin::session::audit_log::{gather, placed_doors};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::text::names::key_path;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::time::{Millis, WallTime};
-
-use crate::error::CliError;
-use crate::report::clients::ClientUse;
-use crate::session::audit_log::{gather, placed_doors};
-use crate::session::env::Env;
-use crate::session::partial_tenant::PartialTenant;
-use crate::text::names::key_path;
 
 /// The periods to search, until one contains a request. Those of a busy client are in the first one, so few records are
 /// read in any case.
@@ -29,7 +28,7 @@ pub fn latest(
     part: &mut PartialTenant,
     keyring: KeyringId,
     client: &str,
-) -> Result<Vec<ClientUse>, CliError> {
+) -> Result<Vec<ClientUse>, AdminError> {
     let doors = placed_doors(env, part.tenant(), part.doors());
     let mut asked = AuditQuery {
         tenant: Some(part.tenant().tenant),

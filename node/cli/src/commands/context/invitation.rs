@@ -7,6 +7,13 @@
 use std::path::Path;
 
 use data_encoding::BASE64URL_NOPAD;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect;
+use keymesh_admin::session::context::ContextNode;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, list_words, path_text};
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, MeshGenesis, Person};
 use keymesh_wire::ids::{MeshId, PrincipalId, TenantId};
@@ -14,13 +21,8 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::text;
 use serde::{Deserialize, Serialize};
 
-use crate::error::CliError;
-use crate::session::connect;
-use crate::session::context::ContextNode;
-use crate::session::env::Env;
-use crate::text::output::{Output, count, list_words, path_text};
-use crate::text::view::{Detail, View};
-use crate::text::{Render, generated};
+use crate::output::Output;
+use crate::output::generated;
 
 /// The version of the file format.
 const VERSION: u32 = 1;
@@ -93,7 +95,7 @@ impl Render for WrittenInvitation {
 }
 
 /// Writes an invitation to the mesh in the context.
-pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, CliError> {
+pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, AdminError> {
     let held = env.mesh_document()?;
     let mut nodes = env.context.nodes.clone();
     let expected = connect::expected_nodes(&held.document);
@@ -109,7 +111,7 @@ pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, 
     let mesh = env.mesh()?;
     let file = File { keymesh_invitation: VERSION, mesh, genesis: BASE64URL_NOPAD.encode(genesis), nodes, invitee };
     let json = format!("{}\n", serde_json::to_string_pretty(&file).unwrap_or_default());
-    let kept = generated::write(out, &json).map_err(|source| CliError::file(out, "write", source))?;
+    let kept = generated::write(out, &json).map_err(|source| AdminError::file(out, "write", source))?;
     let report = WrittenInvitation {
         invitation: path_text(out),
         mesh,
@@ -121,12 +123,12 @@ pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, 
 }
 
 /// Reads an invitation and verifies its genesis.
-pub fn read(path: &Path) -> Result<Invitation, CliError> {
-    parse(path, &text::read(path, MAX_BYTES).map_err(|error| CliError::unreadable(error, EXPECTED))?)
+pub fn read(path: &Path) -> Result<Invitation, AdminError> {
+    parse(path, &text::read(path, MAX_BYTES).map_err(|error| AdminError::unreadable(error, EXPECTED))?)
 }
 
-fn parse(path: &Path, text: &str) -> Result<Invitation, CliError> {
-    let wrong = |what: String| CliError::content(path, EXPECTED, what);
+fn parse(path: &Path, text: &str) -> Result<Invitation, AdminError> {
+    let wrong = |what: String| AdminError::content(path, EXPECTED, what);
     if text.contains("\"keymesh_join\"") {
         return Err(wrong("it is for a machine; run `keymesh-agent join` there".into()));
     }
@@ -182,7 +184,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     fn file() -> (File, PrincipalId) {
         let ann = Identity::from_seed(Secret32::build(|out| out.fill(1)));
@@ -199,7 +201,7 @@ mod tests {
         (File { keymesh_invitation: VERSION, mesh, genesis, nodes: Vec::new(), invitee: None }, ann.principal())
     }
 
-    fn read(file: &File) -> Result<Invitation, CliError> {
+    fn read(file: &File) -> Result<Invitation, AdminError> {
         parse(Path::new("demo.json"), &serde_json::to_string(file).expect("JSON"))
     }
 

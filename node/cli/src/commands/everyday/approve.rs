@@ -4,19 +4,20 @@
 //! change by typing its name, and a script has to give its complete id.
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::session::subject::{self};
+use keymesh_admin::text::Render as _;
+use keymesh_admin::text::format::{harmless, printable};
+use keymesh_admin::text::view::Detail;
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::text::trim_copied;
 
 use super::inbox::{Inbox, Proposal, WaitingMachine};
 use super::{Steps, call};
-use crate::error::{CliError, ErrorKind};
-use crate::session::confirm::{self, is_asked};
-use crate::session::env::Env;
-use crate::session::names;
-use crate::session::subject::{self, Spelling};
-use crate::text::Render as _;
-use crate::text::output::{Output, harmless, printable};
-use crate::text::view::{Detail, View};
+use crate::input::confirm::{self, is_asked};
+use crate::output::Output;
 
 /// Arguments of `keymesh approve`.
 #[derive(Debug, Args)]
@@ -41,7 +42,7 @@ enum Choice<'i> {
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
     let inbox = Inbox::read(env)?;
     let choice = match &approve.machine {
         Some(text) => named(env, &inbox, text)?,
@@ -49,7 +50,7 @@ pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, CliError> {
             return Ok(Output::of(&inbox, Detail::Summary));
         }
         None => {
-            env.progress(harmless(&inbox.text(&View::of_stdout(Detail::Summary))));
+            env.progress(harmless(&inbox.text(&crate::output::view(Detail::Summary))));
             numbered(env, &inbox, &confirm::answer("\nWhich one? Enter ends:")?)?
         }
     };
@@ -59,17 +60,17 @@ pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, CliError> {
     }
 }
 
-fn numbered<'i>(env: &Env, inbox: &'i Inbox, answer: &str) -> Result<Choice<'i>, CliError> {
+fn numbered<'i>(env: &Env, inbox: &'i Inbox, answer: &str) -> Result<Choice<'i>, AdminError> {
     let machines = inbox.machines.iter().map(|request| Choice::Machine(vec![request]));
     let mut all = machines.chain(inbox.proposals.iter().map(Choice::Proposal));
     let number = answer.parse::<usize>().ok().and_then(|number| all.nth(number.checked_sub(1)?));
     number.map_or_else(|| named(env, inbox, answer), Ok)
 }
 
-fn named<'i>(env: &Env, inbox: &'i Inbox, text: &str) -> Result<Choice<'i>, CliError> {
+fn named<'i>(env: &Env, inbox: &'i Inbox, text: &str) -> Result<Choice<'i>, AdminError> {
     let text = trim_copied(text);
     let instances = inbox.machines.iter().map(|one| one.request.facts.instance.clone());
-    let instance = subject::among(instances, text, Spelling::confirmed(env))?;
+    let instance = subject::among(instances, text, crate::input::confirm::spelling(env))?;
     let is_meant =
         |one: &&Proposal| one.name == text || names::is_id_prefix(&one.pending.statement.to_string(), "stm_", text);
     let proposals: Vec<&Proposal> = inbox.proposals.iter().filter(is_meant).collect();
@@ -78,26 +79,26 @@ fn named<'i>(env: &Env, inbox: &'i Inbox, text: &str) -> Result<Choice<'i>, CliE
             Ok(Choice::Machine(inbox.machines.iter().filter(|one| one.request.facts.instance == id).collect()))
         }
         (None, [one]) => Ok(Choice::Proposal(one)),
-        (None, []) if inbox.for_others.iter().any(|one| is_meant(&one)) => Err(CliError::new(
+        (None, []) if inbox.for_others.iter().any(|one| is_meant(&one)) => Err(AdminError::new(
             ErrorKind::NotPending,
             format!("`{text}` waits for others; you have agreed already, or may not"),
         )),
         (None, []) => {
             let missing =
-                CliError::not_found("machine or change", text, "what waits for you").hint("see `keymesh inbox`");
-            Err(inbox.unread.iter().fold(missing, CliError::hint))
+                AdminError::not_found("machine or change", text, "what waits for you").hint("see `keymesh inbox`");
+            Err(inbox.unread.iter().fold(missing, AdminError::hint))
         }
         (instance, proposals) => {
             let ids = instance.into_iter().chain(proposals.iter().map(|one| one.pending.statement.to_string()));
-            Err(CliError::ambiguous("machine or change", text, ids.collect()))
+            Err(AdminError::ambiguous("machine or change", text, ids.collect()))
         }
     }
 }
 
-fn machine(env: &mut Env, inbox: &Inbox, requests: &[&WaitingMachine]) -> Result<Output, CliError> {
+fn machine(env: &mut Env, inbox: &Inbox, requests: &[&WaitingMachine]) -> Result<Output, AdminError> {
     let permitted: Vec<&&WaitingMachine> = requests.iter().filter(|one| one.may_approve).collect();
     let Some(instance) = permitted.first().map(|one| &one.request.facts.instance) else {
-        return Err(CliError::new(ErrorKind::NotEntitled, inbox.missing_role.as_deref().unwrap_or_default()));
+        return Err(AdminError::new(ErrorKind::NotEntitled, inbox.missing_role.as_deref().unwrap_or_default()));
     };
     if is_asked(env) {
         let shown = call(env, &[&"approval", &"show", &"--", instance])?;
@@ -118,15 +119,15 @@ fn machine(env: &mut Env, inbox: &Inbox, requests: &[&WaitingMachine]) -> Result
 }
 
 /// Endorses a proposal, which the user `named` on the command line or chose from the list.
-fn endorse(env: &mut Env, proposal: &Proposal, named: Option<&str>) -> Result<Output, CliError> {
+fn endorse(env: &mut Env, proposal: &Proposal, named: Option<&str>) -> Result<Output, AdminError> {
     let (id, name) = (proposal.pending.statement, &proposal.name);
     if is_asked(env) {
         env.progress(harmless(&proposal.pending.describe()));
         if confirm::answer(&printable(&format!("This changes rights or rules. To agree, type `{name}`:")))? != *name {
-            return Err(CliError::declined().hint(format!("the answer was not `{name}`")));
+            return Err(AdminError::declined().hint(format!("the answer was not `{name}`")));
         }
     } else if named.and_then(|text| text.parse::<StatementId>().ok()) != Some(id) {
-        return Err(CliError::usage("in scripts, a change of rights or rules needs its complete id")
+        return Err(AdminError::usage("in scripts, a change of rights or rules needs its complete id")
             .hint(format!("check it with `keymesh pending`, then run: keymesh approve {id}")));
     }
     let mut output = call(env, &[&"endorse", &id.to_string()])?;

@@ -1,5 +1,19 @@
 //! `keymesh inbox`: everything that waits for a decision.
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::approvals::WaitingRelease;
+use keymesh_admin::report::pending::{Gap, PendingProposal};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::places::{Place, Places};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::printable;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::text::words::machine;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, Role, Scope};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry};
@@ -7,20 +21,7 @@ use keymesh_wire::ids::PrincipalId;
 use serde::Serialize;
 
 use crate::commands::{approval, pending};
-use crate::error::{CliError, ErrorKind};
-use crate::report::approvals::WaitingRelease;
-use crate::report::pending::{Gap, PendingProposal};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::places::{Place, Places};
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::{key_path, scope_path};
-use crate::text::output::{Output, printable};
-use crate::text::view::{Detail, View};
-use crate::text::words::machine;
+use crate::output::Output;
 
 /// The result of `keymesh inbox`.
 #[derive(Debug, Default, Serialize)]
@@ -66,7 +67,7 @@ pub struct HeldMachine {
 }
 
 /// Runs the command.
-pub fn run(env: &Env) -> Result<Output, CliError> {
+pub fn run(env: &Env) -> Result<Output, AdminError> {
     Ok(Output::of(&Inbox::read(env)?, Detail::Summary))
 }
 
@@ -75,7 +76,7 @@ impl Inbox {
     ///
     /// # Errors
     /// If they show nothing.
-    pub fn read(env: &Env) -> Result<Self, CliError> {
+    pub fn read(env: &Env) -> Result<Self, AdminError> {
         let (me, mut inbox) = (env.signer()?.principal(), Self::default());
         let machines = partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me));
         let places = match (machines, Places::read(env)) {
@@ -106,7 +107,7 @@ impl Inbox {
         Ok(inbox)
     }
 
-    fn of_machines(env: &Env, part: &mut PartialTenant, me: &PrincipalId) -> Result<Self, CliError> {
+    fn of_machines(env: &Env, part: &mut PartialTenant, me: &PrincipalId) -> Result<Self, AdminError> {
         let (waiting, silent) = approval::lacking(env, part)?;
         part.load_ids(&waiting.iter().map(|entry| entry.key).collect())?;
         let tenant = part.tenant();

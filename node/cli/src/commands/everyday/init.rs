@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::signer;
+use keymesh_admin::text::format::path_text;
 use keymesh_wire::name::new_name;
 
 use super::{Steps, call};
 use crate::commands::person;
-use crate::error::CliError;
-use crate::session::env::Env;
-use crate::session::signer;
-use crate::text::output::{Output, path_text};
+use crate::output::Output;
 
 /// The file that new nodes need.
 const GENESIS: &str = "mesh.genesis";
@@ -45,11 +46,11 @@ pub struct OwnKey {
 impl OwnKey {
     /// Returns the key file in `--as`, or else the file next to the context that has the user's name. Creates that one if it
     /// is missing.
-    pub fn find_or_create(&self, env: &Env, name: &str, steps: &mut Steps) -> Result<PathBuf, CliError> {
-        let path = env.key_flag().cloned().unwrap_or_else(|| env.context_path.with_file_name(format!("{name}.key")));
+    pub fn find_or_create(&self, env: &Env, name: &str, steps: &mut Steps) -> Result<PathBuf, AdminError> {
+        let path = env.key_flag().cloned().unwrap_or(env.context_path()?.with_file_name(format!("{name}.key")));
         if env.key_flag().is_none() && !path.exists() {
             let folder = path.parent().unwrap_or(&path);
-            std::fs::create_dir_all(folder).map_err(|source| CliError::file(folder, "create", source))?;
+            std::fs::create_dir_all(folder).map_err(|source| AdminError::file(folder, "create", source))?;
             person::create(name.to_owned(), &path, self.passphrase)?;
             steps.say(format!("Your new key is in {}. Keep a copy offline: it cannot be recovered.", path.display()));
         }
@@ -60,13 +61,13 @@ impl OwnKey {
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, init: &Init) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
     if let Some(mesh) = env.context.mesh {
-        return Err(CliError::usage(format!("{} is for {mesh} already", env.context_path.display()))
+        return Err(AdminError::usage(format!("{} is for {mesh} already", env.context_path()?.display()))
             .hint("for another mesh, name a new context with --context FILE"));
     }
     if std::path::Path::new(GENESIS).exists() {
-        return Err(CliError::usage(format!("{GENESIS} exists already")).hint("run this in another directory"));
+        return Err(AdminError::usage(format!("{GENESIS} exists already")).hint("run this in another directory"));
     }
     let mut steps = Steps::default();
     let key = init.key.find_or_create(env, &init.name, &mut steps)?;

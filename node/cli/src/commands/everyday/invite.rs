@@ -6,6 +6,10 @@ use std::path::PathBuf;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum as _};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::{ChangedDocument, Env};
+use keymesh_admin::session::{names, signer, tenant_lookup};
+use keymesh_admin::text::format::list_words;
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::name::new_name;
 
@@ -13,11 +17,8 @@ use super::init::OwnKey;
 use super::{Steps, call};
 use crate::commands::context::invitation::{self, Invitee};
 use crate::commands::role::RoleWord;
-use crate::error::CliError;
-use crate::session::confirm::Consent;
-use crate::session::env::{ChangedDocument, Env};
-use crate::session::{names, signer, tenant_lookup};
-use crate::text::output::{Output, list_words};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 const ADMIN: &str = "admin";
 const OPERATOR: &str = "operator";
@@ -70,7 +71,7 @@ fn rights() -> Vec<PossibleValue> {
 }
 
 /// Runs `keymesh invite`.
-pub fn invite(env: &mut Env, invite: &Invite) -> Result<Output, CliError> {
+pub fn invite(env: &mut Env, invite: &Invite) -> Result<Output, AdminError> {
     let needs_tenant = invite.roles.iter().any(|role| role != OPERATOR);
     let tenant = needs_tenant.then(|| tenant_lookup::tenant_id(env, None)).transpose()?;
     if invite.who.contains('=') {
@@ -91,7 +92,7 @@ pub fn invite(env: &mut Env, invite: &Invite) -> Result<Output, CliError> {
     Ok(output)
 }
 
-fn grant(env: &mut Env, invite: &Invite, tenant: Option<TenantId>) -> Result<Output, CliError> {
+fn grant(env: &mut Env, invite: &Invite, tenant: Option<TenantId>) -> Result<Output, AdminError> {
     let person = names::person(&invite.who)?;
     if invite.consent.is_asked(env) {
         env.note_changed(match tenant {
@@ -116,11 +117,11 @@ fn grant(env: &mut Env, invite: &Invite, tenant: Option<TenantId>) -> Result<Out
 }
 
 /// Runs `keymesh join`.
-pub fn join(env: &mut Env, join: &Join) -> Result<Output, CliError> {
+pub fn join(env: &mut Env, join: &Join) -> Result<Output, AdminError> {
     let file = &join.invitation;
     let invitation = invitation::read(file)?;
     let Some(Invitee { name, tenant, roles }) = invitation.invitee else {
-        return Err(CliError::usage(format!("{} invites no one by name", file.display())).hint(format!(
+        return Err(AdminError::usage(format!("{} invites no one by name", file.display())).hint(format!(
             "ask for one from `keymesh invite NAME`, or use your key: keymesh context set --invitation {} --key-file KEYFILE",
             file.display()
         )));
@@ -129,7 +130,7 @@ pub fn join(env: &mut Env, join: &Join) -> Result<Output, CliError> {
     if new_name(&name).as_ref() != Ok(&name)
         || !roles.iter().all(|role| rights().iter().any(|known| known.matches(role, false)))
     {
-        return Err(CliError::content(file, "an invitation", "it has an invalid name or an unknown role"));
+        return Err(AdminError::content(file, "an invitation", "it has an invalid name or an unknown role"));
     }
     let mut steps = Steps::default();
     let key = join.key.find_or_create(env, &name, &mut steps)?;

@@ -1,17 +1,17 @@
 //! `keymesh lift`: undoes a revocation, a suspension, or the destruction of a key.
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::session::places::{Place, Places};
+use keymesh_admin::session::subject::{self, Spelling};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{KeyState, Subject};
 use keymesh_wire::text::trim_copied;
 
 use super::{Steps, call};
-use crate::error::{CliError, ErrorKind};
-use crate::session::env::Env;
-use crate::session::names;
-use crate::session::places::{Place, Places};
-use crate::session::subject::{self, Spelling};
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// Arguments of `keymesh lift`.
 #[derive(Debug, Args)]
@@ -33,9 +33,9 @@ pub struct Lift {
 type Undo = (&'static [&'static str], String);
 
 /// Runs the command.
-pub fn run(env: &mut Env, lift: &Lift) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, lift: &Lift) -> Result<Output, AdminError> {
     let (text, places) = (trim_copied(&lift.key_or_machine), Places::read(env)?);
-    let selected = crate::session::tenant_lookup::tenant_id(env, None).ok();
+    let selected = keymesh_admin::session::tenant_lookup::tenant_id(env, None).ok();
     let mut found: Vec<Undo> = suspended(&places.read[0], text, &["admin", "restore", "--mesh"]);
     for place in &places.read {
         if let Some(tenant) = place.document().tenant().filter(|tenant| Some(tenant.tenant) == selected) {
@@ -45,11 +45,15 @@ pub fn run(env: &mut Env, lift: &Lift) -> Result<Output, CliError> {
     }
     let Some((_, first)) = found.first() else {
         let what = "revoked machine, suspended person or key, or key to be destroyed";
-        let missing = CliError::not_found(what, text, "the mesh and the selected tenant");
-        return Err(places.gaps().iter().fold(missing.hint("see `keymesh lift --help`"), CliError::hint));
+        let missing = AdminError::not_found(what, text, "the mesh and the selected tenant");
+        return Err(places.gaps().iter().fold(missing.hint("see `keymesh lift --help`"), AdminError::hint));
     };
     if found.iter().any(|(_, id)| id != first) {
-        return Err(CliError::ambiguous("machine, person or key", text, found.into_iter().map(|(_, id)| id).collect()));
+        return Err(AdminError::ambiguous(
+            "machine, person or key",
+            text,
+            found.into_iter().map(|(_, id)| id).collect(),
+        ));
     }
     let (mut steps, mut lifted) = (Steps::default(), Vec::new());
     for (words, id) in &found {
@@ -70,7 +74,7 @@ fn suspended(place: &Place, text: &str, words: &'static [&'static str]) -> Vec<U
 }
 
 /// Returns the revoked machines and agents, and the restricted key, that have this name.
-fn restricted(tenant: &TenantState, text: &str) -> Result<Vec<Undo>, CliError> {
+fn restricted(tenant: &TenantState, text: &str) -> Result<Vec<Undo>, AdminError> {
     let (mut instances, mut ids) = (Vec::new(), Vec::new());
     for denial in tenant.denials.values() {
         match &denial.subject {

@@ -14,18 +14,18 @@ pub mod why;
 use std::ffi::OsStr;
 
 use clap::Parser as _;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
 use serde_json::{Map, Value};
 
 use crate::Cli;
-use crate::error::CliError;
-use crate::session::env::Env;
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// Runs another command, written as a user would type it. Put `--` before words that others chose.
-pub fn call(env: &mut Env, words: &[&dyn AsRef<OsStr>]) -> Result<Output, CliError> {
+pub fn call(env: &mut Env, words: &[&dyn AsRef<OsStr>]) -> Result<Output, AdminError> {
     let words = std::iter::once("keymesh".as_ref()).chain(words.iter().map(|word| word.as_ref()));
     let parsed = Cli::try_parse_from(words).map_err(|error| {
-        CliError::usage(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+        AdminError::usage(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
     })?;
     super::run_in(env, parsed.command)
 }
@@ -57,7 +57,7 @@ impl Steps {
     }
 
     /// Adds the finished steps to the error of a later one, because they remain.
-    pub fn before(&self, error: CliError) -> CliError {
+    pub fn before(&self, error: AdminError) -> AdminError {
         if self.lines.is_empty() { error } else { error.hint(format!("done so far:\n{}", self.lines.join("\n"))) }
     }
 

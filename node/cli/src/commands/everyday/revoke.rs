@@ -4,20 +4,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::revocations::longest_lease;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::subject::{self, Spelling};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::text::trim_copied;
 
 use crate::commands::instance::permits;
 use crate::commands::{person, revocation};
-use crate::error::{CliError, ErrorKind};
-use crate::report::revocations::longest_lease;
-use crate::session::confirm::{self, Consent};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::subject::{self, Spelling};
-use crate::text::output::Output;
+use crate::input::confirm::{self, Consent};
+use crate::output::Output;
 
 /// Time for the custodians to confirm a revocation.
 const CONFIRMATION: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ enum Target {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, CliError> {
+pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
     let (text, consent) = (trim_copied(&revoke.machine), revoke.consent);
     let spelling = if consent.is_asked(env) { Spelling::Start } else { Spelling::Whole };
     let target = match partial_tenant::with(env, NodeSelection::First, |mut part| find(env, &mut part, text, spelling))
@@ -80,12 +80,12 @@ pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, CliError> {
     }
 }
 
-fn find(env: &Env, part: &mut PartialTenant, text: &str, spelling: Spelling) -> Result<Target, CliError> {
+fn find(env: &Env, part: &mut PartialTenant, text: &str, spelling: Spelling) -> Result<Target, AdminError> {
     let names = principal_names(env, part.tenant());
     if text.starts_with("who_") {
         return Ok(match subject::agent(part, &names, text) {
             Ok(agent) if agent.is_known() => Target::Agent(agent.id.to_string()),
-            Ok(_) | Err(CliError { kind: ErrorKind::Usage, .. }) => Target::Person,
+            Ok(_) | Err(AdminError { kind: ErrorKind::Usage, .. }) => Target::Person,
             Err(error) => return Err(error),
         });
     }
@@ -101,7 +101,7 @@ fn find(env: &Env, part: &mut PartialTenant, text: &str, spelling: Spelling) -> 
     if people.is_empty() {
         return Ok(Target::Instance(id));
     }
-    Err(CliError::ambiguous("machine or person", text, [vec![id], people].concat()))
+    Err(AdminError::ambiguous("machine or person", text, [vec![id], people].concat()))
 }
 
 /// Waits briefly until a revocation is effective, and adds the result to its output.

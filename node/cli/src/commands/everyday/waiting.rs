@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::session::connect::{FetchedDocument, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant;
+use keymesh_admin::text::format::{count, list_words, printable, to_json};
 use keymesh_mesh::state::document::Pending;
 use serde::Serialize;
 
 use super::inbox;
 use crate::commands::approval;
-use crate::session::connect::{FetchedDocument, FetchedTenant, NodeSelection};
-use crate::session::env::Env;
-use crate::session::partial_tenant;
-use crate::text::output::{Output, count, list_words, printable, to_json};
+use crate::output::Output;
 
 /// The numbers of machines and proposals that wait, where there are any.
 #[derive(Debug, Serialize)]

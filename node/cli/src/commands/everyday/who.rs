@@ -3,14 +3,14 @@
 use std::ffi::OsStr;
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::subject::{self, Spelling};
 
 use super::call;
-use crate::error::{CliError, ErrorKind};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::subject::{self, Spelling};
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// Arguments of `keymesh who`.
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub struct Who {
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, who: &Who) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, who: &Who) -> Result<Output, AdminError> {
     let find = |text: &str| partial_tenant::with(env, NodeSelection::First, |mut part| filter(&mut part, text));
     let filter = who.key_or_machine.as_deref().map(find).transpose()?;
     let since = who.since.as_ref().map(|since| format!("--since={since}"));
@@ -41,15 +41,15 @@ pub fn run(env: &mut Env, who: &Who) -> Result<Output, CliError> {
 }
 
 /// Returns the argument of `keymesh report instances` for a key or machine.
-fn filter(part: &mut PartialTenant, text: &str) -> Result<String, CliError> {
+fn filter(part: &mut PartialTenant, text: &str) -> Result<String, AdminError> {
     let no_key = match part.find_key(text) {
         Ok(key) => return Ok(format!("--key={key}")),
-        Err(error @ CliError { kind: ErrorKind::NotFound | ErrorKind::Usage, .. }) => error,
+        Err(error @ AdminError { kind: ErrorKind::NotFound | ErrorKind::Usage, .. }) => error,
         Err(error) => return Err(error),
     };
     subject::machine_if_any(part, text, Spelling::Start)?.ok_or_else(|| match text.contains('/') {
         true => no_key,
-        false => CliError::not_found("key or machine", text, format!("tenant {}", part.tenant().name))
+        false => AdminError::not_found("key or machine", text, format!("tenant {}", part.tenant().name))
             .hint("see `keymesh key list` and `keymesh machine list`"),
     })
 }

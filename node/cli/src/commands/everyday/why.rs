@@ -1,6 +1,18 @@
 //! `keymesh why`: explains why a machine gets no key, from its enrolment to the policies.
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::audit_log::{gather, placed_doors};
+use keymesh_admin::session::author::with_former;
+use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::subject::{self, Spelling};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::printable;
+use keymesh_admin::text::names::{Names, key_path};
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
@@ -11,18 +23,7 @@ use serde::Serialize;
 use super::call;
 use crate::commands::instance::permits;
 use crate::commands::policy::requests::Requests;
-use crate::error::CliError;
-use crate::session::audit_log::{gather, placed_doors};
-use crate::session::author::with_former;
-use crate::session::connect::{self, FetchedTenant, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::subject::{self, Spelling};
-use crate::text::Render;
-use crate::text::names::{Names, key_path};
-use crate::text::output::{Output, printable};
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// The time for which refusals are searched.
 const PERIOD: Millis = Millis::seconds(86_400);
@@ -68,7 +69,7 @@ struct Obstacle {
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, why: &Why) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, why: &Why) -> Result<Output, AdminError> {
     let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
     let (tenant, names) = (held.tenant(), with_former(principal_names(env, held.tenant()), &held.document));
     let query = AuditQuery {
@@ -114,7 +115,7 @@ pub fn run(env: &mut Env, why: &Why) -> Result<Output, CliError> {
 }
 
 /// Explains the request of an enrolled machine for a key, or else its last refusal.
-fn explained(env: &mut Env, tenant: &TenantState, instance: &str, key: Option<&str>) -> Result<Output, CliError> {
+fn explained(env: &mut Env, tenant: &TenantState, instance: &str, key: Option<&str>) -> Result<Output, AdminError> {
     let mut output = match key {
         Some(key) => call(env, &[&"policy", &"explain", &"--", &instance, &key])?,
         None => call(env, &[&"policy", &"explain", &"--", &instance])?,
@@ -129,7 +130,7 @@ fn explained(env: &mut Env, tenant: &TenantState, instance: &str, key: Option<&s
 }
 
 /// Finds a machine that enrolled, tried to, was added or was revoked.
-fn find(tenant: &TenantState, refusals: &[AuditRecord], text: &str) -> Result<String, CliError> {
+fn find(tenant: &TenantState, refusals: &[AuditRecord], text: &str) -> Result<String, AdminError> {
     let revoked = tenant.denials.values().filter_map(|denial| match &denial.subject {
         Subject::Instance(id) => Some(id.clone()),
         Subject::Agent(_) => None,
@@ -139,8 +140,8 @@ fn find(tenant: &TenantState, refusals: &[AuditRecord], text: &str) -> Result<St
     if let Some(id) = subject::among(known, text, Spelling::Start)? {
         return Ok(id);
     }
-    crate::session::names::instance(text).map_err(|_| {
-        CliError::not_found("machine", text, format!("tenant {}", tenant.name)).hint(
+    keymesh_admin::session::names::instance(text).map_err(|_| {
+        AdminError::not_found("machine", text, format!("tenant {}", tenant.name)).hint(
             "the start of an id needs six characters; see `keymesh machine list`. `keymesh why` alone shows the last \
              refusal, also of an unknown machine",
         )

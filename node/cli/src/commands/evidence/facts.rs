@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::session::subject;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::to_json;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::policy::facts::{self, age, facts_of};
 use keymesh_wire::ids::PrincipalId;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::env::Env;
-use crate::session::partial_tenant::PartialTenant;
-use crate::session::subject;
-use crate::text::Render;
-use crate::text::output::{Output, to_json};
-use crate::text::table::Table;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// The facts of an instance.
 #[derive(Debug, Serialize)]
@@ -27,13 +28,13 @@ struct FactList {
 }
 
 /// Shows the facts of the agent that is bound to the instance, or else of one that claims it.
-pub fn run(env: &Env, part: &mut PartialTenant, instance: &str) -> Result<Output, CliError> {
+pub fn run(env: &Env, part: &mut PartialTenant, instance: &str) -> Result<Output, AdminError> {
     let named = subject::instance(part, instance)?;
     let entry = named.seen.first();
     let claim =
         entry.and_then(|entry| entry.claims.iter().find(|claim| !claim.roots.is_empty()).or(entry.claims.first()));
     let Some(claim) = claim else {
-        return Err(CliError::not_found("instance", instance, format!("tenant {}", part.tenant().name))
+        return Err(AdminError::not_found("instance", instance, format!("tenant {}", part.tenant().name))
             .hint("it never enrolled; `keymesh instance list` shows those that did"));
     };
     let age = age(&claim.facts, env.now()).map(|age| ("age", facts::Value::Number(age)));
@@ -55,7 +56,7 @@ impl Render for FactList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn facts_of_an_instance() {

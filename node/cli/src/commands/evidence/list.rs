@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::text::Render;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::View;
 use keymesh_advisor::expiry::{Certificates, Stage};
 use keymesh_mesh::evidence::{Trusted, describe};
 use keymesh_mesh::state::TenantState;
@@ -11,10 +15,6 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::{hex, incomplete, roots_of};
-use crate::text::Render;
-use crate::text::table::Table;
-use crate::text::time::moment;
-use crate::text::view::View;
 
 /// The state of an expired certificate.
 const ENDED: &str = "ended";
@@ -102,7 +102,7 @@ impl Render for EvidenceList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn trusted_evidence() {

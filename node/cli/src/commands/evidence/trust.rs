@@ -3,6 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::{ensure_final_rights, needs_upgrade};
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::evidence::snp::Firmware;
 use keymesh_mesh::evidence::{CertificateError, Trusted, describe, is_needed, read_trusted, recognise};
 use keymesh_mesh::state::authority::Rule;
@@ -13,16 +22,7 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::{MAX_BYTES, hex, incomplete, roots_of};
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, needs_upgrade};
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::Render;
-use crate::text::output::Output;
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// The certificates and keys in a file.
 #[derive(Debug, Serialize)]
@@ -75,14 +75,14 @@ struct CertificateFile {
 }
 
 /// Proposes to trust all certificates in a file that are not trusted yet.
-pub fn run(env: &Env, path: &Path, asked: Option<EvidenceKind>, domain: Option<&str>) -> Result<Output, CliError> {
+pub fn run(env: &Env, path: &Path, asked: Option<EvidenceKind>, domain: Option<&str>) -> Result<Output, AdminError> {
     let file = CertificateFile::read(path, asked, domain)?;
     // Those who only renew certificates do not see the whole tenant.
     partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, path, &file))
 }
 
 /// Proposes to accept AMD's processors of one family from this firmware on.
-pub fn firmware(env: &Env, lowest: Firmware) -> Result<Output, CliError> {
+pub fn firmware(env: &Env, lowest: Firmware) -> Result<Output, AdminError> {
     let (kind, root, name) = (EvidenceKind::SnpReport, lowest.to_trusted(), Path::new("--amd-firmware"));
     let trusted = describe(kind, &root).map_err(|problem| invalid(name, &problem))?;
     let file = CertificateFile { kind, is_detected: false, roots: vec![(root, trusted)] };
@@ -100,7 +100,7 @@ pub fn firmware(env: &Env, lowest: Firmware) -> Result<Output, CliError> {
     })
 }
 
-fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<Output, CliError> {
+fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let (kind, tenant) = (file.kind, changes.held.tenant());
     if kind > EvidenceKind::AwsInstanceIdentity {
@@ -138,17 +138,17 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
         changes.add(env, body)?;
     }
     let sent = changes.send(env, NodeSelection::All)?;
-    Ok(sent.outcome(trust.describe(sent.is_effective())).facts(trust).output())
+    Ok(sent.outcome(trust.describe(sent.is_effective())).facts(trust).into())
 }
 
 /// Returns the error for a certificate that cannot verify evidence.
-pub fn invalid(path: &Path, problem: &CertificateError) -> CliError {
-    CliError::new(ErrorKind::Certificate, format!("{}: {problem}", path.display()))
+pub fn invalid(path: &Path, problem: &CertificateError) -> AdminError {
+    AdminError::new(ErrorKind::Certificate, format!("{}: {problem}", path.display()))
 }
 
 impl CertificateFile {
     /// Reads a file. Without a kind, detects it from the content.
-    fn read(path: &Path, asked: Option<EvidenceKind>, domain: Option<&str>) -> Result<Self, CliError> {
+    fn read(path: &Path, asked: Option<EvidenceKind>, domain: Option<&str>) -> Result<Self, AdminError> {
         let bytes = text::read_bytes(path, MAX_BYTES)?;
         let wrong = |source| invalid(path, &source);
         let kind = asked.map_or_else(|| recognise(&bytes), Ok).map_err(wrong)?;
@@ -209,7 +209,7 @@ impl Render for AlreadyTrusted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::{assert_json_matches, assert_matches};
+    use crate::testing::golden::{assert_json_matches, assert_matches};
 
     #[test]
     fn certificates_in_a_file() {

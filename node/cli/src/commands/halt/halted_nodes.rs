@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_admin::error::{AdminError, without_address};
+use keymesh_admin::session::connect;
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::names::Names;
 use keymesh_client::error::ClientError;
 use keymesh_wire::api::{HaltStatus, Status};
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{DocumentId, NodeId, StatementId};
-
-use crate::error::{CliError, without_address};
-use crate::session::connect;
-use crate::session::env::{Door, Env};
-use crate::text::names::Names;
 
 /// Time in which all connected nodes should have a halt.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +53,7 @@ pub struct HaltedNodes {
 
 impl HaltedNodes {
     /// Queries the nodes until all that answer have the halt, for at most [`TIMEOUT`].
-    pub fn wait(env: &Env, doors: &[Door], nodes: &BTreeSet<NodeId>, halt: Halted) -> Result<Self, CliError> {
+    pub fn wait(env: &Env, doors: &[Door], nodes: &BTreeSet<NodeId>, halt: Halted) -> Result<Self, AdminError> {
         let (mesh, until) = (env.mesh()?, Instant::now() + TIMEOUT);
         loop {
             let found = Self::new(nodes, halt, &connect::statuses(env, doors, mesh));
@@ -110,7 +109,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::report::status::tests::answering;
+    use crate::testing::reports::answering;
 
     const SCOPE: Scope = Scope::Tenant;
 

@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::holder_exchange::{read, write};
 use keymesh_client::committee_proof::KnownAdmins;
 use keymesh_wire::ids::TenantId;
 use serde::{Deserialize, Serialize};
-
-use crate::error::CliError;
-use crate::session::holder_exchange::{read, write};
 
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 
@@ -29,7 +28,7 @@ struct Content {
 
 impl AdminsFile {
     /// Reads the `named` file, or the one next to the holder's key. Returns `None` if the key is not in a file.
-    pub fn open(named: Option<&Path>, key: Option<&Path>) -> Result<Option<Self>, CliError> {
+    pub fn open(named: Option<&Path>, key: Option<&Path>) -> Result<Option<Self>, AdminError> {
         let next_to_key =
             key.filter(|key| key.is_file() && !key.starts_with("/dev")).map(|key| key.with_extension("admins"));
         let Some(path) = named.map(Path::to_owned).or(next_to_key) else { return Ok(None) };
@@ -45,7 +44,7 @@ impl AdminsFile {
     }
 
     /// Stores the admins of a tenant.
-    pub fn store(&mut self, tenant: TenantId, admins: &KnownAdmins) -> Result<(), CliError> {
+    pub fn store(&mut self, tenant: TenantId, admins: &KnownAdmins) -> Result<(), AdminError> {
         match self.content.tenants.insert(tenant, admins.clone()) {
             Some(before) if before == *admins => Ok(()),
             _ => write(&self.path, &self.content, true),

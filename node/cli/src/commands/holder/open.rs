@@ -4,6 +4,16 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::holder_exchange::{
+    DrillFile, invalid, read_answers, read_with_admins, verified_calls, write,
+};
+use keymesh_admin::session::names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{list_words, path_text, printable};
+use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::text::words::holder_name;
 use keymesh_client::committee_proof::{EndorsedCommittees, KnownAdmins};
 use keymesh_client::system::randomness;
 use keymesh_mesh::recovery::{AnswerPart, HolderRequest, HolderTask, VerifiedCall};
@@ -11,16 +21,9 @@ use keymesh_wire::ids::{PrincipalId, TenantId};
 use serde::Serialize;
 
 use super::admins::AdminsFile;
-use crate::error::{CliError, ErrorKind};
-use crate::session::confirm::Consent;
-use crate::session::env::Env;
-use crate::session::holder::read_secret;
-use crate::session::holder_exchange::{DrillFile, invalid, read_answers, read_with_admins, verified_calls, write};
-use crate::session::names;
-use crate::text::Render;
-use crate::text::output::{Output, list_words, path_text, printable};
-use crate::text::view::{Detail, View};
-use crate::text::words::holder_name;
+use crate::input::confirm::Consent;
+use crate::input::holder::read_secret;
+use crate::output::Output;
 
 /// A request to answer.
 #[derive(Debug, Args)]
@@ -41,7 +44,7 @@ pub struct Open {
     consent: Consent,
 }
 
-pub fn run(env: &Env, open: &Open) -> Result<Output, CliError> {
+pub fn run(env: &Env, open: &Open) -> Result<Output, AdminError> {
     let path = &open.request;
     let DrillFile { request, admins: shown } = read_with_admins(path)?;
     let mut file = AdminsFile::open(open.admins.as_deref(), open.holder.as_deref())?;
@@ -58,7 +61,7 @@ pub fn run(env: &Env, open: &Open) -> Result<Output, CliError> {
     let secret = read_secret(open.holder.as_deref())?;
     let answer = request.answer(secret.share_seed().expose_secret(), &calls, &mut randomness());
     let answer = answer.and_then(|answer| request.answer_for_sets(answer, &secret.hybrid(), &calls, &mut randomness()));
-    let answer = answer.map_err(|error| CliError::content(path, "a request that this key can answer", error))?;
+    let answer = answer.map_err(|error| AdminError::content(path, "a request that this key can answer", error))?;
     let holder = names::new_name(&holder_name(&request.holders, answer.holder))?;
     let out = open.out.clone().unwrap_or_else(|| answer_path(path, &holder));
     // Only an earlier answer is replaced.
@@ -79,13 +82,13 @@ fn answer_path(request: &Path, holder: &str) -> PathBuf {
 }
 
 /// Stores the admins that a drill shows, as far as the known ones signed the changes. Returns a line about them.
-fn remember(file: Option<&mut AdminsFile>, tenant: TenantId, proof: &[Vec<u8>]) -> Result<String, CliError> {
+fn remember(file: Option<&mut AdminsFile>, tenant: TenantId, proof: &[Vec<u8>]) -> Result<String, AdminError> {
     let Some(file) = file else {
         return Ok(
             "NOTE: pass --admins FILE at drills and recoveries, so that former admins cannot deceive you".to_owned()
         );
     };
-    let verify = |known| EndorsedCommittees::verify_after(tenant, proof, known).map_err(CliError::usage);
+    let verify = |known| EndorsedCommittees::verify_after(tenant, proof, known).map_err(AdminError::usage);
     let (claimed, endorsed) = (verify(None)?, verify(file.of(&tenant))?);
     file.store(tenant, endorsed.admins())?;
     let (path, admins) = (path_text(&file.path), described(endorsed.admins(), endorsed.admins().admins.keys()));
@@ -106,7 +109,7 @@ fn signatures(
     proof: &[Vec<u8>],
     calls: &[VerifiedCall],
     known: Option<(&KnownAdmins, &Path)>,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, AdminError> {
     let endorsed = EndorsedCommittees::verify_after(tenant, proof, known.map(|(admins, _)| admins));
     let endorsed = endorsed.map_err(|error| invalid(path, &error))?;
     if !calls.iter().all(|call| endorsed.has_reshare(&call.change)) {
@@ -115,7 +118,7 @@ fn signatures(
         };
         let admins = described(known, known.admins.keys());
         let what = format!("{} is not signed by more than half of the admins that you know: {admins}", path_text(path));
-        return Err(CliError::new(ErrorKind::Refused, what).hint(format!(
+        return Err(AdminError::new(ErrorKind::Refused, what).hint(format!(
             "a former admin may have sent it, or the restored backup is older than your last drill. Telephone two of them, and only if they confirm it, delete {} and try again",
             path_text(file)
         )));
@@ -186,7 +189,7 @@ impl Render for OpenedRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn an_opened_request() {

@@ -9,6 +9,16 @@ mod rights;
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::subject::{self, Spelling};
+use keymesh_admin::session::{names, signer};
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::time::{moment, parse_span};
+use keymesh_admin::text::words::machine;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Subject;
 use keymesh_wire::ids::KeyId;
@@ -19,17 +29,9 @@ use keymesh_wire::time::Millis;
 use self::rights::Needs;
 use super::permits;
 use crate::commands::everyday::{Steps, call};
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::subject::{self, Spelling};
-use crate::session::{names, signer};
-use crate::text::names::key_path;
-use crate::text::output::{Output, path_text};
-use crate::text::time::{moment, parse_span};
-use crate::text::words::machine;
+use crate::input::confirm::Consent;
+use crate::input::flags::Terminal;
+use crate::output::Output;
 
 /// A machine to add.
 #[derive(Debug, Args)]
@@ -72,12 +74,12 @@ pub struct Add {
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, add: &Add) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     if add.valid.0 == 0 {
-        return Err(CliError::usage("with --valid 0, the ticket would expire at once").hint("pass a time such as 1h"));
+        return Err(AdminError::usage("with --valid 0, the ticket would expire at once").hint("pass a time such as 1h"));
     }
     let mut changes = ChangeSet::on_tenant(env)?;
-    let launcher = add.launcher_key.as_deref().map_or_else(|| env.signer(), signer::load)?;
+    let launcher = add.launcher_key.as_deref().map_or_else(|| env.signer(), |path| signer::load(path, &Terminal))?;
     let instance = instance(changes.held.tenant(), &add.name)?;
     let out = add.out.clone().unwrap_or_else(|| format!("{}.join", machine(&instance)).into());
     join_file::ensure_replaceable(&out)?;
@@ -117,19 +119,19 @@ pub fn run(env: &mut Env, add: &Add) -> Result<Output, CliError> {
     Ok(steps.output())
 }
 
-fn create_key(env: &mut Env, add: &Add, instance: &str, steps: &mut Steps) -> Result<KeyId, CliError> {
+fn create_key(env: &mut Env, add: &Add, instance: &str, steps: &mut Steps) -> Result<KeyId, AdminError> {
     let created = call(env, &[&"key", &"create", &"--", &add.key.as_deref().unwrap_or(machine(instance))]);
     let created = created.map_err(|error| match error.kind {
         ErrorKind::Usage if add.key.is_none() => error.hint("pass it with --key"),
         _ => error,
     })?;
-    let key = created.json["key"].as_str().unwrap_or_default().parse().map_err(CliError::usage)?;
+    let key = created.json["key"].as_str().unwrap_or_default().parse().map_err(AdminError::usage)?;
     steps.add("created", created);
     Ok(key)
 }
 
 /// Returns the full id of the machine: a known one with this name, or a new one.
-fn instance(tenant: &TenantState, text: &str) -> Result<String, CliError> {
+fn instance(tenant: &TenantState, text: &str) -> Result<String, AdminError> {
     let known = tenant.enrolments.keys().cloned().chain(permits::machines(tenant));
     // A ticket is valid only in the account that it names, so the usual one can be assumed.
     let in_account = format!("{}:{text}", subject::aws_account(tenant.enrolments.keys().map(String::as_str)));
@@ -140,10 +142,12 @@ fn instance(tenant: &TenantState, text: &str) -> Result<String, CliError> {
         (None, Err(_)) if !text.contains([':', '/']) && !text.starts_with("i-") => {
             format!("join:{}", name::new_name(text)?)
         }
-        (None, Err(problem)) => return Err(CliError::usage(format!("`{text}` is not the id of a machine: {problem}"))),
+        (None, Err(problem)) => {
+            return Err(AdminError::usage(format!("`{text}` is not the id of a machine: {problem}")));
+        }
     };
     if tenant.denials.values().any(|denial| matches!(&denial.subject, Subject::Instance(revoked) if *revoked == id)) {
-        return Err(CliError::new(ErrorKind::Refused, format!("{id} is revoked"))
+        return Err(AdminError::new(ErrorKind::Refused, format!("{id} is revoked"))
             .hint(format!("give a new machine another name; if the revocation was a mistake: keymesh lift {id}")));
     }
     Ok(id)
@@ -151,7 +155,7 @@ fn instance(tenant: &TenantState, text: &str) -> Result<String, CliError> {
 
 /// Returns the key for the machine if it exists. Without `--key`, a key that only has the machine's name may belong to
 /// another machine.
-fn known_key(changes: &ChangeSet, add: &Add, instance: &str) -> Result<Option<KeyId>, CliError> {
+fn known_key(changes: &ChangeSet, add: &Add, instance: &str) -> Result<Option<KeyId>, AdminError> {
     let tenant = changes.held.tenant();
     let proposed = rights::proposed_policies(changes).flat_map(|(_, policy)| permits::in_text(&policy.text));
     let mut own = permits::all(tenant).chain(proposed).filter(|permit| permit.instance == instance);
@@ -160,7 +164,7 @@ fn known_key(changes: &ChangeSet, add: &Add, instance: &str) -> Result<Option<Ke
         Ok(key) if add.key.is_some() || own.any(|permit| permit.key == key) => Ok(Some(key)),
         Ok(key) => {
             let path = key_path(tenant, &key);
-            Err(CliError::usage(format!("a key with this name exists already: {path}"))
+            Err(AdminError::usage(format!("a key with this name exists already: {path}"))
                 .hint(format!("to give it to the machine, pass --key {path}; for a new key, another name")))
         }
         Err(error) if error.kind == ErrorKind::Ambiguous => Err(error.hint("name the key with --key")),

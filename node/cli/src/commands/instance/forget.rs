@@ -3,6 +3,14 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::subject;
+use keymesh_admin::text::format::count;
 use keymesh_wire::body::{Body, Forgetting, Subject};
 use keymesh_wire::duration::DurationError;
 use keymesh_wire::entries::RevocationEntry;
@@ -10,14 +18,7 @@ use keymesh_wire::limits::FORGET_TARGETS;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::subject;
-use crate::text::output::{Output, count};
+use crate::output::Output;
 
 /// The instances to forget.
 #[derive(Debug, Args)]
@@ -42,7 +43,7 @@ fn delay(text: &str) -> Result<Delay, DurationError> {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, forget: &Forget) -> Result<Output, CliError> {
+pub fn run(env: &Env, forget: &Forget) -> Result<Output, AdminError> {
     match forget.after {
         Some(delay) => set_delay(env, delay),
         None => {
@@ -65,7 +66,7 @@ enum Forgotten {
     },
 }
 
-fn set_delay(env: &Env, delay: Delay) -> Result<Output, CliError> {
+fn set_delay(env: &Env, delay: Delay) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     ensure_newest_rules(env, changes.held.tenant())?;
     let forget_after = match delay {
@@ -79,10 +80,10 @@ fn set_delay(env: &Env, delay: Delay) -> Result<Output, CliError> {
         Some(span) => format!("every instance {verb} forgotten {span} after its revocation"),
         None => format!("no instance {verb} forgotten automatically"),
     };
-    Ok(sent.outcome(what).facts(Forgotten::After { forget_after }).output())
+    Ok(sent.outcome(what).facts(Forgotten::After { forget_after }).into())
 }
 
-fn forget_now(env: &Env, instances: BTreeSet<String>) -> Result<Output, CliError> {
+fn forget_now(env: &Env, instances: BTreeSet<String>) -> Result<Output, AdminError> {
     let instances: Vec<String> = instances.into_iter().collect();
     let mut changes = ChangeSet::on_tenant(env)?;
     for batch in instances.chunks(FORGET_TARGETS) {
@@ -91,11 +92,11 @@ fn forget_now(env: &Env, instances: BTreeSet<String>) -> Result<Output, CliError
     let sent = changes.send(env, NodeSelection::All)?;
     let verb = if sent.is_effective() { "forgot" } else { "proposed to forget" };
     let what = format!("{verb} {}: {}", count(instances.len(), "instance"), instances.join(", "));
-    Ok(sent.outcome(what).facts(Forgotten::Instances { instances }).output())
+    Ok(sent.outcome(what).facts(Forgotten::Instances { instances }).into())
 }
 
 /// Returns the full ids of the instances. All of them must be revoked.
-fn revoked(env: &Env, mut part: PartialTenant, forget: &Forget) -> Result<BTreeSet<String>, CliError> {
+fn revoked(env: &Env, mut part: PartialTenant, forget: &Forget) -> Result<BTreeSet<String>, AdminError> {
     ensure_newest_rules(env, part.tenant())?;
     let revocations = part.revocations()?;
     let mut instances = BTreeSet::new();
@@ -108,11 +109,11 @@ fn revoked(env: &Env, mut part: PartialTenant, forget: &Forget) -> Result<BTreeS
 }
 
 /// Returns an error unless the instance itself is revoked. If only its agents are, another agent can still enrol for it.
-fn ensure_revoked(id: &str, revocations: &[RevocationEntry]) -> Result<(), CliError> {
+fn ensure_revoked(id: &str, revocations: &[RevocationEntry]) -> Result<(), AdminError> {
     if revocations.iter().any(|revocation| matches!(&revocation.subject, Subject::Instance(of) if of == id)) {
         return Ok(());
     }
-    Err(CliError::usage(format!("{id} is not revoked, and only revoked instances can be forgotten"))
+    Err(AdminError::usage(format!("{id} is not revoked, and only revoked instances can be forgotten"))
         .hint(format!("first run: keymesh instance revoke {id} --reason TEXT")))
 }
 
@@ -122,7 +123,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn only_revoked_instances_can_be_forgotten() {

@@ -1,5 +1,16 @@
 //! Handles two machines that used the same agent key: shows what nodes saw of each, and accepts one or refuses both.
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::{clock, subject};
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::time::moment;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::receipt::{DetectedFork, NewHistory, ReceiptSummary};
@@ -8,18 +19,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::revocation;
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::{clock, subject};
-use crate::text::output::{Output, count};
-use crate::text::table::Table;
-use crate::text::time::moment;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// An instance with the alarms about its agents.
 struct AlarmedInstance {
@@ -29,13 +30,13 @@ struct AlarmedInstance {
 }
 
 impl AlarmedInstance {
-    fn of(part: &mut PartialTenant, text: &str) -> Result<Self, CliError> {
+    fn of(part: &mut PartialTenant, text: &str) -> Result<Self, AdminError> {
         let named = subject::instance(part, text)?;
         let claims = named.seen.into_iter().flat_map(|entry| entry.claims);
         let agents: Vec<_> =
             claims.filter(|claim| !claim.roots.is_empty()).map(|claim| (claim.agent, claim.forks)).collect();
         if agents.is_empty() {
-            return Err(CliError::usage(format!(
+            return Err(AdminError::usage(format!(
                 "no agent is bound to {}, so there is nothing to accept or reject",
                 named.id
             ))
@@ -97,7 +98,7 @@ pub fn side_by_side(DetectedFork { known, shown, .. }: &DetectedFork) -> String 
 }
 
 /// Accepts the next machine that requests a key.
-pub fn accept(env: &Env, text: &str, consent: Consent) -> Result<Output, CliError> {
+pub fn accept(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
         ensure_final_rights(env, part.tenant())?;
         let alarmed = AlarmedInstance::of(&mut part, text)?;
@@ -116,32 +117,32 @@ pub fn accept(env: &Env, text: &str, consent: Consent) -> Result<Output, CliErro
             [alarmed.side_by_side(), vec![warning.to_owned()]].concat()
         })?;
         let sent = changes.send(env, NodeSelection::All)?.report();
-        Ok(accepted(sent, &alarmed.report(), until).output())
+        Ok(accepted(sent, &alarmed.report(), until).into())
     })
 }
 
 /// Refuses both machines.
-pub fn reject(env: &Env, text: &str, consent: Consent) -> Result<Output, CliError> {
+pub fn reject(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminError> {
     let alarmed = partial_tenant::with(env, NodeSelection::First, |mut part| AlarmedInstance::of(&mut part, text))?;
     let Some((agent, _)) = alarmed.agents.iter().find(|(_, forks)| !forks.is_empty()) else {
-        return Err(CliError::usage(format!("no second machine used the key of {}", alarmed.instance))
+        return Err(AdminError::usage(format!("no second machine used the key of {}", alarmed.instance))
             .hint(format!("to refuse the instance anyway, run: keymesh instance revoke {}", alarmed.instance)));
     };
     alarmed.side_by_side().into_iter().for_each(|line| env.progress(line));
     let reason = "two machines used this agent's key";
     let revocation = revocation::revoke_agent(env, &agent.to_string(), reason, consent)?;
-    Ok(rejected(revocation, &alarmed.report()).output())
+    Ok(rejected(revocation, &alarmed.report()).into())
 }
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::ids::{KeyId, StatementId};
 
     use super::*;
     use crate::commands::revocation::tests::revoked_agent;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn decisions_on_alarms() {

@@ -6,6 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::{author, names};
+use keymesh_admin::text::format::{count, list_words, printable};
+use keymesh_admin::text::names::{key_path, keyring_path};
+use keymesh_admin::text::natural_order::natural_key;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Key, Lookup};
 use keymesh_mesh::state::{Document, TenantState};
@@ -14,16 +23,8 @@ use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::limits::NAME_BYTES;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedTenant, NodeSelection};
-use crate::session::env::Env;
-use crate::session::{author, names};
-use crate::text::names::{key_path, keyring_path};
-use crate::text::natural_order::natural_key;
-use crate::text::output::{Output, count, list_words, printable};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Maximum number of keys that the text lists in one place.
 const MAX_LISTED: usize = 20;
@@ -42,7 +43,7 @@ pub struct Adopt {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, adopt: &Adopt) -> Result<Output, CliError> {
+pub fn run(env: &Env, adopt: &Adopt) -> Result<Output, AdminError> {
     // A single node could leave some out.
     let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
     let tenant = held.tenant();
@@ -57,14 +58,14 @@ pub fn run(env: &Env, adopt: &Adopt) -> Result<Output, CliError> {
         by: author.name,
     };
     if report.adopted.is_empty() {
-        return Ok(report.outcome(SentReport::default()).output());
+        return Ok(report.outcome(SentReport::default()).into());
     }
     adopt.consent.ask(env, || report.question())?;
     let mut changes = ChangeSet::on(held, doors, env.signer()?);
     for key in &report.adopted {
         changes.add(env, &Body::Rename(Renaming { object: Named::Key(key.key), name: key.name.clone() }))?;
     }
-    Ok(report.outcome(changes.send(env, NodeSelection::First)?.report()).output())
+    Ok(report.outcome(changes.send(env, NodeSelection::First)?.report()).into())
 }
 
 /// Returns the number of keys without a name that a person created without the right to do so.
@@ -210,13 +211,13 @@ impl AdoptedKeys {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::body::NewVersion;
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::test_document::{TestDocument, key_of, new_key, version};
-    use crate::text::golden::assert_matches;
+    use crate::testing::document::{TestDocument, key_of, new_key, version};
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn late_keys_get_their_names_back_unless_others_have_them() {

@@ -6,6 +6,15 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use keymesh_admin::session::change_set::{ChangeSet, status_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::session::{clock, names};
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, Expiry};
 use keymesh_wire::ids::{KeyId, KeyringId, StatementId};
@@ -14,16 +23,7 @@ use keymesh_wire::time::WallTime;
 use serde_json::json;
 
 use crate::commands::revocation::lift;
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
-use crate::session::change_set::{ChangeSet, status_of};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::{clock, names};
-use crate::text::output::Output;
-use crate::text::time::moment;
+use crate::output::Output;
 
 /// The end of a key or keyring.
 #[derive(Debug, Clone, Copy, Args)]
@@ -57,7 +57,7 @@ fn outcome(sent: SentReport, (keyring, key): Target, path: &str, expires: Option
 }
 
 /// Sets or removes the end of a key.
-pub fn key(env: &Env, path: &str, end: End) -> Result<Output, CliError> {
+pub fn key(env: &Env, path: &str, end: End) -> Result<Output, AdminError> {
     run(env, path, end, |part| {
         let id = part.find_key(path)?;
         let Some(key) = part.tenant().keys.get(&id) else { unreachable!("a key that was found is there") };
@@ -66,7 +66,7 @@ pub fn key(env: &Env, path: &str, end: End) -> Result<Output, CliError> {
 }
 
 /// Sets or removes the end of a keyring.
-pub fn keyring(env: &Env, path: &str, end: End) -> Result<Output, CliError> {
+pub fn keyring(env: &Env, path: &str, end: End) -> Result<Output, AdminError> {
     run(env, path, end, |part| Ok((names::keyring(part.tenant(), path)?, None)))
 }
 
@@ -74,8 +74,8 @@ fn run(
     env: &Env,
     path: &str,
     end: End,
-    find: impl Fn(&mut PartialTenant) -> Result<Target, CliError>,
-) -> Result<Output, CliError> {
+    find: impl Fn(&mut PartialTenant) -> Result<Target, AdminError>,
+) -> Result<Output, AdminError> {
     let expires = end.on.map(|on| clock::ahead(env, "--on", on)).transpose()?;
     let (target, sent) = partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
@@ -90,7 +90,7 @@ fn run(
         Some(sent) => sent,
         None => postpone(env, target, expires)?,
     };
-    Ok(outcome(sent, target, path, expires).output())
+    Ok(outcome(sent, target, path, expires).into())
 }
 
 fn set((keyring, key): Target, until: WallTime) -> Body {
@@ -98,7 +98,7 @@ fn set((keyring, key): Target, until: WallTime) -> Body {
 }
 
 /// Lifts the ends before `expires`, or all of them, and sets this one.
-fn postpone(env: &Env, target: Target, expires: Option<WallTime>) -> Result<SentReport, CliError> {
+fn postpone(env: &Env, target: Target, expires: Option<WallTime>) -> Result<SentReport, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let ends = ends(&changes.held.document, target);
     let new = expires.filter(|until| !ends.iter().any(|(_, end)| end == until));
@@ -136,9 +136,9 @@ fn ends(document: &Document, target: Target) -> Vec<(StatementId, WallTime)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::outcome::tests::sent;
-    use crate::test_document::TestDocument;
-    use crate::text::golden::assert_matches;
+    use crate::testing::document::TestDocument;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     const KEYRING: KeyringId = KeyringId::from_bytes([3; 32]);
     const KEY: KeyId = KeyId::from_bytes([7; 32]);

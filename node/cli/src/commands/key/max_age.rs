@@ -1,19 +1,19 @@
 //! `keymesh key max-age`: limits the age of the keys in a scope. Nodes cannot rotate keys, so they only report old ones.
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::names;
+use keymesh_admin::session::partial_tenant::{self, PartialTenant};
+use keymesh_admin::text::time::{exact_span, parse_age};
 use keymesh_wire::body::{Body, MaxAge, Scope};
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::names;
-use crate::session::partial_tenant::{self, PartialTenant};
-use crate::text::output::Output;
-use crate::text::time::{exact_span, parse_age};
+use crate::output::Output;
 
 /// The maximum age of the keys in a scope.
 #[derive(Debug, Args)]
@@ -44,11 +44,11 @@ struct ChangedLimit {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, limit: &Limit) -> Result<Output, CliError> {
+pub fn run(env: &Env, limit: &Limit) -> Result<Output, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| set(env, part, limit))
 }
 
-fn set(env: &Env, part: PartialTenant, Limit { age: Age(age), scope: path }: &Limit) -> Result<Output, CliError> {
+fn set(env: &Env, part: PartialTenant, Limit { age: Age(age), scope: path }: &Limit) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let (scope, age) = (names::scope(changes.held.tenant(), path)?, *age);
     ensure_newest_rules(env, changes.held.tenant())?;
@@ -56,13 +56,13 @@ fn set(env: &Env, part: PartialTenant, Limit { age: Age(age), scope: path }: &Li
     let sent = changes.send(env, NodeSelection::All)?;
     let limit = age.map_or_else(|| "no maximum age".to_owned(), |age| format!("a maximum age of {}", exact_span(age)));
     let verb = if sent.is_effective() { "have" } else { "are proposed to have" };
-    Ok(sent.outcome(format!("keys in {path} {verb} {limit}")).facts(ChangedLimit { scope, age }).output())
+    Ok(sent.outcome(format!("keys in {path} {verb} {limit}")).facts(ChangedLimit { scope, age }).into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::golden::assert_json_matches;
 
     #[test]
     fn a_maximum_age_is_a_duration_or_none() {

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::text::names::key_path;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{ClientProtocol, KeyState, NewClient};
 use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::KeyId;
-
-use crate::error::CliError;
-use crate::session::partial_tenant::PartialTenant;
-use crate::text::names::key_path;
 
 /// The ways in which clients replace their values.
 pub const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
@@ -21,24 +20,24 @@ pub const REBIND: &str = "register another client with `keymesh client add`, bin
                           client revoke` for this one";
 
 /// Returns an error if only a client may replace the value of this key, or if a new version would lock out its machines.
-pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), CliError> {
+pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
     part.load_owner(id)?;
     let path = key_path(part.tenant(), id);
     if part.tenant().rotation_ends_bindings(id) {
         let what = format!(
             "the root of key {path} was replaced, so a rotation would lock out the machines of its Tang client"
         );
-        return Err(CliError::usage(what).hint(REBIND));
+        return Err(AdminError::usage(what).hint(REBIND));
     }
     if !part.tenant().belongs_to_client(id) {
         return Ok(());
     }
-    Err(CliError::usage(format!("key {path} belongs to a client of gateways, which could not use another value"))
+    Err(AdminError::usage(format!("key {path} belongs to a client of gateways, which could not use another value"))
         .hint(OWN_WAYS))
 }
 
 /// Returns an error if clients would not find their data after this key is renamed.
-pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), CliError> {
+pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
     if let Some(keyring) = part.tenant().keys.get(id).map(|key| key.keyring) {
         part.load_named(keyring, INDEX_KEY)?;
     }
@@ -47,7 +46,7 @@ pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), CliErr
         return Ok(());
     }
     let path = key_path(part.tenant(), id);
-    Err(CliError::usage(format!("clients of gateways find key {path} by its name, and would miss their data"))
+    Err(AdminError::usage(format!("clients of gateways find key {path} by its name, and would miss their data"))
         .hint("rename it in the client, or pass --force to restore the name that the client expects"))
 }
 

@@ -11,6 +11,22 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::generations::{self, Readiness};
+use keymesh_admin::report::keys::DueReport;
+use keymesh_admin::session::author::with_former;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::generation::{self, Sealer};
+use keymesh_admin::session::key_lengths;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::sealing::{KeyBytes, Material};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{abridged, count};
+use keymesh_admin::text::names::{Names, key_path, keyring_path};
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, RotationDue};
 use keymesh_wire::body::{Body, GenerationRef, KeyState, NewVersion, Role, Scope};
@@ -20,23 +36,8 @@ use serde::{Serialize, Serializer};
 
 use super::left_out::{LeftOut, ListedKey};
 use crate::commands::key;
-use crate::error::CliError;
-use crate::report::generations::{self, Readiness};
-use crate::report::keys::DueReport;
-use crate::session::author::with_former;
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::generation::{self, Sealer};
-use crate::session::key_lengths;
-use crate::session::names::{self, principal_names};
-use crate::session::sealing::{KeyBytes, Material};
-use crate::text::Render;
-use crate::text::names::{Names, key_path, keyring_path};
-use crate::text::output::{Output, abridged, count};
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Number of keys that get a new version in one submission.
 const BATCH_SIZE: usize = 64;
@@ -83,7 +84,7 @@ struct Plan {
 
 impl Plan {
     /// Selects keys. The sealer's time stays the same during a rotation, so that no key is rotated twice.
-    fn new(tenant: &TenantState, which: &Which, sealer: &Sealer) -> Result<Self, CliError> {
+    fn new(tenant: &TenantState, which: &Which, sealer: &Sealer) -> Result<Self, AdminError> {
         let Sealer { who, members, now, .. } = sealer;
         let namespace = which.namespace.as_deref().map(|text| names::namespace(tenant, text)).transpose()?;
         let only = which.keyring.as_deref().map(|text| names::keyring(tenant, text)).transpose()?;
@@ -176,7 +177,7 @@ fn readiness(tenant: &TenantState, keyring: &KeyringId, sealer: &Sealer) -> Opti
 }
 
 /// Shows what [`several`] would do.
-pub fn dry_run(env: &Env, which: &Which) -> Result<Output, CliError> {
+pub fn dry_run(env: &Env, which: &Which) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let (tenant, sealer) = (changes.held.tenant(), Sealer::of(env, &changes));
     let names = with_former(principal_names(env, tenant), &changes.held.document);
@@ -184,7 +185,7 @@ pub fn dry_run(env: &Env, which: &Which) -> Result<Output, CliError> {
 }
 
 /// Rotates the selected keys, after a user at a terminal has seen them.
-pub fn several(env: &Env, which: &Which, bytes: Option<KeyBytes>, consent: Consent) -> Result<Output, CliError> {
+pub fn several(env: &Env, which: &Which, bytes: Option<KeyBytes>, consent: Consent) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     if consent.is_asked(env) {
         let tenant = changes.held.tenant();
@@ -204,7 +205,7 @@ pub fn rotate(
     mut changes: ChangeSet,
     which: &Which,
     bytes: Option<KeyBytes>,
-) -> Result<RotationReport, CliError> {
+) -> Result<RotationReport, AdminError> {
     let sealer = Sealer::of(env, &changes);
     let planned = Plan::new(changes.held.tenant(), which, &sealer)?;
     let mut opened = Vec::new();
@@ -511,7 +512,7 @@ mod tests {
     use keymesh_wire::ids::StatementId;
 
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     const KEYRING: KeyringId = KeyringId::from_bytes([3; 32]);
     const KEY: KeyId = KeyId::from_bytes([7; 32]);

@@ -4,15 +4,14 @@
 //! that is too slow only needs a successor. Missing parts of a path are created only while the tenant has nothing that the
 //! user could have mistyped.
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::session::partial_tenant::PartialTenant;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{Body, CustodyClass, NewKeyring, NewNamespace, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce};
-
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::env::Env;
-use crate::session::names;
-use crate::session::partial_tenant::PartialTenant;
 
 /// The namespace of keyrings whose path names none.
 pub const NAMESPACE: &str = "default";
@@ -33,13 +32,13 @@ pub fn keyring_of_key(
     env: &Env,
     changes: &mut ChangeSet<PartialTenant>,
     path: &str,
-) -> Result<(KeyringOfKey, String), CliError> {
+) -> Result<(KeyringOfKey, String), AdminError> {
     let is_bare = !path.contains('/');
     let (ring, name) = if is_bare { (KEYRING, names::new_name(path)?) } else { names::new_path(path)? };
     let tenant = changes.held.tenant();
     if !changes.held.shows_everything() || !tenant.keyrings.is_empty() || is_id(ring, KeyringId::PREFIX) {
         if is_bare && names::keyring(tenant, ring).is_err_and(|error| error.kind == ErrorKind::NotFound) {
-            return Err(CliError::usage(format!(
+            return Err(AdminError::usage(format!(
                 "`{name}` names no keyring, and tenant {} has no {KEYRING}",
                 tenant.name
             ))
@@ -50,7 +49,7 @@ pub fn keyring_of_key(
         return Ok((KeyringOfKey::Named(ring.to_owned()), name));
     }
     if !ring.contains('/') && tenant.find_namespace(ring) != Lookup::None {
-        return Err(CliError::usage(format!("{ring} is a namespace, and keys are in keyrings"))
+        return Err(AdminError::usage(format!("{ring} is a namespace, and keys are in keyrings"))
             .hint(format!("write {ring}/keys/{name}")));
     }
     let path = keyring_path(ring);
@@ -84,7 +83,11 @@ pub fn is_created(part: &PartialTenant, namespace: &str) -> bool {
 }
 
 /// Adds a namespace and all that contain it to `changes`. None of them may exist.
-pub fn add_namespaces(env: &Env, changes: &mut ChangeSet<PartialTenant>, path: &str) -> Result<NamespaceId, CliError> {
+pub fn add_namespaces(
+    env: &Env,
+    changes: &mut ChangeSet<PartialTenant>,
+    path: &str,
+) -> Result<NamespaceId, AdminError> {
     let (parent, name) = match path.rsplit_once('/') {
         Some((parent, name)) => (Some(add_namespaces(env, changes, parent)?), name),
         None => (None, path),

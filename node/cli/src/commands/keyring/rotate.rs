@@ -5,23 +5,24 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::session::change_set::{ChangeSet, status_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::{generation, names};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::names::keyring_path;
+use keymesh_admin::text::time::{moment, parse_age};
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, CustodyClass, NewKeyring, Role, Scope, keyring_id};
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::report::outcome::StatementStatus;
-use crate::session::change_set::{ChangeSet, status_of};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::{generation, names};
-use crate::text::Render;
-use crate::text::names::keyring_path;
-use crate::text::output::{Output, count};
-use crate::text::time::{moment, parse_age};
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// Number of generations in one submission.
 const BATCH_SIZE: usize = 64;
@@ -82,7 +83,7 @@ impl Render for RotationReport {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, rotate: &Rotate) -> Result<Output, CliError> {
+pub fn run(env: &Env, rotate: &Rotate) -> Result<Output, AdminError> {
     let now = env.now();
     let mut changes = ChangeSet::on_tenant(env)?;
     let (tenant, who) = (changes.held.tenant(), changes.signer.principal());
@@ -137,7 +138,7 @@ fn newest_generations(document: &Document) -> BTreeMap<KeyringId, WallTime> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_rotation_of_keyrings() {

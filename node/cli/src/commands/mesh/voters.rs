@@ -6,6 +6,17 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::{self, FetchedDocument};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::names;
+use keymesh_admin::session::presence;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_mesh::state::{Document, MeshState};
 use keymesh_wire::body::{Body, NodeCard};
@@ -13,18 +24,8 @@ use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::limits;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedDocument};
-use crate::session::env::{Door, Env};
-use crate::session::names;
-use crate::session::presence;
-use crate::text::Render;
-use crate::text::names::Names;
-use crate::text::output::{Output, count, list_words};
-use crate::text::table::Table;
-use crate::text::view::{Detail, View};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 const MIN_VOTERS_TO_SPARE_ONE: usize = 3;
 
@@ -64,16 +65,16 @@ pub struct Lost {
 }
 
 /// Returns an error unless the rules of this version apply to the mesh, which they do once all of its nodes run it.
-pub fn ensure_newest_rules(document: &Document) -> Result<(), CliError> {
+pub fn ensure_newest_rules(document: &Document) -> Result<(), AdminError> {
     if document.blocks().level() >= EVERY_DOCUMENT {
         return Ok(());
     }
-    Err(CliError::usage("this needs all nodes of the mesh to run this version and to be connected")
+    Err(AdminError::usage("this needs all nodes of the mesh to run this version and to be connected")
         .hint("`keymesh status --all` shows the version of each node"))
 }
 
 /// Runs `keymesh mesh voters`.
-pub fn run(env: &Env, command: &Voters) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: &Voters) -> Result<Output, AdminError> {
     if command.nodes.is_empty() && !command.auto {
         let held = env.mesh_document()?;
         return Ok(Output::of(&VoterList::of(held, &answering(env, held)?), Detail::Summary));
@@ -82,13 +83,13 @@ pub fn run(env: &Env, command: &Voters) -> Result<Output, CliError> {
     ensure_newest_rules(&changes.held.document)?;
     let cards: Vec<NodeCard> = names::nodes(changes.held.mesh(), &command.nodes)?.into_iter().cloned().collect();
     if cards.len() > limits::VOTERS {
-        return Err(CliError::usage(format!("at most {} nodes can vote; you named {}", limits::VOTERS, cards.len())));
+        return Err(AdminError::usage(format!("at most {} nodes can vote; you named {}", limits::VOTERS, cards.len())));
     }
     let there = answering(env, &changes.held)?;
     let silent: Vec<String> =
         cards.iter().filter(|card| !there.contains(&card.node)).map(|card| card.name.clone()).collect();
     if !silent.is_empty() {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{} {} not answer; only running nodes can vote",
             list_words(&silent),
             if silent.len() == 1 { "does" } else { "do" }
@@ -111,7 +112,7 @@ pub fn run(env: &Env, command: &Voters) -> Result<Output, CliError> {
             "\nWARNING: if one of fewer than three voters fails, the mesh cannot be changed until it is back",
         );
     }
-    Ok(sent.outcome(what).facts(NamedVoters { voters }).output())
+    Ok(sent.outcome(what).facts(NamedVoters { voters }).into())
 }
 
 /// What `keymesh mesh voters` adds to the JSON of its statements.
@@ -122,7 +123,7 @@ struct NamedVoters {
 }
 
 /// Runs `keymesh mesh lost`.
-pub fn declare_lost(env: &Env, command: &Lost) -> Result<Output, CliError> {
+pub fn declare_lost(env: &Env, command: &Lost) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     ensure_newest_rules(&changes.held.document)?;
     let mesh = changes.held.mesh().with_former_nodes();
@@ -132,11 +133,11 @@ pub fn declare_lost(env: &Env, command: &Lost) -> Result<Output, CliError> {
     for card in &cards {
         let name = &card.name;
         if !mesh.voters.contains(&card.node) {
-            return Err(CliError::usage(format!("{name} does not vote, so no change waits for it"))
+            return Err(AdminError::usage(format!("{name} does not vote, so no change waits for it"))
                 .hint(format!("to remove it, run: keymesh node remove {name}")));
         }
         if let Some(reason) = running.get(&card.node) {
-            return Err(CliError::usage(format!(
+            return Err(AdminError::usage(format!(
                 "{reason}, so it is not lost. To let other nodes vote, run `keymesh mesh voters`"
             )));
         }
@@ -153,7 +154,7 @@ pub fn declare_lost(env: &Env, command: &Lost) -> Result<Output, CliError> {
     let verb = if sent.is_effective() { "declared" } else { "proposed to declare" };
     let what =
         format!("{verb} {} lost. {warning}\nThen remove them from the mesh: keymesh node remove", list_words(&names));
-    Ok(sent.outcome(what).facts(LostVoters { lost }).output())
+    Ok(sent.outcome(what).facts(LostVoters { lost }).into())
 }
 
 /// What `keymesh mesh lost` adds to the JSON of its statements.
@@ -163,11 +164,11 @@ struct LostVoters {
 }
 
 /// Returns the nodes that answer at any of their addresses.
-fn answering(env: &Env, held: &FetchedDocument) -> Result<BTreeSet<NodeId>, CliError> {
+fn answering(env: &Env, held: &FetchedDocument) -> Result<BTreeSet<NodeId>, AdminError> {
     let mesh = env.mesh()?;
     let former = held.mesh().former.values().flat_map(connect::doors_of);
     let doors: Vec<Door> = connect::every_door(env, &held.document).into_iter().chain(former).collect();
-    let answers = connect::query_all(&doors, |door| connect::open(env, door, mesh).map(|client| client.node()));
+    let answers = connect::query_all(env, &doors, |door| connect::open(env, door, mesh).map(|client| client.node()));
     Ok(answers.into_iter().filter_map(|(_, node)| node.ok()).collect())
 }
 
@@ -266,7 +267,7 @@ impl Render for VoterList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::{assert_json_matches, assert_matches};
+    use crate::testing::golden::{assert_json_matches, assert_matches};
 
     fn list(answering: usize) -> VoterList {
         let voter = |number: u8| Voter {

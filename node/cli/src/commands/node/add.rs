@@ -8,6 +8,14 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::fault_tolerance::default_faults;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::committee;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::view::Detail;
 use keymesh_advisor::planner::LayoutChange;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::lone_provider;
@@ -22,15 +30,9 @@ use crate::commands::context::invitation;
 use crate::commands::everyday::Steps;
 use crate::commands::mesh::read_genesis;
 use crate::commands::tenant::{placement, send_placements};
-use crate::error::CliError;
-use crate::report::fault_tolerance::default_faults;
-use crate::session::change_set::ChangeSet;
-use crate::session::committee;
-use crate::session::confirm::Consent;
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::text::output::{Output, list_words};
-use crate::text::view::Detail;
+use crate::input::confirm::Consent;
+use crate::node_error::failed;
+use crate::output::Output;
 
 /// The port for other nodes, unless the user names one.
 const PORT: u16 = 7400;
@@ -98,7 +100,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Sets up the node unless it exists, and becomes `keymesh run`.
-pub fn join(env: &Env, join: Join) -> Result<Output, CliError> {
+pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
     let Join { mesh, name, zone, listen, dir, service } = join;
     let is_invitation = keymesh_wire::text::read(&mesh, invitation::MAX_BYTES).is_ok_and(|text| text.starts_with('{'));
     let genesis = if is_invitation { invitation::read(&mesh)?.statement } else { read_genesis(&mesh)? };
@@ -107,11 +109,11 @@ pub fn join(env: &Env, join: Join) -> Result<Output, CliError> {
     let listen = Addresses { mesh: listen, door: (listen.ip(), listen.port() + 1).into() };
     let mut output = Output::new("", serde_json::json!({"config": config.to_string_lossy()}));
     if config.exists() {
-        let known = Config::load(&config)?;
+        let known = Config::load(&config).map_err(failed)?;
         if (known.mesh, known.name, known.zone, known.listen.mesh)
             != (MeshId::from(genesis.id()), name, zone, listen.mesh)
         {
-            return Err(CliError::usage(format!(
+            return Err(AdminError::usage(format!(
                 "{} is a node with another mesh, name, zone or address",
                 config.display()
             ))
@@ -131,11 +133,11 @@ pub fn join(env: &Env, join: Join) -> Result<Output, CliError> {
         Ok(program) => process::Command::new(program).args(["run", "--config"]).arg(&config).exec(),
         Err(error) => error,
     };
-    Err(CliError::file(&config, "start the node of", failed))
+    Err(AdminError::file(&config, "start the node of", failed))
 }
 
 /// Runs `keymesh node add`.
-pub fn add(env: &mut Env, add: &Add) -> Result<Output, CliError> {
+pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     if add.invites.is_empty() {
         let mut output = invitation::write(env, Path::new("mesh.invitation"), None)?;
         output.text = "Copy mesh.invitation, which contains no secret, to the new node's machine, and run there:\n  keymesh node \
@@ -146,12 +148,13 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, CliError> {
     }
     let (mesh, until) = (env.mesh()?, Instant::now() + START_TIMEOUT);
     let invites: Vec<PathBuf> = add.invites.iter().map(|path| written_invite(path, until)).collect();
-    let cards = invites.iter().map(|path| Ok(read_invite(path, mesh)?.card)).collect::<Result<Vec<_>, CliError>>()?;
+    let cards = invites.iter().map(|path| Ok(read_invite(path, mesh)?.card)).collect::<Result<Vec<_>, AdminError>>()?;
     let (admitted, mut steps) = (admit(env, &invites)?, Steps::default());
-    steps.add("admission", admitted.output());
+    let is_admitted = admitted.sent.is_effective();
+    steps.add("admission", admitted.into());
     if env.context.tenant.is_none() && env.tenant_flag().is_none() {
         steps.say("To create a tenant on the nodes: keymesh tenant create NAME");
-    } else if admitted.sent.is_effective() {
+    } else if is_admitted {
         place(env, &cards, add.consent, &mut steps).map_err(|error| steps.before(error))?;
     } else {
         steps.say("When the admission is in effect, repeat this command to place the tenant there");
@@ -171,7 +174,7 @@ fn written_invite(path: &Path, until: Instant) -> PathBuf {
 }
 
 /// Places the selected tenant on the nodes if the user is its admin.
-fn place(env: &Env, cards: &[NodeCard], consent: Consent, steps: &mut Steps) -> Result<(), CliError> {
+fn place(env: &Env, cards: &[NodeCard], consent: Consent, steps: &mut Steps) -> Result<(), AdminError> {
     let mut changes = match ChangeSet::on_tenant(env) {
         Ok(changes) if changes.held.tenant().is_admin(&changes.signer.principal()) => changes,
         Err(error) if !error.is_denied() => return Err(error),
@@ -187,7 +190,7 @@ fn place(env: &Env, cards: &[NodeCard], consent: Consent, steps: &mut Steps) -> 
         let what = format!("place tenant {} on {nodes}", tenant.name);
         consent.ask(env, || vec![format!("{what}. Root there can then read the keys of leased keyrings.")])?;
         new.iter().try_for_each(|card| changes.add(env, &Body::PlaceNode(placement(card, true))).map(drop))?;
-        steps.add("placement", send_placements(env, changes, cards)?.outcome(format!("proposed to {what}")).output());
+        steps.add("placement", send_placements(env, changes, cards)?.outcome(format!("proposed to {what}")).into());
     }
     shares_advice(env, &tenant, cards).into_iter().for_each(|advice| steps.say(advice));
     Ok(())
@@ -239,7 +242,7 @@ fn larger_committee(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::test_values::node_card;
+    use crate::testing::values::node_card;
 
     #[test]
     fn only_a_committee_that_is_not_weaker_is_advised() {

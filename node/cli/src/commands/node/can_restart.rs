@@ -10,6 +10,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::time::parse_span;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_server::config::Config;
@@ -18,11 +23,8 @@ use keymesh_wire::ids::MeshId;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::text::Render;
-use crate::text::output::{Output, list_words};
-use crate::text::time::parse_span;
-use crate::text::view::{Detail, View};
+use crate::node_error::failed;
+use crate::output::Output;
 
 /// Interval between two queries. It is shorter than the restart of a node.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,8 +50,8 @@ pub struct CanRestart {
 }
 
 /// Runs the subcommand.
-pub fn run(command: &CanRestart) -> Result<Output, CliError> {
-    let config = Config::load(&command.config)?;
+pub fn run(command: &CanRestart) -> Result<Output, AdminError> {
+    let config = Config::load(&command.config).map_err(failed)?;
     let started = Instant::now();
     let mut stable_since: Option<Instant> = None;
     let reason = loop {
@@ -135,7 +137,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     fn peer(number: u8) -> PeerStatus {
         PeerStatus {

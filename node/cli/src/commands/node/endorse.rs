@@ -1,14 +1,15 @@
 //! `keymesh node endorse`: signs the admissions of nodes as a founder, for agents of earlier versions.
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::founders::{missing_signatures, present_founders, unsigned_admissions};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
 use keymesh_wire::body::Body;
 use serde::Serialize;
 
-use crate::error::{CliError, ErrorKind};
-use crate::report::founders::{missing_signatures, present_founders, unsigned_admissions};
-use crate::session::change_set::ChangeSet;
-use crate::session::env::Env;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
+use crate::output::Output;
 
 /// What the command adds to the JSON of its statements.
 #[derive(Debug, Serialize)]
@@ -16,7 +17,7 @@ struct EndorsedNodes {
     nodes: Vec<String>,
 }
 
-pub fn run(env: &Env) -> Result<Output, CliError> {
+pub fn run(env: &Env) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let (mesh, me) = (&changes.held.document, changes.signer.principal());
     let founders = present_founders(mesh);
@@ -26,7 +27,7 @@ pub fn run(env: &Env) -> Result<Output, CliError> {
             true => "no founder of the mesh is an operator any more, so nobody can sign this".to_owned(),
             false => format!("only founders of the mesh can sign this: {}", names.join(", ")),
         };
-        return Err(CliError::new(ErrorKind::NotEntitled, what));
+        return Err(AdminError::new(ErrorKind::NotEntitled, what));
     }
     let unsigned = unsigned_admissions(mesh).into_iter().filter(|admission| !admission.signed.contains(&me));
     let (nodes, statements): (Vec<_>, Vec<_>) = unsigned.map(|admission| (admission.node, admission.statement)).unzip();
@@ -39,5 +40,5 @@ pub fn run(env: &Env) -> Result<Output, CliError> {
         false => format!("signed the admission of {} as a founder", list_words(&nodes)),
     };
     let missing = missing_signatures(&sent.held.document);
-    Ok(sent.outcome(what).facts(EndorsedNodes { nodes }).lines(missing).output())
+    Ok(sent.outcome(what).facts(EndorsedNodes { nodes }).lines(missing).into())
 }

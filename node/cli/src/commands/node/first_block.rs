@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::without_address;
+use keymesh_admin::session::connect::{self, FetchedDocument};
+use keymesh_admin::session::env::{Door, Env};
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
 use keymesh_wire::api::{FirstBlock, Submitted};
@@ -15,9 +18,6 @@ use keymesh_wire::invite::prove_first_block;
 use keymesh_wire::secret::Secret32;
 
 use super::Invited;
-use crate::error::without_address;
-use crate::session::connect::{self, FetchedDocument};
-use crate::session::env::{Door, Env};
 
 /// Proves the first block to each invited node. Returns the names of those that it did not reach, with the reason.
 /// Invites of earlier versions contain no secret, so their nodes are left out.

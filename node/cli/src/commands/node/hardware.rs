@@ -4,15 +4,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 use data_encoding::HEXLOWER;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::hardware_key;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::path_text;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_server::config::Config;
 use keymesh_server::hardware;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::hardware_key;
-use crate::text::output::{Output, path_text};
-use crate::text::view::{Detail, View};
-use crate::text::{Render, generated};
+use crate::node_error::failed;
+use crate::output::Output;
+use crate::output::generated;
 
 /// A key in the HSM next to a node.
 #[derive(Debug, Args)]
@@ -42,15 +45,15 @@ pub struct Hardware {
     out: PathBuf,
 }
 
-pub fn run(command: &Hardware) -> Result<Output, CliError> {
-    let config = Config::load(&command.config)?;
+pub fn run(command: &Hardware) -> Result<Output, AdminError> {
+    let config = Config::load(&command.config).map_err(failed)?;
     let Some(place) = &config.hardware else {
-        return Err(CliError::usage(format!("{} has no section `[hardware]`", command.config.display()))
+        return Err(AdminError::usage(format!("{} has no section `[hardware]`", command.config.display()))
             .hint("`keymesh node hardware --help` shows one"));
     };
-    let (key, generated) = hardware::public_key(place, &config.key_file)?;
+    let (key, generated) = hardware::public_key(place, &config.key_file).map_err(failed)?;
     let out = &command.out;
-    let failed = |source| CliError::file(out, "write", source);
+    let failed = |source| AdminError::file(out, "write", source);
     let previous = generated::write(out, &hardware_key::to_pem(&key)).map_err(failed)?;
     let report = PublicKey {
         token: place.key.token.clone(),
@@ -99,7 +102,7 @@ impl Render for PublicKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_generated_key() {

@@ -2,9 +2,13 @@
 
 use std::io::{self, Write as _};
 use std::os::fd::RawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use keymesh_admin::backup::snapshot::Source;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::view::Detail;
 use keymesh_client::passphrase_input::from_descriptor;
 use keymesh_client::recovery;
 use keymesh_client::system::randomness;
@@ -14,13 +18,11 @@ use keymesh_server::node_key::{self, NewProtection, NodeKeyError, Protection, Se
 use keymesh_wire::secret::SecretBytes;
 
 use crate::commands::context::absolute;
-use crate::error::CliError;
-use crate::report::nodes::KeyProtection;
-use crate::session::confirm::is_asked;
-use crate::session::env::Env;
-use crate::session::new_passphrase::{self, ensure_long};
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::commands::node::report::KeyProtection;
+use crate::input::confirm::is_asked;
+use crate::input::new_passphrase::{self, ensure_long};
+use crate::node_error::failed;
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -108,13 +110,22 @@ pub struct PassphraseArgs {
 
 impl PassphraseArgs {
     /// Reads the passphrase or PIN, if the user passes one.
-    pub fn read(&self) -> Result<Option<SecretBytes>, CliError> {
+    pub fn read(&self) -> Result<Option<SecretBytes>, AdminError> {
         read_given(self.passphrase_fd)
+    }
+
+    /// Returns a source that reads only the node with this configuration, with the node's own key.
+    pub fn own_node<'e>(&self, env: &'e Env, config: &Path) -> Result<Source<'e>, AdminError> {
+        let secret = self.read()?;
+        let config = Config::load(config).map_err(failed)?;
+        let identity = node_key::open(&config.key_file, secret.as_ref()).map_err(failed)?.identity;
+        let door = Door { address: config.local_door(), node: Some(identity.principal()), name: config.name };
+        Ok(Source::own_node(env, config.mesh, door, identity))
     }
 }
 
-fn read_given(descriptor: Option<RawFd>) -> Result<Option<SecretBytes>, CliError> {
-    Ok(descriptor.map(from_descriptor).transpose().map_err(NodeKeyError::from)?)
+fn read_given(descriptor: Option<RawFd>) -> Result<Option<SecretBytes>, AdminError> {
+    descriptor.map(from_descriptor).transpose().map_err(|error| failed(NodeKeyError::from(error)))
 }
 
 fn credential_name(text: &str) -> Result<String, String> {
@@ -127,12 +138,12 @@ fn credential_name(text: &str) -> Result<String, String> {
 impl SecretArgs {
     /// Returns the protection that these flags describe for the key of `node`, with its passphrase or PIN. Asks for a new
     /// passphrase if none is given.
-    pub fn read(&self, env: &Env, method: Method, node: &str) -> Result<NewProtection, CliError> {
+    pub fn read(&self, env: &Env, method: Method, node: &str) -> Result<NewProtection, AdminError> {
         if method == Method::Credential && self.credential.is_none() {
-            return Err(CliError::usage("--with credential needs the credential's name (--credential NAME)"));
+            return Err(AdminError::usage("--with credential needs the credential's name (--credential NAME)"));
         }
         if method != Method::Pkcs11 && (&self.module, &self.token, &self.token_key) != (&None, &None, &None) {
-            return Err(CliError::usage("--module, --token and --token-key belong to --with pkcs11"));
+            return Err(AdminError::usage("--module, --token and --token-key belong to --with pkcs11"));
         }
         let from = match (&self.passphrase_file, &self.credential, self.passphrase_fd) {
             (Some(file), _, _) => SecretSource::File(absolute(file)?),
@@ -143,14 +154,14 @@ impl SecretArgs {
                 return self.with_recovery(env, method, NewProtection::new(protection, new_passphrase::ask()?));
             }
             (None, None, None) => {
-                return Err(CliError::usage(
+                return Err(AdminError::usage(
                     "pass the passphrase or PIN with --passphrase-file, --credential or --passphrase-fd",
                 ));
             }
         };
         let secret = match read_given(self.passphrase_fd)? {
             Some(secret) => secret,
-            None => from.read()?,
+            None => from.read().map_err(failed)?,
         };
         let protection = match method {
             Method::Passphrase | Method::Credential => {
@@ -159,7 +170,7 @@ impl SecretArgs {
             }
             Method::Pkcs11 => {
                 let (Some(module), Some(token)) = (&self.module, &self.token) else {
-                    return Err(CliError::usage("--with pkcs11 needs --module FILE and --token LABEL"));
+                    return Err(AdminError::usage("--with pkcs11 needs --module FILE and --token LABEL"));
                 };
                 let key = self.token_key.clone().unwrap_or_else(|| format!("keymesh-{node}"));
                 let key = TokenKey { module: absolute(module)?, token: token.clone(), key };
@@ -170,7 +181,7 @@ impl SecretArgs {
     }
 
     /// Adds a recovery passphrase if the user wants one, or needs one because the machine can lose its protection.
-    fn with_recovery(&self, env: &Env, method: Method, new: NewProtection) -> Result<NewProtection, CliError> {
+    fn with_recovery(&self, env: &Env, method: Method, new: NewProtection) -> Result<NewProtection, AdminError> {
         let is_needed = method != Method::Passphrase && is_asked(env);
         if self.recovery_file.is_none() && !is_needed {
             return Ok(new);
@@ -185,29 +196,31 @@ impl SecretArgs {
 }
 
 /// Shows a recovery passphrase. Writes it directly, because other output is copied in memory.
-fn show(passphrase: &recovery::Passphrase) -> Result<(), CliError> {
+fn show(passphrase: &recovery::Passphrase) -> Result<(), AdminError> {
     let text =
         b"Recovery passphrase, which opens the key if the TPM or token is lost. Keep it outside of this machine:\n\n  ";
     let mut stdout = io::stdout().lock();
     let shown = [&text[..], passphrase.expose_secret(), b"\n\n"].iter().try_for_each(|part| stdout.write_all(part));
     shown
         .and_then(|()| stdout.flush())
-        .map_err(|source| CliError::file("standard output", "show the recovery passphrase on", source))
+        .map_err(|source| AdminError::file("standard output", "show the recovery passphrase on", source))
 }
 
 /// Changes, removes or shows the protection.
-pub fn run(env: &Env, protect: &Protect) -> Result<Output, CliError> {
-    let config = Config::load(&protect.config)?;
+pub fn run(env: &Env, protect: &Protect) -> Result<Output, AdminError> {
+    let config = Config::load(&protect.config).map_err(failed)?;
     let path = &config.key_file;
-    let present = node_key::inspect(path)?.1;
+    let present = node_key::inspect(path).map_err(failed)?.1;
     let current = match (read_given(protect.current_passphrase_fd)?, present.as_ref().and_then(Protection::source)) {
         // Ask for it before the new one.
-        (None, Some(typed @ SecretSource::Descriptor)) if !protect.show && is_asked(env) => Some(typed.read()?),
+        (None, Some(typed @ SecretSource::Descriptor)) if !protect.show && is_asked(env) => {
+            Some(typed.read().map_err(failed)?)
+        }
         (given, _) => given,
     };
     if !protect.show {
         // Report a wrong passphrase before asking for a new one.
-        node_key::open(path, current.as_ref())?;
+        node_key::open(path, current.as_ref()).map_err(failed)?;
     }
     let new = match protect.with {
         Some(method) => Some(protect.secret.read(env, method, &config.name)?),
@@ -217,10 +230,10 @@ pub fn run(env: &Env, protect: &Protect) -> Result<Output, CliError> {
         None => None,
     };
     if let Some(new) = &new {
-        node_key::protect(path, current.as_ref(), new)?;
+        node_key::protect(path, current.as_ref(), new).map_err(failed)?;
     }
-    let (node, protection) = node_key::inspect(path)?;
-    let has_recovery = node_key::has_recovery(path)?;
+    let (node, protection) = node_key::inspect(path).map_err(failed)?;
+    let has_recovery = node_key::has_recovery(path).map_err(failed)?;
     let report = KeyProtection::new(node, path, protection, has_recovery, new.is_some());
     Ok(Output::of(&report, Detail::Summary))
 }

@@ -8,19 +8,20 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::status::is_lost;
+use keymesh_admin::session::connect;
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::error::ClientError;
 use keymesh_wire::addresses;
 use keymesh_wire::api::{Addresses, Status};
 use keymesh_wire::ids::NodeId;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::report::status::is_lost;
-use crate::session::connect;
-use crate::session::env::{Door, Env};
-use crate::text::Render;
-use crate::text::output::{Output, count};
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// Time for nodes to connect once they know each other's addresses.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,7 +32,7 @@ const BATCH: usize = 200;
 const ROUNDS: usize = 3;
 
 /// Runs the subcommand.
-pub fn run(env: &Env) -> Result<Output, CliError> {
+pub fn run(env: &Env) -> Result<Output, AdminError> {
     let mesh = env.mesh()?;
     let mut newest: BTreeMap<NodeId, (u64, Vec<u8>)> = BTreeMap::new();
     let mut results: Vec<(Door, Result<(), ClientError>)> = Vec::new();
@@ -41,7 +42,7 @@ pub fn run(env: &Env) -> Result<Output, CliError> {
         let held = connect::read_mesh(env, &env.doors())?;
         let doors = connect::every_door(env, &held.document);
         let records: Vec<Vec<u8>> = newest.values().map(|(_, envelope)| envelope.clone()).collect();
-        let answers = connect::query_all(&doors, |door| exchange(env, door, &records));
+        let answers = connect::query_all(env, &doors, |door| exchange(env, door, &records));
         let before = newest.clone();
         results.clear();
         for (door, answer) in answers {
@@ -64,7 +65,7 @@ pub fn run(env: &Env) -> Result<Output, CliError> {
         results.iter().filter(|(_, answer)| answer.is_ok()).map(|(door, _)| door.clone()).collect();
     if reached.is_empty() {
         let failed = results.into_iter().filter_map(|(_, answer)| answer.err()).collect();
-        return Err(CliError::no_node_succeeded("no node accepted the addresses of the others", failed));
+        return Err(AdminError::no_node_succeeded("no node accepted the addresses of the others", failed));
     }
     let Connected { apart, silent } = wait_connected(env, &reached)?;
     let failed: Vec<(Door, ClientError)> =
@@ -128,7 +129,7 @@ struct Connected {
 }
 
 /// Waits until these nodes reach each other.
-fn wait_connected(env: &Env, doors: &[Door]) -> Result<Connected, CliError> {
+fn wait_connected(env: &Env, doors: &[Door]) -> Result<Connected, AdminError> {
     let mesh = env.mesh()?;
     let until = Instant::now() + TIMEOUT;
     loop {
@@ -153,7 +154,7 @@ fn wait_connected(env: &Env, doors: &[Door]) -> Result<Connected, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn only_nodes_without_a_connection_are_a_problem() {

@@ -6,24 +6,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::ChangeOutcome;
+use keymesh_admin::report::removed_nodes::keep_running;
+use keymesh_admin::report::{fault_tolerance, trust_report, waiting_for};
+use keymesh_admin::session::change_set::{ChangeSet, SubmitReport};
+use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::presence;
+use keymesh_admin::text::format::list_words;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::report::nodes::RemovedNode;
-use crate::report::outcome::ChangeOutcome;
-use crate::report::removed_nodes::keep_running;
-use crate::report::{fault_tolerance, trust_report, waiting_for};
-use crate::session::change_set::{ChangeSet, SubmitReport};
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedDocument, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::{self, principal_names};
-use crate::session::presence;
-use crate::text::output::{Output, list_words};
+use crate::commands::node::report::RemovedNode;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Time that the command waits until removed nodes have lost their votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,12 +35,12 @@ struct RemovedNodes<'a> {
     removed: Vec<RemovedNode<'a>>,
 }
 
-pub fn run(env: &Env, nodes: &[String], consent: Consent) -> Result<Output, CliError> {
-    Ok(remove(env, &named_nodes(env.mesh_document()?, nodes)?, consent)?.output())
+pub fn run(env: &Env, nodes: &[String], consent: Consent) -> Result<Output, AdminError> {
+    Ok(remove(env, &named_nodes(env.mesh_document()?, nodes)?, consent)?.into())
 }
 
 /// Proposes or endorses the removal of these nodes.
-pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<ChangeOutcome, CliError> {
+pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<ChangeOutcome, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let me = changes.signer.principal();
     let names = list_words(&cards.iter().map(|card| card.name.clone()).collect::<Vec<_>>());
@@ -86,7 +87,7 @@ pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<
 }
 
 /// Finds nodes by name or id, including removed ones whose names no other node has.
-pub(super) fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, CliError> {
+pub(super) fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, AdminError> {
     let mut all = held.mesh().with_former_nodes();
     for (card, _) in held.document.removed_nodes() {
         if all.nodes.values().all(|known| known.name != card.name) {
@@ -97,10 +98,10 @@ pub(super) fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Ve
 }
 
 /// Returns an error if the nodes that stay could not decide about the mesh or about a root, although they can now.
-fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<NodeId>) -> Result<(), CliError> {
+fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<NodeId>) -> Result<(), AdminError> {
     let state = mesh.mesh();
     if state.nodes.keys().all(|node| gone.contains(node)) {
-        return Err(CliError::usage("the mesh would have no nodes left, and nobody could admit others")
+        return Err(AdminError::usage("the mesh would have no nodes left, and nobody could admit others")
             .hint("admit other nodes first: keymesh node admit"));
     }
     let all: BTreeSet<NodeId> = state.nodes.keys().chain(state.former.keys()).copied().collect();
@@ -109,7 +110,7 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
     let to_agree = |voters: &[NodeId]| Quorum::of_voters(voters.len()).to_agree();
     // If no voter stays, other members vote.
     if !voters.iter().all(|voter| gone.contains(voter)) && stops(&voters, gone, &running, to_agree) {
-        return Err(CliError::usage("too few of the other nodes that vote on changes of the mesh answer")
+        return Err(AdminError::usage("too few of the other nodes that vote on changes of the mesh answer")
             .hint("start them, or remove those first; see `keymesh mesh voters`"));
     }
     for name in env.context.tenants.keys() {
@@ -127,7 +128,7 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
                     }
                     None => format!("first give its root to other nodes: keymesh root reshare --tenant {name}"),
                 };
-                return Err(CliError::usage(format!("too few custodians of tenant {name} would be left")).hint(hint));
+                return Err(AdminError::usage(format!("too few custodians of tenant {name} would be left")).hint(hint));
             }
         }
     }

@@ -18,6 +18,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::handover::{HandoverReport, Step, StepState};
+use keymesh_admin::report::removed_nodes::removed_nodes;
+use keymesh_admin::report::status::NodeReport;
+use keymesh_admin::report::status::conditions::surroundings;
+use keymesh_admin::session::change_set::{ChangeSet, name_of};
+use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
+use keymesh_admin::session::env::{ChangedDocument, Env};
+use keymesh_admin::session::places::is_hidden;
+use keymesh_admin::session::tenant_lookup;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::time::parse_span;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{NodeId, PrincipalId, TenantId};
@@ -28,21 +42,8 @@ use self::nodes::Nodes;
 use super::{admit, remove};
 use crate::commands::context::remember_card;
 use crate::commands::status::query_nodes;
-use crate::error::{CliError, ErrorKind};
-use crate::report::handover::{HandoverReport, Step, StepState};
-use crate::report::removed_nodes::removed_nodes;
-use crate::report::status::NodeReport;
-use crate::report::status::conditions::surroundings;
-use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedDocument, NodeSelection};
-use crate::session::env::{ChangedDocument, Env};
-use crate::session::places::is_hidden;
-use crate::session::tenant_lookup;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
-use crate::text::time::parse_span;
-use crate::text::view::Detail;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Time between two rounds while nodes are at work.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,7 +97,7 @@ struct Run<'r> {
     report: HandoverReport,
 }
 
-pub fn run(env: &mut Env, command: &Replace) -> Result<Output, CliError> {
+pub fn run(env: &mut Env, command: &Replace) -> Result<Output, AdminError> {
     let me = env.signer()?.principal();
     let only = env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?;
     let nodes = Nodes::find(env.mesh_document()?, command)?;
@@ -127,7 +128,7 @@ pub fn run(env: &mut Env, command: &Replace) -> Result<Output, CliError> {
 
 impl Run<'_> {
     /// Reads everything, and takes the next step in each document.
-    fn round(&mut self, env: &mut Env) -> Result<(), CliError> {
+    fn round(&mut self, env: &mut Env) -> Result<(), AdminError> {
         (self.report.steps, self.report.afterwards) = Default::default();
         let (mesh, reports) = (env.mesh_document()?.clone(), query_nodes(env)?.1);
         self.up = surroundings(&reports, BTreeMap::new(), env.now()).up;
@@ -151,7 +152,7 @@ impl Run<'_> {
     }
 
     /// Admits the successors, unless the mesh is `stuck`. Returns true if that is done.
-    fn admit(&mut self, env: &mut Env, mesh: &FetchedDocument, stuck: Option<StepState>) -> Result<bool, CliError> {
+    fn admit(&mut self, env: &mut Env, mesh: &FetchedDocument, stuck: Option<StepState>) -> Result<bool, AdminError> {
         if self.nodes.successors.is_empty() {
             return Ok(true);
         }
@@ -164,7 +165,7 @@ impl Run<'_> {
                 None => {
                     if !self.nodes.invites.is_empty() {
                         let admitted = admit(env, &self.nodes.invites)?;
-                        env.progress(admitted.output().text);
+                        env.progress(Output::from(admitted).text);
                         env.forget_mesh_document();
                     }
                     if self.nodes.invites.len() < self.nodes.successors.len() {
@@ -184,7 +185,7 @@ impl Run<'_> {
     }
 
     /// Takes the next step in every tenant that a node stores or that the context contains.
-    fn move_tenants(&mut self, env: &Env, mesh: &FetchedDocument, reports: &[NodeReport]) -> Result<(), CliError> {
+    fn move_tenants(&mut self, env: &Env, mesh: &FetchedDocument, reports: &[NodeReport]) -> Result<(), AdminError> {
         let mut tenants: BTreeMap<TenantId, (String, BTreeSet<NodeId>)> =
             env.context.tenants.iter().map(|(name, id)| (*id, (name.clone(), BTreeSet::new()))).collect();
         for status in reports.iter().filter_map(NodeReport::status) {
@@ -227,7 +228,7 @@ impl Run<'_> {
     }
 
     /// Removes the nodes that leave. Returns true once they have lost their votes, which they cannot while the mesh is `stuck`.
-    fn remove(&mut self, env: &Env, mesh: &FetchedDocument, stuck: Option<StepState>) -> Result<bool, CliError> {
+    fn remove(&mut self, env: &Env, mesh: &FetchedDocument, stuck: Option<StepState>) -> Result<bool, AdminError> {
         let is_left = |card: &&NodeCard| mesh.document.standing(&card.node) != Standing::Removed;
         let left: Vec<NodeCard> = self.nodes.leaving.iter().filter(is_left).cloned().collect();
         let members = left.iter().filter(|card| mesh.mesh().nodes.contains_key(&card.node));
@@ -280,7 +281,7 @@ impl Run<'_> {
     }
 
     /// Returns the state of the step that consists of these changes, or `None` if the caller has to sign them now.
-    fn claim(&mut self, env: &Env, held: &FetchedDocument, bodies: &[Body]) -> Result<Option<StepState>, CliError> {
+    fn claim(&mut self, env: &Env, held: &FetchedDocument, bodies: &[Body]) -> Result<Option<StepState>, AdminError> {
         let is_other_tenant = |tenant: TenantId| self.only.is_some_and(|only| only != tenant);
         match turn::of(&held.document, &self.me, bodies) {
             None if held.document.tenant().is_some_and(|tenant| is_other_tenant(tenant.tenant)) => {
@@ -292,7 +293,7 @@ impl Run<'_> {
     }
 
     /// Like [`Run::claim`], once it is the user's turn. Asks before the first signature.
-    fn begin(&mut self, env: &Env, bodies: &[Body]) -> Result<Option<StepState>, CliError> {
+    fn begin(&mut self, env: &Env, bodies: &[Body]) -> Result<Option<StepState>, AdminError> {
         if bodies.iter().all(|body| self.signed.contains(body)) {
             return Ok(Some(turn::confirming()));
         }
@@ -312,7 +313,7 @@ impl Run<'_> {
     }
 
     /// Says in an error that earlier steps remain.
-    fn interrupted(&self, mut error: CliError) -> CliError {
+    fn interrupted(&self, mut error: AdminError) -> AdminError {
         if self.signed.is_empty() {
             return error;
         }

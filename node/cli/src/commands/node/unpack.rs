@@ -3,33 +3,35 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, list_words, path_text};
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::assembly::assemble;
+use keymesh_server::config::Config;
+use keymesh_server::disk::{DataDir, Family, OpenedCiphertexts, Store};
+use keymesh_server::node_key;
+use keymesh_server::runtime::recover::open_store;
 use keymesh_wire::ids::DocumentId;
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
 use super::protect::PassphraseArgs;
-use crate::error::CliError;
-use crate::text::Render;
-use crate::text::output::{Output, count, list_words, path_text};
-use crate::text::view::{Detail, View};
-use keymesh_server::config::Config;
-use keymesh_server::disk::{DataDir, Family, OpenedCiphertexts, Store};
-use keymesh_server::node_key;
-use keymesh_server::runtime::recover::open_store;
+use crate::node_error::failed;
+use crate::output::Output;
 
 /// Writes each small ciphertext to its own file, decrypts the key file, and names the tenants that 0.1.0 cannot serve.
 /// Fails while the node runs.
-pub fn run(config: &Path, passphrase: &PassphraseArgs) -> Result<Output, CliError> {
-    let config = Config::load(config)?;
-    let data = DataDir::take(&config.data_dir)?;
+pub fn run(config: &Path, passphrase: &PassphraseArgs) -> Result<Output, AdminError> {
+    let config = Config::load(config).map_err(failed)?;
+    let data = DataDir::take(&config.data_dir).map_err(failed)?;
     let mut statements = Vec::new();
-    let store = open_store(config.mesh, &data, &mut Vec::new())?.store;
-    store.for_each(Family::Statements, &[], &mut |record| statements.push(record.value))?;
+    let store = open_store(config.mesh, &data, &mut Vec::new()).map_err(failed)?.store;
+    store.for_each(Family::Statements, &[], &mut |record| statements.push(record.value)).map_err(failed)?;
     let beyond = with_final_rights(statements);
-    let OpenedCiphertexts { ciphertexts, warnings } = data.ciphertexts()?;
-    let unpacked = ciphertexts.unpack()?;
-    let key_decrypted = node_key::unprotect(&config.key_file, passphrase.read()?.as_ref(), &data)?;
+    let OpenedCiphertexts { ciphertexts, warnings } = data.ciphertexts().map_err(failed)?;
+    let unpacked = ciphertexts.unpack().map_err(failed)?;
+    let key_decrypted = node_key::unprotect(&config.key_file, passphrase.read()?.as_ref(), &data).map_err(failed)?;
     let data_dir = path_text(&config.data_dir);
     let report = UnpackedNode { data_dir, unpacked, key_decrypted, warnings, not_served: beyond };
     Ok(Output::of(&report, Detail::Summary))
@@ -90,7 +92,7 @@ fn with_final_rights(envelopes: Vec<Vec<u8>>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn an_unpacked_node() {

@@ -2,6 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::report::proposal::summary::describe;
+use keymesh_admin::session::change_set::{ChangeSet, status_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::names;
+use keymesh_admin::session::places::Places;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::Body;
@@ -10,28 +21,17 @@ use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
 use crate::commands::mesh;
-use crate::error::{CliError, ErrorKind};
-use crate::report::outcome::StatementStatus;
-use crate::report::proposal::summary::describe;
-use crate::session::change_set::{ChangeSet, status_of};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::names;
-use crate::session::places::Places;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// Withdraws the signer's support for a proposal, given by a unique prefix of its id or of the endorsement's.
-pub fn run(env: &Env, text: &str) -> Result<Output, CliError> {
+pub fn run(env: &Env, text: &str) -> Result<Output, AdminError> {
     let signer = env.signer()?;
     let places = Places::read(env)?;
     let waiting =
         places.read.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
     let everything = || places.read.iter().flat_map(|place| place.document().graph().ids()).collect();
     let id = match names::statement(text, &waiting) {
-        Err(CliError { kind: ErrorKind::NotFound, .. }) => names::statement(text, &everything())?,
+        Err(AdminError { kind: ErrorKind::NotFound, .. }) => names::statement(text, &everything())?,
         found => found?,
     };
     let mut holding = places.read.into_iter().filter(|place| place.document().graph().contains(&id));
@@ -52,7 +52,7 @@ pub fn run(env: &Env, text: &str) -> Result<Output, CliError> {
         changes.add(env, &Body::Withdraw(*statement))?;
     }
     let sent = if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
-    Ok(sent.outcome(what).facts(Withdrawal { proposal, withdrawn }).output())
+    Ok(sent.outcome(what).facts(Withdrawal { proposal, withdrawn }).into())
 }
 
 /// What `keymesh pending withdraw` adds to the JSON of its statements.
@@ -70,7 +70,7 @@ fn own_support(
     names: &Names,
     who: &PrincipalId,
     id: StatementId,
-) -> Result<(StatementId, Vec<StatementId>), CliError> {
+) -> Result<(StatementId, Vec<StatementId>), AdminError> {
     let refuse = |what| Err(super::not_pending(id, what));
     let graph = document.graph();
     let body = |id: &StatementId| graph.get(id).and_then(CheckedStatement::body);
@@ -103,7 +103,7 @@ fn own_support(
     let support = own().filter(supports).map(CheckedStatement::id).filter(|id| !withdrawn.contains(id));
     let support: Vec<StatementId> = support.collect();
     if support.is_empty() {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "{} is a proposal of {}, and you have not endorsed it; only those who support a proposal can withdraw from it",
             short(&proposal),
             names.with_id(&pending.author)
@@ -117,8 +117,8 @@ mod tests {
     use keymesh_snapshots::assert_snapshot;
 
     use super::*;
-    use crate::test_document::{TestDocument, key_of, person};
-    use crate::text::golden::assert_json_matches;
+    use crate::testing::document::{TestDocument, key_of, person};
+    use crate::testing::golden::assert_json_matches;
 
     fn support(tenant: &TestDocument, name: &str, id: StatementId) -> Result<Vec<StatementId>, String> {
         let pending = &tenant.state().pending;

@@ -6,6 +6,19 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::pending::Gap;
+use keymesh_admin::report::proposal::summary::describe;
+use keymesh_admin::session::change_set::{name_of, status_of};
+use keymesh_admin::session::clock;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::places::Places;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{list_words, printable};
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_wire::body::{Body, Person};
@@ -18,20 +31,8 @@ use super::known_keys::{self, KnownKey, LaunchedMachine, known_keys, launched};
 use super::rights::{self, Right};
 use super::subject::Subject;
 use crate::commands::report::changes::state_words;
-use crate::error::CliError;
-use crate::report::pending::Gap;
-use crate::report::proposal::summary::describe;
-use crate::session::change_set::{name_of, status_of};
-use crate::session::clock;
-use crate::session::env::Env;
-use crate::session::period::Period;
-use crate::session::places::Places;
-use crate::text::Render;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words, printable};
-use crate::text::table::Table;
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::input::period::Period;
+use crate::output::Output;
 
 /// Maximum number of rows that the text shows in one table.
 const MAX_ROWS: usize = 100;
@@ -56,7 +57,7 @@ Examples:
 Times are as signed: the owner of a key can backdate a statement. After a theft, also look at what was signed before.";
 
 /// Runs the command.
-pub fn run(env: &Env, command: &History) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: &History) -> Result<Output, AdminError> {
     env.signer()?;
     let places = Places::read(env)?;
     let subject = Subject::find(&places, &command.who)?;
@@ -313,14 +314,14 @@ impl Render for PersonHistory {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::session::author::with_former;
     use keymesh_wire::body::{KeyState, NewRoles, Role, Scope};
     use keymesh_wire::ids::{KeyId, VersionId};
 
     use super::*;
     use crate::commands::person::known_keys::Knowledge;
-    use crate::session::author::with_former;
-    use crate::test_document::{TestDocument, key_of, person};
-    use crate::text::golden::assert_matches;
+    use crate::testing::document::{TestDocument, key_of, person};
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn a_removed_admin_with_everything_that_it_did() {

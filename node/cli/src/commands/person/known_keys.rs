@@ -6,6 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::session::audit_log::gather;
+use keymesh_admin::session::audit_log::placed_doors;
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::names::{Names, key_path};
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::tenant::{Key, KeyVersion};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, EnrolmentVote, KeyState};
@@ -14,11 +19,6 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use crate::commands::report::request_log::{RequestFilter, RequestLog};
-use crate::session::audit_log::gather;
-use crate::session::audit_log::placed_doors;
-use crate::session::env::{Door, Env};
-use crate::text::names::{Names, key_path};
-use crate::text::time::moment;
 
 /// A machine that enrolled with a person's launch ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -224,7 +224,7 @@ mod tests {
     use keymesh_wire::body::NewVersion;
 
     use super::*;
-    use crate::test_document::{TestDocument, key_of, version};
+    use crate::testing::document::{TestDocument, key_of, version};
 
     #[test]
     fn who_created_a_version_or_launched_a_machine_knows_its_keys() {

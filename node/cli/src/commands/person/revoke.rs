@@ -13,25 +13,25 @@ pub mod outcome;
 use std::collections::BTreeMap;
 
 use clap::Args;
+use ending::{Ending, admins_of, can_act};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::pending::Gap;
+use keymesh_admin::session::change_set::{ChangeSet, name_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::places::{Place, Places};
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{KeyId, PrincipalId, VersionId};
+use outcome::{ChangedRight, PlaceOutcome, RevokedPerson};
 
 use super::known_keys::{self, KnownKey, LaunchedMachine, known_keys, launched};
 use super::subject::Subject;
 use crate::commands::key::rotate::{self, RotationReport, Which};
-use crate::error::CliError;
-use crate::report::pending::Gap;
-use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::places::{Place, Places};
-use crate::text::names::Names;
-use crate::text::output::Output;
-use crate::text::view::Detail;
-use ending::{Ending, admins_of, can_act};
-use outcome::{ChangedRight, PlaceOutcome, RevokedPerson};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// The person whose rights end.
 #[derive(Debug, Args)]
@@ -58,12 +58,12 @@ covers only the mesh and this tenant. The person need not be online. Machines th
 output shows how to revoke them.";
 
 /// Runs the command.
-pub fn run(env: &Env, command: &Revoke) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: &Revoke) -> Result<Output, AdminError> {
     let signer = env.signer()?;
     let places = Places::read(env)?;
     let subject = Subject::find(&places, &command.who)?;
     if subject.principal == Some(signer.principal()) {
-        return Err(CliError::usage("this is your own key, and you would know the new keys, too")
+        return Err(AdminError::usage("this is your own key, and you would know the new keys, too")
             .hint("ask another admin to run this command"));
     }
     let (mut unread, hidden) = (places.gaps(), places.hidden);
@@ -141,7 +141,7 @@ fn end_rights(
     mut changes: ChangeSet,
     ending: &Ending,
     names: &Names,
-) -> Result<(Vec<ChangedRight>, ChangeSet), CliError> {
+) -> Result<(Vec<ChangedRight>, ChangeSet), AdminError> {
     let mut made = Vec::new();
     for (body, what) in &ending.steps {
         if is_needed(&changes.held.document, body) {

@@ -4,6 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::pending::Gap;
+use keymesh_admin::report::proposal::role_words;
+use keymesh_admin::session::change_set::name_of;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::is_called;
+use keymesh_admin::session::places::Places;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::View;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Role, Scope};
@@ -11,17 +22,6 @@ use keymesh_wire::ids::{DocumentId, PrincipalId};
 use serde::Serialize;
 
 use super::known_keys::has_access;
-use crate::error::CliError;
-use crate::report::pending::Gap;
-use crate::report::proposal::role_words;
-use crate::session::change_set::name_of;
-use crate::session::env::Env;
-use crate::session::names::is_called;
-use crate::session::places::Places;
-use crate::text::Render;
-use crate::text::output::count;
-use crate::text::time::moment;
-use crate::text::view::View;
 
 /// One right of a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -158,7 +158,7 @@ pub fn find(places: &Places, is_meant: impl Fn(&str, &PrincipalId) -> bool) -> V
 ///
 /// # Errors
 /// If nothing could be read.
-pub fn elsewhere(env: &Env, who: PrincipalId, except: DocumentId) -> Result<Vec<String>, CliError> {
+pub fn elsewhere(env: &Env, who: PrincipalId, except: DocumentId) -> Result<Vec<String>, AdminError> {
     let places = Places::read_all(env)?;
     let is_other = |right: &Right| right.document != except || !matches!(right.basis, Basis::Admin { .. });
     let rights = find(&places, |_, id| *id == who).into_iter().filter(is_other);
@@ -167,7 +167,7 @@ pub fn elsewhere(env: &Env, who: PrincipalId, except: DocumentId) -> Result<Vec<
 }
 
 /// Returns the rights of the person with this key.
-pub fn of_key(env: &Env, who: PrincipalId) -> Result<PersonList, CliError> {
+pub fn of_key(env: &Env, who: PrincipalId) -> Result<PersonList, AdminError> {
     env.signer()?;
     let places = Places::read(env)?;
     let rights = find(&places, |_, id| *id == who);
@@ -176,7 +176,7 @@ pub fn of_key(env: &Env, who: PrincipalId) -> Result<PersonList, CliError> {
 
 /// Returns the rights of all persons with this name, id or beginning of an id. If there are none, prints what could not be read and
 /// returns `None`.
-pub fn of_named(env: &Env, text: &str) -> Result<Option<PersonList>, CliError> {
+pub fn of_named(env: &Env, text: &str) -> Result<Option<PersonList>, AdminError> {
     env.signer()?;
     let places = Places::read(env)?;
     let rights = find(&places, |name, id| is_called(text, name, id));
@@ -235,12 +235,12 @@ impl Render for PersonList {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::text::format::to_json;
     use keymesh_wire::body::{NewRoles, Person};
 
     use super::*;
-    use crate::test_document::{TestDocument, person};
-    use crate::text::golden::assert_matches;
-    use crate::text::output::to_json;
+    use crate::testing::document::{TestDocument, person};
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn rights_of_a_person() {

@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::name_of;
+use keymesh_admin::session::places::Places;
+use keymesh_admin::session::{author, signer};
+use keymesh_admin::text::ids::short;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::ids::{PrincipalId, RootId};
 use keymesh_wire::text::trim_copied;
 use serde::Serialize;
-
-use crate::error::CliError;
-use crate::session::change_set::name_of;
-use crate::session::places::Places;
-use crate::session::{author, signer};
-use crate::text::ids::short;
 
 /// A person, as the documents know it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -31,7 +30,7 @@ impl Subject {
     ///
     /// # Errors
     /// `ErrorKind::NotFound`, and `ErrorKind::Ambiguous` if several keys had the name.
-    pub fn find(places: &Places, text: &str) -> Result<Self, CliError> {
+    pub fn find(places: &Places, text: &str) -> Result<Self, AdminError> {
         if Path::new(text).is_file() {
             return Ok(Self::of(places, signer::whose(Path::new(text))?.1));
         }
@@ -58,13 +57,13 @@ impl Subject {
                 if places.read.iter().filter_map(|place| place.document().tenant()).any(is_holder) {
                     return Ok(subject);
                 }
-                let missing = CliError::not_found("person", text, "the history of the documents that could be read")
+                let missing = AdminError::not_found("person", text, "the history of the documents that could be read")
                     .hint("give a name, the id (who_…) or a key file");
-                Err(places.gaps().iter().fold(missing, CliError::hint))
+                Err(places.gaps().iter().fold(missing, AdminError::hint))
             }
             _ => {
                 let ids = found.iter().map(|(who, places)| format!("{who} in {}", places.join(", "))).collect();
-                Err(CliError::ambiguous("person", text, ids))
+                Err(AdminError::ambiguous("person", text, ids))
             }
         }
     }

@@ -5,6 +5,8 @@
 
 use std::path::Path;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::text::format::to_json;
 use keymesh_advisor::planner::{Answers, Plan, PlanError};
 use keymesh_wire::spelling;
 use keymesh_wire::text::{self, explain_parse_error, line_of};
@@ -12,8 +14,6 @@ use serde_json::{Value, json};
 use toml::de::{DeTable, DeValue};
 
 use super::questions::{Form, QUESTIONS, Question};
-use crate::error::CliError;
-use crate::text::output::to_json;
 
 /// The maximum size of a file.
 const MAX_BYTES: usize = 64 * 1024;
@@ -43,9 +43,9 @@ pub fn render(answers: &Answers) -> String {
 ///
 /// # Errors
 /// With the line and the field of the problem.
-pub fn read(path: &Path) -> Result<Plan, CliError> {
+pub fn read(path: &Path) -> Result<Plan, AdminError> {
     let text = text::read(path, MAX_BYTES)?;
-    plan(&text).map_err(|what| CliError::content(path, "a file of answers", what))
+    plan(&text).map_err(|what| AdminError::content(path, "a file of answers", what))
 }
 
 fn plan(text: &str) -> Result<Plan, String> {

@@ -1,8 +1,7 @@
 //! The commands that start a planned node on its machine.
 
+use keymesh_admin::report::plan::Step;
 use keymesh_advisor::planner::{Hardware, Plan, PlannedNode};
-
-use crate::report::plan::Step;
 
 /// The directory in which the package's service expects the node.
 const DIR: &str = "/var/lib/keymesh/node";

@@ -4,11 +4,10 @@
 
 use std::io::{self, BufRead, Read as _, Write};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::text::format::{harmless, to_json};
 use keymesh_advisor::planner::{Answers, Plan};
 use serde_json::{Value, json};
-
-use crate::error::CliError;
-use crate::text::output::{harmless, to_json};
 
 /// The maximum length of a typed answer.
 const LINE_BYTES: u64 = 4096;
@@ -184,8 +183,8 @@ impl Question {
 ///
 /// # Errors
 /// `ErrorKind::Declined` if the user ends the dialog.
-pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, CliError> {
-    let failed = |source| CliError::file("the terminal", "use", source);
+pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, AdminError> {
+    let failed = |source| AdminError::file("the terminal", "use", source);
     let mut answers = Answers::default();
     let mut place = 0;
     writeln!(output, "Enter accepts the answer in brackets, `back` returns to the last question, and `quit` ends.")
@@ -198,7 +197,7 @@ pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, Cl
         }
         let typed = ask_one(question, &answers, input, output).map_err(failed)?;
         let answer = match typed.as_deref() {
-            None | Some("quit") => return Err(CliError::declined()),
+            None | Some("quit") => return Err(AdminError::declined()),
             Some("back") => {
                 place = place.saturating_sub(1);
                 continue;
@@ -224,7 +223,7 @@ pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, Cl
             }
         }
     }
-    Plan::of(&answers).map_err(CliError::usage)
+    Plan::of(&answers).map_err(AdminError::usage)
 }
 
 /// Asks a question. Returns `None` at the end of the input.
@@ -248,11 +247,12 @@ fn ask_one(
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::error::ErrorKind;
+
     use super::*;
-    use crate::error::ErrorKind;
 
     /// Answers the questions with these lines. Returns the result, and what the user saw.
-    fn dialog(lines: &str) -> (Result<Plan, CliError>, String) {
+    fn dialog(lines: &str) -> (Result<Plan, AdminError>, String) {
         let mut output = Vec::new();
         let plan = ask(&mut lines.as_bytes(), &mut output);
         (plan, String::from_utf8(output).expect("text"))

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::report::layout::provider_power;
+use keymesh_admin::report::plan::Step;
+use keymesh_admin::text::format::list_words;
 use keymesh_advisor::planner::{Plan, PlannedCommittee};
 use keymesh_wire::quorum::majority;
 
 use super::node_step;
-use crate::report::layout::provider_power;
-use crate::report::plan::Step;
-use crate::text::output::list_words;
 
 /// The operators of a service provider, and how many of them have to agree.
 const OPERATORS: (u32, u32) = (3, 2);

@@ -1,13 +1,12 @@
 //! Reads from the nodes' audit logs how often current approvals were used.
 
+use keymesh_admin::session::audit_log::gather;
+use keymesh_admin::session::env::{Door, Env};
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::Outcome;
 use keymesh_wire::ids::KeyId;
-
-use crate::session::audit_log::gather;
-use crate::session::env::{Door, Env};
 
 /// Reads the logs for one key or all keys, if a current approval is limited to a number of openings. Omits nodes whose
 /// log cannot be read; decisions that depend on them are then reported as unknown.

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use keymesh_admin::error::AdminError;
 use keymesh_advisor::policy::review::{attestable, completed, other_facts};
 use keymesh_mesh::evidence::forms::{instance_of_link, parts, provider_of, region_of};
 use keymesh_mesh::policy::facts::further_of;
@@ -17,7 +18,6 @@ use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::record_file::{Field, Record, RecordFile};
-use crate::error::CliError;
 
 /// Accepted names for the list of cases in a file.
 const LISTS: &[&str] = &["case", "cases", "test", "tests"];
@@ -94,7 +94,7 @@ impl Cases {
     ///
     /// # Errors
     /// With the line of the problem, and what to write instead.
-    pub fn read(path: &Path) -> Result<Self, CliError> {
+    pub fn read(path: &Path) -> Result<Self, AdminError> {
         let sheet = RecordFile::read(path, LISTS)?;
         let beside = path.parent().unwrap_or(Path::new(""));
         let mut drafts = Vec::new();
@@ -205,7 +205,7 @@ fn place(facts: &mut InstanceFacts) {
     facts.provider = provider.name.to_owned();
 }
 
-fn case(sheet: &RecordFile, record: &Record) -> Result<Case, CliError> {
+fn case(sheet: &RecordFile, record: &Record) -> Result<Case, AdminError> {
     let mut known: Vec<(&'static str, &Field, String)> = Vec::new();
     // A column of comments serves as the name if there is no other.
     let is_name = |field: &&Field| plain(&field.name) == "name";

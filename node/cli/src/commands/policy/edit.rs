@@ -4,6 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_advisor::policy::edit::{Rules, edits, merged, named};
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, EditOp, Scope};
@@ -11,14 +19,7 @@ use keymesh_wire::limits::{EDIT_OPS, STATEMENT_BYTES, TEXT_BYTES};
 use serde::Serialize;
 
 use super::evaluation_context::read;
-use crate::error::CliError;
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names;
-use crate::text::Render;
-use crate::text::output::{Output, count, list_words};
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 pub const HELP: &str = "\
 Examples:
@@ -83,15 +84,15 @@ fn rules(document: &Document, scope: &Scope) -> (Rules, BTreeMap<String, Vec<Str
 }
 
 /// Returns the text for a scope, to set it as the policy.
-pub fn written(document: &Document, scope: &Scope, path: &str) -> Result<String, CliError> {
+pub fn written(document: &Document, scope: &Scope, path: &str) -> Result<String, AdminError> {
     let (rules, several) = rules(document, scope);
     if rules.is_empty() {
-        return Err(CliError::usage(format!("there is no text for {path} yet"))
+        return Err(AdminError::usage(format!("there is no text for {path} yet"))
             .hint(format!("share one: keymesh policy edit {path} --file FILE")));
     }
     if !several.is_empty() {
         let names: Vec<String> = several.into_keys().collect();
-        return Err(CliError::usage(format!("two admins changed {}", list_words(&names)))
+        return Err(AdminError::usage(format!("two admins changed {}", list_words(&names)))
             .hint(format!("see `keymesh policy edit {path}`, and resolve it with --file")));
     }
     Ok(text(&rules))
@@ -101,7 +102,7 @@ fn text(rules: &Rules) -> String {
     rules.values().map(|rule| format!("{rule}\n")).collect::<Vec<_>>().join("\n")
 }
 
-pub fn run(env: &Env, edit: &Edit) -> Result<Output, CliError> {
+pub fn run(env: &Env, edit: &Edit) -> Result<Output, AdminError> {
     let written = edit.file.as_deref().map(read).transpose()?;
     let mut changes = ChangeSet::on_tenant(env)?;
     let scope = names::scope(changes.held.tenant(), &edit.scope)?;
@@ -117,7 +118,7 @@ pub fn run(env: &Env, edit: &Edit) -> Result<Output, CliError> {
             }
             Some((new, _)) => {
                 let new = named(new, &known);
-                let mut ops = edits(&thing(&scope), &known, &new).map_err(CliError::usage)?;
+                let mut ops = edits(&thing(&scope), &known, &new).map_err(AdminError::usage)?;
                 // A rule with several versions is resolved by an author who has seen them, even if the author keeps the
                 // current one.
                 let settled = several.keys().filter_map(|name| Some((name, new.get(name)?, known.get(name)?)));
@@ -142,7 +143,7 @@ pub fn run(env: &Env, edit: &Edit) -> Result<Output, CliError> {
             format!("changed {} of {path}; `keymesh policy set {path} --edited` proposes it", count(ops.len(), "rule"))
         }
     };
-    Ok(changes.send(env, NodeSelection::First)?.outcome(what).facts(changed).output())
+    Ok(changes.send(env, NodeSelection::First)?.outcome(what).facts(changed).into())
 }
 
 impl Render for SharedText {
@@ -171,7 +172,7 @@ impl Render for ChangedText {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn shared_text() {

@@ -5,6 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::clock;
+use keymesh_admin::session::connect::FetchedDocument;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::text::names::{Names, scope_path};
 use keymesh_advisor::policy::check_annotations;
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::Explainer;
@@ -19,13 +25,6 @@ use keymesh_wire::limits::POLICY_BYTES;
 use keymesh_wire::text;
 use keymesh_wire::time::WallTime;
 
-use crate::error::{CliError, ErrorKind};
-use crate::session::clock;
-use crate::session::connect::FetchedDocument;
-use crate::session::env::Env;
-use crate::session::names::{self, principal_names};
-use crate::text::names::{Names, scope_path};
-
 /// The flags for a draft that replaces a policy in force.
 #[derive(Debug, Default, Args)]
 pub struct DraftFlags {
@@ -39,12 +38,12 @@ pub struct DraftFlags {
 
 impl DraftFlags {
     /// Reads the draft in the flags, if any.
-    pub fn read(&self, tenant: &TenantState) -> Result<Option<DraftFile>, CliError> {
+    pub fn read(&self, tenant: &TenantState) -> Result<Option<DraftFile>, AdminError> {
         self.policy.as_deref().map(|file| DraftFile::read(tenant, file, self.scope.as_deref())).transpose()
     }
 
     /// Reads the draft in the flags for this scope.
-    pub fn read_for(&self, scope: Scope) -> Result<Option<DraftFile>, CliError> {
+    pub fn read_for(&self, scope: Scope) -> Result<Option<DraftFile>, AdminError> {
         let Some(path) = &self.policy else { return Ok(None) };
         let (text, policy) = read(path)?;
         Ok(Some(DraftFile { path: path.clone(), draft: Draft { scope, text, policy } }))
@@ -69,7 +68,7 @@ pub struct DraftFile {
 
 impl DraftFile {
     /// Reads a draft for a scope. Without a scope, uses the only one that has a policy.
-    pub fn read(tenant: &TenantState, path: &Path, scope: Option<&str>) -> Result<Self, CliError> {
+    pub fn read(tenant: &TenantState, path: &Path, scope: Option<&str>) -> Result<Self, AdminError> {
         let (text, policy) = read(path)?;
         let scope = match scope {
             Some(scope) => names::scope(tenant, scope)?,
@@ -79,7 +78,7 @@ impl DraftFile {
     }
 }
 
-fn only_scope(tenant: &TenantState, path: &Path) -> Result<Scope, CliError> {
+fn only_scope(tenant: &TenantState, path: &Path) -> Result<Scope, AdminError> {
     let scopes: Vec<&Scope> = tenant.policies.keys().collect();
     if let [only] = scopes.as_slice() {
         return Ok(**only);
@@ -89,18 +88,18 @@ fn only_scope(tenant: &TenantState, path: &Path) -> Result<Scope, CliError> {
         [] => "the tenant has no policy yet".to_owned(),
         known => format!("there are policies for {}", known.join(", ")),
     };
-    Err(CliError::usage(format!("name the scope of {} with --scope SCOPE-PATH; {state}", path.display())))
+    Err(AdminError::usage(format!("name the scope of {} with --scope SCOPE-PATH; {state}", path.display())))
 }
 
 /// Reads a policy file, and checks that every node can read the policy.
-pub fn read(path: &Path) -> Result<(String, Policy), CliError> {
+pub fn read(path: &Path) -> Result<(String, Policy), AdminError> {
     // UTF-16 needs twice the size of a policy. A policy that is too long has its own error message.
     parsed(path, text::read(path, 4 * POLICY_BYTES)?)
 }
 
 /// Parses the text of a policy, which comes from `path`.
-pub fn parsed(path: &Path, text: String) -> Result<(String, Policy), CliError> {
-    let wrong = |source| CliError::new(ErrorKind::Policy, format!("{}: {source}", path.display()));
+pub fn parsed(path: &Path, text: String) -> Result<(String, Policy), AdminError> {
+    let wrong = |source| AdminError::new(ErrorKind::Policy, format!("{}: {source}", path.display()));
     let policy = Policy::parse(&text).map_err(|mut source| {
         if let PolicyError::Syntax { line, message, .. } = &mut source
             && let Some(character) = text::explain_look_alike(&text, *line)

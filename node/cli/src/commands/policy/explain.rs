@@ -8,10 +8,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, list_words, printable};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, outlook_for_client};
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::{Change, Explanation, PolicyAnswer, PolicyExplanation};
 use keymesh_advisor::policy::history::State;
+use keymesh_entries::instances::is_spelt_like;
 use keymesh_mesh::custody::receipts::ReceiptConflict;
 use keymesh_mesh::policy::{Policy, PolicyRequest};
 use keymesh_mesh::release::RefusalReason;
@@ -25,17 +36,7 @@ use super::approval_logs;
 use super::evaluation_context::{DraftFile, DraftFlags, EvaluationContext};
 use super::render::way;
 use super::requests::Requests;
-use crate::error::CliError;
-use crate::session::connect::{self, FetchedTenant, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names;
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::{key_path, scope_path};
-use crate::text::output::{Output, count, list_words, printable};
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
-use keymesh_server::entries::instances::is_spelt_like;
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub struct Explain {
@@ -119,7 +120,7 @@ struct AccessExplanation {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, explain: &Explain) -> Result<Output, CliError> {
+pub fn run(env: &Env, explain: &Explain) -> Result<Output, AdminError> {
     let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
     let in_force = EvaluationContext::of(env, &held);
     let draft: Vec<DraftFile> = explain.draft.read(held.tenant())?.into_iter().collect();
@@ -162,7 +163,7 @@ struct AuditFacts<'a> {
 }
 
 /// Finds the instance that the user named, with its enrolment if there is one.
-fn instance(context: &EvaluationContext, text: &str) -> Result<(String, Option<Arc<Enrolment>>), CliError> {
+fn instance(context: &EvaluationContext, text: &str) -> Result<(String, Option<Arc<Enrolment>>), AdminError> {
     let (text, tenant) = (text.trim(), context.tenant());
     match super::instances(tenant, text).as_slice() {
         [(id, enrolment)] => Ok(((*id).clone(), Some((*enrolment).clone()))),
@@ -170,13 +171,13 @@ fn instance(context: &EvaluationContext, text: &str) -> Result<(String, Option<A
         [] => {
             let near = tenant.enrolments.keys().find(|id| is_spelt_like(id, text));
             let near = near.map(|id| format!("did you mean {id}? ")).unwrap_or_default();
-            Err(CliError::not_found("instance", text, format!("the enrolled instances of tenant {}", tenant.name))
+            Err(AdminError::not_found("instance", text, format!("the enrolled instances of tenant {}", tenant.name))
                 .hint(format!(
                     "{near}see `keymesh instance list`. An instance that never enrolled gets no key: it needs a ticket \
                      (`keymesh ticket issue`) and `keymesh-agent enrol`"
                 )))
         }
-        several => Err(CliError::ambiguous("instance", text, several.iter().map(|(id, _)| (*id).clone()).collect())),
+        several => Err(AdminError::ambiguous("instance", text, several.iter().map(|(id, _)| (*id).clone()).collect())),
     }
 }
 
@@ -678,7 +679,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn explanations() {

@@ -4,6 +4,17 @@
 use std::path::Path;
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::partial_tenant;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{list_words, printable};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::scope_path;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_advisor::policy::history::{State, Version, history};
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
@@ -11,17 +22,7 @@ use serde::Serialize;
 use similar::TextDiff;
 
 use super::evaluation_context;
-use crate::error::{CliError, ErrorKind};
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::{self, principal_names};
-use crate::session::partial_tenant;
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::scope_path;
-use crate::text::output::{Output, list_words, printable};
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub struct History {
@@ -79,7 +80,7 @@ struct VersionReport {
 }
 
 /// Lists policies by scope, the newest last.
-pub fn list(env: &Env, asked: &History) -> Result<Output, CliError> {
+pub fn list(env: &Env, asked: &History) -> Result<Output, AdminError> {
     let read = connect::tenant_document(env, None, NodeSelection::All)?;
     let tenant = read.held.tenant();
     let only = asked.scope.as_deref().map(|text| names::scope(tenant, text)).transpose()?;
@@ -206,10 +207,10 @@ struct PolicyDiff {
 }
 
 /// Shows how two policies of a scope differ.
-pub fn diff(env: &Env, asked: &Diff) -> Result<Output, CliError> {
+pub fn diff(env: &Env, asked: &Diff) -> Result<Output, AdminError> {
     let file = asked.from.as_deref().map(Path::new).filter(|file| asked.to.is_none() && file.is_file());
     let read = match (connect::tenant_document(env, None, NodeSelection::All), file) {
-        (Err(CliError { kind: ErrorKind::Refused, .. }), Some(file)) => return diff_unseen(env, &asked.scope, file),
+        (Err(AdminError { kind: ErrorKind::Refused, .. }), Some(file)) => return diff_unseen(env, &asked.scope, file),
         (read, _) => read?,
     };
     let tenant = read.held.tenant();
@@ -222,7 +223,7 @@ pub fn diff(env: &Env, asked: &Diff) -> Result<Output, CliError> {
         text: version.text.clone(),
         statement: Some(version.statement),
     };
-    let find = |text: &str| -> Result<Side, CliError> {
+    let find = |text: &str| -> Result<Side, AdminError> {
         let ids = versions.iter().map(|version| version.statement).collect();
         match names::statement(text, &ids) {
             Ok(id) => Ok(versions.iter().find(|version| version.statement == id).map_or_else(nothing, side)),
@@ -230,9 +231,9 @@ pub fn diff(env: &Env, asked: &Diff) -> Result<Output, CliError> {
                 let (content, _) = evaluation_context::read(Path::new(text))?;
                 Ok(Side { name: text.to_owned(), text: content, statement: None })
             }
-            Err(CliError { kind: ErrorKind::NotFound, .. }) => {
+            Err(AdminError { kind: ErrorKind::NotFound, .. }) => {
                 let hint = format!("see `keymesh policy history {path}`, or name a file");
-                Err(CliError::not_found("policy or file", text, &path).hint(hint))
+                Err(AdminError::not_found("policy or file", text, &path).hint(hint))
             }
             Err(error) => Err(error),
         }
@@ -250,7 +251,7 @@ pub fn diff(env: &Env, asked: &Diff) -> Result<Output, CliError> {
         }
         (None, _, []) => {
             let hint = "see `keymesh policy show`".to_owned();
-            return Err(CliError::not_found("policy", path, format!("tenant {}", tenant.name)).hint(hint));
+            return Err(AdminError::not_found("policy", path, format!("tenant {}", tenant.name)).hint(hint));
         }
         (None, _, [only]) => {
             let before = only.replaces.last().and_then(|id| versions.iter().find(|version| version.statement == *id));
@@ -262,7 +263,7 @@ pub fn diff(env: &Env, asked: &Diff) -> Result<Output, CliError> {
 }
 
 /// Compares a file with the policy in force, for a user whose roles show one namespace and no history.
-fn diff_unseen(env: &Env, scope: &str, file: &Path) -> Result<Output, CliError> {
+fn diff_unseen(env: &Env, scope: &str, file: &Path) -> Result<Output, AdminError> {
     let (text, _) = evaluation_context::read(file)?;
     partial_tenant::with(env, NodeSelection::First, |part| {
         let tenant = part.tenant();
@@ -318,7 +319,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     const TIME: WallTime = WallTime(1_790_000_000_000);
     const ALL: &str = "permit (principal, action, resource);\n";

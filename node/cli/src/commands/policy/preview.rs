@@ -2,6 +2,11 @@
 
 use std::sync::Arc;
 
+use keymesh_admin::report::tenant::readers;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::view::View;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::policy::review::{Access, Finding, Review, review};
 use keymesh_advisor::policy::weakens;
@@ -12,11 +17,6 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::evaluation_context::EvaluationContext;
-use crate::report::tenant::readers;
-use crate::text::Render;
-use crate::text::names::key_path;
-use crate::text::output::count;
-use crate::text::view::View;
 
 /// The result of `keymesh policy check` without a scope.
 #[derive(Debug, Serialize)]
@@ -218,7 +218,7 @@ mod tests {
     use keymesh_wire::ids::{KeyId, MeshId, PrincipalId, TenantId};
 
     use super::*;
-    use crate::text::golden::{assert_json_matches, assert_matches};
+    use crate::testing::golden::{assert_json_matches, assert_matches};
 
     fn preview() -> Preview {
         let access = |instance: &str, keys: u8| Access {

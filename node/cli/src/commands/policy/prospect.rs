@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keymesh_admin::text::format::list_words;
 use keymesh_advisor::policy::draft::Draft;
 use keymesh_advisor::policy::review::other_facts;
 use keymesh_mesh::evidence::forms::parts;
@@ -14,7 +15,6 @@ use keymesh_wire::time::WallTime;
 
 use super::evaluation_context::{DraftFile, EvaluationContext};
 use super::test::APPROVALS;
-use crate::text::output::list_words;
 
 /// The facts of a machine in a cloud that only its evidence shows.
 const UNKNOWN: [&str; 7] = ["zone", "region", "image", "pending", "attested_by", "measured", "spiffe_id"];

@@ -4,12 +4,11 @@
 
 use std::path::{Path, PathBuf};
 
+use keymesh_admin::error::AdminError;
 use keymesh_wire::text::{self, explain_parse_error, line_of};
 use serde_json::Value;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
-
-use crate::error::CliError;
 
 /// Maximum size of a file in bytes. UTF-16 needs two for each letter.
 const MAX_BYTES: usize = 8 << 20;
@@ -47,7 +46,7 @@ impl RecordFile {
     ///
     /// # Errors
     /// With the line of the problem.
-    pub fn read(path: &Path, lists: &[&str]) -> Result<Self, CliError> {
+    pub fn read(path: &Path, lists: &[&str]) -> Result<Self, AdminError> {
         let text = text::read(path, MAX_BYTES)?;
         let mut sheet = Self { path: path.to_owned(), settings: Vec::new(), records: Vec::new() };
         match form(path, &text) {
@@ -72,11 +71,11 @@ impl RecordFile {
     }
 
     /// Returns an error for a line of the file.
-    pub fn wrong(&self, line: usize, what: impl std::fmt::Display) -> CliError {
-        CliError::content(&self.path, "a file of policy tests", format!("line {line}: {what}"))
+    pub fn wrong(&self, line: usize, what: impl std::fmt::Display) -> AdminError {
+        AdminError::content(&self.path, "a file of policy tests", format!("line {line}: {what}"))
     }
 
-    fn toml(&mut self, text: &str, lists: &[&str]) -> Result<(), CliError> {
+    fn toml(&mut self, text: &str, lists: &[&str]) -> Result<(), AdminError> {
         let table = DeTable::parse(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start);
             self.wrong(line_of(text, at), explain_parse_error(&error.message().replace('\n', ", "), text, at))
@@ -121,7 +120,7 @@ impl RecordFile {
         table: &DeTable<'_>,
         depth: usize,
         fields: &mut Vec<Field>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), AdminError> {
         for (name, value) in table {
             match value.get_ref() {
                 DeValue::Table(inner) if depth > 1 => self.toml_fields(text, group, inner, depth - 1, fields)?,
@@ -138,7 +137,7 @@ impl RecordFile {
         group: Option<&str>,
         name: &Spanned<std::borrow::Cow<'_, str>>,
         value: &Spanned<DeValue<'_>>,
-    ) -> Result<Field, CliError> {
+    ) -> Result<Field, AdminError> {
         let line = line_of(text, name.span().start);
         let value = match value.get_ref() {
             DeValue::String(text) => text.to_string(),
@@ -148,7 +147,7 @@ impl RecordFile {
         Ok(Field { line, group: group.map(str::to_owned), name: name.get_ref().to_string(), value })
     }
 
-    fn json(&mut self, text: &str, lists: &[&str]) -> Result<(), CliError> {
+    fn json(&mut self, text: &str, lists: &[&str]) -> Result<(), AdminError> {
         let value: Value = serde_json::from_str(text).map_err(|error| {
             let (line, message) = (error.line().max(1), error.to_string());
             let problem = message.rsplit_once(" at line ").map_or(message.as_str(), |(problem, _)| problem);
@@ -202,7 +201,7 @@ impl RecordFile {
         record: &serde_json::Map<String, Value>,
         depth: usize,
         fields: &mut Vec<Field>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), AdminError> {
         for (name, value) in record {
             match value {
                 Value::Object(inner) if depth > 1 => self.json_fields(text, at, inner, depth - 1, fields)?,
@@ -220,7 +219,7 @@ impl RecordFile {
         group: Option<&str>,
         name: &str,
         value: &Value,
-    ) -> Result<Field, CliError> {
+    ) -> Result<Field, AdminError> {
         let line = line_of(text, find_name(text, at, name));
         let value = match value {
             Value::String(text) => text.clone(),
@@ -230,7 +229,7 @@ impl RecordFile {
         Ok(Field { line, group: group.map(str::to_owned), name: name.to_owned(), value })
     }
 
-    fn table(&mut self, text: &str, separator: u8) -> Result<(), CliError> {
+    fn table(&mut self, text: &str, separator: u8) -> Result<(), AdminError> {
         let mut reader = csv::ReaderBuilder::new()
             .delimiter(separator)
             .comment(Some(b'#'))

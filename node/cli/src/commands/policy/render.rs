@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::{key_path, keyring_path, namespace_path, scope_path};
+use keymesh_admin::text::time::moment;
 use keymesh_advisor::policy::explain::{Change, Condition, Explanation, Fact, PolicyAnswer, PolicyExplanation, Rule};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Scope;
@@ -9,10 +13,6 @@ use keymesh_wire::ids::{KeyId, KeyringId, NamespaceId, StatementId, TenantId};
 use keymesh_wire::time::WallTime;
 
 use super::evaluation_context::EvaluationContext;
-use crate::text::ids::short;
-use crate::text::names::{key_path, keyring_path, namespace_path, scope_path};
-use crate::text::output::{count, list_words};
-use crate::text::time::moment;
 
 /// Maximum number of permits that are described individually.
 const MAX_PERMITS: usize = 5;

@@ -4,6 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::policy::{PolicyRequest, ScopeHeads, evaluate};
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::body::{InstanceFacts, Scope};
@@ -13,14 +21,7 @@ use serde::Serialize;
 
 use super::evaluation_context::{DraftFile, EvaluationContext};
 use super::requests::Requests;
-use crate::error::CliError;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::text::Render;
-use crate::text::names::{key_path, scope_path};
-use crate::text::output::{Output, count};
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub struct Replay {
@@ -107,7 +108,7 @@ struct AccessChange {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, replay: &Replay) -> Result<Output, CliError> {
+pub fn run(env: &Env, replay: &Replay) -> Result<Output, AdminError> {
     let read = connect::tenant_document(env, None, NodeSelection::All)?;
     let draft = DraftFile::read(read.held.tenant(), &replay.file, replay.scope.as_deref())?;
     let scope = draft.draft.scope;
@@ -261,7 +262,7 @@ fn times(number: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn changes_of_access() {

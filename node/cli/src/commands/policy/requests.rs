@@ -4,6 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::{AdminError, without_address};
+use keymesh_admin::session::connect;
+use keymesh_admin::session::env::{Door, Env};
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
 use keymesh_client::query::escaped;
@@ -11,10 +14,6 @@ use keymesh_wire::api::{AuditEntry, AuditPage};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::TenantId;
-
-use crate::error::{CliError, without_address};
-use crate::session::connect;
-use crate::session::env::{Door, Env};
 
 /// The latest requests for keys.
 #[derive(Debug)]
@@ -36,9 +35,9 @@ impl Requests {
         tenant: TenantId,
         instance: Option<&str>,
         most: usize,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, AdminError> {
         let (mesh, signer) = (env.mesh()?, env.signer()?);
-        let answers = connect::query_all(doors, |door| {
+        let answers = connect::query_all(env, doors, |door| {
             let mut session = connect::open_session(env, door, mesh, &*signer, tenant)?;
             newest(&mut session, tenant, instance, most)
         });
@@ -58,7 +57,7 @@ impl Requests {
             }
         }
         if !answered {
-            return Err(CliError::no_node_succeeded("no node showed its audit log", errors));
+            return Err(AdminError::no_node_succeeded("no node showed its audit log", errors));
         }
         Ok(Self { records: merged(records, most), silent })
     }

@@ -1,18 +1,18 @@
 //! `keymesh policy show`: the policies in force.
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::scope_path;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
 
 use super::history::advice;
-use crate::error::CliError;
-use crate::session::names;
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::scope_path;
-use crate::text::output::Output;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// The policies in force.
 #[derive(Debug, Serialize)]
@@ -33,7 +33,7 @@ struct PolicyReport {
 }
 
 /// Shows the policies of a tenant, or of one scope.
-pub fn run(tenant: &TenantState, scope: Option<&str>) -> Result<Output, CliError> {
+pub fn run(tenant: &TenantState, scope: Option<&str>) -> Result<Output, AdminError> {
     let only = scope.map(|text| names::scope(tenant, text)).transpose()?;
     let mut list = PolicyList { policies: Vec::new(), conflicts: Vec::new() };
     for (scope, heads) in tenant.policies.iter().filter(|(scope, _)| only.is_none_or(|only| only == **scope)) {
@@ -71,7 +71,7 @@ impl Render for PolicyList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn policies_in_force() {

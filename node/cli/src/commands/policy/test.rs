@@ -5,6 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, parent_and_name};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, to_json};
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::policy::{PolicyRequest, ScopeHeads, evaluate};
 use keymesh_mesh::state::tenant::{Key, Keyring, Lookup, Namespace};
 use keymesh_mesh::state::{DocumentState, TenantState};
@@ -19,15 +28,7 @@ use sha2::{Digest as _, Sha256};
 use super::cases::{Case, Cases};
 use super::evaluation_context::{DraftFile, DraftFlags, EvaluationContext};
 use super::render::way;
-use crate::error::{CliError, ErrorKind};
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::{self, parent_and_name};
-use crate::text::Render;
-use crate::text::names::key_path;
-use crate::text::output::{Output, count, to_json};
-use crate::text::table::Table;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub struct Test {
@@ -133,11 +134,11 @@ struct CaseReport {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, test: &Test) -> Result<Output, CliError> {
+pub fn run(env: &Env, test: &Test) -> Result<Output, AdminError> {
     let mut tests = Cases::read(&test.file)?;
     if test.offline && !test.draft.is_given() && tests.drafts.is_empty() {
         return Err(
-            CliError::usage("--offline needs policies").hint("add --policy FILE, or `[policies]` in the test file")
+            AdminError::usage("--offline needs policies").hint("add --policy FILE, or `[policies]` in the test file")
         );
     }
     let (state, context) = match test.offline {
@@ -156,7 +157,7 @@ pub fn run(env: &Env, test: &Test) -> Result<Output, CliError> {
     for (scope, file, line) in &tests.drafts {
         let draft = DraftFile::read(&state, file, Some(scope));
         drafts.push(draft.map_err(|error| match error {
-            CliError { kind: ErrorKind::NotFound | ErrorKind::Ambiguous, .. } => tests.sheet.wrong(*line, error),
+            AdminError { kind: ErrorKind::NotFound | ErrorKind::Ambiguous, .. } => tests.sheet.wrong(*line, error),
             error => error,
         })?);
     }
@@ -180,7 +181,7 @@ fn judge(
     now: WallTime,
     case: Case,
     key: (KeyId, bool),
-) -> Result<Outcome, (usize, CliError)> {
+) -> Result<Outcome, (usize, AdminError)> {
     let (key, is_new) = key;
     let enrolled = enrolled(context.tenant(), &case).map_err(|error| (case.line, error))?;
     let (facts, open) = case.facts(enrolled.as_ref(), now);
@@ -247,7 +248,7 @@ fn assumed(
 }
 
 /// Returns the attested facts of the instance in a case, if it has enrolled.
-fn enrolled(tenant: &TenantState, case: &Case) -> Result<Option<InstanceFacts>, CliError> {
+fn enrolled(tenant: &TenantState, case: &Case) -> Result<Option<InstanceFacts>, AdminError> {
     let Some(text) = case.instance() else { return Ok(None) };
     let found = super::instances(tenant, text);
     match found.as_slice() {
@@ -258,7 +259,7 @@ fn enrolled(tenant: &TenantState, case: &Case) -> Result<Option<InstanceFacts>, 
         }
         several => {
             let ids = several.iter().map(|(id, _)| (*id).clone()).collect();
-            Err(CliError::ambiguous("instance", text, ids))
+            Err(AdminError::ambiguous("instance", text, ids))
         }
     }
 }
@@ -274,7 +275,7 @@ struct Keys {
 
 impl Keys {
     /// Returns a case's key, and whether the key was simulated in a real tenant.
-    fn find(&mut self, case: &Case) -> Result<(KeyId, bool), CliError> {
+    fn find(&mut self, case: &Case) -> Result<(KeyId, bool), AdminError> {
         let path = trim_copied(&case.key).trim_matches('/').to_lowercase();
         let Some((parent, name)) = path.rsplit_once('/') else {
             return names::key(&self.state, &case.key).map(|key| (key, false));
@@ -333,7 +334,7 @@ fn offline_tenant(tests: &Cases) -> TenantState {
     state
 }
 
-fn made_up_keyring(state: &mut TenantState, path: &str, class: Option<&str>) -> Result<KeyringId, CliError> {
+fn made_up_keyring(state: &mut TenantState, path: &str, class: Option<&str>) -> Result<KeyringId, AdminError> {
     let (parent, name) = parent_and_name(path)?;
     let id = KeyringId::from_bytes(made_up(path));
     let class = match class {
@@ -450,7 +451,7 @@ fn described(case: &Case) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn results() {

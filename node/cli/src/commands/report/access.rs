@@ -3,6 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::names;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::table::cell;
+use keymesh_admin::text::time::moment;
 use keymesh_advisor::history::{History, have_same_rules};
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
 use keymesh_mesh::cold_store::Ciphertexts;
@@ -15,12 +21,6 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 use super::{Entries, Report, Section, Sources};
-use crate::error::CliError;
-use crate::session::names;
-use crate::text::names::{key_path, scope_path};
-use crate::text::output::list_words;
-use crate::text::table::cell;
-use crate::text::time::moment;
 
 /// Maximum number of decisions about an instance and a key, which take a few seconds.
 const MAX_DECISIONS: usize = 200_000;
@@ -110,8 +110,8 @@ impl AccessEntries {
 }
 
 /// Finds the keys that the user named. Returns `None` for all keys.
-pub fn choose(tenant: &TenantState, texts: &[String]) -> Result<Option<Vec<KeyId>>, CliError> {
-    let keys: Result<Vec<KeyId>, CliError> = texts.iter().map(|text| names::key(tenant, text)).collect();
+pub fn choose(tenant: &TenantState, texts: &[String]) -> Result<Option<Vec<KeyId>>, AdminError> {
+    let keys: Result<Vec<KeyId>, AdminError> = texts.iter().map(|text| names::key(tenant, text)).collect();
     Ok(Some(keys?).filter(|keys| !keys.is_empty()))
 }
 
@@ -133,7 +133,7 @@ impl Search<'_> {
         agents: impl Iterator<Item = &'a PrincipalId>,
         now: WallTime,
         logs: &ApprovalLogs,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), AdminError> {
         for agent in agents {
             for key in self.keys {
                 if self.found.contains_key(&(*key, *agent)) {
@@ -147,7 +147,7 @@ impl Search<'_> {
                         self.keys.len()
                     );
                     return Err(
-                        CliError::usage(what).hint("name some keys, or a shorter period: keymesh report access PATH")
+                        AdminError::usage(what).hint("name some keys, or a shorter period: keymesh report access PATH")
                     );
                 }
                 let outlook = outlook(view, *agent, *key, now, logs);
@@ -175,7 +175,7 @@ impl Search<'_> {
     }
 
     /// Adds the machines that would have got a key at any time in a period.
-    fn evaluate_period(&mut self, document: &Document, since: WallTime, until: WallTime) -> Result<(), CliError> {
+    fn evaluate_period(&mut self, document: &Document, since: WallTime, until: WallTime) -> Result<(), AdminError> {
         let Some(mut history) = History::of(document) else { return Ok(()) };
         let (mut time, mut before) = (since, None::<Arc<TenantView>>);
         loop {
@@ -202,7 +202,7 @@ impl Search<'_> {
     }
 }
 
-pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) -> Result<Report, CliError> {
+pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) -> Result<Report, AdminError> {
     let tenant = sources.held.tenant();
     let keys = keys.unwrap_or_else(|| tenant.keys.keys().copied().collect());
     let mut search = Search { keys: &keys, found: BTreeMap::new(), decisions: 0, has_gaps: false };

@@ -3,6 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::report::proposal::summary::describe;
+use keymesh_admin::session::change_set::status_of;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::table::list_cell;
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
@@ -12,13 +19,6 @@ use serde::Serialize;
 
 use super::html::{Event, Mark};
 use super::{Entries, Report, Section, Sources};
-use crate::report::outcome::StatementStatus;
-use crate::report::proposal::summary::describe;
-use crate::session::change_set::status_of;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::table::list_cell;
-use crate::text::time::moment;
 
 /// The subject of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

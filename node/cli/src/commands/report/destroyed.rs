@@ -4,6 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::report::keys::{ErasedBy, ErasureReport};
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::session::change_set::status_of;
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::table::list_cell;
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::tenant::DESTROY_DELAY;
 use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
@@ -12,13 +19,6 @@ use serde::Serialize;
 
 use super::changes::{Endorsement, endorsements};
 use super::{Entries, Report, Section, Sources, former_nodes};
-use crate::report::keys::{ErasedBy, ErasureReport};
-use crate::report::outcome::StatementStatus;
-use crate::session::change_set::status_of;
-use crate::text::names::key_path;
-use crate::text::output::{count, list_words};
-use crate::text::table::list_cell;
-use crate::text::time::moment;
 
 /// The limits of these confirmations.
 const LIMITS: &str = "each node signs that it erased its own ciphertexts; this does not cover backups and other copies of its \

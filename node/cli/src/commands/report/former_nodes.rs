@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::WallTime;
-
-use crate::text::names::Names;
-use crate::text::output::list_words;
 
 /// Returns the former nodes, with the time at which they left.
 pub fn of(document: &Document, tenant: &TenantState) -> BTreeMap<NodeId, WallTime> {

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::text::format::{count, printable};
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::time::WallTime;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::request_log::RequestLog;
 use super::{Report, Section};
-use crate::text::names::Names;
-use crate::text::output::{count, printable};
-use crate::text::time::moment;
 
 /// Maximum number of rows in a table, because browsers become slow with more.
 const MAX_ROWS: usize = 5000;

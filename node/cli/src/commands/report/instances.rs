@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::subject::is_full_id;
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::table::cell;
+use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::{Entries, Report, Section, Sources};
-use crate::error::CliError;
-use crate::session::subject::is_full_id;
-use crate::text::names::key_path;
-use crate::text::table::cell;
-use crate::text::time::moment;
 
 /// Finds an instance by its full id, or by its id in the cloud's console.
-pub fn find(tenant: &TenantState, text: &str) -> Result<String, CliError> {
+pub fn find(tenant: &TenantState, text: &str) -> Result<String, AdminError> {
     let text = text.trim().to_lowercase();
     // A full id is accepted even if it never enrolled, because it may have been refused.
     if text.matches(':').count() == 2 || is_full_id(&text) {
@@ -25,9 +25,9 @@ pub fn find(tenant: &TenantState, text: &str) -> Result<String, CliError> {
     let found: Vec<String> = tenant.enrolments.keys().filter(|id| id.ends_with(&end)).cloned().collect();
     match found.as_slice() {
         [one] => Ok(one.clone()),
-        [] => Err(CliError::not_found("instance", text, format!("the enrolled instances of tenant {}", tenant.name))
+        [] => Err(AdminError::not_found("instance", text, format!("the enrolled instances of tenant {}", tenant.name))
             .hint("see `keymesh instance list`")),
-        _ => Err(CliError::ambiguous("instance", text, found)),
+        _ => Err(AdminError::ambiguous("instance", text, found)),
     }
 }
 

@@ -3,6 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::report::lifetimes::{self, EndingKey};
+use keymesh_admin::text::format::count;
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::table::cell;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::words::state_word;
 use keymesh_advisor::history::document_at;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::KeyState;
@@ -11,12 +17,6 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::{Entries, Report, Section, Sources};
-use crate::report::lifetimes::{self, EndingKey};
-use crate::text::names::key_path;
-use crate::text::output::count;
-use crate::text::table::cell;
-use crate::text::time::moment;
-use crate::text::words::state_word;
 
 /// The keys that have not been used.
 #[derive(Debug, Serialize)]

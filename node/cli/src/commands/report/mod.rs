@@ -23,30 +23,31 @@ mod usage;
 use std::fs;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-use keymesh_wire::ids::TenantId;
-use keymesh_wire::time::{Millis, WallTime};
-use serde::Serialize;
-
-use super::policy::approval_logs;
-use crate::error::CliError;
-use crate::session::env::Env;
-use crate::session::period::{Bound, Period};
-use crate::session::{clock, names};
-use crate::text::Render;
-use crate::text::output::{Output, printable};
-use crate::text::table::Table;
-use crate::text::time::{moment, parse_span};
-use crate::text::view::{Detail, View};
 use access::AccessEntries;
 use changes::ChangeEntries;
+use clap::{Args, Subcommand};
 use destroyed::DestroyedEntries;
 use html::{Mark, Zone};
 use instances::InstanceEntries;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::{clock, names};
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::printable;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::time::{moment, parse_span};
+use keymesh_admin::text::view::{Detail, View};
+use keymesh_wire::ids::TenantId;
+use keymesh_wire::time::{Millis, WallTime};
 use keys::KeyEntries;
 use request_log::RequestFilter;
+use serde::Serialize;
 use sources::Sources;
 use unusual::UnusualEntries;
+
+use super::policy::approval_logs;
+use crate::input::period::{Bound, Period};
+use crate::output::Output;
 
 /// The period that reports about the past cover by default.
 const DEFAULT_PERIOD: Millis = Millis::seconds(90 * 86_400);
@@ -177,7 +178,7 @@ the first one.")]
 
 impl Command {
     /// Returns the period for which events are read.
-    fn period(&self, now: WallTime) -> Result<(WallTime, Option<WallTime>), CliError> {
+    fn period(&self, now: WallTime) -> Result<(WallTime, Option<WallTime>), AdminError> {
         match self {
             Self::Instances { past, .. }
             | Self::Unusual { past }
@@ -279,7 +280,7 @@ struct TenantReport {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     let command = match command {
         // This one can cover several tenants.
         Command::Usage(usage) => return usage::run(env, &usage),
@@ -333,7 +334,7 @@ fn only<T: Copy>(list: &[T]) -> Option<T> {
     if let [one] = list { Some(*one) } else { None }
 }
 
-fn finish(title: &str, html: Option<PathBuf>, sources: &Sources, mut report: Report) -> Result<Output, CliError> {
+fn finish(title: &str, html: Option<PathBuf>, sources: &Sources, mut report: Report) -> Result<Output, AdminError> {
     let tenant = sources.held.tenant();
     report.notes.extend(sources.gaps());
     report.marks.extend(sources.ledger.marks());
@@ -344,7 +345,7 @@ fn finish(title: &str, html: Option<PathBuf>, sources: &Sources, mut report: Rep
         // Start the timeline at the first event.
         let first = report.marks.iter().map(|mark| mark.time).min().unwrap_or(sources.since).max(sources.since);
         let page = html::render(title, &lead, &report, &zones, (first, end));
-        fs::write(path, page).map_err(|source| CliError::file(path, "write", source))?;
+        fs::write(path, page).map_err(|source| AdminError::file(path, "write", source))?;
     }
     let report = TenantReport {
         tenant: tenant.tenant,

@@ -3,6 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::audit_log::{Gathered, gather};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::format::{count, list_words, printable};
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
@@ -10,11 +15,6 @@ use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, TenantId, Version
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::html::{Event, Mark};
-use crate::error::CliError;
-use crate::session::audit_log::{Gathered, gather};
-use crate::session::env::{Door, Env};
-use crate::text::names::Names;
-use crate::text::output::{count, list_words, printable};
 
 /// An instance's request for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl RequestLog {
         names: &Names,
         since: WallTime,
         asked: RequestFilter,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, AdminError> {
         Self::collect(tenant.tenant, since, asked, |query| {
             let mut gathered = gather(env, doors, query)?;
             gathered.expect_from(tenant, names);
@@ -98,8 +98,8 @@ impl RequestLog {
         tenant: TenantId,
         since: WallTime,
         asked: RequestFilter,
-        gather: impl Fn(&AuditQuery) -> Result<Gathered, CliError>,
-    ) -> Result<Self, CliError> {
+        gather: impl Fn(&AuditQuery) -> Result<Gathered, AdminError>,
+    ) -> Result<Self, AdminError> {
         let RequestFilter { instance, key, until, history } = asked;
         let from = Some(WallTime(since.0.saturating_sub(history.0)));
         let mut query = AuditQuery { tenant: Some(tenant), since: from, until, instance, key, ..AuditQuery::default() };

@@ -1,18 +1,18 @@
 //! The data of which reports consist: the tenant's document and the audit logs, and which nodes did not return theirs.
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::audit_log::placed_doors;
+use keymesh_admin::session::author::with_former;
+use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection, Reader};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::WallTime;
 
 use super::former_nodes;
 use super::request_log::{RequestFilter, RequestLog};
-use crate::error::CliError;
-use crate::session::audit_log::placed_doors;
-use crate::session::author::with_former;
-use crate::session::connect::{self, FetchedDocument, NodeSelection, Reader};
-use crate::session::env::{Door, Env};
-use crate::session::names::principal_names;
-use crate::text::names::Names;
-use crate::text::output::list_words;
 
 /// The data for reports.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Sources {
         env: &Env,
         (since, until): (WallTime, Option<WallTime>),
         now: WallTime,
-    ) -> Result<(Self, Vec<Door>), CliError> {
+    ) -> Result<(Self, Vec<Door>), AdminError> {
         let (held, doors) = read_document(env)?;
         let names = with_former(principal_names(env, held.tenant()), &held.document);
         let unread = unread(env, &held, &names);
@@ -47,7 +47,7 @@ impl Sources {
     }
 
     /// Reads the audit logs of the period.
-    pub fn read(&mut self, env: &Env, doors: &[Door], asked: RequestFilter) -> Result<(), CliError> {
+    pub fn read(&mut self, env: &Env, doors: &[Door], asked: RequestFilter) -> Result<(), AdminError> {
         let asked = RequestFilter { until: self.until, ..asked };
         let tenant = self.held.tenant();
         self.ledger = RequestLog::read(env, doors, tenant, &self.names, self.since, asked)?;
@@ -78,7 +78,7 @@ impl Sources {
     }
 }
 
-fn read_document(env: &Env) -> Result<(FetchedDocument, Vec<Door>), CliError> {
+fn read_document(env: &Env) -> Result<(FetchedDocument, Vec<Door>), AdminError> {
     let first = connect::tenant_document(env, None, NodeSelection::All)?;
     let tenant = first.held.tenant();
     let doors = placed_doors(env, tenant, &first.doors);

@@ -1,5 +1,6 @@
 //! Tests of the usual zones, of merged requests, of the escaping of untrusted text in HTML, and golden files.
 
+use keymesh_admin::report::keys::{ErasedBy, ErasureReport};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, StatementId, TenantId};
 use keymesh_wire::time::WallTime;
@@ -13,8 +14,7 @@ use super::keys::{KeyEntries, UnusedKey};
 use super::request_log::{Request, together};
 use super::unusual::{RefusedRequests, UnusualEntries, UnusualRelease, odd};
 use super::{Entries, Report, Section, TenantReport};
-use crate::report::keys::{ErasedBy, ErasureReport};
-use crate::text::golden::assert_matches;
+use crate::testing::golden::assert_matches;
 
 const DAY: u64 = 24 * 3_600_000;
 

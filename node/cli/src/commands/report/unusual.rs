@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::table::cell;
+use keymesh_admin::text::time::moment;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 use super::request_log::Request;
 use super::{Entries, Report, Section, Sources};
-use crate::text::names::key_path;
-use crate::text::table::cell;
-use crate::text::time::moment;
 
 /// Length of the preceding period that determines the usual zones.
 pub const HISTORY: Millis = Millis::seconds(30 * 24 * 3600);

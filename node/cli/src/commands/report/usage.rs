@@ -9,6 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::backup::snapshot::{DocumentReader, Snapshot, Source};
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::audit_log::{gather_as, placed_doors_in};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::tenant_lookup;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{printable, size};
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::table::Table;
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::ids::{BlobHash, DocumentId, TenantId};
 use keymesh_wire::rfc3339;
@@ -18,19 +29,9 @@ use serde::Serialize;
 use self::holdings::Holdings;
 use super::former_nodes;
 use super::request_log::{Request, RequestFilter, RequestLog};
-use crate::backup::snapshot::{DocumentReader, Snapshot, Source};
 use crate::commands::node::protect::PassphraseArgs;
-use crate::error::{CliError, ErrorKind};
-use crate::session::audit_log::{gather_as, placed_doors_in};
-use crate::session::env::{Door, Env};
-use crate::session::period::Bound;
-use crate::session::tenant_lookup;
-use crate::text::Render;
-use crate::text::names::Names;
-use crate::text::output::{Output, printable, size};
-use crate::text::table::Table;
-use crate::text::time::moment;
-use crate::text::view::{Detail, View};
+use crate::input::period::Bound;
+use crate::output::Output;
 
 /// Maximum number of months in a report.
 const MAX_MONTHS: usize = 36;
@@ -115,24 +116,24 @@ struct Month {
 }
 
 /// Counts what the tenants used.
-pub fn run(env: &Env, usage: &Usage) -> Result<Output, CliError> {
+pub fn run(env: &Env, usage: &Usage) -> Result<Output, AdminError> {
     let now = env.now();
     let until = usage.until.map(|until| until.before(now)).filter(|until| *until <= now);
     // The end is the first time that is not included.
     let last = until.map_or(now, |until| WallTime(until.0.saturating_sub(1)));
     let months = months(usage.since.before(now), last);
     let Some(first) = months.first() else {
-        return Err(CliError::usage("no month begins between --since and --until, or --since is in the future"));
+        return Err(AdminError::usage("no month begins between --since and --until, or --since is in the future"));
     };
     if months.len() > MAX_MONTHS {
-        return Err(CliError::usage(format!("a report covers at most {MAX_MONTHS} months"))
+        return Err(AdminError::usage(format!("a report covers at most {MAX_MONTHS} months"))
             .hint("choose a later --since or an earlier --until"));
     }
     if usage.all_tenants && env.tenant_flag().is_some() {
-        return Err(CliError::usage("--all-tenants includes every tenant").hint("omit it or --tenant"));
+        return Err(AdminError::usage("--all-tenants includes every tenant").hint("omit it or --tenant"));
     }
     let source = match &usage.config {
-        Some(config) => Source::own_node(env, config, usage.passphrase.read()?.as_ref())?,
+        Some(config) => usage.passphrase.own_node(env, config)?,
         None => Source::all_nodes(env)?,
     };
     let mut places = source.documents()?;
@@ -144,7 +145,7 @@ pub fn run(env: &Env, usage: &Usage) -> Result<Output, CliError> {
         places.retain(|document, _| *document == tenant.into());
         if places.is_empty() {
             return Err(
-                CliError::usage(format!("no node that answered stores {tenant}")).hint("start one of its nodes")
+                AdminError::usage(format!("no node that answered stores {tenant}")).hint("start one of its nodes")
             );
         }
     }
@@ -165,7 +166,7 @@ pub fn run(env: &Env, usage: &Usage) -> Result<Output, CliError> {
                 report.notes.insert(format!("this node may not read {document}, which is missing here"));
             }
             None => {
-                return Err(CliError::usage(format!("this key may not read {document}"))
+                return Err(AdminError::usage(format!("this key may not read {document}"))
                     .hint("use the key of one of its admins (--as KEYFILE)"));
             }
         }
@@ -183,7 +184,7 @@ impl UsageReport {
         snapshot: Snapshot,
         doors: &[Door],
         months: &[Month],
-    ) -> Result<(), CliError> {
+    ) -> Result<(), AdminError> {
         let Snapshot { document, mut reader, .. } = snapshot;
         let Some(tenant) = document.tenant() else { return Ok(()) };
         let holdings = Holdings::of(&document, tenant, &ciphertext_sizes(&mut reader)?);
@@ -246,11 +247,11 @@ fn months(since: WallTime, now: WallTime) -> Vec<Month> {
 fn in_parts(
     begin: WallTime,
     end: WallTime,
-    read: &impl Fn(WallTime, WallTime) -> Result<RequestLog, CliError>,
+    read: &impl Fn(WallTime, WallTime) -> Result<RequestLog, AdminError>,
     take: &mut impl FnMut(RequestLog),
-) -> Result<(), CliError> {
+) -> Result<(), AdminError> {
     match read(begin, end) {
-        Err(CliError { kind: ErrorKind::TooManyRecords, .. }) if begin.distance(end) > MIN_PART => {
+        Err(AdminError { kind: ErrorKind::TooManyRecords, .. }) if begin.distance(end) > MIN_PART => {
             let middle = WallTime(begin.0.midpoint(end.0));
             in_parts(begin, middle, read, take)?;
             in_parts(middle, end, read, take)
@@ -285,11 +286,11 @@ impl RequestCounts {
 }
 
 /// Returns the size of each ciphertext that a node stores for a document.
-fn ciphertext_sizes(reader: &mut DocumentReader) -> Result<BTreeMap<BlobHash, u64>, CliError> {
+fn ciphertext_sizes(reader: &mut DocumentReader) -> Result<BTreeMap<BlobHash, u64>, AdminError> {
     let (mut sizes, mut after) = (BTreeMap::new(), None);
     loop {
         let page = reader.ciphertexts(after);
-        let page = page.map_err(|error| CliError::no_node_succeeded("cannot read the ciphertexts", vec![error]))?;
+        let page = page.map_err(|error| AdminError::no_node_succeeded("cannot read the ciphertexts", vec![error]))?;
         sizes.extend(page.ciphertexts.iter().map(|bytes| (BlobHash::of(bytes), bytes.len() as u64)));
         // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
         match page.next.filter(|next| after.is_none_or(|after| *next > after)) {

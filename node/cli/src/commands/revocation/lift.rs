@@ -4,6 +4,16 @@ mod by_author;
 
 use std::collections::BTreeSet;
 
+pub use by_author::{by_author, refusals};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use keymesh_admin::session::change_set::{ChangeSet, status_of};
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::session::{clock, equal_proposal, names};
+use keymesh_admin::text::time::moment;
+use keymesh_admin::text::words::{state_word, subject_words};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::CANCEL_BEFORE;
 use keymesh_wire::body::{Body, KeyState, Subject};
@@ -13,28 +23,17 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde_json::json;
 
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
-use crate::session::change_set::{ChangeSet, status_of};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::{clock, equal_proposal, names};
-use crate::text::output::Output;
-use crate::text::time::moment;
-use crate::text::words::{state_word, subject_words};
-
-pub use by_author::{by_author, refusals};
+use crate::output::Output;
 
 /// Adds lifts of these statements to a change set.
-pub fn add(env: &Env, changes: &mut ChangeSet, lifted: &[StatementId]) -> Result<(), CliError> {
+pub fn add(env: &Env, changes: &mut ChangeSet, lifted: &[StatementId]) -> Result<(), AdminError> {
     for targets in batches(&changes.held.document, lifted) {
         changes.add(env, &Body::Lift(targets))?;
     }
     Ok(())
 }
 
-fn take_back(env: &Env, mut changes: ChangeSet, lifted: &[StatementId]) -> Result<SentReport, CliError> {
+fn take_back(env: &Env, mut changes: ChangeSet, lifted: &[StatementId]) -> Result<SentReport, AdminError> {
     add(env, &mut changes, lifted)?;
     Ok(changes.send(env, NodeSelection::All)?.report())
 }
@@ -82,7 +81,7 @@ fn are_lifted(document: &Document, statements: &[StatementId]) -> bool {
 }
 
 /// Lifts all revocations of an instance or agent, or a single one by its id.
-pub fn revocation(env: &Env, text: &str) -> Result<Output, CliError> {
+pub fn revocation(env: &Env, text: &str) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
@@ -107,15 +106,15 @@ pub fn revocation(env: &Env, text: &str) -> Result<Output, CliError> {
     }
     let subjects: BTreeSet<&Subject> = meant.iter().map(|(_, subject)| *subject).collect();
     let Some(subject) = subjects.first().map(|subject| (*subject).clone()) else {
-        return Err(CliError::not_found("revocation", text, format!("tenant {}", tenant.name))
+        return Err(AdminError::not_found("revocation", text, format!("tenant {}", tenant.name))
             .hint("`keymesh revocation status` lists them by instance or agent"));
     };
     if subjects.len() > 1 {
         let ids = subjects.iter().map(|subject| subject_words(subject)).collect();
-        return Err(CliError::ambiguous("revocation", text, ids));
+        return Err(AdminError::ambiguous("revocation", text, ids));
     }
     let statements: Vec<StatementId> = meant.iter().map(|(statement, _)| *statement).collect();
-    Ok(lifted_revocation(take_back(env, changes, &statements)?, &statements, &subject).output())
+    Ok(lifted_revocation(take_back(env, changes, &statements)?, &statements, &subject).into())
 }
 
 /// Returns the statements that set this state of a key, both effective and pending.
@@ -129,7 +128,7 @@ fn statements_of_key(changes: &ChangeSet, key: KeyId, state: KeyState) -> Vec<St
 }
 
 /// Reactivates a suspended key.
-pub fn key(env: &Env, text: &str) -> Result<Output, CliError> {
+pub fn key(env: &Env, text: &str) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
@@ -141,20 +140,20 @@ pub fn key(env: &Env, text: &str) -> Result<Output, CliError> {
     let is_resumed = || state == KeyState::Active && are_lifted(&changes.held.document, &statements);
     if state != KeyState::Suspended && !is_resumed() {
         let state = state_word(state);
-        return Err(CliError::usage(format!("key {text} is {state}; only a suspended key can be reactivated")));
+        return Err(AdminError::usage(format!("key {text} is {state}; only a suspended key can be reactivated")));
     }
-    Ok(resumed(take_back(env, changes, &statements)?, &statements, id, text).output())
+    Ok(resumed(take_back(env, changes, &statements)?, &statements, id, text).into())
 }
 
 /// Cancels the destruction of a key, or the proposal to destroy it.
-pub fn destruction(env: &Env, text: &str) -> Result<Output, CliError> {
+pub fn destruction(env: &Env, text: &str) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
     let id = names::key(tenant, text)?;
     let statements = statements_of_key(&changes, id, KeyState::Destroyed);
     if statements.is_empty() {
-        let error = CliError::usage(format!("there is no proposal to destroy key {text}"));
+        let error = AdminError::usage(format!("there is no proposal to destroy key {text}"));
         return Err(match tenant.keys.get(&id).is_some_and(|key| key.state == KeyState::Suspended) {
             true => error.hint(format!("the key is suspended; to use it again: keymesh key resume {text}")),
             false => error,
@@ -164,12 +163,12 @@ pub fn destruction(env: &Env, text: &str) -> Result<Output, CliError> {
     let now = clock::now(env)?;
     if let Some(erased) = erased.filter(|erased| now.plus(CANCEL_BEFORE) > *erased) {
         let last = WallTime(erased.0.saturating_sub(CANCEL_BEFORE.0));
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "too late: the destruction of key {text} could be cancelled until {}, an hour before nodes erase it",
             moment(last)
         )));
     }
-    Ok(cancelled(take_back(env, changes, &statements)?, &statements, id, text).output())
+    Ok(cancelled(take_back(env, changes, &statements)?, &statements, id, text).into())
 }
 
 #[cfg(test)]
@@ -178,8 +177,8 @@ mod tests {
 
     use super::by_author::LiftedRefusals;
     use super::*;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn lifted_statements() {

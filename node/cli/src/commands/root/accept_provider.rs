@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::layout::provider_power;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::needs_upgrade;
 use keymesh_wire::body::Body;
 use keymesh_wire::text::trim_copied;
 use serde_json::json;
 
 use crate::commands::impact;
-use crate::error::CliError;
-use crate::report::layout::provider_power;
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
-use crate::text::output::Output;
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// A provider to accept.
 #[derive(Debug, Args)]
@@ -27,7 +27,7 @@ pub struct Acceptance {
 }
 
 /// Proposes to accept the provider, or endorses that.
-pub fn run(env: &Env, acceptance: &Acceptance) -> Result<Output, CliError> {
+pub fn run(env: &Env, acceptance: &Acceptance) -> Result<Output, AdminError> {
     let provider = trim_copied(&acceptance.provider).to_lowercase();
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
@@ -37,7 +37,7 @@ pub fn run(env: &Env, acceptance: &Acceptance) -> Result<Output, CliError> {
             known if known.is_empty() => "all nodes are on its own hardware, which needs no acceptance".to_owned(),
             known => format!("providers of its nodes: {known}"),
         };
-        return Err(CliError::not_found("provider", provider, format!("tenant {}", tenant.name)).hint(hint));
+        return Err(AdminError::not_found("provider", provider, format!("tenant {}", tenant.name)).hint(hint));
     }
     let body = Body::AcceptProvider(provider.clone());
     if !tenant.is_in_use(&body) {
@@ -51,5 +51,5 @@ pub fn run(env: &Env, acceptance: &Acceptance) -> Result<Output, CliError> {
     let what =
         format!("provider {provider} {} accepted: it may get enough shares to open a root", sent.report().verb());
     let warning = format!("WARNING: with these shares, {}", provider_power(&provider));
-    Ok(sent.outcome(what).facts(json!({"provider": provider})).line(warning).output())
+    Ok(sent.outcome(what).facts(json!({"provider": provider})).line(warning).into())
 }

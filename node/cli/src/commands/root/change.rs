@@ -7,6 +7,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::epoch_progress::{EpochProgress, epochs_in_progress};
+use keymesh_admin::report::layout::{self, Committee};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::post_quantum::loot;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::committee::CommitteeText;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::root_lookup;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::time::parse_span;
 use keymesh_mesh::state::tenant::{Root, RootCommittee, Weakening};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
@@ -16,22 +30,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::replace_lost;
-use crate::error::{CliError, ErrorKind};
-use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::layout::{self, Committee};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::post_quantum::loot;
-use crate::session::change_set::ChangeSet;
-use crate::session::committee::CommitteeText;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::layout_change;
-use crate::session::names::principal_names;
-use crate::session::root_lookup;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
-use crate::text::time::parse_span;
+use crate::input::confirm::Consent;
+use crate::input::layout_change;
+use crate::output::Output;
 
 /// Selects a committee, and how long to wait.
 #[derive(Debug, Args)]
@@ -63,18 +64,18 @@ pub struct ReshareTo {
 }
 
 /// Proposes new shares for the same custodians.
-pub fn refresh(env: &Env, which: &Which) -> Result<Output, CliError> {
+pub fn refresh(env: &Env, which: &Which) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let sharing = next(tenant, which, &principal_names(env, tenant))?;
     let id = changes.add(env, &Body::RefreshShares(sharing))?;
     let sent = changes.send(env, NodeSelection::All)?.report();
     let completed = wait(env, which.wait, sharing, None)?;
-    Ok(outcome(sent, id, sharing, None, completed.as_ref()).output())
+    Ok(outcome(sent, id, sharing, None, completed.as_ref()).into())
 }
 
 /// Proposes new shares for other custodians.
-pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
+pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, AdminError> {
     let which = &reshare.which;
     let committee = |tenant: &TenantState, names: &Names| next(tenant, which, names);
     if !reshare.lost.is_empty()
@@ -101,12 +102,12 @@ pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, CliError> {
     if committee.spec == spec && !is_moving {
         let current = EpochRef { epoch: committee.epoch, ..sharing };
         wait(env, which.wait, current, None)?;
-        return Ok(unchanged(current, &phrase, &warnings).output());
+        return Ok(unchanged(current, &phrase, &warnings).into());
     }
     let proposed = propose(env, changes, Reshare { sharing, spec: spec.clone(), recovery: None }, reshare.consent)?;
     let completed = wait(env, which.wait, sharing, Some(&spec))?;
     warnings.extend(proposed.warnings);
-    Ok(outcome(proposed.sent, proposed.change, sharing, Some((&phrase, &warnings)), completed.as_ref()).output())
+    Ok(outcome(proposed.sent, proposed.change, sharing, Some((&phrase, &warnings)), completed.as_ref()).into())
 }
 
 /// A reshare that was sent.
@@ -124,7 +125,7 @@ pub fn propose(
     mut changes: ChangeSet,
     reshare: Reshare,
     consent: Consent,
-) -> Result<ProposedReshare, CliError> {
+) -> Result<ProposedReshare, AdminError> {
     let (tenant, Reshare { sharing, spec, .. }) = (changes.held.tenant(), &reshare);
     let root = &tenant.roots[&sharing.root];
     let mut warnings = layout_change::confirm(env, consent, tenant, root, &specs_after(root, sharing.committee, spec))?;
@@ -208,7 +209,7 @@ pub(super) struct CompletedEpoch {
 }
 
 /// Returns the next epoch of the selected committee of a live root.
-fn next(tenant: &TenantState, which: &Which, names: &Names) -> Result<EpochRef, CliError> {
+fn next(tenant: &TenantState, which: &Which, names: &Names) -> Result<EpochRef, AdminError> {
     let root = match &which.root {
         Some(root) => root_lookup::by_id(tenant, root, names)?,
         None => root_lookup::only(tenant, names)?,
@@ -216,12 +217,12 @@ fn next(tenant: &TenantState, which: &Which, names: &Names) -> Result<EpochRef, 
     let place = which.committee.checked_sub(1).filter(|place| usize::from(*place) < root.committees.len());
     let place = place.ok_or_else(|| {
         let (asked, have) = (which.committee, root.committees.len());
-        CliError::usage(format!("root {} has no committee {asked}; its committees are 1 to {have}", root.id))
+        AdminError::usage(format!("root {} has no committee {asked}; its committees are 1 to {have}", root.id))
     })?;
     let committee = &root.committees[usize::from(place)];
     if committee.frozen {
         let what = "two certificates exist for its next epoch, so more custodians are dishonest than it tolerates";
-        return Err(CliError::usage(format!("committee {} of root {} is frozen: {what}", which.committee, root.id)));
+        return Err(AdminError::usage(format!("committee {} of root {} is frozen: {what}", which.committee, root.id)));
     }
     Ok(EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 })
 }
@@ -235,7 +236,7 @@ pub(super) fn wait(
     span: Option<Millis>,
     sharing: EpochRef,
     wanted: Option<&CommitteeSpec>,
-) -> Result<Option<CompletedEpoch>, CliError> {
+) -> Result<Option<CompletedEpoch>, AdminError> {
     let Some(span) = span else { return Ok(None) };
     let (started, within) = (Instant::now(), Duration::from_millis(span.0));
     let mut last_text = String::new();
@@ -254,9 +255,8 @@ pub(super) fn wait(
         {
             let (epoch, root) = (sharing.epoch, sharing.root);
             let what = format!("another change took epoch {epoch} of root {root}, so this one cannot complete");
-            return Err(
-                CliError::new(ErrorKind::Overtaken, what).hint("run the same command again to request the next epoch")
-            );
+            return Err(AdminError::new(ErrorKind::Overtaken, what)
+                .hint("run the same command again to request the next epoch"));
         }
         let complete = made.filter(|c| c.epoch > sharing.epoch || c.holders.len() == c.spec.members.len());
         let changed = tenant.roots.get(&sharing.root).filter(|_| wanted.is_some());
@@ -303,7 +303,7 @@ pub(super) fn wait(
         if started.elapsed() >= within {
             let (epoch, root, seconds) = (sharing.epoch, sharing.root, within.as_secs());
             let what = format!("epoch {epoch} of root {root} is not complete: {last_text}, after {seconds} s. {why}");
-            return Err(CliError::new(ErrorKind::TimedOut, what));
+            return Err(AdminError::new(ErrorKind::TimedOut, what));
         }
         thread::sleep(Duration::from_millis(100));
     }
@@ -311,12 +311,12 @@ pub(super) fn wait(
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::ids::RootId;
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn changes_of_shares() {

@@ -10,29 +10,32 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::recovery_sets::AnswerReport;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::holder_exchange::{
+    DrillFile, invalid, other_task, read_answered_request, read_answers, write,
+};
+use keymesh_admin::session::holder_set_lookup;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{list_words, path_text};
+use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::text::words::{holder_name, holder_names};
 use keymesh_client::system::randomness;
+use keymesh_entries::custody::custody_proof;
 use keymesh_mesh::recovery::{DrillResult, HolderRequest, HolderTask, choose_deals};
 use keymesh_mesh::state::Document;
-use keymesh_server::entries::custody::custody_proof;
 use keymesh_wire::body::{Body, DrillPassed, HolderSet};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::recovery_sets::AnswerReport;
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::holder_exchange::{DrillFile, invalid, other_task, read_answered_request, read_answers, write};
-use crate::session::holder_set_lookup;
-use crate::session::names::principal_names;
-use crate::text::Render;
-use crate::text::output::{Output, list_words, path_text};
-use crate::text::view::{Detail, View};
-use crate::text::words::{holder_name, holder_names};
+use crate::output::Output;
 
 /// Time in which the custodians deal to holders who were just named.
 const DEALING_TIME: Millis = Millis::seconds(30);
@@ -51,14 +54,14 @@ pub struct Drill {
     set: Option<String>,
 }
 
-pub fn run(env: &Env, drill: &Drill) -> Result<Output, CliError> {
+pub fn run(env: &Env, drill: &Drill) -> Result<Output, AdminError> {
     if drill.answers.is_empty() { request(env, drill) } else { evaluate(env, drill) }
 }
 
-fn request(env: &Env, drill: &Drill) -> Result<Output, CliError> {
+fn request(env: &Env, drill: &Drill) -> Result<Output, AdminError> {
     if drill.request.exists() {
         let path = drill.request.display();
-        return Err(CliError::usage(format!("{path} exists already"))
+        return Err(AdminError::usage(format!("{path} exists already"))
             .hint("evaluate the answers to it, delete it, or choose another file with --request"));
     }
     let file = first_request(env, drill.set.as_deref())?;
@@ -74,7 +77,7 @@ fn request(env: &Env, drill: &Drill) -> Result<Output, CliError> {
 }
 
 /// Creates a request for the holders. If they were just named, waits until the custodians have dealt to them.
-fn first_request(env: &Env, set: Option<&str>) -> Result<DrillFile, CliError> {
+fn first_request(env: &Env, set: Option<&str>) -> Result<DrillFile, AdminError> {
     loop {
         let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
         ensure_newest_rules(env, held.tenant())?;
@@ -91,22 +94,24 @@ pub fn new_request(
     document: &Document,
     set: &StatementId,
     false_deals: &BTreeSet<StatementId>,
-) -> Result<HolderRequest, CliError> {
+) -> Result<HolderRequest, AdminError> {
     let (tenant, set) = holder_set_lookup::by_id(document, set)?;
     let committees = tenant.roots.get(&set.1.holders.root).map_or(0, |root| root.committees.len());
     let may_use = |deal: &StatementId| !false_deals.contains(deal);
     let deals = (0u8..).take(committees).map(|place| choose_deals(document, tenant.mesh, set, place, may_use));
     let deals = deals.collect::<Result<Vec<_>, _>>();
-    let deals = deals.map_err(|error| CliError::usage(error).hint("try again once its custodians are running"))?;
+    let deals = deals.map_err(|error| AdminError::usage(error).hint("try again once its custodians are running"))?;
     if tenant.editions_without_backup(&set.1.holders.root, set.0).next().is_some() {
-        return Err(CliError::usage("these holders lack shares for keys that are protected against quantum computers")
-            .hint("custodians give them only to the newest holders; see `keymesh tenant post-quantum`"));
+        return Err(AdminError::usage(
+            "these holders lack shares for keys that are protected against quantum computers",
+        )
+        .hint("custodians give them only to the newest holders; see `keymesh tenant post-quantum`"));
     }
     let request = HolderRequest::drill(tenant.mesh, tenant, set, deals, false_deals, &mut randomness());
-    request.map_err(CliError::usage)
+    request.map_err(AdminError::usage)
 }
 
-fn evaluate(env: &Env, drill: &Drill) -> Result<Output, CliError> {
+fn evaluate(env: &Env, drill: &Drill) -> Result<Output, AdminError> {
     let path = &drill.request;
     let request = read_answered_request(path)?;
     let HolderTask::Drill { false_deals: known_false, .. } = &request.task else {
@@ -126,7 +131,7 @@ fn evaluate(env: &Env, drill: &Drill) -> Result<Output, CliError> {
         write(path, &DrillFile { request, admins: custody_proof(document) }, true)?;
         report.new_request = Some(path_text(path));
         drill.answers.iter().for_each(|answer| remove(env, answer));
-        return Ok(report.outcome(SentReport::default()).output());
+        return Ok(report.outcome(SentReport::default()).into());
     }
     let mut sent = SentReport::default();
     if result.opened {
@@ -136,7 +141,7 @@ fn evaluate(env: &Env, drill: &Drill) -> Result<Output, CliError> {
         sent = changes.send(env, NodeSelection::All)?.report();
         drill.answers.iter().chain([path]).for_each(|file| remove(env, file));
     }
-    Ok(report.outcome(sent).output())
+    Ok(report.outcome(sent).into())
 }
 
 /// Deletes a file of the drill.
@@ -231,14 +236,14 @@ impl DrillReport {
 mod tests {
     use std::collections::BTreeMap;
 
+    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_mesh::recovery::WrongAnswer;
     use keymesh_wire::body::Holder;
     use keymesh_wire::ids::RootId;
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     fn holders() -> HolderSet {
         let holder = |name: &str| Holder { name: name.into(), sealing: [1; 32], key: Vec::new(), hybrid: None };

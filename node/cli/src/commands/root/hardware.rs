@@ -3,17 +3,17 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::hardware_terms::HardwareTerms;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::hardware_key;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::view::Detail;
 use keymesh_wire::body::HardwareTerm;
 use keymesh_wire::name::new_name;
 
-use crate::error::CliError;
-use crate::report::hardware_terms::HardwareTerms;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::hardware_key;
-use crate::session::names::principal_names;
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::output::Output;
 
 /// Show hardware terms.
 #[derive(Debug, Subcommand)]
@@ -44,8 +44,8 @@ pub fn term_file(text: &str) -> Result<TermFile, String> {
 }
 
 /// Reads the public keys. The terms are in the order of their names, so that equal proposals of several admins are equal.
-pub fn read_terms(files: &[TermFile]) -> Result<Vec<HardwareTerm>, CliError> {
-    let term = |file: &TermFile| -> Result<HardwareTerm, CliError> {
+pub fn read_terms(files: &[TermFile]) -> Result<Vec<HardwareTerm>, AdminError> {
+    let term = |file: &TermFile| -> Result<HardwareTerm, AdminError> {
         Ok(HardwareTerm { name: file.name.clone(), key: hardware_key::read(&file.path)?.to_bytes().to_vec() })
     };
     let mut terms = files.iter().map(term).collect::<Result<Vec<_>, _>>()?;
@@ -54,7 +54,7 @@ pub fn read_terms(files: &[TermFile]) -> Result<Vec<HardwareTerm>, CliError> {
 }
 
 /// Runs the subcommand.
-pub fn run(env: &Env, command: &Command) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: &Command) -> Result<Output, AdminError> {
     match command {
         Command::Show => {
             let read = connect::tenant_document(env, None, NodeSelection::All)?;

@@ -3,6 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::post_quantum::NEW_CARDS;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::{ensure_newest_rules, needs_upgrade};
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::root_lookup;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::words::holder_names;
 use keymesh_client::holder::HolderCard;
 use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::{MemberIndex, Ristretto};
@@ -12,19 +23,9 @@ use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::limits;
 use serde_json::json;
 
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::post_quantum::NEW_CARDS;
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::Consent;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
-use crate::session::holder::read_card;
-use crate::session::names::{self, principal_names};
-use crate::session::root_lookup;
-use crate::text::output::{Output, list_words};
-use crate::text::words::holder_names;
+use crate::input::confirm::Consent;
+use crate::input::holder::read_card;
+use crate::output::Output;
 
 /// Recovery holders for a root.
 #[derive(Debug, Args)]
@@ -43,14 +44,14 @@ pub struct NameHolders {
 }
 
 /// Proposes recovery holders.
-pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, CliError> {
+pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, AdminError> {
     let mut holders = holders(&new.cards)?;
     if holders.len() < 2 {
-        return Err(CliError::usage("name at least two recovery holders, because no one may open the root alone"));
+        return Err(AdminError::usage("name at least two recovery holders, because no one may open the root alone"));
     }
     if new.threshold < 2 || usize::from(new.threshold) > holders.len() {
         let what = format!("--threshold has to be between 2 and the number of holders, {}", holders.len());
-        return Err(CliError::usage(what));
+        return Err(AdminError::usage(what));
     }
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
@@ -67,7 +68,7 @@ pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, CliError> {
     if let Some(old) = holders.iter().find(|holder| holder.hybrid.is_none() && tenant.masks.scope.is_some()) {
         let what =
             format!("with this card, {} could not restore keys that are protected against quantum computers", old.name);
-        return Err(CliError::usage(what).hint(NEW_CARDS));
+        return Err(AdminError::usage(what).hint(NEW_CARDS));
     }
     let set = HolderSet { root: root.id, threshold: new.threshold, holders };
     let is_known = tenant.recovery_sets.values().any(|known| known.holders == set);
@@ -86,11 +87,11 @@ pub fn propose(env: &Env, new: &NameHolders) -> Result<Output, CliError> {
     }
     let id = changes.add(env, &Body::NameHolders(set.clone()))?;
     let sent = changes.send(env, NodeSelection::All)?.report();
-    Ok(named(sent, id, set.root, set.threshold, &holder_names(&set)).output())
+    Ok(named(sent, id, set.root, set.threshold, &holder_names(&set)).into())
 }
 
 /// Reads the cards. The holders are in the order of their names, so that equal proposals of several admins are equal.
-fn holders(paths: &[PathBuf]) -> Result<Vec<Holder>, CliError> {
+fn holders(paths: &[PathBuf]) -> Result<Vec<Holder>, AdminError> {
     let mut cards: Vec<(HolderCard, &Path)> = Vec::new();
     for path in paths {
         let card = read_card(path)?;
@@ -99,19 +100,18 @@ fn holders(paths: &[PathBuf]) -> Result<Vec<Holder>, CliError> {
             cards.iter().find(|(known, _)| known.name == card.name || known.sealing == card.sealing)
         {
             let (path, other) = (path.display(), other.display());
-            return Err(
-                CliError::usage(format!("{path} and {other} have the same name or key")).hint("name different holders")
-            );
+            return Err(AdminError::usage(format!("{path} and {other} have the same name or key"))
+                .hint("name different holders"));
         }
         cards.push((card, path));
     }
     if cards.len() > limits::HOLDERS {
-        return Err(CliError::usage(format!("a set has at most {} recovery holders", limits::HOLDERS)));
+        return Err(AdminError::usage(format!("a set has at most {} recovery holders", limits::HOLDERS)));
     }
     cards.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
-    let holder = |(index, (card, path)): (MemberIndex, (HolderCard, &Path))| -> Result<Holder, CliError> {
+    let holder = |(index, (card, path)): (MemberIndex, (HolderCard, &Path))| -> Result<Holder, AdminError> {
         let key = public_key::<Ristretto>(&card.shares, index)
-            .map_err(|error| CliError::content(path, "the card of a recovery holder", error))?;
+            .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
         Ok(Holder { name: card.name, sealing: card.sealing, key: key.to_bytes(), hybrid: card.hybrid })
     };
     (1..).filter_map(MemberIndex::new).zip(cards).map(holder).collect()
@@ -128,15 +128,15 @@ fn named(sent: SentReport, set: StatementId, root: RootId, threshold: u8, holder
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
+    use keymesh_admin::session::holder_exchange::write;
     use keymesh_client::holder::HolderSecret;
     use keymesh_client::system::randomness;
     use keymesh_custody::epochs::holder::public_keys;
 
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::session::holder_exchange::write;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn named_holders() {

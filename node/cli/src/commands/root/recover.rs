@@ -13,11 +13,29 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::epoch_progress::{EpochProgress, epochs_in_progress};
+use keymesh_admin::report::layout::{self, Committee};
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::recovery_sets::AnswerReport;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::committee::CommitteeText;
+use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::{ensure_newest_rules, needs_upgrade};
+use keymesh_admin::session::holder_exchange::{
+    read_answered_request, read_answers, read_request, verified_calls, write,
+};
+use keymesh_admin::session::holder_set_lookup::{self, NamedSet};
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::format::{list_words, path_text};
+use keymesh_admin::text::time::parse_span;
+use keymesh_admin::text::words::{holder_name, holder_names};
+use keymesh_entries::custody::custody_proof;
 use keymesh_mesh::masks::recovery::custodian_with_other_secrets;
 use keymesh_mesh::recovery::{HolderRequest, HolderTask, NotDealt, RecoveryCall, choose_deals, dealers};
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_server::entries::custody::custody_proof;
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, HolderSet, HolderSharing, Reshare};
 use keymesh_wire::ids::{NodeId, RootId, StatementId};
 use keymesh_wire::time::{Millis, WallTime};
@@ -25,24 +43,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{change, replace_lost, warnings};
-use crate::error::{CliError, ErrorKind};
-use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::layout::{self, Committee};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::recovery_sets::AnswerReport;
-use crate::session::change_set::ChangeSet;
-use crate::session::committee::CommitteeText;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, FetchedDocument, NodeSelection};
-use crate::session::env::Env;
-use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
-use crate::session::holder_exchange::{read_answered_request, read_answers, read_request, verified_calls, write};
-use crate::session::holder_set_lookup::{self, NamedSet};
-use crate::session::layout_change;
-use crate::session::names::principal_names;
-use crate::text::output::{Output, list_words, path_text};
-use crate::text::time::parse_span;
-use crate::text::words::{holder_name, holder_names};
+use crate::input::confirm::Consent;
+use crate::input::layout_change;
+use crate::output::Output;
 
 /// Advice if a custodian that should be lost answers.
 const ANSWERS: &str = "If enough custodians are left, replace the others: keymesh root reshare --lost. Otherwise, stop \
@@ -84,9 +87,9 @@ struct Proposal {
     reshare: Reshare,
 }
 
-pub fn run(env: &Env, recover: &Recover) -> Result<Output, CliError> {
+pub fn run(env: &Env, recover: &Recover) -> Result<Output, AdminError> {
     match (recover.to.as_slice(), recover.answers.as_slice()) {
-        ([], []) => Err(CliError::usage(
+        ([], []) => Err(AdminError::usage(
             "begin with the new custodians, as in `keymesh root recover --to \"3 of m1 m2 m3 m4 m5\"`. \
              This writes a request",
         )
@@ -96,7 +99,7 @@ pub fn run(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     }
 }
 
-fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
+fn request(env: &Env, recover: &Recover) -> Result<Output, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_newest_rules(env, tenant)?;
@@ -149,27 +152,31 @@ fn request(env: &Env, recover: &Recover) -> Result<Output, CliError> {
     if sent.is_effective() {
         let Some(calls) = await_calls(env, recover, &set, &places)? else {
             await_present_custodians(env, recover, &holders.root, &places)?;
-            return Ok(recovered(&holders, set).output());
+            return Ok(recovered(&holders, set).into());
         };
         save(&recover.request, &calls)?;
         request = Some(path_text(&recover.request));
     }
     let holders = (holders.threshold, &*holder_names(&holders));
-    Ok(requested(sent, set, holders, request.as_deref(), &warnings).output())
+    Ok(requested(sent, set, holders, request.as_deref(), &warnings).into())
 }
 
 /// Returns the indexes of the committees to recover.
-fn places(root: &Root, recover: &Recover) -> Result<Vec<u8>, CliError> {
+fn places(root: &Root, recover: &Recover) -> Result<Vec<u8>, AdminError> {
     let all = (0u8..).zip(&root.committees).map(|(place, _)| place);
     let places: Vec<u8> =
         all.filter(|place| recover.committee.is_none_or(|committee| committee == place + 1)).collect();
     if places.is_empty() {
         let what = format!("root {} has only the committees 1 to {}", root.id, root.committees.len());
-        return Err(CliError::usage(what));
+        return Err(AdminError::usage(what));
     }
     if places.len() != recover.to.len() {
-        return Err(CliError::usage(format!("root {} needs new custodians for {} committees", root.id, places.len()))
-            .hint("name those of each with --to, or select one with --of-committee"));
+        return Err(AdminError::usage(format!(
+            "root {} needs new custodians for {} committees",
+            root.id,
+            places.len()
+        ))
+        .hint("name those of each with --to, or select one with --of-committee"));
     }
     Ok(places)
 }
@@ -181,7 +188,7 @@ fn proposals(
     document: &Document,
     set: &StatementId,
     places: &[u8],
-) -> Result<(Vec<Proposal>, Vec<String>), CliError> {
+) -> Result<(Vec<Proposal>, Vec<String>), AdminError> {
     let (tenant, set) = holder_set_lookup::by_id(document, set)?;
     let names = principal_names(env, tenant);
     let root = &tenant.roots[&set.1.holders.root];
@@ -232,19 +239,19 @@ fn ensure_same_secrets(
     document: &Document,
     tenant: &TenantState,
     reshares: &[&Reshare],
-) -> Result<(), CliError> {
+) -> Result<(), AdminError> {
     match reshares.iter().find_map(|reshare| custodian_with_other_secrets(document, reshare)) {
         None => Ok(()),
         Some(node) => {
             let name = principal_names(env, tenant).name(&node);
-            Err(CliError::usage(format!("{name} got other set secrets in an earlier attempt to recover this root"))
+            Err(AdminError::usage(format!("{name} got other set secrets in an earlier attempt to recover this root"))
                 .hint("repeat that attempt, or name another node instead"))
         }
     }
 }
 
 /// Waits until the custodians of an earlier recovery can open all keys.
-fn await_present_custodians(env: &Env, recover: &Recover, root: &RootId, places: &[u8]) -> Result<(), CliError> {
+fn await_present_custodians(env: &Env, recover: &Recover, root: &RootId, places: &[u8]) -> Result<(), AdminError> {
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let Some(root) = held.tenant().roots.get(root) else { return Ok(()) };
     if held.tenant().custodians_without_used_secrets(root).is_empty() {
@@ -273,15 +280,15 @@ fn holder_sharing(
     set: NamedSet<'_>,
     place: u8,
     now: WallTime,
-) -> Result<HolderSharing, CliError> {
+) -> Result<HolderSharing, AdminError> {
     let tested = set.1.last_drill(now).map(|drill| &drill.deals);
     let may_use = |deal: &StatementId| tested.is_none_or(|tested| tested.contains(deal));
     let deals = choose_deals(document, tenant.mesh, set, place, may_use).map_err(not_dealt)?;
-    deals.sharing((tenant.mesh, tenant.tenant), set).map_err(CliError::usage)
+    deals.sharing((tenant.mesh, tenant.tenant), set).map_err(AdminError::usage)
 }
 
-fn not_dealt(error: NotDealt) -> CliError {
-    CliError::usage(format!("{error}, so these cannot recover the root")).hint("try former ones: --set ID")
+fn not_dealt(error: NotDealt) -> AdminError {
+    AdminError::usage(format!("{error}, so these cannot recover the root")).hint("try former ones: --set ID")
 }
 
 /// Waits until the new custodians call for deals. Returns the request for the holders, or nothing if the new custodians
@@ -291,7 +298,7 @@ fn await_calls(
     recover: &Recover,
     set: &StatementId,
     places: &[u8],
-) -> Result<Option<HolderRequest>, CliError> {
+) -> Result<Option<HolderRequest>, AdminError> {
     let (started, within) = (Instant::now(), Duration::from_millis(recover.wait.0));
     loop {
         let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
@@ -309,7 +316,7 @@ fn await_calls(
             let why = changes.iter().find_map(EpochProgress::waits_for).map(|what| format!("It {what}"));
             let why = why.unwrap_or_else(|| "Run the command again once they are running".to_owned());
             let what = "the new custodians have not offered enough keys";
-            return Err(CliError::new(ErrorKind::TimedOut, format!("{what}, after {} s. {why}", within.as_secs())));
+            return Err(AdminError::new(ErrorKind::TimedOut, format!("{what}, after {} s. {why}", within.as_secs())));
         }
         thread::sleep(Duration::from_millis(200));
     }
@@ -320,7 +327,7 @@ fn holder_request(
     document: &Document,
     set: &StatementId,
     proposals: &[Proposal],
-) -> Result<Option<HolderRequest>, CliError> {
+) -> Result<Option<HolderRequest>, AdminError> {
     let (tenant, set) = holder_set_lookup::by_id(document, set)?;
     let (mut committees, mut calls) = (Vec::new(), Vec::new());
     for Proposal { in_effect, reshare } in proposals {
@@ -338,7 +345,7 @@ fn holder_request(
 
 /// Saves a request, unless the file has it already: holders may have answered that one. Replaces only a request for the
 /// same recovery.
-fn save(path: &Path, request: &HolderRequest) -> Result<(), CliError> {
+fn save(path: &Path, request: &HolderRequest) -> Result<(), AdminError> {
     let calls = |request: &HolderRequest| match &request.task {
         HolderTask::Recover { calls, .. } => Some(calls.clone()),
         HolderTask::Drill { .. } => None,
@@ -349,23 +356,21 @@ fn save(path: &Path, request: &HolderRequest) -> Result<(), CliError> {
     let known = read_request(path)?;
     if known.set != request.set || calls(&known).is_none() {
         let path = path.display();
-        return Err(
-            CliError::usage(format!("{path} exists and is another request")).hint("choose another file with --request")
-        );
+        return Err(AdminError::usage(format!("{path} exists and is another request"))
+            .hint("choose another file with --request"));
     }
     if calls(&known) == calls(request) { Ok(()) } else { write(path, request, true) }
 }
 
-fn submit(env: &Env, recover: &Recover) -> Result<Output, CliError> {
+fn submit(env: &Env, recover: &Recover) -> Result<Output, AdminError> {
     let path = &recover.request;
     let request = read_answered_request(path)?;
     let calls = verified_calls(path, &request)?;
     let mut changes = ChangeSet::on_tenant(env)?;
     if changes.held.tenant().tenant != request.tenant {
         let (path, tenant) = (path.display(), request.tenant);
-        return Err(
-            CliError::usage(format!("{path} is for another tenant")).hint(format!("select it with --tenant {tenant}"))
-        );
+        return Err(AdminError::usage(format!("{path} is for another tenant"))
+            .hint(format!("select it with --tenant {tenant}")));
     }
     let (mut answers, mut deals) = (Vec::new(), Vec::new());
     for answer in read_answers(&recover.answers)? {
@@ -405,11 +410,11 @@ fn submit(env: &Env, recover: &Recover) -> Result<Output, CliError> {
         report.recovered = true;
     }
     let others = if report.recovered { others_to_recover(env, &report.root)? } else { Vec::new() };
-    Ok(report.outcome(sent).warnings(&others).output())
+    Ok(report.outcome(sent).warnings(&others).into())
 }
 
 /// Returns advice for each other needed root that has lost too many custodians.
-fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, CliError> {
+fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, AdminError> {
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let tenant = held.tenant();
     let is_lost = |root: &&Root| {
@@ -496,10 +501,11 @@ impl RecoveryReport {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
+
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn recoveries() {

@@ -9,21 +9,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::time::parse_span;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::EpochRef;
 use keymesh_wire::ids::{DocumentId, NodeId, RootId};
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::text::Render;
-use crate::text::names::Names;
-use crate::text::output::{Output, list_words};
-use crate::text::time::parse_span;
-use crate::text::view::{Detail, View};
+use crate::output::Output;
 
 /// Arguments of `keymesh root repair`.
 #[derive(Debug, Args)]
@@ -43,7 +44,7 @@ struct ShareReports {
 }
 
 /// Shows which custodians lack their shares, and waits until none does.
-pub fn repair(env: &Env, command: &Repair) -> Result<Output, CliError> {
+pub fn repair(env: &Env, command: &Repair) -> Result<Output, AdminError> {
     let started = Instant::now();
     let mut last_text = String::new();
     loop {
@@ -71,7 +72,7 @@ pub fn repair(env: &Env, command: &Repair) -> Result<Output, CliError> {
                 if started.elapsed() >= within {
                     let hint = "a threshold of the other custodians has to run and have its shares; the log of the one \
                                 that lacks its share names dishonest helpers";
-                    return Err(CliError::timed_out(text, within).hint(hint));
+                    return Err(AdminError::timed_out(text, within).hint(hint));
                 }
                 last_text = text;
                 thread::sleep(Duration::from_millis(200));
@@ -168,7 +169,7 @@ impl Render for RepairReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
 
     #[test]
     fn missing_shares() {

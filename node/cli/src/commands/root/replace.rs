@@ -11,6 +11,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
+use keymesh_admin::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
+use keymesh_admin::report::{hardware_terms, old_versions};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::committee::CommitteeText;
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_rules;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::{generation, root_lookup};
+use keymesh_admin::text::format::{abridged, count, list_words};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::key_path;
+use keymesh_admin::text::time::{moment, parse_span};
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::tenant::{Root, ServedTerm};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, KeyState, RootReplacement, RootRetirement, RootSpec};
@@ -21,23 +37,9 @@ use serde_json::json;
 
 use super::hardware::{self, TermFile};
 use super::{resolved_layout, warnings};
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
-use crate::report::{hardware_terms, old_versions};
-use crate::session::change_set::ChangeSet;
-use crate::session::committee::CommitteeText;
-use crate::session::confirm::Consent;
-use crate::session::connect::{self, NodeSelection};
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
-use crate::session::names::principal_names;
-use crate::session::{generation, layout_change, root_lookup};
-use crate::text::ids::short;
-use crate::text::names::key_path;
-use crate::text::output::{Output, abridged, count, list_words};
-use crate::text::time::{moment, parse_span};
-use crate::text::view::Detail;
+use crate::input::confirm::Consent;
+use crate::input::layout_change;
+use crate::output::Output;
 
 /// Time between two looks at a root that is being created.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -77,7 +79,7 @@ pub struct Replace {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, command: &Replace) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: &Replace) -> Result<Output, AdminError> {
     if command.status {
         let read = connect::tenant_document(env, None, NodeSelection::All)?;
         let tenant = read.held.tenant();
@@ -90,10 +92,10 @@ pub fn run(env: &Env, command: &Replace) -> Result<Output, CliError> {
 }
 
 /// Takes the next steps until one needs other admins.
-fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output, CliError> {
+fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output, AdminError> {
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
-    let named = |text: &String| Ok::<_, CliError>(root_lookup::by_id(tenant, text, &names)?.id);
+    let named = |text: &String| Ok::<_, AdminError>(root_lookup::by_id(tenant, text, &names)?.id);
     let given = command.old.as_ref().map(named).transpose()?;
     let (specs, committees) = resolved_layout(tenant, &names, &command.to)?;
     let spec = RootSpec { committees: specs, hardware: hardware::read_terms(&command.hardware)? };
@@ -103,7 +105,7 @@ fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Outpu
     };
     let old = given.map_or_else(|| old_root(tenant, known), Ok)?;
     if known == Some(old) {
-        return Err(CliError::usage(format!("root {old} cannot replace itself")));
+        return Err(AdminError::usage(format!("root {old} cannot replace itself")));
     }
     ensure_replaceable(tenant, old, known)?;
     let done = known.and_then(|by| decided_at(&changes.held.document, RootReplacement { root: old, by }));
@@ -152,21 +154,21 @@ fn replace(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Outpu
     let is_retired = changes.held.tenant().roots.get(&old).is_some_and(|root| root.retired);
     let is_named = given.is_some() || command.with.is_some();
     if !is_named && (is_retired || env.now() > time.plus(REPETITION_TIME)) {
-        return Err(CliError::usage(what).hint(how_to_replace(&new)));
+        return Err(AdminError::usage(what).hint(how_to_replace(&new)));
     }
     Ok(report.output(env, &changes, &format!("{what}; {}", how_to_replace(&new))))
 }
 
 /// Returns an error if the statement that replaces `old` would not do what the admins want.
-fn ensure_replaceable(tenant: &TenantState, old: RootId, new: Option<RootId>) -> Result<(), CliError> {
+fn ensure_replaceable(tenant: &TenantState, old: RootId, new: Option<RootId>) -> Result<(), AdminError> {
     // The keyrings that were created under its successor would stay there.
     if let Some(successor) = tenant.roots.get(&old).and_then(|root| root.replaced_by).filter(|by| Some(*by) != new) {
         let what = format!("root {old} was already replaced by {successor}");
-        return Err(CliError::usage(what).hint(how_to_replace(&successor)));
+        return Err(AdminError::usage(what).hint(how_to_replace(&successor)));
     }
     let is_done = tenant.roots.get(&old).is_some_and(|root| root.replaced_by.is_some());
     match new.and_then(|new| tenant.roots.get(&new)).filter(|new| new.retired && !is_done) {
-        Some(new) => Err(CliError::usage(format!("root {} is retired", new.id)).hint("create a new one with --to")),
+        Some(new) => Err(AdminError::usage(format!("root {} is retired", new.id)).hint("create a new one with --to")),
         None => Ok(()),
     }
 }
@@ -188,7 +190,7 @@ fn decided_at(document: &Document, replacement: RootReplacement) -> Option<WallT
 }
 
 /// Lets the custodians of a replaced root erase their shares.
-fn retire(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output, CliError> {
+fn retire(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output, AdminError> {
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
     let old = match &command.old {
@@ -217,7 +219,7 @@ fn retire(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output
     let known = tenant.roots.get(&old);
     if known.is_some_and(|root| root.replaced_by.is_none()) {
         let what = format!("root {old} is in use; replace it first: keymesh root replace {} --to ...", short(&old));
-        return Err(CliError::usage(what));
+        return Err(AdminError::usage(what));
     }
     if known.is_some_and(|root| root.retired && (root.ends_versions || !command.end_old_versions)) {
         return Ok(Replacement::default().output(env, &changes, &format!("root {old} is retired")));
@@ -240,7 +242,7 @@ fn retire(env: &Env, command: &Replace, mut changes: ChangeSet) -> Result<Output
 
 /// Returns an error if keys can still be rotated away from a root. Their present versions would end with that rotation, before
 /// any data could move to the new ones.
-fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), CliError> {
+fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), AdminError> {
     let left = tenant.keys.iter().filter(|(_, key)| {
         let of_newest = key.newest().and_then(|newest| tenant.replaced_root_of(key, newest));
         key.state < KeyState::Deactivated && of_newest.is_some_and(|of| of.id == root)
@@ -254,7 +256,7 @@ fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), CliError> {
         short(&root),
         abridged(&paths)
     );
-    Err(CliError::usage(what).hint(
+    Err(AdminError::usage(what).hint(
         "first run `keymesh key rotate --due` and move their data to the new versions, or omit --end-old-versions",
     ))
 }
@@ -296,7 +298,7 @@ fn created_for(tenant: &TenantState, spec: &RootSpec, old: Option<RootId>) -> Op
 
 /// Returns the root to replace if the user named none: the one that `new` has replaced already, or the only other one in
 /// use.
-fn old_root(tenant: &TenantState, new: Option<RootId>) -> Result<RootId, CliError> {
+fn old_root(tenant: &TenantState, new: Option<RootId>) -> Result<RootId, AdminError> {
     let replaced = tenant.roots.values().filter(|root| new.is_some() && root.replaced_by == new);
     let (retired, replaced): (Vec<&Root>, Vec<&Root>) = replaced.partition(|root| root.retired);
     let mut others: Vec<&Root> =
@@ -313,32 +315,32 @@ fn old_root(tenant: &TenantState, new: Option<RootId>) -> Result<RootId, CliErro
 }
 
 /// Returns the only root in a list. `if_none` is the error for an empty one.
-fn only(roots: &[&Root], if_none: &str) -> Result<RootId, CliError> {
+fn only(roots: &[&Root], if_none: &str) -> Result<RootId, AdminError> {
     match roots {
         [one] => Ok(one.id),
-        [] => Err(CliError::usage(if_none)),
+        [] => Err(AdminError::usage(if_none)),
         several => {
             let ids: Vec<String> = several.iter().map(|root| short(&root.id)).collect();
-            Err(CliError::usage(format!("name the old root: {}", list_words(&ids))).hint("see `keymesh root status`"))
+            Err(AdminError::usage(format!("name the old root: {}", list_words(&ids))).hint("see `keymesh root status`"))
         }
     }
 }
 
 /// Sends the statements, and continues on the document with them.
-fn send(env: &Env, changes: ChangeSet, to: NodeSelection) -> Result<(SentReport, ChangeSet), CliError> {
+fn send(env: &Env, changes: ChangeSet, to: NodeSelection) -> Result<(SentReport, ChangeSet), AdminError> {
     let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
     let sent = changes.send(env, to)?;
     Ok((sent.report(), ChangeSet::on(sent.held, doors, signer)))
 }
 
 /// Waits until the custodians have created the new root.
-fn await_live(env: &Env, mut changes: ChangeSet, root: RootId, span: Millis) -> Result<ChangeSet, CliError> {
+fn await_live(env: &Env, mut changes: ChangeSet, root: RootId, span: Millis) -> Result<ChangeSet, AdminError> {
     let (started, within) = (Instant::now(), Duration::from_millis(span.0));
     while !changes.held.tenant().roots.get(&root).is_some_and(|root| root.live) {
         if started.elapsed() >= within {
             let what = format!("root {root} did not become live");
             let hint = "`keymesh root status` shows what is missing. Run this command again to continue";
-            return Err(CliError::timed_out(what, within).hint(hint));
+            return Err(AdminError::timed_out(what, within).hint(hint));
         }
         thread::sleep(POLL_INTERVAL);
         changes.reread(env)?;
@@ -361,7 +363,7 @@ struct Replacement {
 impl Replacement {
     fn output(self, env: &Env, changes: &ChangeSet, what: &str) -> Output {
         let tenant = changes.held.tenant();
-        self.outcome(what, &replaced_roots(tenant, &principal_names(env, tenant))).output()
+        self.outcome(what, &replaced_roots(tenant, &principal_names(env, tenant))).into()
     }
 
     fn outcome(self, what: &str, replaced_roots: &[ReplacedRoot]) -> ChangeOutcome {
@@ -379,12 +381,12 @@ impl Replacement {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::report::outcome::StatementStatus;
+    use keymesh_admin::report::replaced_roots::Progress;
+
     use super::*;
-    use crate::report::outcome::StatementStatus;
-    use crate::report::outcome::tests::sent;
-    use crate::report::replaced_roots::Progress;
-    use crate::report::replaced_roots::tests::replaced;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::{replaced, sent};
 
     #[test]
     fn a_replacement() {

@@ -5,6 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use keymesh_admin::session::change_set::{ChangeSet, status_of};
+use keymesh_admin::session::committee::CommitteeText;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::{equal_proposal, presence};
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef};
@@ -14,17 +24,8 @@ use serde_json::json;
 
 use crate::commands::tenant::{placement, send_placements};
 use crate::commands::upgrade;
-use crate::error::CliError;
-use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
-use crate::session::change_set::{ChangeSet, status_of};
-use crate::session::committee::CommitteeText;
-use crate::session::confirm::Consent;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::names::{self, principal_names};
-use crate::session::{equal_proposal, presence};
-use crate::text::names::Names;
-use crate::text::output::{Output, count, list_words};
+use crate::input::confirm::Consent;
+use crate::output::Output;
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -53,16 +54,16 @@ const ANSWERS: &str = "Run the command without --lost, so that the node helps to
 /// statements if they have to take effect first.
 pub fn prepare(
     env: &Env,
-    committee: impl FnOnce(&TenantState, &Names) -> Result<EpochRef, CliError>,
+    committee: impl FnOnce(&TenantState, &Names) -> Result<EpochRef, AdminError>,
     lost: &[String],
     to: &CommitteeText,
     consent: Consent,
-) -> Result<Option<Output>, CliError> {
+) -> Result<Option<Output>, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
     let gone = lost.iter().map(|text| names::placed_node(tenant, &names, text));
-    let gone: BTreeSet<NodeId> = gone.collect::<Result<_, CliError>>()?;
+    let gone: BTreeSet<NodeId> = gone.collect::<Result<_, AdminError>>()?;
     // If the committee cannot be selected, the caller reports that after the declaration, as for a root that is not live yet.
     if let Ok(EpochRef { root, committee, .. }) = committee(tenant, &names) {
         ensure_enough_remain(&tenant.roots[&root].committees[usize::from(committee)].spec, &(&gone | &tenant.lost))?;
@@ -71,13 +72,13 @@ pub fn prepare(
 }
 
 /// Returns an error if the custodians that are not `lost` have too few shares to deal new ones.
-fn ensure_enough_remain(committee: &CommitteeSpec, lost: &BTreeSet<NodeId>) -> Result<(), CliError> {
+fn ensure_enough_remain(committee: &CommitteeSpec, lost: &BTreeSet<NodeId>) -> Result<(), AdminError> {
     let (left, needed) =
         (committee.members.iter().filter(|node| !lost.contains(node)).count(), committee.quorum().to_open());
     if left >= needed {
         return Ok(());
     }
-    Err(CliError::usage(format!("{} would be left, and new shares need {needed}", count(left, "custodian")))
+    Err(AdminError::usage(format!("{} would be left, and new shares need {needed}", count(left, "custodian")))
         .hint("nothing was declared. Start the nodes if they can start; otherwise see `keymesh root recover --help`"))
 }
 
@@ -89,13 +90,13 @@ pub fn declare(
     successors: &[String],
     if_it_answers: &str,
     consent: Consent,
-) -> Result<Option<Output>, CliError> {
+) -> Result<Option<Output>, AdminError> {
     let mesh = env.mesh_document()?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
     let names = principal_names(env, tenant);
     if let Some(reason) = presence::running(env, mesh, gone)?.into_values().next() {
-        return Err(CliError::usage(format!("{reason}, so it is not lost. {if_it_answers}")));
+        return Err(AdminError::usage(format!("{reason}, so it is not lost. {if_it_answers}")));
     }
     let authority = changes.held.document.authority();
     if authority.losses_undo_decisions(gone) && !authority.is_adopting(Rule::PAST_DECISIONS_STAY.level()) {
@@ -106,7 +107,7 @@ pub fn declare(
     let equal = equal_proposal::find(&changes.held.document, &signer, &declaration);
     let can_endorse = equal.is_some_and(|equal| !equal.persons.contains(&signer));
     if let Some(what) = pending_declaration(&changes, &unknown).filter(|_| !can_endorse) {
-        return Err(CliError::usage(format!(
+        return Err(AdminError::usage(format!(
             "already declared lost: {}; this is not in effect yet: {what}",
             list_words(&names.list(&unknown))
         )));
@@ -144,7 +145,7 @@ pub fn declare(
         return Ok(None);
     }
     let placed: Vec<NodeId> = new.iter().map(|card| card.node).collect();
-    Ok(Some(proposed(sent.report(), &unknown, &placed, &done).output()))
+    Ok(Some(proposed(sent.report(), &unknown, &placed, &done).into()))
 }
 
 /// Returns the outcome of `keymesh root reshare --lost` if these statements have to take effect first. `done` describes
@@ -158,8 +159,8 @@ fn proposed(sent: SentReport, lost: &[NodeId], placed: &[NodeId], done: &[String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::outcome::tests::sent;
-    use crate::text::golden::assert_matches;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
 
     #[test]
     fn a_proposed_replacement() {

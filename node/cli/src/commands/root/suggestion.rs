@@ -4,22 +4,21 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::report::fault_tolerance::{self, SMALLEST};
+use keymesh_admin::report::layout::{self, Committee, how_to_accept};
+use keymesh_admin::session::committee::CommitteeText;
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::natural_order::natural_key;
 use keymesh_advisor::planner::committee_among;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Placement};
 use keymesh_wire::statement::CheckedStatement;
 
-use crate::error::{CliError, ErrorKind};
-use crate::report::fault_tolerance::{self, SMALLEST};
-use crate::report::layout::{self, Committee, how_to_accept};
-use crate::session::committee::CommitteeText;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::natural_order::natural_key;
-use crate::text::output::{count, list_words};
-
 /// Returns the planner's committee for the tenant's nodes.
-pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, CliError> {
+pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {
     let mut nodes: Vec<&Placement> = tenant.nodes.values().filter(|at| !tenant.lost.contains(&at.node)).collect();
     nodes.sort_by_cached_key(|at| natural_key(names.name(&at.node)));
     let spec = committee_among(&nodes, &tenant.accepted_providers).ok_or_else(|| no_layout(tenant, &nodes))?;
@@ -28,7 +27,7 @@ pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, C
 }
 
 /// Explains why these nodes are not enough.
-fn no_layout(tenant: &TenantState, nodes: &[&Placement]) -> CliError {
+fn no_layout(tenant: &TenantState, nodes: &[&Placement]) -> AdminError {
     let providers: BTreeSet<&String> = nodes.iter().map(|at| &at.provider).collect();
     let helps = |provider: &&String| committee_among(nodes, &BTreeSet::from([(*provider).clone()])).is_some();
     match providers.into_iter().find(helps) {
@@ -39,7 +38,7 @@ fn no_layout(tenant: &TenantState, nodes: &[&Placement]) -> CliError {
                 count(nodes.len(), "node"),
                 tenant.name
             );
-            CliError::new(ErrorKind::Layout, what)
+            AdminError::new(ErrorKind::Layout, what)
                 .hint(format!("add nodes elsewhere. {SMALLEST}\n{}", how_to_accept(provider)))
         }
         None => {
@@ -48,7 +47,7 @@ fn no_layout(tenant: &TenantState, nodes: &[&Placement]) -> CliError {
                 count(nodes.len(), "node"),
                 tenant.name
             );
-            CliError::new(ErrorKind::Layout, what).hint(format!(
+            AdminError::new(ErrorKind::Layout, what).hint(format!(
                 "add nodes with `keymesh tenant place`, or name --custodians and --threshold. {SMALLEST}"
             ))
         }
@@ -56,17 +55,17 @@ fn no_layout(tenant: &TenantState, nodes: &[&Placement]) -> CliError {
 }
 
 /// Returns an error if the tenant has another root, or a proposal of one. A second root is never a default.
-pub fn ensure_first(document: &Document, proposal: &Body) -> Result<(), CliError> {
+pub fn ensure_first(document: &Document, proposal: &Body) -> Result<(), AdminError> {
     let Some(tenant) = document.tenant() else { return Ok(()) };
     let another = "to add another one, name --custodians and --threshold";
     if let Some(root) = tenant.roots.values().find(|root| !root.retired) {
-        return Err(CliError::usage(format!("tenant {} has a root already: {}", tenant.name, root.id))
+        return Err(AdminError::usage(format!("tenant {} has a root already: {}", tenant.name, root.id))
             .hint(format!("`keymesh root status` shows it; {another}")));
     }
     let is_another = |body: &Body| matches!(body, Body::ProposeRoot(_)) && body != proposal;
     let mut pending = tenant.pending.iter().map(|pending| &pending.statement);
     match pending.find(|id| document.graph().get(id).and_then(CheckedStatement::body).is_some_and(is_another)) {
-        Some(id) => Err(CliError::usage(format!("a root with other custodians is proposed already: {}", short(id)))
+        Some(id) => Err(AdminError::usage(format!("a root with other custodians is proposed already: {}", short(id)))
             .hint(format!("`keymesh pending` shows it; {another}"))),
         None => Ok(()),
     }

@@ -5,20 +5,20 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::{self, principal_names};
+use keymesh_admin::session::{equal_proposal, presence};
+use keymesh_admin::text::ids::short;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, StatementId};
 use serde::Serialize;
 
-use crate::error::CliError;
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::{self, principal_names};
-use crate::session::{equal_proposal, presence};
-use crate::text::ids::short;
-use crate::text::output::Output;
+use crate::output::Output;
 
 /// The node to displace.
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(super) struct Displaced {
     pub shares: usize,
 }
 
-pub fn run(env: &Env, command: &Displace) -> Result<Output, CliError> {
+pub fn run(env: &Env, command: &Displace) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
@@ -69,11 +69,11 @@ pub fn run(env: &Env, command: &Displace) -> Result<Output, CliError> {
     }));
     changes.add(env, &Body::DisplaceNode(node))?;
     let outcome = changes.send(env, NodeSelection::All)?.outcome(format!("proposed to displace {name}"));
-    Ok(outcome.facts(displaced).lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).output())
+    Ok(outcome.facts(displaced).lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).into())
 }
 
 /// Returns an error if a proposal displaces a node that the tenant needs. It may not have needed it when that was proposed.
-pub fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), CliError> {
+pub fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), AdminError> {
     let body = document.graph().get(proposal).and_then(|statement| statement.body());
     let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
     let name = principal_names(env, tenant).name(node);
@@ -87,7 +87,7 @@ fn ensure_roots_open(
     node: &NodeId,
     name: &str,
     to_force: &str,
-) -> Result<(), CliError> {
+) -> Result<(), AdminError> {
     for root in tenant.needed_roots().filter(|root| root.live && root.has_custodian(node)) {
         // A custodian that is only stopped can return, so it counts.
         if !opens(tenant, root, |_| true) || opens(tenant, root, |member| member != node) {
@@ -103,7 +103,7 @@ fn ensure_roots_open(
         };
         let what =
             format!("without {name}, too few custodians would be left to open the keys under {}", short(&root.id));
-        return Err(CliError::usage(what).hint(format!("{remedy}; if {name} was stolen, {to_force}")));
+        return Err(AdminError::usage(what).hint(format!("{remedy}; if {name} was stolen, {to_force}")));
     }
     Ok(())
 }

@@ -1,18 +1,18 @@
 //! `keymesh tenant show` for users who have roles in single namespaces only, and so cannot read the whole document.
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::tenant::PartialTenantReport;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant;
+use keymesh_admin::text::view::Detail;
 use keymesh_mesh::state::TenantState;
 
-use crate::error::CliError;
-use crate::report::tenant::PartialTenantReport;
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::names::principal_names;
-use crate::session::partial_tenant;
-use crate::text::output::Output;
-use crate::text::view::Detail;
+use crate::output::Output;
 
 /// Shows the part of the tenant that the signer's roles allow.
-pub fn show(env: &Env) -> Result<Output, CliError> {
+pub fn show(env: &Env) -> Result<Output, AdminError> {
     let me = env.signer()?.principal();
     partial_tenant::with(env, NodeSelection::First, |part| {
         let tenant: &TenantState = part.tenant();

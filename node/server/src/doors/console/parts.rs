@@ -14,7 +14,7 @@ use maud::{Markup, html};
 use super::command::ShellCommand;
 use super::fields::link;
 use super::icons::Icon;
-use crate::entries::instances;
+use keymesh_entries::instances;
 
 /// How good a state is. Colours never say that alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

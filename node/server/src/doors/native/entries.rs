@@ -20,7 +20,7 @@ use super::Shared;
 use super::answer::{Json, Refused};
 use super::routes::Route;
 use super::session::Connection;
-use crate::entries::key_lengths::KeyLength;
+use keymesh_entries::key_lengths::KeyLength;
 
 type Answer<T> = Result<Json<T>, Refused>;
 type Node = State<Arc<Shared>>;

@@ -4,6 +4,10 @@ use std::io::Write as _;
 use std::path::Path;
 
 use data_encoding::BASE64;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::roots::hash_of;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::names::key_path;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::pins::Pins;
 use keymesh_mesh::state::TenantState;
@@ -16,10 +20,6 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 use crate::commands::{agent, ticket};
-use crate::error::CliError;
-use crate::report::roots::hash_of;
-use crate::session::env::Env;
-use crate::text::names::key_path;
 
 /// The version of the file format.
 const VERSION: u32 = 1;
@@ -61,12 +61,12 @@ impl DiskKey {
 }
 
 /// Returns an error if a file of another kind has this path, or if its directory is missing.
-pub fn ensure_replaceable(out: &Path) -> Result<(), CliError> {
+pub fn ensure_replaceable(out: &Path) -> Result<(), AdminError> {
     let is_one = || out.is_file() && text::read(out, MAX_BYTES).is_ok_and(|text| text.contains("\"keymesh_join\""));
     if out.exists() && !is_one() {
-        return Err(CliError::usage(format!("{} exists already", out.display())).hint("name another file with --out"));
+        return Err(AdminError::usage(format!("{} exists already", out.display())).hint("name another file with --out"));
     }
-    AtomicFile::create(out).map(drop).map_err(|source| CliError::file(out, "write", source))
+    AtomicFile::create(out).map(drop).map_err(|source| AdminError::file(out, "write", source))
 }
 
 /// Writes the file, readable only by its owner. Returns the time at which its ticket expires.
@@ -77,7 +77,7 @@ pub fn write(
     (instance, key): (&str, Option<KeyId>),
     launcher: &dyn Signer,
     valid: Millis,
-) -> Result<WallTime, CliError> {
+) -> Result<WallTime, AdminError> {
     let (ticket, expires) = ticket::for_instance(env, tenant.tenant, instance, launcher, valid)?;
     let ticket = Zeroizing::new(BASE64.encode(&ticket));
     let file = JoinFile {
@@ -95,5 +95,5 @@ pub fn write(
         writeln!(new)?;
         draft.replace()
     });
-    written.map(|()| expires).map_err(|source| CliError::file(out, "write", source))
+    written.map(|()| expires).map_err(|source| AdminError::file(out, "write", source))
 }

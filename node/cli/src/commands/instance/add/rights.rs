@@ -1,5 +1,14 @@
 //! The changes of rights and policies that a new machine needs.
 
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_final_rights;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::words::state_word;
 use keymesh_advisor::policy::draft::Draft;
 use keymesh_mesh::evidence::join;
 use keymesh_mesh::policy::Policy;
@@ -11,16 +20,7 @@ use crate::commands::everyday::Steps;
 use crate::commands::instance::permits::{self, Permit};
 use crate::commands::policy::prospect::{Candidate, Prospect};
 use crate::commands::role;
-use crate::error::{CliError, ErrorKind};
-use crate::session::change_set::ChangeSet;
-use crate::session::confirm::{self, Consent};
-use crate::session::connect::NodeSelection;
-use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::text::ids::short;
-use crate::text::names::{key_path, scope_path};
-use crate::text::output::list_words;
-use crate::text::words::state_word;
+use crate::input::confirm::{self, Consent};
 
 /// A machine, and what the tenant lacks to enrol it.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Needs {
     ///
     /// # Errors
     /// If admins should decide about it with a command of its own.
-    pub fn of(changes: &ChangeSet, instance: &str, launcher: &PrincipalId) -> Result<Self, CliError> {
+    pub fn of(changes: &ChangeSet, instance: &str, launcher: &PrincipalId) -> Result<Self, AdminError> {
         let tenant = changes.held.tenant();
         let others =
             || tenant.grants.iter().filter(|grant| grant.role == Role::Launcher && grant.principal != *launcher);
@@ -53,18 +53,18 @@ impl Needs {
                 (admin.person.name.clone(), Scope::Tenant, true)
             }
             (None, _) => {
-                return Err(CliError::new(ErrorKind::NotEntitled, format!("{launcher} is not a launcher"))
+                return Err(AdminError::new(ErrorKind::NotEntitled, format!("{launcher} is not a launcher"))
                     .hint("pass a launcher's key with --launcher-key, or see `keymesh launcher add`"));
             }
         };
         let provider = instance.split(':').next().unwrap_or_default();
         let is_trusted = tenant.evidence_roots.values().any(|(kind, _)| kind.to_string().starts_with(provider));
         if !is_trusted && provider != join::PROVIDER {
-            return Err(CliError::usage(format!("tenant {} trusts no certificate of {provider}", tenant.name))
+            return Err(AdminError::usage(format!("tenant {} trusts no certificate of {provider}", tenant.name))
                 .hint("see `keymesh evidence trust --help`"));
         }
         if let Some(other) = others().next().filter(|_| !is_trusted) {
-            return Err(CliError::usage(format!("tenant {} accepts only machines that a cloud confirms", tenant.name))
+            return Err(AdminError::usage(format!("tenant {} accepts only machines that a cloud confirms", tenant.name))
                 .hint(format!(
                     "give the machine's id in its cloud. Or let all launchers, such as {}, invent machines: keymesh evidence \
                      trust --join-tokens",
@@ -75,7 +75,7 @@ impl Needs {
     }
 
     /// Asks before changes that outlast this machine.
-    pub fn confirm(&self, env: &Env, consent: Consent) -> Result<(), CliError> {
+    pub fn confirm(&self, env: &Env, consent: Consent) -> Result<(), AdminError> {
         let changes = self.lasting_changes();
         if changes.is_empty() || !consent.is_asked(env) {
             return Ok(());
@@ -98,7 +98,7 @@ impl Needs {
         key: Option<KeyId>,
         is_wanted: bool,
         steps: &mut Steps,
-    ) -> Result<bool, CliError> {
+    ) -> Result<bool, AdminError> {
         let tenant = changes.held.tenant();
         let (mut bodies, mut words) = (Vec::new(), self.lasting_changes());
         if self.role {
@@ -129,7 +129,7 @@ impl Needs {
         }
         bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
         let sent = changes.send(env, NodeSelection::All)?;
-        steps.add("changes", sent.outcome(format!("this {}", words.join("\nthis "))).output());
+        steps.add("changes", sent.outcome(format!("this {}", words.join("\nthis "))).into());
         Ok(sent.is_effective())
     }
 
@@ -143,14 +143,16 @@ impl Needs {
     }
 
     /// Returns an error if no policy could give the key to the machine.
-    fn ensure_available(&self, tenant: &TenantState, key: &KeyId) -> Result<(), CliError> {
+    fn ensure_available(&self, tenant: &TenantState, key: &KeyId) -> Result<(), AdminError> {
         let path = key_path(tenant, key);
         if let Some(state) = tenant.keys.get(key).map(|key| key.state).filter(|state| *state != KeyState::Active) {
-            return Err(CliError::usage(format!("key {path} is {}", state_word(state))).hint("name another with --key"));
+            return Err(
+                AdminError::usage(format!("key {path} is {}", state_word(state))).hint("name another with --key")
+            );
         }
         if !tenant.covers(&self.scope, &tenant.place_of_key(key)) {
             let (name, scope) = (&self.launcher, scope_path(tenant, &self.scope));
-            return Err(CliError::new(ErrorKind::NotEntitled, format!("{name} launches machines only for {scope}"))
+            return Err(AdminError::new(ErrorKind::NotEntitled, format!("{name} launches machines only for {scope}"))
                 .hint(format!("for {path}, pass another launcher's key with --launcher-key")));
         }
         Ok(())
@@ -163,7 +165,7 @@ impl Needs {
         changes: &ChangeSet,
         key: KeyId,
         is_wanted: bool,
-    ) -> Result<(Option<NewPolicy>, Prospect), CliError> {
+    ) -> Result<(Option<NewPolicy>, Prospect), AdminError> {
         let (tenant, state, now) = (changes.held.tenant(), changes.held.document.state(), env.now());
         // A machine keeps the facts of its enrolment, and so its launcher, until its agent is revoked.
         let mut bound = tenant.enrolments.get(&self.instance).into_iter().flat_map(|known| known.holders.values());
@@ -172,7 +174,7 @@ impl Needs {
             None => Candidate::new(&self.instance, &self.launcher, now),
         };
         let refused = |reason: &str| {
-            CliError::new(
+            AdminError::new(
                 ErrorKind::Policy,
                 format!("{} would not get {}: {reason}", self.instance, key_path(tenant, &key)),
             )
@@ -194,7 +196,9 @@ impl Needs {
         // A launcher could have taken the name first, to get the key.
         if machine.facts.launched_by != self.launcher && !is_wanted {
             let what = format!("{} is enrolled already, and {} launched it", self.instance, machine.facts.launched_by);
-            return Err(CliError::new(ErrorKind::Refused, what).hint("if that is the machine you mean, pass --permit"));
+            return Err(
+                AdminError::new(ErrorKind::Refused, what).hint("if that is the machine you mean, pass --permit")
+            );
         }
         let permit = Permit { key, instance: self.instance.clone(), launcher: machine.facts.launched_by.clone() };
         let new = extended(changes, tenant.place_of_key(&key), &permit)?;
@@ -215,7 +219,7 @@ impl Needs {
 ///
 /// # Errors
 /// If it would replace a text that it does not contain.
-fn extended(changes: &ChangeSet, scope: Scope, permit: &Permit) -> Result<NewPolicy, CliError> {
+fn extended(changes: &ChangeSet, scope: Scope, permit: &Permit) -> Result<NewPolicy, AdminError> {
     let tenant = changes.held.tenant();
     let path = scope_path(tenant, &scope);
     let text = match tenant.policies.get(&scope).map(Vec::as_slice).unwrap_or_default() {
@@ -223,12 +227,12 @@ fn extended(changes: &ChangeSet, scope: Scope, permit: &Permit) -> Result<NewPol
         [head] if permits::in_text(&head.text).any(|known| known == *permit) => head.text.clone(),
         [head] => format!("{}\n{}\n", head.text.trim_end(), permit.text()),
         _ => {
-            return Err(CliError::new(ErrorKind::Policy, format!("{path} has conflicting policies"))
+            return Err(AdminError::new(ErrorKind::Policy, format!("{path} has conflicting policies"))
                 .hint(format!("set one that replaces them; see `keymesh policy show {path}`")));
         }
     };
     if let Some((id, _)) = proposed_policies(changes).find(|(_, other)| other.scope == scope && other.text != text) {
-        return Err(CliError::new(ErrorKind::Policy, format!("another policy for {path} waits for endorsements"))
+        return Err(AdminError::new(ErrorKind::Policy, format!("another policy for {path} waits for endorsements"))
             .hint(format!(
                 "one would replace the other, so approve or withdraw {} first; see `keymesh inbox`",
                 short(&id)

@@ -3,6 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::connect::{self, FetchedDocument};
+use keymesh_admin::session::names;
+use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::natural_order::natural_key;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::NodeId;
@@ -11,11 +16,6 @@ use keymesh_wire::printable::shell_word;
 use super::{Replace, names_of};
 use crate::commands::node::remove::named_nodes;
 use crate::commands::node::{ensure_distinct, read_invite};
-use crate::error::CliError;
-use crate::session::connect::{self, FetchedDocument};
-use crate::session::names;
-use crate::text::natural_order::natural_key;
-use crate::text::output::list_words;
 
 /// The nodes of a replacement, sorted by name, so that the order on the command line changes no proposal.
 #[derive(Debug)]
@@ -29,19 +29,19 @@ pub struct Nodes {
 
 impl Nodes {
     /// Looks up the nodes that the user named.
-    pub fn find(mesh: &FetchedDocument, command: &Replace) -> Result<Self, CliError> {
+    pub fn find(mesh: &FetchedDocument, command: &Replace) -> Result<Self, AdminError> {
         let leaving = match &command.provider {
             Some(provider) => at_provider(mesh, provider)?,
             None => named_nodes(mesh, &command.old)?,
         };
         let mut nodes = Self { leaving, successors: Vec::new(), invites: Vec::new() };
         if nodes.leaving.is_empty() {
-            return Err(CliError::usage("name the nodes that leave"));
+            return Err(AdminError::usage("name the nodes that leave"));
         }
         for text in &command.with {
             let card = nodes.successor(mesh, text)?;
             if nodes.leaves(&card.node) || command.provider.as_ref() == Some(&card.provider) {
-                return Err(CliError::usage(format!("{} cannot take over, because it would leave, too", card.name)));
+                return Err(AdminError::usage(format!("{} cannot take over, because it would leave, too", card.name)));
             }
             nodes.successors.push(card);
         }
@@ -55,7 +55,7 @@ impl Nodes {
 
     /// Finds a member by name or id, a proposed node by its complete id, or reads an invite. The name of a proposed node is
     /// not enough, because its proposer chose it.
-    fn successor(&mut self, mesh: &FetchedDocument, text: &str) -> Result<NodeCard, CliError> {
+    fn successor(&mut self, mesh: &FetchedDocument, text: &str) -> Result<NodeCard, AdminError> {
         let (state, path) = (mesh.mesh(), Path::new(text));
         let proposed = connect::expected_nodes(&mesh.document).into_iter().find(|card| card.node.to_string() == text);
         let unknown = match proposed.map_or_else(|| names::node(state, text), Ok) {
@@ -111,7 +111,7 @@ impl Nodes {
 }
 
 /// Returns the present and removed nodes at a provider.
-fn at_provider(mesh: &FetchedDocument, provider: &str) -> Result<Vec<NodeCard>, CliError> {
+fn at_provider(mesh: &FetchedDocument, provider: &str) -> Result<Vec<NodeCard>, AdminError> {
     let MeshState { name, nodes, .. } = mesh.mesh().with_former_nodes();
     let removed = mesh.document.removed_nodes().into_iter().map(|(card, _)| card);
     let (there, others): (Vec<_>, Vec<_>) =
@@ -119,9 +119,8 @@ fn at_provider(mesh: &FetchedDocument, provider: &str) -> Result<Vec<NodeCard>, 
     if there.is_empty() {
         let known: BTreeSet<String> = others.into_iter().map(|card| card.provider).collect();
         let known = list_words(&known.into_iter().collect::<Vec<_>>());
-        return Err(
-            CliError::not_found("provider", provider, format!("mesh {name}")).hint(format!("its nodes are at {known}"))
-        );
+        return Err(AdminError::not_found("provider", provider, format!("mesh {name}"))
+            .hint(format!("its nodes are at {known}")));
     }
     Ok(there)
 }

@@ -4,6 +4,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::backup::contents::needed_ciphertexts;
+use keymesh_admin::backup::snapshot::Source;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::report::epoch_progress::{EpochProgress, epochs_in_progress};
+use keymesh_admin::report::handover::StepState;
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::session::change_set::{ChangeSet, name_of, status_of};
+use keymesh_admin::session::committee::text_of;
+use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
+use keymesh_admin::session::env::{ChangedDocument, Env};
+use keymesh_admin::session::equal_proposal;
+use keymesh_admin::session::names::principal_names;
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::time::moment;
 use keymesh_advisor::planner::Handover;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
@@ -12,24 +28,8 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::shell_word;
 
 use super::{Run, names_of, turn};
-use crate::backup::contents::needed_ciphertexts;
-use crate::backup::snapshot::Source;
 use crate::commands::root::change;
 use crate::commands::tenant::{placement, send_placements};
-use crate::error::CliError;
-use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::handover::StepState;
-use crate::report::outcome::StatementStatus;
-use crate::session::change_set::{ChangeSet, name_of, status_of};
-use crate::session::committee::text_of;
-use crate::session::connect::{self, FetchedTenant, NodeSelection};
-use crate::session::env::{ChangedDocument, Env};
-use crate::session::equal_proposal;
-use crate::session::names::principal_names;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::output::{count, list_words};
-use crate::text::time::moment;
 
 /// A tenant as one round sees it.
 struct Tenant<'t> {
@@ -41,7 +41,7 @@ struct Tenant<'t> {
 
 impl Run<'_> {
     /// Takes the next step in a tenant, unless it never was on the nodes that leave.
-    pub(super) fn move_tenant(&mut self, env: &Env, read: FetchedTenant) -> Result<(), CliError> {
+    pub(super) fn move_tenant(&mut self, env: &Env, read: FetchedTenant) -> Result<(), AdminError> {
         let (document, state) = (&read.held.document, read.held.tenant());
         let cards = self.nodes.leaving.iter();
         let names = cards.fold(principal_names(env, state), |names, card| names.with(card.node, card.name.clone()));
@@ -62,7 +62,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn place(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+    fn place(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, AdminError> {
         let new = self.new_placements(tenant);
         // A tenant that has left these nodes in another way needs no successors.
         if self.nodes.successors.is_empty() || !(new.is_empty() || tenant.depends_on_them()) {
@@ -93,7 +93,7 @@ impl Run<'_> {
         new.map(|card| placement(card, leases)).collect()
     }
 
-    fn move_shares(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+    fn move_shares(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, AdminError> {
         let reshare = match self.next_reshare(tenant) {
             Some(Ok(reshare)) => reshare,
             other => {
@@ -166,7 +166,7 @@ impl Run<'_> {
     }
 
     /// Waits until the nodes that stay have the ciphertexts of all keys. A new node gets them after the statements.
-    fn await_copies(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+    fn await_copies(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, AdminError> {
         let (document, what) = (&tenant.read.held.document, "copy its keys to the other nodes".to_owned());
         if self.copied.contains(&tenant.state.tenant) {
             return Ok(Some((what, StepState::Done)));
@@ -193,7 +193,7 @@ impl Run<'_> {
         Ok(Some((what, StepState::Nodes { why })))
     }
 
-    fn displace(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, CliError> {
+    fn displace(&mut self, env: &Env, tenant: &Tenant<'_>) -> Result<Option<(String, StepState)>, AdminError> {
         let (state, what) = (tenant.state, format!("displace {}", list_words(&self.report.leaving)));
         let placed = tenant.leaving.iter().filter(|node| state.nodes.contains_key(node));
         let bodies: Vec<Body> = placed.map(|node| Body::DisplaceNode(*node)).collect();
@@ -227,7 +227,7 @@ impl Run<'_> {
 }
 
 impl Tenant<'_> {
-    fn changes(&self, env: &Env) -> Result<ChangeSet, CliError> {
+    fn changes(&self, env: &Env) -> Result<ChangeSet, AdminError> {
         env.note_changed(ChangedDocument::Tenant { id: self.state.tenant, name: self.state.name.clone() });
         Ok(ChangeSet::on(self.read.held.clone(), self.read.doors.clone(), env.signer()?))
     }

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::report::handover::StepState;
+use keymesh_admin::session::equal_proposal;
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
-
-use crate::report::handover::StepState;
-use crate::session::equal_proposal;
-use crate::text::names::Names;
 
 /// Returns the state of the changes that a document does not show yet, or `None` if `me` has to sign one of them.
 pub fn of(document: &Document, me: &PrincipalId, bodies: &[Body]) -> Option<StepState> {
@@ -47,8 +46,8 @@ pub fn confirming() -> StepState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::test_values::{node_card, words};
-    use crate::test_document::{TestDocument, key_of};
+    use crate::testing::document::{TestDocument, key_of};
+    use crate::testing::values::{node_card, words};
 
     #[test]
     fn each_admin_signs_once_and_others_learn_who_is_missing() {

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::report::lockout::{Admins, Role as Kind};
+use keymesh_admin::session::right::Right;
+use keymesh_admin::text::format::{count, list_words};
+use keymesh_admin::text::names::{Names, scope_path};
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Role, RoleRevocation, Scope};
 use keymesh_wire::ids::PrincipalId;
-
-use crate::report::lockout::{Admins, Role as Kind};
-use crate::session::right::Right;
-use crate::text::names::{Names, scope_path};
-use crate::text::output::{count, list_words};
 
 /// The statements that end a person's rights in one document.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -109,7 +108,7 @@ mod tests {
     use keymesh_wire::body::{NewRoles, Person};
 
     use super::*;
-    use crate::test_document::{TestDocument, key_of, person};
+    use crate::testing::document::{TestDocument, key_of, person};
 
     fn plan(document: &Document, who: &str, signer: &str) -> Ending {
         let names = Names::of_admins(&admins_of(document));

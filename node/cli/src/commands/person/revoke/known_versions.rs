@@ -2,6 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_admin::session::audit_log::{gather, placed_doors};
+use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::text::format::{abridged, count};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, KeyVersion};
 use keymesh_wire::body::KeyState;
@@ -11,11 +16,6 @@ use serde::Serialize;
 
 use crate::commands::person::known_keys::KnownKey;
 use crate::commands::report::request_log::{Request, RequestFilter, RequestLog};
-use crate::session::audit_log::{gather, placed_doors};
-use crate::session::env::{Door, Env};
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::output::{abridged, count};
 
 /// Number of keys up to which the releases of each are read separately.
 const FEW_KEYS: usize = 16;

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::text::format::{count, list_words, printable};
+use keymesh_admin::text::names::{Names, keyring_path};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::printable::shell_word;
@@ -14,8 +16,6 @@ use crate::commands::person::history::{GivenRight, given_rights};
 use crate::commands::person::known_keys::LaunchedMachine;
 use crate::commands::person::subject::Subject;
 use crate::commands::revocation::lift;
-use crate::text::names::{Names, keyring_path};
-use crate::text::output::{count, list_words, printable};
 
 /// Something that the command does not end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -2,6 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::report::pending::Gap;
+use keymesh_admin::session::change_set::{name_of, status_of};
+use keymesh_admin::session::places::Place;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::{count, indent, printable};
+use keymesh_admin::text::ids::short;
+use keymesh_admin::text::names::Names;
+use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
@@ -13,15 +22,6 @@ use super::next_steps::NextStep;
 use crate::commands::key::rotate::RotationReport;
 use crate::commands::person::rights::gaps;
 use crate::commands::person::subject::Subject;
-use crate::report::outcome::StatementStatus;
-use crate::report::pending::Gap;
-use crate::session::change_set::{name_of, status_of};
-use crate::session::places::Place;
-use crate::text::Render;
-use crate::text::ids::short;
-use crate::text::names::Names;
-use crate::text::output::{count, indent, printable};
-use crate::text::view::{Detail, View};
 
 /// The result of `keymesh person revoke`.
 #[derive(Debug, Serialize)]
@@ -166,7 +166,7 @@ impl PlaceOutcome {
 impl RevokedPerson {
     /// Returns the plan, for the confirmation.
     pub fn plan(&self) -> Vec<String> {
-        let (name, view) = (self.subject.name(), View::of_stdout(Detail::Summary));
+        let (name, view) = (self.subject.name(), crate::output::view(Detail::Summary));
         let title = format!("end all rights of {name} ({}):", self.subject.argument());
         let places = self.places.iter().map(|place| place.text(&name, &view));
         std::iter::once(title).chain(places).flat_map(|text| text.lines().map(printable).collect::<Vec<_>>()).collect()
@@ -214,8 +214,8 @@ impl Render for RevokedPerson {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_document::{TestDocument, key_of};
-    use crate::text::golden::assert_matches;
+    use crate::testing::document::{TestDocument, key_of};
+    use crate::testing::golden::assert_matches;
 
     fn report(places: Vec<PlaceOutcome>) -> RevokedPerson {
         let subject = Subject {

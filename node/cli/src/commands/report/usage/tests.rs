@@ -6,8 +6,8 @@ use keymesh_mesh::state::Document;
 use keymesh_wire::statement::CheckedStatement;
 
 use super::*;
-use crate::test_document::{TestDocument, key_of};
-use crate::text::golden::assert_matches;
+use crate::testing::document::{TestDocument, key_of};
+use crate::testing::golden::assert_matches;
 
 fn time(text: &str) -> WallTime {
     rfc3339::parse(text).expect("a time")
@@ -28,7 +28,7 @@ fn a_log_that_is_too_long_is_read_in_parts_without_gaps() {
     let parts = RefCell::new(Vec::new());
     let read = |begin: WallTime, end: WallTime| {
         if begin.distance(end) > Millis::seconds(300) {
-            return Err(CliError::new(ErrorKind::TooManyRecords, "more than 1"));
+            return Err(AdminError::new(ErrorKind::TooManyRecords, "more than 1"));
         }
         parts.borrow_mut().push((begin.0, end.0));
         Ok(RequestLog::default())
@@ -38,7 +38,7 @@ fn a_log_that_is_too_long_is_read_in_parts_without_gaps() {
     assert_eq!(*parts.borrow(), [(0, 250_000), (250_000, 500_000), (500_000, 750_000), (750_000, 1_000_000)]);
     assert_eq!(taken, 4);
 
-    let refuse = |_: WallTime, _: WallTime| Err(CliError::new(ErrorKind::TooManyRecords, "more than 1"));
+    let refuse = |_: WallTime, _: WallTime| Err(AdminError::new(ErrorKind::TooManyRecords, "more than 1"));
     assert!(in_parts(WallTime(0), WallTime(1_000_000), &refuse, &mut |_| ()).is_err(), "it does not try forever");
 }
 

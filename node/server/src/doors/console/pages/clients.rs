@@ -13,7 +13,7 @@ use crate::doors::console::fields::link;
 use crate::doors::console::layout::Page;
 use crate::doors::console::list::{Column, List, Rows};
 use crate::doors::console::parts::{command, moment, short_name, table, time_in};
-use crate::entries::paths::keyring_path;
+use keymesh_entries::paths::keyring_path;
 
 pub(super) static CLIENTS: List<6> = List {
     id: "clients",

@@ -16,8 +16,8 @@ use crate::doors::console::fields::link;
 use crate::doors::console::layout::Page;
 use crate::doors::console::list::{Column, List, Rows};
 use crate::doors::console::parts::{Tone, badge, command, counted, machine, moment, name, number, short_name, time_in};
-use crate::entries::paths::{key_path, keyring_path};
 use crate::ops::console::{MAX_EVALUATED, Opener};
+use keymesh_entries::paths::{key_path, keyring_path};
 
 /// The number of keys above which their list takes long.
 const MANY_KEYS: usize = 20_000;

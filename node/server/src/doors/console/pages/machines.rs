@@ -8,7 +8,7 @@ use super::{Reply, Visit};
 use crate::doors::console::layout::Page;
 use crate::doors::console::list::{Column, List, Rows};
 use crate::doors::console::parts::{Tone, badge, machine, short_name};
-use crate::entries::instances::entry;
+use keymesh_entries::instances::entry;
 
 pub(super) static MACHINES: List<5> = List {
     id: "machines",

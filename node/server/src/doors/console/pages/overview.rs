@@ -29,11 +29,11 @@ use super::{Reply, Visit, person};
 use crate::doors::console::icons::Icon;
 use crate::doors::console::layout::{Banner, Page};
 use crate::doors::console::parts::{ago, clock, counted, message, name, sentence};
-use crate::entries::changes::Change;
-use crate::entries::instances;
-use crate::entries::paths::scope_path;
 use crate::node::console::Visitor;
 use crate::ops::console::{AllWaiting, caller_of};
+use keymesh_entries::changes::Change;
+use keymesh_entries::instances;
+use keymesh_entries::paths::scope_path;
 
 /// Time after which the page reloads itself, in seconds. The stylesheet marks a page that is much older.
 const REFRESH_SECONDS: u32 = 15;

@@ -17,8 +17,8 @@ use crate::doors::console::list::{Column, List, Rows};
 use crate::doors::console::parts::{
     Tone, ago, badge, command, counted, download, gaps, machine, name, sentence, time_in,
 };
-use crate::entries::changes::Change;
-use crate::entries::paths::key_path;
+use keymesh_entries::changes::Change;
+use keymesh_entries::paths::key_path;
 
 /// Maximum number of proposals on the page.
 const MAX_PROPOSALS: usize = 30;

@@ -27,10 +27,10 @@ use crate::doors::console::parts::{
     Tone, ago, badge, counted, download, flagged, gaps, machine, message, moment, name, number, pager, short_name,
     table,
 };
-use crate::entries::instances;
-use crate::entries::paths::key_path;
 use crate::node::audit_search::newest::{Decided, RequestFilter};
 use crate::ops::console::{Line, PAGE, ReleaseCount, Releases};
+use keymesh_entries::instances;
+use keymesh_entries::paths::key_path;
 
 /// The number of lines of a page and of a file, each with the time after which no more are searched for.
 const AMOUNTS: [(usize, Duration); 2] = [(PAGE, Duration::from_secs(1)), (20_000, Duration::from_secs(15))];

@@ -15,9 +15,9 @@ use maud::Markup;
 
 use super::*;
 use crate::doors::console::list::List;
-use crate::entries::changes::Change;
 use crate::node::audit_search::newest::Decided;
 use crate::ops::console::{Line, Opener, PAGE, ReleaseCount, Releases, TenantPage};
+use keymesh_entries::changes::Change;
 
 /// A name that would be a script, another word of a command, or reversed text.
 pub(super) const WRONG: &str = "\"><script>alert(1)</script>'; reboot \u{202e}";

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::Overview;
 use crate::doors::console::parts::{Tone, capitalised, message, span};
-use crate::entries::paths::keyring_path;
+use keymesh_entries::paths::keyring_path;
 
 /// The conditions that follow from nodes that do not answer. The first line of the page says the same in plain words.
 const CONSEQUENCES: [&str; 5] = ["too-few-custodians", "no-spare-custodian", "stuck-changes", "cut-off", "silent-node"];

@@ -1,0 +1,24 @@
+//! Manages tenants and meshes. The command line `keymesh` is a thin layer over this library.
+
+#[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
+pub mod error;
+#[doc(hidden)]
+pub mod report;
+#[doc(hidden)]
+pub mod session;
+#[cfg(test)]
+mod testing;
+#[doc(hidden)]
+pub mod text;
+
+// For files that other crates share.
+#[cfg(test)]
+extern crate self as keymesh_admin;
+#[cfg(test)]
+use keymesh_client::system;
+
+pub use error::{AdminError, ErrorKind};
+pub use session::context::{Context, ContextNode};
+pub use session::env::{Env, Options, Unattended, User};

@@ -1,0 +1,266 @@
+//! The fault tolerance of a root: how many custodians can fail, and what stops if more do.
+//!
+//! Four things need custodians, each a different number of them: releases need a threshold, new instances and changes
+//! of the root need a quorum of votes, and the root itself needs a threshold of shares on disks. All functions are pure
+//! and work on a layout.
+
+use std::collections::BTreeSet;
+
+use keymesh_wire::quorum::Quorum;
+use serde::Serialize;
+
+use super::layout::Committee;
+use crate::text::format::{count, indent, list_words};
+use crate::text::table::Table;
+
+/// The smallest layouts that no provider can open alone and that survive the loss of one node.
+pub const SMALLEST: &str = "\
+The smallest layouts that survive the loss of any one node:
+  three providers  2 of 3, one node at each; any one provider can be lost
+  two providers    3 of 4, two nodes at each; releases need both providers
+  one provider     2 of 3, only if the admins accept that it could open the root alone
+  own hardware     2 of 3, once you declare it: keymesh tenant place NODE --own";
+
+/// The number of further custodians of a committee that can fail before something stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct FaultMargins {
+    /// Failures before releases stop.
+    pub releases: usize,
+    /// Failures before new instances cannot enrol.
+    pub enrolment: usize,
+    /// Failures before the root cannot be changed, so that no lost custodian can be replaced.
+    pub changes: usize,
+    /// Lost disks that destroy the root and every key under it.
+    #[serde(rename = "disks_that_end_the_root")]
+    pub end: usize,
+}
+
+impl FaultMargins {
+    /// Computes the margins of a committee that has already lost `lost` custodians.
+    pub fn of(committee: &Committee, lost: usize) -> Self {
+        let quorum = committee.quorum();
+        let able = quorum.members.saturating_sub(lost);
+        Self {
+            releases: able.saturating_sub(quorum.to_open()),
+            enrolment: able.saturating_sub(quorum.to_enrol()),
+            changes: able.saturating_sub(quorum.to_agree()),
+            end: quorum.to_lose().saturating_sub(lost),
+        }
+    }
+}
+
+/// Returns the number of custodians that cannot contribute, because the tenant is no longer placed on them.
+pub fn lost(committee: &Committee) -> usize {
+    committee.members.iter().filter(|member| !member.placed).count()
+}
+
+/// Describes the fault tolerance in one line, for a status. `silent` custodians do not answer.
+pub fn line(committee: &Committee, silent: &[String]) -> String {
+    let away = lost(committee) + silent.len();
+    let able = committee.members.len().saturating_sub(away);
+    let needed = committee.quorum().to_open();
+    if able < needed && !silent.is_empty() {
+        return format!(
+            "{} of {} custodians can contribute, and releases need {needed}, so no keys are released once the current leases \
+             end; start {}",
+            able,
+            committee.members.len(),
+            list_words(silent)
+        );
+    }
+    let FaultMargins { releases, enrolment, changes, .. } = FaultMargins::of(committee, away);
+    let FaultMargins { end, .. } = FaultMargins::of(committee, lost(committee));
+    let number = |number: usize| if number == 0 { "none".to_owned() } else { number.to_string() };
+    let ends = match end {
+        0 => "too few custodians are left to open it".to_owned(),
+        end => format!("the root is lost if {end} of them lose their disks"),
+    };
+    let of = match silent {
+        [] => format!("of {} custodians", committee.members.len()),
+        silent => {
+            format!("{} of {} custodians answer, not {}; of these", able, committee.members.len(), list_words(silent))
+        }
+    };
+    format!(
+        "{of}, {} can fail before releases stop, {} before enrolment stops, {} before changes stop; {ends}",
+        number(releases),
+        number(enrolment),
+        number(changes),
+    )
+}
+
+/// Describes the fault tolerance in a table with explanations, for choosing or examining a layout.
+pub fn describe(committees: &[Committee]) -> String {
+    let several = committees.len() > 1;
+    let titles = ["COMMITTEE", "FUNCTION", "NEEDS", "CAN FAIL"].map(str::to_owned);
+    let mut table = Table::with_titles(titles[usize::from(!several)..].to_vec());
+    for (place, committee) in committees.iter().enumerate() {
+        let (n, quorum) = (committee.members.len(), committee.quorum());
+        let margins = FaultMargins::of(committee, lost(committee));
+        for (what, needed, margin) in [
+            ("keys are released", quorum.to_open(), margins.releases),
+            ("new instances enrol", quorum.to_enrol(), margins.enrolment),
+            ("lost custodians are replaced", quorum.to_agree(), margins.changes),
+        ] {
+            let row = [(place + 1).to_string(), what.to_owned(), format!("{needed} of {n}"), margin.to_string()];
+            table.row(row.into_iter().skip(usize::from(!several)));
+        }
+    }
+    let mut lines = vec![format!("Fault tolerance:\n{}", indent(&table.render()))];
+    for (place, committee) in committees.iter().enumerate() {
+        let of = of_committee(place, committees.len());
+        let margins = FaultMargins::of(committee, lost(committee));
+        lines.push(match margins.end {
+            0 => format!("Too few custodians{of} are left to open the root; restore others, or it is lost."),
+            end => format!(
+                "If {}{of} lose their disks, the root is lost permanently, with every key under it.",
+                count(end, "custodian")
+            ),
+        });
+    }
+    lines.extend(provider_words(committees));
+    lines.join("\n")
+}
+
+/// Returns ` of committee N` if a root has several committees.
+pub fn of_committee(place: usize, committees: usize) -> String {
+    if committees > 1 { format!(" of committee {}", place + 1) } else { String::new() }
+}
+
+/// Describes what stops if a whole provider fails.
+fn provider_words(committees: &[Committee]) -> Vec<String> {
+    let members = || committees.iter().flat_map(|committee| &committee.members);
+    let providers: BTreeSet<&str> = members().map(|member| member.provider.as_str()).collect();
+    let (mut harmless, mut lines) = (Vec::new(), Vec::new());
+    for provider in providers {
+        let stops = |needed: fn(Quorum) -> usize| {
+            committees.iter().any(|committee| {
+                let left = committee.members.iter().filter(|member| member.placed && member.provider != provider);
+                left.count() < needed(committee.quorum())
+            })
+        };
+        let mut stopped = Vec::new();
+        if stops(Quorum::to_open) {
+            stopped.push("releases stop".to_owned());
+        }
+        if stops(Quorum::to_enrol) {
+            stopped.push("enrolment stops".to_owned());
+        }
+        if stops(Quorum::to_agree) {
+            stopped.push("changes stop".to_owned());
+        }
+        if stopped.is_empty() {
+            harmless.push(provider.to_owned());
+            continue;
+        }
+        let nodes: BTreeSet<&str> = members().filter(|m| m.provider == provider).map(|m| m.name.as_str()).collect();
+        let nodes: Vec<String> = nodes.into_iter().map(str::to_owned).collect();
+        let ends = match stopped[0] == "releases stop" {
+            true => "; if its disks are lost, so is the root",
+            false => "",
+        };
+        lines.push(format!("Without provider {provider} ({}) {}{ends}.", list_words(&nodes), list_words(&stopped)));
+    }
+    if !harmless.is_empty() {
+        let any = if harmless.len() == 1 { "Provider" } else { "Any one of the providers" };
+        lines.insert(0, format!("{any} {} can fail without stopping any of this.", list_words(&harmless)));
+    }
+    lines
+}
+
+/// Returns advice for a committee whose custodians are all present, but none of which could be replaced once it is
+/// lost. `place` is the committee's index if the root has several.
+pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
+    let (quorum, n) = (committee.quorum(), committee.members.len());
+    if quorum.to_agree() < n {
+        return None;
+    }
+    let fewer_faults = |faults: &usize| Quorum { faults: *faults, ..quorum }.to_agree() < n;
+    let of = place.map(|place| format!(" --of-committee {}", place + 1)).unwrap_or_default();
+    let names = committee.names().join(" ");
+    let why = format!("A lost custodian cannot be replaced, because a change needs the votes of all {n}");
+    Some(match (0..committee.faults).rev().find(fewer_faults) {
+        Some(faults) => {
+            let default = usize::from(default_faults(n)) == faults;
+            let faults = if default { String::new() } else { format!(", faults {faults}") };
+            format!(
+                "{why} (faults {}). While all of them run, change that: keymesh root reshare --to \"{} of {names}{faults}\"{of}",
+                committee.faults, committee.threshold
+            )
+        }
+        None => format!(
+            "{why}. Add a node while all of them run: keymesh root reshare --to \"{} of {names} NODE\"{of}",
+            committee.threshold
+        ),
+    })
+}
+
+/// Returns the default number of dishonest custodians to tolerate. Below four custodians, this is 0: with 1, a change
+/// of the root would need every vote, so a lost custodian could never be replaced.
+pub fn default_faults(custodians: usize) -> u8 {
+    u8::from(custodians >= 4)
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_snapshots::assert_snapshot;
+
+    use super::*;
+    use crate::testing::reports::committee;
+
+    const CLOUDS: [&str; 3] = ["aws/a", "gcp/a", "azure/a"];
+
+    #[test]
+    fn the_quickstarts_layout_can_lose_any_node_and_replace_it() {
+        let layout = committee(&CLOUDS, 2, 0);
+        assert_eq!(FaultMargins::of(&layout, 0), FaultMargins { releases: 1, enrolment: 1, changes: 1, end: 2 });
+        assert_eq!(advice(&layout, None), None);
+        assert_snapshot!("fault-tolerance", describe(&[layout]));
+    }
+
+    #[test]
+    fn the_advice_for_a_layout_that_cannot_replace_a_custodian_is_a_command() {
+        let layout = committee(&CLOUDS, 2, 1);
+        assert_eq!(FaultMargins::of(&layout, 0), FaultMargins { releases: 1, enrolment: 0, changes: 0, end: 2 });
+        let advice = advice(&layout, None).expect("something");
+        assert!(advice.ends_with("keymesh root reshare --to \"2 of n1 n2 n3\""), "{advice}");
+        let words = describe(std::slice::from_ref(&layout));
+        assert_snapshot!("fault-tolerance-without-margins", words, line(&layout, &[]));
+    }
+
+    #[test]
+    fn a_committee_that_needs_all_members_needs_another_node() {
+        let layout = committee(&CLOUDS[..2], 2, 0);
+        let advice = advice(&layout, Some(1)).expect("something");
+        assert!(advice.ends_with("--to \"2 of n1 n2 NODE\" --of-committee 2"), "{advice}");
+    }
+
+    #[test]
+    fn with_two_providers_each_is_needed_and_any_node_can_be_lost() {
+        let layout = committee(&["aws/a", "aws/b", "own/a", "own/b"], 3, 1);
+        assert_eq!(FaultMargins::of(&layout, 0), FaultMargins { releases: 1, enrolment: 1, changes: 1, end: 2 });
+        let words = describe(&[layout]);
+        let said =
+            "Without provider own (n3 and n4) releases stop, enrolment stops and changes stop; if its disks are lost";
+        assert!(words.contains(said), "{words}");
+    }
+
+    #[test]
+    fn displaced_custodians_count_as_lost() {
+        let mut layout = committee(&CLOUDS, 2, 0);
+        layout.members[0].placed = false;
+        assert_eq!(
+            FaultMargins::of(&layout, lost(&layout)),
+            FaultMargins { releases: 0, enrolment: 0, changes: 0, end: 1 }
+        );
+        layout.members[1].placed = false;
+        assert_snapshot!("lost-root", line(&layout, &[]));
+    }
+
+    #[test]
+    fn silent_custodians_count_as_failed() {
+        let layout = committee(&CLOUDS, 2, 0);
+        let silent = |names: &[&str]| line(&layout, &names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
+        assert_snapshot!("silent-custodians", silent(&["n3"]), silent(&["n2", "n3"]));
+    }
+}

@@ -1,0 +1,44 @@
+//! What commands report. Each subject has one file with its data, how it follows from the folded state, and its text.
+//!
+//! A command returns a struct that implements [`crate::text::Render`]. A small command keeps it in its own file.
+
+pub mod accused;
+pub mod approvals;
+pub mod audit;
+pub mod backup;
+pub mod clients;
+pub mod epoch_progress;
+pub mod fault_tolerance;
+pub mod final_rights;
+pub mod founders;
+pub mod generations;
+pub mod halts;
+pub mod handover;
+pub mod hardware_terms;
+pub mod instances;
+pub mod keyrings;
+pub mod keys;
+pub mod layout;
+pub mod lifetimes;
+pub mod lockout;
+pub mod minimal_quorums;
+pub mod new_node;
+pub mod old_versions;
+pub mod outcome;
+pub mod pending;
+pub mod plan;
+pub mod post_quantum;
+pub mod proposal;
+pub mod recovery_sets;
+pub mod removed_nodes;
+pub mod replaced_roots;
+pub mod restore_test;
+pub mod restored;
+pub mod resubmitted;
+pub mod revocations;
+pub mod roots;
+pub mod status;
+pub mod tenant;
+pub mod tenants;
+pub mod trust_report;
+pub mod waiting_for;

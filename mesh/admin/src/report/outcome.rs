@@ -1,0 +1,303 @@
+//! The outcome of commands that sign something: the statements with their status, and what the command did.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use keymesh_wire::ids::StatementId;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use crate::text::Render;
+use crate::text::format::{count, to_json};
+use crate::text::ids::short;
+use crate::text::view::View;
+
+/// The outcome of a command that signed something.
+#[derive(Debug, Serialize)]
+pub struct ChangeOutcome {
+    #[serde(flatten)]
+    pub sent: SentReport,
+    /// What the command adds to the JSON of the statements.
+    #[serde(flatten)]
+    pub facts: Map<String, Value>,
+    #[serde(skip)]
+    text: String,
+    #[serde(skip)]
+    is_bad: bool,
+}
+
+impl ChangeOutcome {
+    /// Returns the outcome of statements that did `what`. The text shows the status of each, and the nodes that did not
+    /// accept them.
+    pub fn new(sent: SentReport, what: impl Display) -> Self {
+        let text = sent.below(&what.to_string());
+        Self { text, ..Self::with_own_status(sent, "") }
+    }
+
+    /// Returns an outcome whose text shows the status of the effect instead of that of the statements.
+    pub fn with_own_status(sent: SentReport, text: impl Display) -> Self {
+        Self { sent, facts: Map::new(), text: text.to_string(), is_bad: false }
+    }
+
+    /// Adds the fields of `facts` to the JSON.
+    pub fn facts(mut self, facts: impl Serialize) -> Self {
+        if let Value::Object(facts) = to_json(&facts) {
+            self.facts.extend(facts);
+        }
+        self
+    }
+
+    /// Adds a line to the text.
+    pub fn line(mut self, line: impl Display) -> Self {
+        self.text.push_str(&format!("\n{line}"));
+        self
+    }
+
+    /// Adds lines to the text.
+    pub fn lines(self, lines: impl IntoIterator<Item = impl Display>) -> Self {
+        lines.into_iter().fold(self, Self::line)
+    }
+
+    /// Adds a line for each node that did not accept the statements.
+    pub fn unreached(self) -> Self {
+        let unreached = self.sent.unreached();
+        self.lines(unreached)
+    }
+
+    /// Adds warnings to the text and to the JSON.
+    pub fn warnings(self, warnings: &[String]) -> Self {
+        let lines = warnings.iter().map(|warning| format!("WARNING: {warning}"));
+        self.lines(lines).facts(json!({ "warnings": warnings }))
+    }
+
+    /// Marks the outcome as a problem if `bad`, so that the exit status is 1.
+    pub fn bad_if(self, bad: bool) -> Self {
+        Self { is_bad: bad, ..self }
+    }
+}
+
+impl Render for ChangeOutcome {
+    fn text(&self, _: &View) -> String {
+        self.text.clone()
+    }
+
+    fn is_bad(&self) -> bool {
+        self.is_bad
+    }
+}
+
+/// Sent statements, as part of the report of the command that signed them.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct SentReport {
+    pub statements: Vec<SentStatement>,
+    /// The names of the nodes that accepted them.
+    pub accepted_by: Vec<String>,
+    /// The nodes that did not, and why.
+    pub not_reached: BTreeMap<String, String>,
+}
+
+/// A sent statement.
+#[derive(Debug, Clone, Serialize)]
+pub struct SentStatement {
+    pub statement: StatementId,
+    pub kind: &'static str,
+    #[serde(flatten)]
+    pub status: StatementStatus,
+    /// Set if the statement is an equal proposal that was pending before.
+    #[serde(flatten)]
+    pub supported: Option<SupportedProposal>,
+}
+
+/// An equal proposal that a command found instead of proposing the same. The command endorsed it if it was pending.
+#[derive(Debug, Clone, Serialize)]
+pub struct SupportedProposal {
+    /// The name of its author.
+    pub proposed_by: String,
+    /// The signer's endorsement. Absent if the signer proposed or endorsed it before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endorsement: Option<StatementId>,
+    /// True if the signer is its author.
+    #[serde(skip)]
+    pub is_own: bool,
+    /// The number of admins who support it, and the number that it needs.
+    #[serde(skip)]
+    pub support: (usize, usize),
+}
+
+/// The status of a statement.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(into = "StatusFields")]
+pub enum StatementStatus {
+    /// It is in effect.
+    Effective,
+    /// It needs more endorsements.
+    Waits {
+        /// Admins who agreed, including the author.
+        have: usize,
+        /// Admins who have to agree.
+        required: usize,
+    },
+    /// Enough admins agreed, and the document's voters are about to make it final.
+    Agreed,
+    /// It has no authority.
+    Void,
+}
+
+impl StatementStatus {
+    /// Returns the number of endorsements that the statement still needs.
+    pub fn missing_endorsements(&self) -> usize {
+        match self {
+            Self::Waits { have, required } => required.saturating_sub(*have),
+            Self::Effective | Self::Agreed | Self::Void => 0,
+        }
+    }
+
+    /// Describes the status, and what to do about it.
+    pub fn describe(&self, id: &StatementId) -> String {
+        match self {
+            Self::Effective => "in effect".to_owned(),
+            Self::Waits { have, required } => format!(
+                "{have} of {required} agreed, {} missing: keymesh endorse {} --as KEYFILE",
+                count(self.missing_endorsements(), "endorsement"),
+                short(id)
+            ),
+            Self::Agreed => "agreed; in effect as soon as enough nodes confirm it (keymesh status)".to_owned(),
+            Self::Void => "not valid".to_owned(),
+        }
+    }
+}
+
+/// The fields of a [`StatementStatus`] in JSON.
+#[derive(Debug, Default, Serialize)]
+struct StatusFields {
+    state: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    have: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    required: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_endorsements: Option<usize>,
+}
+
+impl From<StatementStatus> for StatusFields {
+    fn from(status: StatementStatus) -> Self {
+        let missing_endorsements = Some(status.missing_endorsements());
+        match status {
+            StatementStatus::Effective => Self { state: "effective", missing_endorsements, ..Self::default() },
+            StatementStatus::Waits { have, required } => Self {
+                state: "waits",
+                have: Some(have),
+                required: Some(required),
+                missing_endorsements,
+                ..Self::default()
+            },
+            StatementStatus::Agreed => {
+                Self { state: "waits", waits_for: Some("custodians"), missing_endorsements, ..Self::default() }
+            }
+            StatementStatus::Void => Self { state: "void", ..Self::default() },
+        }
+    }
+}
+
+impl SentReport {
+    /// Returns `what` with a line below it for each statement, and for each node that did not accept them.
+    pub fn below(&self, what: &str) -> String {
+        let status = |sent: &SentStatement| format!("  {} {}: {}", sent.kind, short(&sent.statement), sent.describe());
+        let lines = self.statements.iter().map(status).chain(self.unreached());
+        std::iter::once(what.to_owned()).chain(lines).collect::<Vec<_>>().join("\n")
+    }
+
+    /// A line for each node that did not accept the statements.
+    pub fn unreached(&self) -> Vec<String> {
+        unreached(&self.not_reached).collect()
+    }
+
+    /// Returns true if all statements are in effect.
+    pub fn is_effective(&self) -> bool {
+        self.statements.iter().all(|sent| sent.status == StatementStatus::Effective)
+    }
+
+    /// Returns the verb for what the statements do: `is`, or `is proposed to be` while they are not in effect.
+    pub fn verb(&self) -> &'static str {
+        if self.is_effective() { "is" } else { "is proposed to be" }
+    }
+}
+
+/// Returns a line for each node that lacks a statement, with the reason.
+pub fn unreached(nodes: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    nodes.iter().map(|(node, why)| format!("  not at {node}: {why}"))
+}
+
+impl SentStatement {
+    fn describe(&self) -> String {
+        let status = self.status.describe(&self.statement);
+        let Some(SupportedProposal { proposed_by, endorsement, is_own, support: (have, required) }) = &self.supported
+        else {
+            return status;
+        };
+        let known = match (is_own, endorsement) {
+            (true, _) => "you proposed the same before".to_owned(),
+            (false, Some(_)) => format!("{proposed_by} proposed the same; endorsed it"),
+            (false, None) if self.status == StatementStatus::Effective => format!("{proposed_by} proposed the same"),
+            (false, None) => format!("{proposed_by} proposed the same, and you endorsed it before"),
+        };
+        match self.status {
+            StatementStatus::Effective => format!("{known}: {have} of {required} agreed, {status}"),
+            StatementStatus::Agreed => format!("{known}: {have} of {required} {status}"),
+            StatementStatus::Waits { .. } | StatementStatus::Void => format!("{known}: {status}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_snapshots::assert_snapshot;
+
+    use super::*;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
+
+    #[test]
+    fn sent_statements() {
+        let status = |status| sent("create-key", status).statements;
+        let statements = [
+            StatementStatus::Effective,
+            StatementStatus::Waits { have: 1, required: 3 },
+            StatementStatus::Agreed,
+            StatementStatus::Void,
+        ];
+        let sent = SentReport {
+            statements: statements.into_iter().flat_map(status).collect(),
+            accepted_by: vec!["n1".into(), "n2".into()],
+            not_reached: BTreeMap::from([("n3".into(), "no answer".into())]),
+        };
+        assert_matches("sent-statements", &ChangeOutcome::new(sent, "done").facts(json!({"number": 1, "none": null})));
+    }
+
+    #[test]
+    fn a_supported_proposal_is_described_with_its_author() {
+        let described = |is_own, endorsement, status| {
+            let support = (2, 2);
+            let supported = Some(SupportedProposal { proposed_by: "bob".into(), endorsement, is_own, support });
+            let mut sent = sent("grant", status);
+            sent.statements[0].supported = supported;
+            sent
+        };
+        let endorsement = Some(StatementId::from_bytes([6; 32]));
+        let line = |sent: &SentReport| sent.statements[0].describe();
+        let endorsed = described(false, endorsement, StatementStatus::Effective);
+        let json = serde_json::to_value(&endorsed.statements[0]).expect("JSON");
+        assert_eq!((&json["proposed_by"], &json["state"]), (&json!("bob"), &json!("effective")));
+        assert_eq!(json["endorsement"], json!(endorsement));
+        let waits = StatementStatus::Waits { have: 2, required: 3 };
+        assert_snapshot!(
+            "supported-proposals",
+            line(&endorsed),
+            line(&described(true, None, waits)),
+            line(&described(false, None, StatementStatus::Agreed)),
+            line(&described(false, None, StatementStatus::Effective))
+        );
+    }
+}

@@ -1,0 +1,379 @@
+//! What needs attention: the conditions that follow from the documents, from a comparison of the nodes' reports, and
+//! from what nodes found themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_advisor::conditions::list::REPORTED;
+use keymesh_advisor::conditions::{
+    Check, Condition, Finding, Releases, Severity, Stops, Subject, Surroundings, Survey, joined,
+};
+use keymesh_wire::api::{ConditionStatus, HaltStatus, Status};
+use keymesh_wire::body::Scope;
+use keymesh_wire::ids::{DocumentId, NodeId, RootId, TenantId};
+use keymesh_wire::time::{Millis, WallTime};
+use serde::Serialize;
+
+use super::connections::describe_missing_connections;
+use super::{DocumentReport, NodeAnswer, NodeReport, how_to_reconnect, is_lost, missing_connections};
+
+/// A condition that needs attention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ConditionReport {
+    /// Its name in the manual, in metrics and in alerts.
+    pub code: String,
+    /// `critical`, `warning` or `info`.
+    pub severity: String,
+    /// The mesh, tenant or node that it is about.
+    pub subject: String,
+    pub what: String,
+    pub remedy: String,
+}
+
+impl ConditionReport {
+    /// Describes the condition and its remedy in one line.
+    pub fn line(&self) -> String {
+        joined(&format!("{}: {}", self.subject, self.what), &self.remedy)
+    }
+
+    /// Sorts the most urgent conditions first. Codes of newer versions come last among those of the same severity.
+    fn order(&self) -> (usize, usize) {
+        let severities = [Severity::Critical, Severity::Warning, Severity::Info];
+        let severity = severities.iter().position(|severity| severity.name() == self.severity);
+        let place = Condition::with_code(&self.code).map_or(usize::MAX, Condition::place);
+        (severity.unwrap_or(severities.len()), place)
+    }
+}
+
+/// The names of the mesh and of its tenants.
+#[derive(Debug, Clone, Default)]
+pub struct Places {
+    pub mesh: String,
+    pub tenants: BTreeMap<TenantId, String>,
+}
+
+impl Places {
+    fn tenant(&self, id: &TenantId) -> String {
+        self.tenants.get(id).cloned().unwrap_or_else(|| id.to_string())
+    }
+
+    /// Returns what was found in the documents that the user may read, and by comparing nodes.
+    fn report(&self, finding: &Finding) -> ConditionReport {
+        let condition = finding.condition;
+        let (subject, remedy) = match finding.subject {
+            Subject::Tenant(tenant) => {
+                let name = self.tenant(&tenant);
+                (format!("tenant {name}"), condition.remedy_for(&name))
+            }
+            Subject::Mesh | Subject::Node => (format!("mesh {}", self.mesh), condition.remedy.to_owned()),
+        };
+        ConditionReport {
+            code: condition.code.to_owned(),
+            severity: condition.severity.name().to_owned(),
+            subject,
+            what: finding.text(),
+            remedy,
+        }
+    }
+}
+
+/// Returns all conditions, the most urgent first. `found` follows from the documents that the user may read: the mesh's
+/// and those of the tenants in `read`. For other tenants, the nodes' own findings count.
+pub fn reports(
+    nodes: &[NodeReport],
+    places: &Places,
+    read: &BTreeSet<TenantId>,
+    found: &[Finding],
+) -> Vec<ConditionReport> {
+    let mut reports: Vec<ConditionReport> = found.iter().map(|finding| places.report(finding)).collect();
+    for (node, status) in nodes.iter().filter_map(|node| Some((node, node.status()?))) {
+        reports.extend(events(status).map(|event| ConditionReport {
+            code: REPORTED.to_owned(),
+            severity: Severity::Warning.name().to_owned(),
+            subject: node.name.clone(),
+            what: event.clone(),
+            remedy: String::new(),
+        }));
+        let conditions = status.conditions.iter().flatten();
+        reports.extend(conditions.flat_map(|condition| found_by(node, condition, places, read, found)));
+    }
+    reports.sort_by_cached_key(|report| (report.order(), report.subject.clone(), report.what.clone()));
+    reports.dedup();
+    reports
+}
+
+/// Returns the warnings of a node that are not among its conditions. Nodes of earlier versions have only warnings.
+fn events(status: &Status) -> impl Iterator<Item = &String> {
+    let is_condition =
+        |warning: &String| status.conditions.iter().flatten().any(|one| joined(&one.what, &one.remedy) == *warning);
+    status.warnings.iter().filter(move |warning| !is_condition(warning))
+}
+
+/// Returns what a node found, unless this command has found it itself, with more details. A node that is cut off releases no
+/// keys although this command sees no reason, so that counts for all tenants.
+fn found_by(
+    node: &NodeReport,
+    condition: &ConditionStatus,
+    places: &Places,
+    read: &BTreeSet<TenantId>,
+    found: &[Finding],
+) -> Vec<ConditionReport> {
+    let known = Condition::with_code(&condition.code);
+    if known.is_some_and(|known| matches!(known.check, Check::Mesh(_)) || known.code == REPORTED) {
+        return Vec::new();
+    }
+    let report = |subject: String, what: &str, remedy: String| ConditionReport {
+        code: condition.code.clone(),
+        severity: condition.severity.clone(),
+        subject,
+        what: what.to_owned(),
+        remedy,
+    };
+    if condition.tenants.is_empty() {
+        return vec![report(node.name.clone(), &condition.what, condition.remedy.clone())];
+    }
+    let of_tenant = |tenant: &TenantId| {
+        let name = places.tenant(tenant);
+        let what = known.map_or(condition.what.as_str(), |known| known.sentence);
+        let remedy = known.map_or_else(|| condition.remedy.clone(), |known| known.remedy_for(&name));
+        let at_node = if read.contains(tenant) { format!(", seen from {}", node.name) } else { String::new() };
+        report(format!("tenant {name}{at_node}"), what, remedy)
+    };
+    let is_new = |tenant: &&TenantId| {
+        let is_known = found
+            .iter()
+            .any(|one| one.condition.code == condition.code && one.subject.tenant().as_ref() == Some(*tenant));
+        !read.contains(tenant) || (known.is_some_and(depends_on_node) && !is_known)
+    };
+    condition.tenants.iter().filter(is_new).map(of_tenant).collect()
+}
+
+/// Returns what the nodes' reports say about the nodes.
+pub fn surroundings(nodes: &[NodeReport], names: BTreeMap<NodeId, String>, now: WallTime) -> Surroundings {
+    let statuses = || nodes.iter().filter_map(NodeReport::status);
+    let peers = statuses().flat_map(|status| &status.peers).filter(|peer| !is_lost(peer)).map(|peer| peer.node);
+    let up = nodes.iter().filter(|node| node.is_up()).filter_map(NodeReport::node).chain(peers).collect();
+    let lacking = |status: &Status| -> Vec<(NodeId, RootId)> {
+        let lacking = status.documents.iter().flat_map(|document| &document.lacking);
+        lacking.map(|share| (status.node, share.root)).collect()
+    };
+    let reason = |node: &NodeReport| match &node.answer {
+        NodeAnswer::Error { node: Some(id), error } => Some((*id, error.clone())),
+        NodeAnswer::Error { node: None, .. } | NodeAnswer::Status { .. } | NodeAnswer::Inside { .. } => None,
+    };
+    Surroundings {
+        now,
+        up,
+        names,
+        reasons: nodes.iter().filter_map(reason).collect(),
+        without_share: statuses().flat_map(lacking).collect(),
+        without_token: statuses()
+            .filter(|status| has_condition(status, "unusable-token"))
+            .map(|status| status.node)
+            .collect(),
+        without_lease: BTreeSet::new(),
+    }
+}
+
+fn has_condition(status: &Status, code: &str) -> bool {
+    status.conditions.iter().flatten().any(|condition| condition.code == code)
+}
+
+/// Compares the nodes' reports. The caller adds what follows from documents.
+pub fn survey(nodes: &[NodeReport], documents: &[DocumentReport], up: &BTreeSet<NodeId>) -> Survey {
+    let mut survey = Survey::default();
+    let mut versions: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for NodeReport { name, answer, .. } in nodes {
+        let status = match answer {
+            NodeAnswer::Status { status, .. } => status,
+            // Other nodes reach it, so it is no silent node.
+            NodeAnswer::Error { node, error } => {
+                if node.is_none_or(|node| up.contains(&node)) {
+                    survey.unchecked.push(format!("{name} does not answer this computer: {error}"));
+                }
+                continue;
+            }
+            NodeAnswer::Inside { .. } => continue,
+        };
+        versions.entry(format!("{} (level {})", status.version, status.level)).or_default().push(name.clone());
+    }
+    survey.differing = documents.iter().filter(|held| !held.equal).map(|held| held.name.clone()).collect();
+    survey.reconnect = how_to_reconnect(nodes);
+    let answers: BTreeSet<&str> = nodes.iter().filter(|node| node.is_up()).map(|node| node.name.as_str()).collect();
+    let mut missing = missing_connections(nodes);
+    missing.retain(|(_, to)| answers.contains(to.as_str()));
+    survey.unconnected = describe_missing_connections(&missing);
+    let versions = versions.into_iter().map(|(version, nodes)| format!("{version} on {}", nodes.join(", ")));
+    survey.versions = versions.collect();
+    survey
+}
+
+/// Returns the tenants about which nothing is known: the user may not read them, and their nodes are of earlier versions,
+/// which report no conditions.
+pub fn unknown_tenants<'p>(
+    nodes: &[NodeReport],
+    places: &'p Places,
+    read: &BTreeSet<TenantId>,
+) -> impl Iterator<Item = &'p String> {
+    let reporting = nodes.iter().filter_map(NodeReport::status).filter(|status| status.conditions.is_some());
+    let known: BTreeSet<DocumentId> =
+        reporting.flat_map(|status| &status.documents).map(|held| held.document).collect();
+    let is_unknown = move |tenant: &TenantId| !read.contains(tenant) && !known.contains(&(*tenant).into());
+    let unknown: Vec<&String> =
+        places.tenants.iter().filter(|(tenant, _)| is_unknown(tenant)).map(|(_, name)| name).collect();
+    unknown.into_iter()
+}
+
+/// Returns whether machines get the keys of each tenant. `found` follows from the documents that the user may read, which
+/// are the mesh's and those of the tenants in `read`.
+pub fn releases(
+    nodes: &[NodeReport],
+    places: &Places,
+    read: &BTreeSet<TenantId>,
+    found: &[Finding],
+) -> Vec<(String, Releases)> {
+    let of_tenant = |(tenant, name): (&TenantId, &String)| {
+        let leases = nodes.iter().filter_map(NodeReport::status).flat_map(|status| &status.leases);
+        let leases: Option<Millis> = leases.filter(|lease| lease.tenant == *tenant).map(|lease| lease.remaining).max();
+        let concerns = |finding: &&Finding| finding.subject.tenant().is_none_or(|about| about == *tenant);
+        let own = Releases::under(found.iter().filter(concerns).map(|finding| finding.condition), leases);
+        // One node that releases the keys is enough.
+        let holders = nodes.iter().filter_map(NodeReport::status).filter(|status| {
+            status.documents.is_empty() || status.documents.iter().any(|held| held.document == (*tenant).into())
+        });
+        let best = holders.map(|status| seen_by(status, tenant, read.contains(tenant), leases)).min();
+        (name.clone(), own.max(best.unwrap_or(Releases::Unknown)))
+    };
+    places.tenants.iter().map(of_tenant).collect()
+}
+
+/// Returns true if nodes can differ in a condition. All others follow from the documents.
+fn depends_on_node(condition: &Condition) -> bool {
+    condition.stops == Some(Stops::AfterLeases) || matches!(condition.check, Check::Node(_) | Check::Limit(_))
+}
+
+/// Returns whether machines get the keys of a tenant from this node. If the user has read the tenant, a node of an earlier
+/// version, which reports no conditions, counts as serving.
+fn seen_by(status: &Status, tenant: &TenantId, is_read: bool, leases: Option<Millis>) -> Releases {
+    if status.card.is_none() {
+        return Releases::Stopped;
+    }
+    let Some(conditions) = &status.conditions else {
+        return if is_read { Releases::Work } else { Releases::Unknown };
+    };
+    let concerns = |condition: &&ConditionStatus| condition.tenants.is_empty() || condition.tenants.contains(tenant);
+    let known = conditions.iter().filter(concerns).filter_map(|one| Condition::with_code(&one.code));
+    // The documents that the user has read can be newer than what the node found.
+    Releases::under(known.filter(|condition| !is_read || depends_on_node(condition)), leases).max(halts(status, tenant))
+}
+
+/// Returns the effect of the halts that a node knows. It reports them at once, but as conditions only seconds later.
+fn halts(status: &Status, tenant: &TenantId) -> Releases {
+    let held = status.documents.iter().filter(|held| held.document == (*tenant).into());
+    let active = held.flat_map(|held| &held.halts).filter(|halt| halt.until.is_none_or(|until| status.time < until));
+    let effect = |halt: &HaltStatus| if halt.scope == Scope::Tenant { Releases::Stopped } else { Releases::Part };
+    active.map(effect).max().unwrap_or(Releases::Work)
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_advisor::conditions;
+    use keymesh_wire::ids::StatementId;
+
+    use super::*;
+    use crate::report::status::compare;
+    use crate::report::status::tests::peer;
+    use crate::testing::reports::{answering, silent};
+
+    /// The tenant in the reports of [`answering`].
+    const ACME: TenantId = TenantId::from_bytes([9; 32]);
+
+    fn places() -> Places {
+        Places { mesh: "demo".into(), tenants: BTreeMap::from([(ACME, "acme".into())]) }
+    }
+
+    /// Returns a node that reports a condition.
+    fn reporting(number: u8, code: &str, tenants: Vec<TenantId>) -> NodeReport {
+        let condition = Condition::with_code(code).expect("a row");
+        let what = if tenants.is_empty() { "this node is limited" } else { "1 tenant: …" };
+        let mut node = answering(number, "aa", vec![]);
+        if let NodeAnswer::Status { status, .. } = &mut node.answer {
+            status.card = Some(crate::report::status::tests::card(number));
+            status.warnings = vec![joined(what, condition.remedy), "an event".into()];
+            status.conditions = Some(vec![ConditionStatus {
+                code: code.into(),
+                severity: condition.severity.name().into(),
+                what: what.into(),
+                remedy: condition.remedy.into(),
+                tenants,
+            }]);
+        }
+        node
+    }
+
+    #[test]
+    fn a_silent_node_is_missing_unless_others_reach_it() {
+        let around = |reaches| {
+            let nodes = [answering(1, "aa", vec![peer(2, true), peer(3, reaches)]), silent(3)];
+            let around = surroundings(&nodes, BTreeMap::new(), WallTime(1));
+            let survey = survey(&nodes, &compare(&nodes), &around.up);
+            (around.up.len(), survey.unchecked.len(), around.reasons.len())
+        };
+        assert_eq!(around(false), (2, 0, 1));
+        assert_eq!(around(true), (3, 1, 1), "its own conditions are unknown");
+    }
+
+    #[test]
+    fn what_nodes_found_is_reported_once_and_only_for_unread_tenants() {
+        let nodes = [reporting(1, "old-backup", vec![ACME]), reporting(2, "old-backup", vec![ACME])];
+        let unread = reports(&nodes, &places(), &BTreeSet::new(), &[]);
+        let subjects: Vec<&str> = unread.iter().map(|report| report.subject.as_str()).collect();
+        assert_eq!(subjects, ["n1", "n2", "tenant acme"], "an event of each node, and the condition once");
+        assert!(unread[2].remedy.contains("--tenant acme"), "{}", unread[2].remedy);
+        assert_eq!(reports(&nodes, &places(), &BTreeSet::from([ACME]), &[]).len(), 2);
+        let cut_off = [reporting(3, "too-few-custodians", vec![ACME])];
+        let reports = reports(&cut_off, &places(), &BTreeSet::from([ACME]), &[]);
+        assert_eq!(reports[0].subject, "tenant acme, seen from n3");
+        assert_eq!(unread.last().map(|report| report.code.as_str()), Some("old-backup"));
+    }
+
+    #[test]
+    fn machines_get_keys_as_long_as_one_node_releases_them() {
+        let of = |nodes: &[NodeReport], found: &[Finding]| releases(nodes, &places(), &BTreeSet::new(), found)[0].1;
+        let (cut_off, well) = (reporting(1, "too-few-custodians", vec![ACME]), reporting(2, "old-backup", vec![ACME]));
+        assert_eq!(of(&[cut_off, well], &[]), Releases::Work);
+        assert_eq!(of(&[reporting(1, "too-few-custodians", vec![ACME])], &[]), Releases::Stopped);
+        assert_eq!(of(&[reporting(1, "not-serving", vec![])], &[]), Releases::Stopped);
+        let condition = Condition::with_code("releases-halted").expect("a row");
+        let halt = Finding { condition, subject: Subject::Tenant(ACME), details: String::new() };
+        assert_eq!(of(&[reporting(2, "old-backup", vec![ACME])], &[halt]), Releases::Stopped);
+        let mut node = reporting(2, "old-backup", vec![ACME]);
+        if let NodeAnswer::Status { status, .. } = &mut node.answer {
+            let statement = StatementId::from_bytes([5; 32]);
+            status.documents[0].halts = vec![HaltStatus { scope: Scope::Tenant, statement, until: None }];
+        }
+        assert_eq!(of(&[node], &[]), Releases::Stopped, "the node has not reported it as a condition yet");
+    }
+
+    #[test]
+    fn nothing_is_claimed_about_tenants_that_neither_user_nor_nodes_checked() {
+        let mut old = reporting(1, "old-backup", vec![ACME]);
+        if let NodeAnswer::Status { status, .. } = &mut old.answer {
+            status.conditions = None;
+        }
+        let (nodes, read) = ([old], BTreeSet::from([ACME]));
+        assert_eq!(releases(&nodes, &places(), &BTreeSet::new(), &[])[0].1, Releases::Unknown);
+        assert_eq!(releases(&nodes, &places(), &read, &[])[0].1, Releases::Work);
+        assert_eq!(unknown_tenants(&nodes, &places(), &BTreeSet::new()).collect::<Vec<_>>(), ["acme"]);
+        assert_eq!(unknown_tenants(&nodes, &places(), &read).count(), 0);
+    }
+
+    #[test]
+    fn the_most_urgent_condition_comes_first() {
+        let survey = Survey { former: vec!["n9".into()], unchecked: vec!["n1".into()], ..Survey::default() };
+        let nodes = [reporting(1, "too-few-custodians", vec![ACME])];
+        let reports = reports(&nodes, &places(), &BTreeSet::new(), &conditions::of_survey(&survey));
+        let codes: Vec<&str> = reports.iter().map(|report| report.code.as_str()).collect();
+        assert_eq!(codes, ["too-few-custodians", "unchecked", "reported-problems", "former-nodes"]);
+        assert_eq!(compare(&nodes)[0].document, DocumentId::from(ACME));
+    }
+}

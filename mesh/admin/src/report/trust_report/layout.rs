@@ -1,0 +1,265 @@
+//! Describes who can open a root with a layout, and which losses stop what.
+
+use std::collections::BTreeSet;
+
+use crate::report::fault_tolerance::{self, of_committee};
+use crate::report::layout::{
+    Committee, choose, custodians_of_several, own_custodians_that_open_alone, phrase, provider_sets_that_open,
+    providers_that_open_alone, providers_that_stop_opening, zones_that_delay_revocation, zones_that_stop_enrolment,
+    zones_that_stop_opening,
+};
+use crate::report::minimal_quorums::node_sets;
+use crate::text::format::{indent, list_words};
+use crate::text::table::Table;
+use crate::text::view::View;
+
+/// Describes who can open a root with this layout, and which losses stop what.
+pub fn layout_text(committees: &[Committee], view: &View) -> String {
+    let mut lines = vec![opening_words(committees)];
+    let several = committees.len() > 1;
+    for (place, committee) in committees.iter().enumerate() {
+        let f = committee.faults;
+        let of = if several {
+            format!("Committee {}, {}: it assumes", place + 1, committee.phrase())
+        } else {
+            "Assumes".to_owned()
+        };
+        lines.push(format!(
+            "{of} that at most f = {f} of them {} dishonest. A revocation is effective once {} of them hold it, an \
+             instance is bound by {} votes{}.",
+            if f == 1 { "is" } else { "are" },
+            committee.quorum().to_deny(),
+            committee.quorum().to_enrol(),
+            if several { " here" } else { "" },
+        ));
+    }
+    if several {
+        lines.push(
+            "A revocation is effective where one committee holds it; an instance is bound where all voted.".to_owned(),
+        );
+    }
+    lines.push(format!("Location of the shares:\n{}", indent(&share_table(committees, view))));
+    lines.extend(displaced_words(committees));
+    for (place, committee) in committees.iter().enumerate() {
+        let of = of_committee(place, committees.len());
+        for (what, shares) in
+            [("provider", committee.shares_by(|m| &m.provider)), ("zone", committee.shares_by(|m| &m.zone))]
+        {
+            let held: Vec<String> = shares.iter().map(|(place, held)| format!("{place} {}", held.len())).collect();
+            lines.push(format!("Shares{of} by {what}: {}.", held.join(", ")));
+        }
+    }
+    lines.extend(provider_words(committees));
+    lines.push(zone_words(
+        "Keys still open",
+        "only keys that are already leased still open",
+        &zones_that_stop_opening(committees),
+    ));
+    lines.push(zone_words(
+        "New instances are still bound",
+        "no new instance can be bound to its key",
+        &zones_that_stop_enrolment(committees),
+    ));
+    lines.push(zone_words(
+        "Revocations still take effect",
+        "revocations stay pending",
+        &zones_that_delay_revocation(committees),
+    ));
+    lines.push(fault_tolerance::describe(committees));
+    lines.join("\n")
+}
+
+fn opening_words(committees: &[Committee]) -> String {
+    let sets = node_sets(committees);
+    if let [committee] = committees {
+        let (n, t) = (committee.members.len(), committee.threshold);
+        return format!(
+            "Opens with any {t} of {n} custodians ({}): {}. Fewer than {t} learn nothing.",
+            list_words(&committee.names()),
+            count_ways(choose(n, t), t),
+        );
+    }
+    let ways = match (sets.count, sets.smallest) {
+        (Some(count), Some(smallest)) => {
+            format!(": {count} different smallest sets, of {smallest} custodians{}", at_least(committees, smallest))
+        }
+        _ => String::new(),
+    };
+    let mut text = format!("Opens with {}{ways}.", phrase(committees));
+    text.push_str(&format!(
+        "\nIf one committee is short of its threshold, the others learn nothing: even {} of the {} custodians \
+             together can then open nothing.",
+        sets.largest_that_fails, sets.nodes
+    ));
+    let shared = custodians_of_several(committees);
+    if !shared.is_empty() {
+        let hold = if shared.len() == 1 { "holds" } else { "hold" };
+        let shared = list_words(&shared);
+        text.push_str(&format!(
+            "\nWARNING: {shared} {hold} a share of more than one committee, counted in each of them."
+        ));
+    }
+    text
+}
+
+/// Returns ` or more` if custodians with several shares make some minimal sets smaller than others.
+fn at_least(committees: &[Committee], smallest: usize) -> &'static str {
+    let apart: usize = committees.iter().map(|committee| committee.threshold).sum();
+    if smallest < apart { " or more" } else { "" }
+}
+
+/// Returns a warning about displaced custodians, because the report counts them as if they could contribute.
+fn displaced_words(committees: &[Committee]) -> Option<String> {
+    let displaced = displaced(committees);
+    (!displaced.is_empty()).then(|| {
+        let (is, its) = if displaced.len() == 1 { ("is", "its shares") } else { ("are", "their shares") };
+        format!(
+            "WARNING: {} {is} no longer among the tenant's nodes: {its} can still be stolen but cannot be used for \
+             releases, so fewer others may fail than stated below.",
+            list_words(&displaced),
+        )
+    })
+}
+
+fn share_table(committees: &[Committee], view: &View) -> String {
+    let several = committees.len() > 1;
+    let titles = ["COMMITTEE", "SHARE", "CUSTODIAN", "ZONE", "PROVIDER"].map(str::to_owned);
+    let mut table = Table::with_titles(titles[usize::from(!several)..].to_vec());
+    for (place, committee) in committees.iter().enumerate() {
+        for (share, member) in committee.members.iter().enumerate() {
+            let row = [
+                (place + 1).to_string(),
+                (share + 1).to_string(),
+                member.name.clone(),
+                member.zone.clone(),
+                member.provider.clone(),
+            ];
+            table.row(row.into_iter().skip(usize::from(!several)));
+        }
+    }
+    table.text(view, "")
+}
+
+fn provider_words(committees: &[Committee]) -> Vec<String> {
+    let alone = providers_that_open_alone(committees);
+    let sets = provider_sets_that_open(committees);
+    let mut lines = Vec::new();
+    if alone.is_empty() {
+        lines.push("No single provider can open it.".to_owned());
+    } else {
+        lines.push(format!("WARNING: {} can open it alone.", list_words(&alone)));
+    }
+    if let Some(own) = own_custodians_that_open_alone(committees) {
+        lines.push(format!("The tenant's own hardware can open it alone ({}).", list_words(&own)));
+    }
+    if committees.len() > 1 {
+        for provider in never_alone(committees) {
+            let held = (1..).zip(committees).map(|(place, committee): (usize, _)| {
+                let held = committee.exposed_to(&provider).len();
+                format!("{held} of the {} that committee {place} needs", committee.threshold)
+            });
+            lines.push(format!("Never alone: {provider}, with {}.", list_words(&held.collect::<Vec<_>>())));
+        }
+    }
+    lines.extend(providers_together(&sets).map(|together| format!("{together}.")));
+    let useful: BTreeSet<&str> = sets.iter().flatten().map(String::as_str).collect();
+    let never: Vec<String> = all_providers(committees).into_iter().filter(|name| !useful.contains(&**name)).collect();
+    if !never.is_empty() {
+        lines.push(format!("Not needed by any set of providers that opens it: {}.", list_words(&never)));
+    }
+    let stop = providers_that_stop_opening(committees);
+    if !stop.is_empty() {
+        lines.push(format!("Each of these can stop releases, and is needed for them: {}.", list_words(&stop)));
+    }
+    lines
+}
+
+/// Describes the sets of several providers that open a root.
+pub fn providers_together(sets: &[Vec<String>]) -> Option<String> {
+    let together: Vec<String> = sets.iter().filter(|set| set.len() > 1).map(|set| set.join(" + ")).collect();
+    (!together.is_empty()).then(|| format!("Providers who could open it only together: {}", together.join(", ")))
+}
+
+fn zone_words(survived: &str, consequence: &str, zones: &[String]) -> String {
+    match zones {
+        [] => format!("{survived} when any one zone is lost."),
+        [one] => format!("If zone {one} is lost, {consequence}."),
+        several => format!("If any one of the zones {} is lost, {consequence}.", list_words(several)),
+    }
+}
+
+fn count_ways(ways: u128, of: usize) -> String {
+    if ways == 1 { "all of them".to_owned() } else { format!("{ways} different sets of {of}") }
+}
+
+/// Returns the custodians on which the tenant is no longer placed.
+pub fn displaced(committees: &[Committee]) -> Vec<String> {
+    let members = committees.iter().flat_map(|committee| &committee.members);
+    let names: BTreeSet<&String> = members.filter(|member| !member.placed).map(|member| &member.name).collect();
+    names.into_iter().cloned().collect()
+}
+
+fn all_providers(committees: &[Committee]) -> BTreeSet<String> {
+    committees.iter().flat_map(|committee| &committee.members).map(|member| member.provider.clone()).collect()
+}
+
+/// Returns the providers that cannot open the root alone.
+pub fn never_alone(committees: &[Committee]) -> Vec<String> {
+    let alone = providers_that_open_alone(committees);
+    let members = committees.iter().flat_map(|committee| &committee.members).filter(|member| !member.own);
+    let providers: BTreeSet<&String> = members.map(|member| &member.provider).collect();
+    providers.into_iter().filter(|provider| !alone.contains(provider)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_snapshots::assert_snapshot;
+
+    use super::*;
+    use crate::testing::reports::{committee, named};
+    use crate::text::view::Detail;
+
+    fn describe(committees: &[Committee]) -> String {
+        layout_text(committees, &View { width: None, detail: Detail::Summary })
+    }
+
+    #[test]
+    fn the_demo_layout_is_described() {
+        assert_snapshot!(
+            "trust-report-one-committee",
+            describe(&[committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, 1)])
+        );
+    }
+
+    #[test]
+    fn a_zone_that_stops_releases_and_a_provider_that_opens_alone_are_named() {
+        assert_snapshot!(
+            "trust-report-lone-provider",
+            describe(&[committee(&["aws/a", "aws/a", "aws/b", "gcp/a"], 3, 0)])
+        );
+    }
+
+    #[test]
+    fn two_required_committees_are_described_and_neither_provider_opens_alone() {
+        let provider = named("p", &["provider/a", "provider/b", "provider/c", "provider/d", "provider/e"], 3, 1);
+        let customer = named("c", &["customer/a", "customer/b", "customer/c"], 2, 0);
+        assert_snapshot!("trust-report-two-committees", describe(&[provider, customer]));
+    }
+
+    #[test]
+    fn a_displaced_custodian_causes_a_warning() {
+        let mut committee = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        committee.members[1].placed = false;
+        let words = describe(&[committee]);
+        let said = "WARNING: n2 is no longer among the tenant's nodes: its shares can still be stolen";
+        assert!(words.contains(said), "{words}");
+    }
+
+    #[test]
+    fn a_custodian_of_both_committees_causes_a_warning() {
+        let first = named("n", &["aws/a", "gcp/a", "azure/a"], 2, 0);
+        let mut second = named("c", &["own/a", "own/b", "own/c"], 2, 0);
+        second.members[0] = first.members[0].clone();
+        assert_snapshot!("trust-report-shared-custodian", describe(&[first, second]));
+    }
+}

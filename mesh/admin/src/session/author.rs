@@ -1,0 +1,96 @@
+//! Finds the author of statements to repair, who may have lost all rights in the tenant.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Authority;
+use keymesh_wire::body::{Body, Person};
+use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::text::trim_copied;
+
+use super::change_set::name_of;
+use super::names;
+use crate::error::AdminError;
+use crate::text::names::Names;
+
+/// Finds a person by name or id among all who ever had a right in the document.
+///
+/// # Errors
+/// `ErrorKind::NotFound`, and `ErrorKind::Ambiguous` if several persons had the name.
+pub fn find(document: &Document, text: &str) -> Result<Person, AdminError> {
+    let text = trim_copied(text);
+    let mut found = called(document, text).into_values();
+    match (found.next(), found.next()) {
+        (Some(person), None) => Ok(person),
+        (None, _) => Err(AdminError::not_found("person", text, format!("the history of {}", name_of(document)))
+            .hint("give the name under which the person got rights, or the id (who_…)")),
+        (Some(first), Some(second)) => {
+            let ids = [first, second].into_iter().chain(found).map(|person| person.principal.to_string()).collect();
+            Err(AdminError::ambiguous("person", text, ids))
+        }
+    }
+}
+
+/// Returns everyone with this name or id who ever had a right in the document.
+pub fn called(document: &Document, text: &str) -> BTreeMap<PrincipalId, Person> {
+    let known = former_and_present(document).into_iter();
+    let fits = known.filter(|person| names::is_called(text, &person.name, &person.principal));
+    fits.map(|person| (person.principal, person)).collect()
+}
+
+/// Returns all names that the document ever gave to a person.
+pub fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
+    let known = former_and_present(document).into_iter();
+    known.filter(|person| person.principal == *who).map(|person| person.name).collect()
+}
+
+/// Adds the names of persons who have lost all rights in the document.
+pub fn with_former(names: Names, document: &Document) -> Names {
+    former_and_present(document).into_iter().fold(names, |names, person| names.with(person.principal, person.name))
+}
+
+/// Returns everyone whom a valid statement made an admin or gave a role. A person appears once for each such statement.
+fn former_and_present(document: &Document) -> Vec<Person> {
+    let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
+    let counts = |index: &&usize| authority.is_valid(**index) || authority.is_quarantined(**index);
+    let bodies = graph.frame().iter().filter(counts).filter_map(|index| graph.entries()[*index].statement.body());
+    let named = |body: &Body| match body {
+        Body::MeshGenesis(genesis) => genesis.founders.clone(),
+        Body::TenantGenesis(genesis) => genesis.admins.clone(),
+        Body::AddAdmin(person) => vec![person.clone()],
+        Body::Grant(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
+        Body::Delegate(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
+        Body::AssignRoles(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
+        _ => Vec::new(),
+    };
+    bodies.flat_map(named).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ErrorKind;
+    use crate::testing::document::{TestDocument, key_of, person};
+
+    #[test]
+    fn removed_people_are_found_by_name_and_id() {
+        let mut tenant = TestDocument::tenant(1);
+        let removal = tenant.sign("ann", &Body::RemoveAdmin(key_of("bob").principal()));
+        tenant.sign("cem", &Body::Endorse(removal));
+        assert_eq!(tenant.state().admins.len(), 2);
+        assert_eq!(find(&tenant.document, "bob").expect("bob"), person("bob"));
+        assert_eq!(find(&tenant.document, &key_of("bob").principal().to_string()).expect("bob"), person("bob"));
+        assert_eq!(find(&tenant.document, "eve").expect_err("unknown").kind, ErrorKind::NotFound);
+        let names = with_former(Names::of_admins(&tenant.state().admins), &tenant.document);
+        assert_eq!(names.name(&key_of("bob").principal()), "bob");
+    }
+
+    #[test]
+    fn a_name_that_two_people_had_is_ambiguous() {
+        let mut tenant = TestDocument::tenant(1);
+        let twin = Person { name: "bob".into(), ..person("dan") };
+        let addition = tenant.sign("ann", &Body::AddAdmin(twin));
+        tenant.sign("cem", &Body::Endorse(addition));
+        assert_eq!(find(&tenant.document, "bob").expect_err("two people").kind, ErrorKind::Ambiguous);
+    }
+}

@@ -1,0 +1,544 @@
+//! Change sets: statements are signed here, evaluated here as every node will evaluate them, and only then sent.
+//!
+//! A statement names the newest statements that its author saw, so it builds on a document that was just fetched. Nodes
+//! would store and forward a void statement without effect, so the command refuses to send one. If an equal proposal is
+//! pending, the command endorses that one, and if it is in effect, nothing is left to do ([`super::equal_proposal`]).
+//!
+//! A command ends when the next one can build on it: voters have confirmed the change, custodians have created a new root,
+//! and the nodes have all this ([`super::spread`]).
+//!
+//! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keymesh_mesh::masks::Sealed;
+use keymesh_mesh::state::authority::Authority;
+use keymesh_mesh::state::tenant::{Admin, Root};
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, MaskScope};
+use keymesh_wire::entries::Stage;
+use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
+use keymesh_wire::kinds::EndorsementRule;
+use keymesh_wire::sign::Signer;
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
+
+use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection};
+use super::denial_journal::{self, replay};
+use super::env::{ChangedDocument, Door, Env};
+use super::equal_proposal::{self, EqualProposal};
+use super::final_rights::settled_document;
+use super::partial_tenant::PartialTenant;
+use super::right::Right;
+use super::spread::AwaitedChange;
+use crate::error::{AdminError, ErrorKind};
+use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal};
+use crate::text::format::list_words;
+use crate::text::names::Names;
+
+/// The state that statements build on: a whole document, or a tenant that was read in part.
+pub trait BaseState {
+    fn id(&self) -> DocumentId;
+
+    fn tenant(&self) -> &TenantState;
+
+    /// Signs a statement on top of everything seen and signed so far.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEntitled`] and [`ErrorKind::Suspended`] for one that would be void.
+    fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError>;
+
+    /// Returns the status of a statement that was signed here.
+    fn status(&self, statement: &CheckedStatement) -> StatementStatus;
+
+    /// Returns true if only voters still have to confirm a statement that was signed here, or the one that it endorses.
+    fn is_agreed(&self, statement: &CheckedStatement) -> bool {
+        self.status(statement) == StatementStatus::Agreed
+    }
+
+    /// Returns the whole document, if it was read.
+    fn whole_document(&self) -> Option<&Document>;
+
+    /// Returns the pending proposal that `who` can support instead of proposing `body`. `unsent` are the statements
+    /// that were signed here.
+    fn equal_proposal(
+        &mut self,
+        env: &Env,
+        who: &PrincipalId,
+        body: &Body,
+        unsent: &[&CheckedStatement],
+    ) -> Option<EqualProposal>;
+
+    /// Returns a statement of the document, if it was read.
+    fn find(&self, id: &StatementId) -> Option<&CheckedStatement>;
+
+    /// Returns the statements that a door needs to accept the `signed` ones, including these.
+    fn statements_for(&self, _: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        signed.to_vec()
+    }
+
+    /// Reads the document again, to see what has changed since.
+    fn reread(&mut self, env: &Env) -> Result<(), AdminError>;
+
+    /// Returns the tenant for sealing a secret to it, unless only one node vouches for this state (I12).
+    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, AdminError>;
+}
+
+/// Time that a command waits for the document's voters to confirm a change.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a command waits for custodians to create a root.
+const GENERATION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Statements that were signed on one document and are not sent yet.
+#[derive(Debug)]
+pub struct ChangeSet<G = FetchedDocument> {
+    /// The document, including the statements signed so far.
+    pub held: G,
+    pub signer: Arc<dyn Signer>,
+    doors: Vec<Door>,
+    changes: Vec<Change>,
+    blobs: Vec<Vec<u8>>,
+    is_journaled: bool,
+}
+
+/// One change of a set.
+#[derive(Debug)]
+struct Change {
+    /// The statement to send. Absent if the signer already supports an equal proposal.
+    signed: Option<CheckedStatement>,
+    /// The pending proposal that the signer supports instead of proposing the same.
+    equal: Option<EqualProposal>,
+}
+
+impl Change {
+    /// Returns the statement that makes the change.
+    fn statement(&self) -> Option<&CheckedStatement> {
+        self.equal.as_ref().map(|equal| &equal.statement).or(self.signed.as_ref())
+    }
+}
+
+/// The result of sending a change set.
+#[derive(Debug)]
+pub struct SubmitReport<G = FetchedDocument> {
+    pub statements: Vec<SentStatement>,
+    /// The nodes that accepted them.
+    pub delivery: Delivery,
+    /// The document, including them.
+    pub held: G,
+}
+
+impl ChangeSet {
+    /// Starts a change set on the tenant of the flag or context.
+    pub fn on_tenant(env: &Env) -> Result<Self, AdminError> {
+        Self::on_named_tenant(env, None)
+    }
+
+    /// Starts a change set on a tenant; without a name, on that of the flag or context.
+    pub fn on_named_tenant(env: &Env, named: Option<&str>) -> Result<Self, AdminError> {
+        let signer = env.signer()?;
+        let FetchedTenant { held, doors } = settled_document(env, named, NodeSelection::First)?;
+        note_tenant(env, held.tenant());
+        Ok(Self::on(held, doors, signer))
+    }
+
+    /// Starts a change set on the mesh.
+    pub fn on_mesh(env: &Env) -> Result<Self, AdminError> {
+        let signer = env.signer()?;
+        let held = env.mesh_document()?.clone();
+        let doors = connect::all_doors(env, &held.document);
+        env.note_changed(ChangedDocument::Mesh);
+        Ok(Self::on(held, doors, signer))
+    }
+
+    /// Sends each node the statements that it did not show. A new node has only the genesis.
+    pub fn send_everything(mut self, env: &Env) -> Result<SubmitReport, AdminError> {
+        self.record_denials(env);
+        let lacking = |door: &Door| self.held.lacking(door);
+        let delivery = connect::deliver(env, &self.doors, lacking, &self.blobs, NodeSelection::All)?;
+        self.wait_until_usable(env, &delivery);
+        Ok(self.sent(delivery))
+    }
+}
+
+impl ChangeSet<PartialTenant> {
+    /// Starts a change set on a tenant that was read in part.
+    pub fn on_part(env: &Env, part: PartialTenant) -> Result<Self, AdminError> {
+        let doors = part.doors().to_vec();
+        note_tenant(env, part.tenant());
+        Ok(Self::on(part, doors, env.signer()?))
+    }
+}
+
+impl<G: BaseState> ChangeSet<G> {
+    /// Starts a change set on a document that was fetched before.
+    pub fn on(held: G, doors: Vec<Door>, signer: Arc<dyn Signer>) -> Self {
+        Self { held, signer, doors, changes: Vec::new(), blobs: Vec::new(), is_journaled: true }
+    }
+
+    /// Keeps the statements out of the journal of denials, because they follow from it.
+    pub fn without_journal(self) -> Self {
+        Self { is_journaled: false, ..self }
+    }
+
+    /// Reads the document again and drops the statements that were not sent.
+    pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
+        (self.changes, self.blobs) = (Vec::new(), Vec::new());
+        self.held.reread(env)
+    }
+
+    /// Adds nodes to send to.
+    pub fn also_to(&mut self, doors: impl IntoIterator<Item = Door>) {
+        for door in doors {
+            if !self.doors.iter().any(|known| known.address == door.address) {
+                self.doors.push(door);
+            }
+        }
+    }
+
+    /// Returns the doors of nodes that may hold the document.
+    pub fn doors(&self) -> &[Door] {
+        &self.doors
+    }
+
+    pub fn document(&self) -> DocumentId {
+        self.held.id()
+    }
+
+    /// Adds a ciphertext that a statement names, and its envelope.
+    pub fn add_ciphertext(&mut self, sealed: Sealed) {
+        for blob in sealed.into_blobs() {
+            // Many versions have the same envelope.
+            if !self.blobs.contains(&blob) {
+                self.blobs.push(blob);
+            }
+        }
+    }
+
+    /// Signs a statement on top of everything seen and signed so far. If an equal proposal is pending, endorses that one
+    /// and returns its id. If one is in effect and nothing changed since, signs nothing and returns its id.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEntitled`] if it would be void.
+    pub fn add(&mut self, env: &Env, body: &Body) -> Result<StatementId, AdminError> {
+        let who = self.signer.principal();
+        let unsent: Vec<&CheckedStatement> = self.changes.iter().filter_map(|change| change.signed.as_ref()).collect();
+        let Some(equal) = self.held.equal_proposal(env, &who, body, &unsent) else {
+            return self.add_at(env.now(), body);
+        };
+        let id = equal.statement.id();
+        let signed = match equal.is_done || equal.persons.contains(&who) {
+            true => None,
+            false => Some(self.held.sign(&*self.signer, env.now(), &Body::Endorse(id))?),
+        };
+        self.changes.push(Change { signed, equal: Some(equal) });
+        Ok(id)
+    }
+
+    /// Signs a statement with a given time, on top of everything seen and signed so far.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEntitled`] if it would be void.
+    pub fn add_at(&mut self, time: WallTime, body: &Body) -> Result<StatementId, AdminError> {
+        let statement = self.held.sign(&*self.signer, time, body)?;
+        let id = statement.id();
+        self.changes.push(Change { signed: Some(statement), equal: None });
+        Ok(id)
+    }
+
+    /// Sends the statements to the first node that accepts them, or to all.
+    pub fn send(mut self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
+        self.record_denials(env);
+        let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
+        let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
+        let needed: BTreeMap<_, _> =
+            self.doors.iter().map(|door| (door.address, self.held.statements_for(door, &statements))).collect();
+        let delivery = connect::deliver(env, &self.doors, |door| needed[&door.address].clone(), &self.blobs, targets)?;
+        self.wait_until_usable(env, &delivery);
+        Ok(self.sent(delivery))
+    }
+
+    /// Saves the denials and lifts among the statements before they are sent, because a restored mesh may lack them.
+    fn record_denials(&self, env: &Env) {
+        let Ok(context) = env.context_path() else { return };
+        let mut denials = Vec::new();
+        for signed in self.changes.iter().filter_map(|change| change.signed.as_ref()) {
+            let endorsed = match signed.body() {
+                Some(Body::Endorse(proposal)) => self.held.find(proposal),
+                _ => None,
+            };
+            let proposal = endorsed.unwrap_or(signed);
+            if self.is_journaled && proposal.body().is_some_and(denial_journal::is_recorded) {
+                denials.extend(
+                    self.held.whole_document().into_iter().flat_map(|whole| replay::background(whole, proposal)),
+                );
+                denials.extend(endorsed.into_iter().chain([signed]));
+            }
+        }
+        if let Err(error) = denial_journal::append(context, &denials) {
+            let path = denial_journal::path(context);
+            env.progress(format_args!(
+                "WARNING: cannot write {}: {error}; after a restore from an older backup, repeat this command",
+                path.display()
+            ));
+        }
+    }
+
+    /// Waits until the next command can build on the changes, as far as that depends only on nodes.
+    fn wait_until_usable(&mut self, env: &Env, delivery: &Delivery) {
+        self.wait_while(env, CONFIRMATION_TIMEOUT, |set| {
+            set.changes.iter().filter_map(Change::statement).any(|made| set.held.is_agreed(made))
+        });
+        let absent: BTreeSet<NodeId> = delivery.failed.iter().filter_map(|(door, _)| door.node).collect();
+        self.wait_while(env, GENERATION_TIMEOUT, |set| {
+            set.new_roots().any(|root| is_in_progress(set.held.tenant(), root, &absent))
+        });
+        let serving = match self.held.whole_document() {
+            Some(document) => document.state().serving_nodes(),
+            None => self.held.tenant().nodes.keys().copied().collect(),
+        };
+        let serves = |door: &&Door| door.node.is_some_and(|node| serving.contains(&node) && !absent.contains(&node));
+        let (accepted, others) =
+            self.doors.iter().filter(serves).cloned().partition(|door| delivery.accepted.contains(door));
+        let behind: Vec<String> =
+            self.awaited().wait(env, accepted, others).into_iter().map(|door| door.name).collect();
+        if !behind.is_empty() {
+            env.progress(format_args!(
+                "note: this change has not reached {} yet; see `keymesh status`",
+                list_words(&behind)
+            ));
+        }
+    }
+
+    /// Reads the document again while something is in progress.
+    fn wait_while(&mut self, env: &Env, within: Duration, is_pending: impl Fn(&Self) -> bool) {
+        let (until, mut pause) = (env.platform.instant() + within, Duration::from_millis(50));
+        while is_pending(self) && env.platform.instant() < until {
+            env.platform.sleep(pause);
+            pause = (pause * 2).min(Duration::from_secs(1));
+            if self.held.reread(env).is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the proposals that the changes make or endorse.
+    fn proposals(&self) -> impl Iterator<Item = &CheckedStatement> {
+        let about = self.changes.iter().filter_map(Change::statement).filter_map(|made| match made.body() {
+            Some(Body::Endorse(proposal)) => self.held.find(proposal),
+            _ => Some(made),
+        });
+        about.filter(|made| made.body().is_some_and(|body| body.endorsement_rule() != EndorsementRule::Single))
+    }
+
+    /// Returns the roots on which the admins agreed with these changes.
+    fn new_roots(&self) -> impl Iterator<Item = &Root> {
+        let tenant = self.held.whole_document().and_then(Document::tenant);
+        self.proposals().filter_map(move |proposal| tenant?.roots.get(&RootId::from(proposal.id())))
+    }
+
+    /// Returns what shows that a node has the changes. The last statement builds on all others.
+    fn awaited(&self) -> AwaitedChange {
+        let last = self.changes.iter().rev().find_map(|change| change.signed.as_ref());
+        let effective = self.proposals().filter(|proposal| self.held.status(proposal) == StatementStatus::Effective);
+        let mut statements: Vec<_> = last.map(|last| (last.id(), Stage::Stored)).into_iter().collect();
+        statements.extend(effective.map(|proposal| (proposal.id(), Stage::Effective)));
+        // The custodians' attestations of a new root are the newest statements or their ancestors.
+        if let Some(document) = self.held.whole_document().filter(|_| self.new_roots().any(|root| root.live)) {
+            statements.extend(document.graph().heads().map(|head| (*head, Stage::Stored)));
+        }
+        AwaitedChange { document: self.document(), statements }
+    }
+
+    fn sent(self, delivery: Delivery) -> SubmitReport<G> {
+        let me = self.signer.principal();
+        let report = |change: &Change| {
+            let statement = change.statement()?;
+            Some(SentStatement {
+                statement: statement.id(),
+                kind: statement.body().map_or("unknown", Body::kind),
+                status: self.held.status(statement),
+                supported: change.equal.as_ref().map(|equal| SupportedProposal {
+                    proposed_by: equal.by.clone(),
+                    endorsement: change.signed.as_ref().map(CheckedStatement::id),
+                    is_own: equal.statement.author() == me,
+                    support: (equal.persons.len() + usize::from(change.signed.is_some()), equal.required),
+                }),
+            })
+        };
+        let statements = self.changes.iter().filter_map(report).collect();
+        SubmitReport { statements, delivery, held: self.held }
+    }
+}
+
+impl BaseState for FetchedDocument {
+    fn id(&self) -> DocumentId {
+        self.document.id()
+    }
+
+    fn tenant(&self) -> &TenantState {
+        Self::tenant(self)
+    }
+
+    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, AdminError> {
+        self.ensure_confirmed(env).map(|()| Self::tenant(self))
+    }
+
+    /// Folds the document with the new statement, as every node will, to detect a void one.
+    fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError> {
+        let who = signer.principal();
+        let parents = self.document.graph().parents_for_saying(&who, body);
+        let statement = CheckedStatement::sign_by(body, Some(self.document.id()), parents, time, signer)?;
+        self.document.insert(statement.clone());
+        self.document.refold();
+        if status_of(&self.document, &statement.id()) == StatementStatus::Void {
+            return Err(match (self.document.mesh(), self.document.tenant()) {
+                (_, Some(tenant)) => not_entitled(tenant, who, body),
+                (mesh, None) => {
+                    let admins = mesh.map(|mesh| Names::of_admins(&mesh.admins).sorted(mesh.admins.keys()));
+                    let needs = format!("only its operators may do that: {}", list_words(&admins.unwrap_or_default()));
+                    refused(mesh.map(|mesh| &mesh.admins), who, body, name_of(&self.document), needs)
+                }
+            });
+        }
+        Ok(statement)
+    }
+
+    fn status(&self, statement: &CheckedStatement) -> StatementStatus {
+        status_of(&self.document, &statement.id())
+    }
+
+    fn is_agreed(&self, statement: &CheckedStatement) -> bool {
+        let about = match statement.body() {
+            Some(Body::Endorse(target)) => *target,
+            _ => statement.id(),
+        };
+        status_of(&self.document, &about) == StatementStatus::Agreed
+    }
+
+    fn whole_document(&self) -> Option<&Document> {
+        Some(&self.document)
+    }
+
+    /// In a partition, each side lacks parents that the other side showed.
+    fn statements_for(&self, door: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        if self.doors.contains(door) && self.is_split() { self.lacking(door) } else { signed.to_vec() }
+    }
+
+    fn equal_proposal(
+        &mut self,
+        _: &Env,
+        who: &PrincipalId,
+        body: &Body,
+        _: &[&CheckedStatement],
+    ) -> Option<EqualProposal> {
+        equal_proposal::find(&self.document, who, body)
+    }
+
+    fn find(&self, id: &StatementId) -> Option<&CheckedStatement> {
+        self.document.graph().get(id)
+    }
+
+    fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
+        let tenant = TenantId::from(self.document.id()).to_string();
+        *self = match self.document.mesh() {
+            // The context does not contain the first nodes of a mesh yet.
+            Some(_) => connect::read_mesh(env, &self.doors)?,
+            None => connect::tenant_document(env, Some(&tenant), NodeSelection::First)?.held,
+        };
+        Ok(())
+    }
+}
+
+/// Returns true if the custodians of a root are about to create it. That needs all of them.
+fn is_in_progress(tenant: &TenantState, root: &Root, absent: &BTreeSet<NodeId>) -> bool {
+    (root.committees.iter().any(|committee| committee.public.is_none())
+        || tenant.masks.is_awaited(&root.id, MaskScope::Leased))
+        && !absent.iter().any(|node| root.has_custodian(node))
+}
+
+/// Returns the error for a statement in a tenant to which `who` has no right.
+pub fn not_entitled(tenant: &TenantState, who: PrincipalId, body: &Body) -> AdminError {
+    let needs = Right::to(tenant, body).missing(tenant, &who, body);
+    refused(Some(&tenant.admins), who, body, format!("tenant {}", tenant.name), needs)
+}
+
+fn refused(
+    admins: Option<&BTreeMap<PrincipalId, Admin>>,
+    who: PrincipalId,
+    body: &Body,
+    document: String,
+    needs: String,
+) -> AdminError {
+    match admins.and_then(|admins| admins.get(&who)).filter(|admin| admin.suspended) {
+        Some(Admin { person, .. }) => {
+            let name = &person.name;
+            let what = format!(
+                "{name} is suspended in {document}, and can only propose or endorse the removal of an admin; nothing was sent"
+            );
+            let hint = format!("more than half of all admins can lift the suspension: keymesh admin restore {name}");
+            AdminError::new(ErrorKind::Suspended, what).hint(hint)
+        }
+        None => {
+            let what = format!("{who} has no right to {} in {document}: {needs}. Nothing was sent", body.kind());
+            let hint = "sign with the key of a person who has the right (--as KEYFILE)";
+            AdminError::new(ErrorKind::NotEntitled, what).hint(hint)
+        }
+    }
+}
+
+/// Returns the status of a statement in a document.
+pub fn status_of(document: &Document, id: &StatementId) -> StatementStatus {
+    let graph = document.graph();
+    let (Some(index), Some(body)) = (graph.index(id), graph.get(id).and_then(CheckedStatement::body)) else {
+        return StatementStatus::Void;
+    };
+    let authority = Authority::made(graph, document.judgement());
+    if !authority.is_valid(index) {
+        return StatementStatus::Void;
+    }
+    if body.endorsement_rule() == EndorsementRule::Single || authority.is_effective(index) {
+        return StatementStatus::Effective;
+    }
+    if authority.is_agreed(index) {
+        return StatementStatus::Agreed;
+    }
+    let support = authority.support(index);
+    StatementStatus::Waits { have: support.persons.len(), required: support.required }
+}
+
+fn note_tenant(env: &Env, tenant: &TenantState) {
+    env.note_changed(ChangedDocument::Tenant { id: tenant.tenant, name: tenant.name.clone() });
+}
+
+/// Returns a document's name for output.
+pub fn name_of(document: &Document) -> String {
+    match (document.mesh(), document.tenant()) {
+        (Some(mesh), _) => format!("mesh {}", mesh.name),
+        (_, Some(tenant)) => format!("tenant {}", tenant.name),
+        (None, None) => document.id().to_string(),
+    }
+}
+
+impl<G> SubmitReport<G> {
+    /// Returns the part of a command's report about the sent statements.
+    pub fn report(&self) -> SentReport {
+        SentReport {
+            statements: self.statements.clone(),
+            accepted_by: self.delivery.accepted.iter().map(|door| door.name.clone()).collect(),
+            not_reached: connect::unreached(&self.delivery.failed),
+        }
+    }
+
+    /// Returns the outcome of the command, whose statements did `what`.
+    pub fn outcome(&self, what: impl Display) -> ChangeOutcome {
+        ChangeOutcome::new(self.report(), what)
+    }
+
+    /// Returns true if all statements are in effect.
+    pub fn is_effective(&self) -> bool {
+        self.report().is_effective()
+    }
+}

@@ -1,0 +1,619 @@
+//! Queries to nodes. Documents arrive as signed statements and are folded here, so that no single node is trusted (I2).
+//!
+//! Guarantees:
+//!
+//! - A document has the requested id; all its signatures are verified, and no statement lacks a parent.
+//! - A node that returns an invalid document is named and skipped. A tenant is read from at least two nodes if they answer,
+//!   because one can show an old state.
+//! - Each connection is pinned to a node's key, or to the mesh's signed membership.
+//! - Where an admin decides by the result, the command queries all nodes and merges their statements. This makes it
+//!   unlikely that a node can withhold one, and [`FetchedDocument::doors`] shows which nodes answered.
+//!
+//! Not here: the meaning of a document (`keymesh_mesh::state`), and delivery to every node, because gossip forwards
+//! what one node accepted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keymesh_client::client::{Client, Session, Trust};
+use keymesh_client::error::ClientError;
+use keymesh_client::roster_file::RosterFile;
+use keymesh_mesh::state::{Document, MeshState, TenantState};
+use keymesh_wire::api::{Addresses, DocumentStatements, Status, Submit, Submitted};
+use keymesh_wire::body::{Body, NodeCard};
+use keymesh_wire::entries::StatementPage;
+use keymesh_wire::error::Code;
+use keymesh_wire::ids::{DocumentId, MeshId, NodeId, StatementId, TenantId};
+use keymesh_wire::limits::BODY_BYTES;
+use keymesh_wire::sign::Signer;
+use keymesh_wire::time::{Millis, WallTime};
+
+use super::env::{Door, Env};
+use super::folding::{InvalidAnswer, fold, merge};
+use super::tenant_lookup;
+use crate::error::{AdminError, ErrorKind, without_address};
+
+/// Time for which a command sends the same statements again if a node accepts no more for now.
+const THROTTLED_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between two tries.
+const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
+
+/// Size of the statements in one request. Base64 makes them a third longer, and a blob of maximum size has to fit, too.
+const BATCH_BYTES: usize = BODY_BYTES / 2;
+
+/// A document as fetched from nodes.
+#[derive(Debug, Clone)]
+pub struct FetchedDocument {
+    /// The document, folded here.
+    pub document: Document,
+    /// The doors that returned it, in the order of the queries.
+    pub doors: Vec<Door>,
+    /// The errors of the other doors.
+    pub failed: Arc<[ClientError]>,
+    /// The statements that each door returned, to compute what it lacks.
+    shown: BTreeMap<SocketAddr, BTreeSet<StatementId>>,
+}
+
+impl FetchedDocument {
+    /// Returns the statements that a door did not return, parents first. For a door that was not queried, these are
+    /// all.
+    pub fn lacking(&self, door: &Door) -> Vec<Vec<u8>> {
+        let returned = self.shown.get(&door.address);
+        let lacks = |id: &StatementId| returned.is_none_or(|returned| !returned.contains(id));
+        let entries = self.document.graph().entries().iter().map(|entry| &entry.statement);
+        entries.filter(|statement| lacks(&statement.id())).map(|statement| statement.bytes().to_vec()).collect()
+    }
+
+    /// Returns true if no door showed all that the others showed.
+    pub fn is_split(&self) -> bool {
+        let most = self.shown.values().max_by_key(|shown| shown.len());
+        most.is_some_and(|most| self.shown.values().any(|other| !other.is_subset(most)))
+    }
+
+    /// Returns true if some statement was shown by none of these doors.
+    fn has_more_than(&self, doors: &[Door]) -> bool {
+        let shown: Vec<_> = doors.iter().filter_map(|door| self.shown.get(&door.address)).collect();
+        self.document.graph().ids().any(|id| shown.iter().all(|shown| !shown.contains(&id)))
+    }
+
+    /// Returns the doors that returned a tenant and whose nodes still serve it. A context can also have former nodes.
+    fn serving_doors(&self, env: &Env) -> Vec<Door> {
+        let placed = self.document.state().serving_nodes();
+        let is_member = |node: &NodeId| env.mesh_state().is_none_or(|mesh| mesh.nodes.contains_key(node));
+        let serves = |door: &&Door| door.node.is_none_or(|node| placed.contains(&node) && is_member(&node));
+        self.doors.iter().filter(serves).cloned().collect()
+    }
+
+    /// Returns the number of different nodes that returned the document. A door without a pinned key counts as one.
+    fn nodes(&self) -> usize {
+        self.doors.iter().map(|door| door.node.ok_or(door.address)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Returns an error if only one node of a tenant returned it, although it has others and the user did not choose that node. An
+    /// old state could make the command seal a key to a generation or root that former nodes know.
+    pub fn ensure_confirmed(&self, env: &Env) -> Result<(), AdminError> {
+        let ([only], false) = (&self.doors[..], env.has_node_flag()) else { return Ok(()) };
+        let tenant = self.tenant();
+        // The one node could hide the tenant's other nodes, but not that doors are silent.
+        if self.failed.iter().all(|error| matches!(error.code(), Some(Code::NotServedHere | Code::Refused))) {
+            return Ok(());
+        }
+        let what = format!("only {} shows tenant {}, and one node can hide recent changes", only.name, tenant.name);
+        let hint = format!("nothing was sealed; start a second node, or rely on this one with --node {}", only.address);
+        Err(AdminError::new(ErrorKind::Disagree, what).hint(hint))
+    }
+
+    pub fn tenant(&self) -> &TenantState {
+        match self.document.tenant() {
+            Some(state) => state,
+            None => unreachable!("fetched as a tenant's document and checked to be one"),
+        }
+    }
+
+    pub fn mesh(&self) -> &MeshState {
+        match self.document.mesh() {
+            Some(state) => state,
+            None => unreachable!("fetched as the mesh's document and checked to be it"),
+        }
+    }
+}
+
+/// More statements than any document has. The limit keeps a node from filling this machine's memory.
+const MAX_STATEMENTS: usize = 16 * 1024 * 1024;
+
+/// Time to connect, unless `--timeout` shows that the network is slow. It is shorter than the time for responses, because
+/// a working connection is established quickly and one unreachable zone should not delay the command.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the time to connect for a given time for responses.
+fn connect_timeout(response: Duration) -> Duration {
+    response.min(CONNECT_TIMEOUT.max(response * 2 / 5))
+}
+
+/// Returns the rule for a node whose key is not in the context. The voters of the mesh are remembered next to the
+/// context, so that former founders cannot show false nodes.
+pub fn trust(env: &Env, mesh: MeshId) -> Trust {
+    let Ok(context) = env.context_path() else { return Trust::Mesh(mesh) };
+    let file = RosterFile::new(context.with_extension("roster"), mesh);
+    Trust::Remembered(file.with_known_nodes(env.doors().len()))
+}
+
+/// Connects to a node's door.
+pub fn open(env: &Env, door: &Door, mesh: MeshId) -> Result<Client, ClientError> {
+    let connected = open_within(env, door, mesh, connect_timeout(env.timeout()));
+    if !env.was_silent(door.address) {
+        env.addresses.note(door.address, connected.is_ok());
+    }
+    if matches!(connected, Err(ClientError::Timeout { .. })) {
+        env.note_silent(door.address);
+    }
+    let mut client = connected?;
+    client.set_timeout(env.timeout());
+    Ok(client)
+}
+
+/// Connects with another time limit, also for responses. A node that is slower does not count as failed.
+pub fn open_within(env: &Env, door: &Door, mesh: MeshId, within: Duration) -> Result<Client, ClientError> {
+    let trust = door.node.map_or_else(|| trust(env, mesh), Trust::Pinned);
+    if env.was_silent(door.address) {
+        return Err(ClientError::Timeout { address: door.address, doing: "connecting", within });
+    }
+    Client::connect_on(&env.platform, door.address, &trust, within)
+}
+
+/// Connects and opens a session for a tenant.
+pub fn open_session(
+    env: &Env,
+    door: &Door,
+    mesh: MeshId,
+    signer: &dyn Signer,
+    tenant: TenantId,
+) -> Result<Session, ClientError> {
+    open(env, door, mesh)?.open_session_by(signer, tenant)
+}
+
+/// Calls `ask` for all doors in parallel, and returns the results in the order of the doors.
+pub fn query_all<T: Send>(
+    env: &Env,
+    doors: &[Door],
+    ask: impl Fn(&Door) -> Result<T, ClientError> + Sync,
+) -> Vec<(Door, Result<T, ClientError>)> {
+    env.platform.map_all(doors, |door| (door.clone(), ask(door)))
+}
+
+/// Reads all statements of a document in pages. Nodes of earlier versions return them in one response, if it is not too
+/// large.
+pub fn read_statements(client: &mut Client, document: DocumentId) -> Result<Vec<Vec<u8>>, ClientError> {
+    let path = format!("/v1/documents/{document}");
+    let mut all = Vec::new();
+    loop {
+        let page = client.get_json(&format!("{path}/statements?after={}", all.len()));
+        let StatementPage { mut statements, next } = match page {
+            Err(error) if all.is_empty() && error.code() == Some(Code::NotFound) => {
+                return client.get_json(&path).map(|returned: DocumentStatements| returned.statements);
+            }
+            page => page?,
+        };
+        // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
+        let continues = next.is_some() && !statements.is_empty();
+        all.append(&mut statements);
+        if !continues {
+            return Ok(all);
+        }
+        if all.len() > MAX_STATEMENTS {
+            let what = format!("{document} has more than {MAX_STATEMENTS} statements");
+            return Err(ClientError::Malformed { address: client.address(), what });
+        }
+    }
+}
+
+/// Reads documents, with or without a user's key.
+pub struct Reader<'e> {
+    env: &'e Env,
+    mesh: MeshId,
+    signer: Option<Arc<dyn Signer>>,
+}
+
+impl<'e> Reader<'e> {
+    /// Returns a reader for the mesh's document, which needs no key.
+    pub fn anonymous(env: &'e Env) -> Result<Self, AdminError> {
+        Ok(Self { env, mesh: env.mesh()?, signer: None })
+    }
+
+    /// Returns a reader that signs in with the user's key.
+    pub fn signed_in(env: &'e Env) -> Result<Self, AdminError> {
+        Ok(Self { env, mesh: env.mesh()?, signer: Some(env.signer()?) })
+    }
+
+    /// Returns the nodes whose keys are in the context.
+    fn nodes(&self) -> Vec<NodeId> {
+        self.env.context.nodes.iter().map(|node| node.node).collect()
+    }
+
+    fn ask(&self, door: &Door, document: DocumentId) -> Result<Vec<Vec<u8>>, ClientError> {
+        let client = open(self.env, door, self.mesh)?;
+        match &self.signer {
+            Some(signer) if document != self.mesh.into() => {
+                read_statements(client.open_session_by(&**signer, document.into())?.client_mut(), document)
+            }
+            _ => {
+                let mut client = client;
+                let returned = read_statements(&mut client, document)?;
+                // Nodes of earlier versions have no such records.
+                if let Ok(Addresses { records }) = client.post_json("/v1/addresses", &Addresses::default()) {
+                    self.env.addresses.learn(self.mesh, &records);
+                }
+                Ok(returned)
+            }
+        }
+    }
+
+    /// Returns the document merged from the first two doors or, if one of them fails, from all.
+    pub fn two(&self, doors: &[Door], document: DocumentId, what: &str) -> Result<FetchedDocument, AdminError> {
+        let (first, others) = doors.split_at(doors.len().min(2));
+        match self.all(first, document, what) {
+            Ok(fetched) if fetched.nodes() >= 2 => Ok(fetched),
+            fetched if others.is_empty() => fetched,
+            _ => self.all(doors, document, what),
+        }
+    }
+
+    /// Returns the document merged from all doors.
+    pub fn all(&self, doors: &[Door], document: DocumentId, what: &str) -> Result<FetchedDocument, AdminError> {
+        let (mut from, mut answers, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        for (door, answer) in query_all(self.env, doors, |door| self.ask(door, document)) {
+            match answer {
+                Ok(statements) => {
+                    from.push(door);
+                    answers.push(statements);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        while !from.is_empty() {
+            let InvalidAnswer { index, what } = match merge(document, &answers, &self.nodes()) {
+                Ok(merged) => {
+                    let shown = from.iter().map(|door| door.address).zip(merged.returned).collect();
+                    return Ok(FetchedDocument {
+                        document: merged.document,
+                        doors: from,
+                        failed: errors.into(),
+                        shown,
+                    });
+                }
+                Err(invalid) => invalid,
+            };
+            let (Door { address, name, .. }, _) = (from.remove(index), answers.remove(index));
+            let what = format!("returned an invalid copy of {document}: {what}");
+            if from.is_empty() {
+                let error = AdminError::new(ErrorKind::FalseDocument, format!("{address} {what}"));
+                return Err(error.hint("use another node (--node IP:PORT)"));
+            }
+            self.env.progress(format!("WARNING: {name} {what}; continuing without it. Tell an operator"));
+            errors.push(ClientError::Useless { address, what, passing: false });
+        }
+        Err(AdminError::no_node_succeeded(format!("no node showed {what}"), errors))
+    }
+}
+
+/// Fetches the mesh's document from these doors and merges it. Use [`Env::mesh_document`] unless it has to be newer, or from
+/// other nodes.
+pub fn read_mesh(env: &Env, doors: &[Door]) -> Result<FetchedDocument, AdminError> {
+    let reader = Reader::anonymous(env)?;
+    let fetched = reader.all(doors, reader.mesh.into(), "the mesh's document")?;
+    match fetched.document.mesh() {
+        Some(mesh) => {
+            env.addresses.compare(mesh.nodes.values());
+            Ok(fetched)
+        }
+        None => Err(AdminError::usage(format!("{} is the id of a tenant, not of a mesh", reader.mesh))),
+    }
+}
+
+/// Returns the doors in the context, of admitted nodes, and of nodes with a pending admission. With `--node`, returns
+/// only the named ones.
+pub fn all_doors(env: &Env, mesh: &Document) -> Vec<Door> {
+    if env.has_node_flag() { env.doors() } else { every_door(env, mesh) }
+}
+
+/// Like [`all_doors`], but includes all nodes even with `--node`.
+pub fn every_door(env: &Env, mesh: &Document) -> Vec<Door> {
+    let mut doors = env.doors();
+    for card in expected_nodes(mesh) {
+        for address in env.addresses.doors(card) {
+            let is_known = |door: &Door| {
+                let is_its_own = door.node == Some(card.node) && !env.addresses.has_failed(door.address);
+                door.address == address || is_its_own
+            };
+            if !doors.iter().any(is_known) {
+                doors.push(Door { address, node: Some(card.node), name: card.name.clone() });
+            }
+        }
+    }
+    doors
+}
+
+/// Returns the nodes of the mesh, and those with a pending admission.
+pub fn expected_nodes(mesh: &Document) -> Vec<&NodeCard> {
+    let admitted = mesh.mesh().into_iter().flat_map(|state| state.nodes.values());
+    let pending: BTreeSet<_> =
+        mesh.mesh().into_iter().flat_map(|state| state.pending.iter().map(|pending| pending.statement)).collect();
+    let waiting = pending.iter().filter_map(|id| match mesh.graph().get(id)?.body()? {
+        Body::AdmitNode(card) => Some(card),
+        _ => None,
+    });
+    admitted.chain(waiting).collect()
+}
+
+/// Returns the card with which an operator proposed to admit a node. The node itself returns the mesh's document, in
+/// which only an operator can propose it. The first nodes of a mesh with several operators are in this state until a
+/// second operator endorses them.
+pub fn proposed_card(env: &Env, address: SocketAddr, node: NodeId) -> Option<NodeCard> {
+    let mesh = env.mesh().ok()?;
+    let mut client = Client::connect_on(&env.platform, address, &Trust::Pinned(node), env.timeout()).ok()?;
+    let document = fold(mesh.into(), &read_statements(&mut client, mesh.into()).ok()?, &[]).ok()?;
+    expected_nodes(&document).into_iter().find(|card| card.node == node).cloned()
+}
+
+/// Returns the doors on a node's card, pinned to its key.
+pub fn doors_of(card: &NodeCard) -> impl Iterator<Item = Door> {
+    let addresses = card.door.iter().filter_map(|address| address.parse().ok());
+    addresses.map(|address| Door { address, node: Some(card.node), name: card.name.clone() })
+}
+
+/// A tenant's document, and the doors of nodes that may hold it.
+#[derive(Debug)]
+pub struct FetchedTenant {
+    pub held: FetchedDocument,
+    /// Doors that may hold it, starting with those that returned it.
+    pub doors: Vec<Door>,
+}
+
+/// The nodes to read a document from or to send statements to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeSelection {
+    /// The first node that succeeds. Documents are read from two.
+    First,
+    /// All nodes.
+    All,
+}
+
+/// Fetches the document of the tenant `named`, or of that in the flag or context.
+pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -> Result<FetchedTenant, AdminError> {
+    let reader = Reader::signed_in(env)?;
+    let tenant = tenant_lookup::tenant_id(env, named)?;
+    let mut doors = env.doors();
+    let name = env.context.tenants.iter().find_map(|(name, id)| (*id == tenant).then_some(name));
+    let name = name.map_or_else(|| tenant.to_string(), |name| format!("{name} ({tenant})"));
+    let what = format!("the document of {name} to this key");
+    let read = |doors: &[Door]| match targets {
+        NodeSelection::First => reader.two(doors, tenant.into(), &what),
+        NodeSelection::All => reader.all(doors, tenant.into(), &what),
+    };
+    let mut fetched = read(&doors);
+    // Only some nodes hold a tenant, perhaps ones that are missing in the context.
+    if !fetched.as_ref().is_ok_and(|fetched| fetched.serving_doors(env).len() >= 2)
+        && let Ok(mesh) = env.mesh_document()
+    {
+        let more = all_doors(env, &mesh.document);
+        let answered = fetched.as_ref().map_or(0, |fetched| fetched.doors.len() + fetched.failed.len());
+        if more.len() > doors.len() || (1..more.len()).contains(&answered) {
+            doors = more;
+            fetched = reader.all(&doors, tenant.into(), &what);
+        }
+    }
+    let mut fetched = fetched.map_err(|error| tenant_lookup::with_namesakes(env, named, tenant, error))?;
+    // The other nodes take no statements from a former one, so nothing can build on those.
+    let serving = fetched.serving_doors(env);
+    if (1..fetched.doors.len()).contains(&serving.len()) && fetched.has_more_than(&serving) {
+        doors.retain(|door| serving.contains(door) || !fetched.doors.contains(door));
+        fetched = FetchedDocument { failed: fetched.failed, ..reader.all(&serving, tenant.into(), &what)? };
+    }
+    let Some(state) = fetched.document.tenant() else {
+        return Err(AdminError::usage(format!("{tenant} is not the id of a tenant")));
+    };
+    if state.mesh != reader.mesh {
+        return Err(AdminError::usage(format!(
+            "tenant {} belongs to {}, not to {}",
+            state.name, state.mesh, reader.mesh
+        )));
+    }
+    if let Some(name) = named.or(env.tenant_flag()).filter(|name| !name.starts_with("ten_"))
+        && state.name != name
+    {
+        let place = format!("the signed genesis of {tenant}, which says `{}`", state.name);
+        let hint = "a node returned it under a false name; select the tenant by its id".to_owned();
+        return Err(AdminError::not_found("tenant", name, place).hint(hint));
+    }
+    // Nodes on which the tenant is not placed would refuse its statements.
+    let is_placed = |door: &Door| door.node.is_none_or(|node| state.nodes.contains_key(&node));
+    let others: Vec<Door> = doors.into_iter().filter(|door| !fetched.doors.contains(door) && is_placed(door)).collect();
+    let doors = fetched.doors.iter().cloned().chain(others).collect();
+    Ok(FetchedTenant { held: fetched, doors })
+}
+
+/// Returns every door's status. If a node requires a session for it, opens one, provided that a key and a tenant are
+/// known.
+pub fn statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<Status, ClientError>)> {
+    let timed = timed_statuses(env, doors, mesh).into_iter();
+    timed.map(|(door, answer)| (door, answer.map(|(status, _)| status))).collect()
+}
+
+/// A status, and this machine's time halfway between request and response.
+pub type TimedStatus = (Status, WallTime);
+
+/// Like [`statuses`], with the time of each response.
+pub fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<TimedStatus, ClientError>)> {
+    let signer = env.signer().ok();
+    let tenant = env.tenant_offline(None).ok().flatten();
+    query_all(env, doors, |door| {
+        let mut client = open(env, door, mesh)?;
+        match timed(env, || client.get_json("/v1/status")) {
+            Err(error) if error.code() == Some(Code::SessionRequired) => match (&signer, tenant) {
+                (Some(signer), Some(tenant)) => {
+                    let mut session = open_session(env, door, mesh, &**signer, tenant)?;
+                    timed(env, || session.get_json("/v1/status"))
+                }
+                _ => Err(error),
+            },
+            other => other,
+        }
+    })
+}
+
+fn timed<T>(env: &Env, ask: impl FnOnce() -> Result<T, ClientError>) -> Result<(T, WallTime), ClientError> {
+    let started = env.now();
+    let answer = ask()?;
+    Ok((answer, started.plus(Millis(env.now().0.saturating_sub(started.0) / 2))))
+}
+
+/// The nodes that accepted statements, and those that did not.
+#[derive(Debug, Default)]
+pub struct Delivery {
+    /// Doors of nodes that have them on disk.
+    pub accepted: Vec<Door>,
+    /// Doors of nodes that do not, and why.
+    pub failed: Vec<(Door, ClientError)>,
+}
+
+/// Sends each door its statements, parents first, and the ciphertexts that they name: to the first door that accepts
+/// them, or to all.
+///
+/// # Errors
+/// If no door accepted them.
+pub fn deliver(
+    env: &Env,
+    doors: &[Door],
+    statements: impl Fn(&Door) -> Vec<Vec<u8>> + Sync,
+    blobs: &[Vec<u8>],
+    targets: NodeSelection,
+) -> Result<Delivery, AdminError> {
+    let mesh = env.mesh()?;
+    let send = |door: &Door| {
+        let mut client = open(env, door, mesh)?;
+        // A node that lacks nothing only has to accept the connection, because it would reject an empty request.
+        let batches = batches(&statements(door), blobs);
+        let batches: Vec<&Submit> =
+            batches.iter().filter(|batch| !(batch.statements.is_empty() && batch.blobs.is_empty())).collect();
+        // A node accepts many statements of one author only as fast as blocks make room for them.
+        let until = env.platform.instant() + THROTTLED_TIMEOUT;
+        let mut post = |batch: &Submit| loop {
+            match client.post_json("/v1/statements", batch).map(|_: Submitted| ()) {
+                Err(error) if error.code() == Some(Code::Throttled) && env.platform.instant() < until => {
+                    env.platform.sleep(THROTTLED_PAUSE);
+                    client = open(env, door, mesh)?;
+                }
+                answer => break answer,
+            }
+        };
+        let mut answer = Ok(());
+        for batch in &batches {
+            answer = post(batch);
+            if answer.as_ref().is_err_and(|error: &ClientError| error.code() != Some(Code::NotServedHere)) {
+                return answer;
+            }
+        }
+        // A node that is new to a tenant accepts a document sent in several parts only when the last part arrives
+        // again.
+        match batches.as_slice() {
+            [_, .., last] if answer.is_err() => post(last),
+            _ => answer,
+        }
+    };
+    let mut delivery = Delivery::default();
+    match targets {
+        NodeSelection::First => {
+            for door in doors {
+                match send(door) {
+                    Ok(()) => {
+                        delivery.accepted.push(door.clone());
+                        break;
+                    }
+                    Err(error) => delivery.failed.push((door.clone(), error)),
+                }
+            }
+        }
+        NodeSelection::All => {
+            for (door, answer) in query_all(env, doors, send) {
+                match answer {
+                    Ok(()) => delivery.accepted.push(door),
+                    Err(error) => delivery.failed.push((door, error)),
+                }
+            }
+        }
+    }
+    if delivery.accepted.is_empty() {
+        let errors = delivery.failed.into_iter().map(|(_, error)| error).collect();
+        return Err(AdminError::no_node_succeeded("no node accepted the statements", errors));
+    }
+    Ok(delivery)
+}
+
+/// Sends a node the whole document, although it may refuse statements that are void on all nodes.
+///
+/// # Errors
+/// [`ClientError`] if the node does not answer, or is overloaded.
+pub fn submit_again(client: &mut Client, held: &FetchedDocument) -> Result<(), ClientError> {
+    let entries = held.document.graph().entries().iter();
+    let statements: Vec<Vec<u8>> = entries.map(|entry| entry.statement.bytes().to_vec()).collect();
+    for batch in batches(&statements, &[]) {
+        match client.post_json("/v1/statements", &batch).map(|_: Submitted| ()) {
+            Err(error) if error.retryable() => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Packs statements, then ciphertexts, into requests below the size limit of a door.
+fn batches(statements: &[Vec<u8>], blobs: &[Vec<u8>]) -> Vec<Submit> {
+    let mut batches = vec![Submit::default()];
+    let mut used = 0;
+    let mut make_space = |bytes: &[u8], batches: &mut Vec<Submit>| {
+        if used > 0 && used + bytes.len() > BATCH_BYTES {
+            batches.push(Submit::default());
+            used = 0;
+        }
+        used += bytes.len();
+    };
+    // Ciphertexts go last, because a node keeps only those that a statement names.
+    for statement in statements {
+        make_space(statement, &mut batches);
+        if let Some(batch) = batches.last_mut() {
+            batch.statements.push(statement.clone());
+        }
+    }
+    for blob in blobs {
+        make_space(blob, &mut batches);
+        if let Some(batch) = batches.last_mut() {
+            batch.blobs.push(blob.clone());
+        }
+    }
+    batches
+}
+
+/// Returns the errors of nodes that did not accept statements, by node name.
+pub fn unreached(errors: &[(Door, ClientError)]) -> BTreeMap<String, String> {
+    errors.iter().map(|(door, error)| (door.name.clone(), without_address(error))).collect()
+}
+
+#[cfg(test)]
+mod dishonest_nodes;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_stay_below_the_size_limit_of_a_door() {
+        let statements: Vec<Vec<u8>> = (0..20).map(|_| vec![0; 30_000]).collect();
+        let batches = batches(&statements, &[vec![0; 65_000]]);
+        assert_eq!(batches.iter().map(|batch| batch.statements.len()).sum::<usize>(), 20);
+        assert!(batches.last().is_some_and(|batch| batch.blobs.len() == 1));
+        for batch in &batches {
+            assert!(serde_json::to_vec(batch).expect("JSON").len() < BODY_BYTES);
+        }
+    }
+}

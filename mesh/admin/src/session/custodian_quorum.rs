@@ -1,0 +1,386 @@
+//! A custodian quorum: custodians that could open every root of a tenant together, queried for parts of its state.
+//!
+//! A node that returns a false public key for a keyring could read what is sealed to it. The command therefore trusts
+//! no single node: t custodians of every committee have to return the same data. If all of these are dishonest, they
+//! can open the root anyway, so trusting them adds no risk.
+//!
+//! Guarantees: every member belongs to the mesh by its signed membership, and is a custodian by statements that more
+//! than half of the tenant's admins signed ([`EndorsedCommittees`]). Members have [`TIMEOUT`] to agree on a result.
+//!
+//! Not here: what to do without a quorum, because nodes are down or run an earlier version ([`super::partial_tenant`]).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keymesh_client::client::Session;
+use keymesh_client::custodian_answers::{RootQuorums, undisputed};
+use keymesh_client::error::ClientError;
+use keymesh_client::platform::Platform;
+use keymesh_entries::custody::EndorsedCommittees;
+use keymesh_mesh::state::MeshState;
+use keymesh_wire::entries::{Clients, CustodyProof, Entry, Page, Parents, RootEntry, TenantOverview, Usage};
+use keymesh_wire::ids::{DocumentId, MeshId, NodeId, RootId, StatementId, TenantId};
+use keymesh_wire::sign::Signer;
+use serde::de::DeserializeOwned;
+
+use super::connect;
+use super::env::{Door, Env};
+use super::merged_page::{MergedPage, Pace, dissenters};
+use crate::error::{AdminError, ErrorKind};
+use crate::text::format::list_words;
+
+/// Time after which a difference between nodes is no longer explained by a statement in flight.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay before the first repetition of a query; it doubles each time.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+type PageOf<E> = Page<E, <E as Entry>::Id>;
+/// The path of a page with its query, and the id after which it starts.
+type PageQuery<'q, E> = (&'q str, Option<&'q <E as Entry>::Id>);
+
+/// A custodian that answers.
+#[derive(Debug)]
+struct QuorumMember {
+    door: Door,
+    node: NodeId,
+    session: Session,
+    overview: TenantOverview,
+}
+
+/// Custodians that answer, at least t of every committee.
+#[derive(Debug)]
+pub struct CustodianQuorum {
+    platform: Arc<dyn Platform>,
+    document: DocumentId,
+    /// In the order of the doors in the context. Statements go to the first member, too.
+    members: Vec<QuorumMember>,
+    failed: Vec<ClientError>,
+    /// Time left to wait for agreement on pages of lists, for all pages together.
+    patience: Duration,
+    /// Number of list entries on which the members did not agree.
+    disagreements: usize,
+    pace: Pace,
+}
+
+/// The parameters for the search for a quorum.
+struct QuorumBuilder<'e> {
+    env: &'e Env,
+    mesh: MeshId,
+    members: &'e MeshState,
+    tenant: TenantId,
+    signer: &'e dyn Signer,
+}
+
+impl QuorumBuilder<'_> {
+    fn open(&self, door: &Door) -> Result<Session, ClientError> {
+        connect::open_session(self.env, door, self.mesh, self.signer, self.tenant)
+    }
+
+    fn path(&self) -> String {
+        format!("/v1/documents/{}", DocumentId::from(self.tenant))
+    }
+
+    /// Returns the custodians that a node names, if the tenant's admins endorsed each committee.
+    fn custodians(&self, door: &Door) -> Option<(EndorsedCommittees, BTreeSet<NodeId>)> {
+        let mut session = self.open(door).ok()?;
+        let overview: TenantOverview = session.get_json(&format!("{}/frame", self.path())).ok()?;
+        if in_use(&overview).next().is_none() {
+            // A new tenant has no custodians, so there is no need to query other nodes.
+            return Some((EndorsedCommittees::default(), BTreeSet::new()));
+        }
+        let shown: CustodyProof = session.get_json(&format!("{}/custody", self.path())).ok()?;
+        let endorsed = EndorsedCommittees::verify(self.tenant, &shown.statements).ok()?;
+        let members = in_use(&overview).flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members);
+        let custodians = members.copied().filter(|node| self.members.nodes.contains_key(node)).collect();
+        is_endorsed(&overview, &endorsed).then_some((endorsed, custodians))
+    }
+
+    fn join(&self, door: &Door) -> Result<QuorumMember, ClientError> {
+        let mut session = self.open(door)?;
+        let overview = session.get_json(&format!("{}/frame", self.path()))?;
+        Ok(QuorumMember { door: door.clone(), node: session.client().node(), session, overview })
+    }
+}
+
+/// Returns the live roots, except those that another live one replaced.
+fn in_use(overview: &TenantOverview) -> impl Iterator<Item = &RootEntry> {
+    let is_live = move |id: RootId| overview.roots.iter().any(|root| root.root == id && root.live);
+    overview.roots.iter().filter(move |root| root.live && !root.replaced_by.is_some_and(is_live))
+}
+
+/// Returns true if the admins endorsed every committee of the roots in use, and there is at least one such root.
+fn is_endorsed(overview: &TenantOverview, endorsed: &EndorsedCommittees) -> bool {
+    in_use(overview).next().is_some() && in_use(overview).all(|root| endorsed.knows_root(root))
+}
+
+/// Returns true if these nodes could open every root in use.
+fn can_open_all(overview: &TenantOverview, nodes: &BTreeSet<NodeId>) -> bool {
+    in_use(overview).all(|root| RootQuorums::of(root).is_some_and(|quorums| quorums.can_open(nodes)))
+}
+
+impl CustodianQuorum {
+    /// Connects to the custodians that answer. Returns `None` if they are too few, run an earlier version, or cannot be
+    /// verified from signed statements.
+    pub fn connect(env: &Env, tenant: TenantId) -> Option<Self> {
+        let (mesh, signer) = (env.mesh().ok()?, env.signer().ok()?);
+        let held = env.mesh_document().ok()?;
+        let builder = QuorumBuilder { env, mesh, members: held.mesh(), tenant, signer: &*signer };
+        let doors = connect::all_doors(env, &held.document);
+        let (endorsed, custodians) = doors.iter().find_map(|door| builder.custodians(door))?;
+        let asked: Vec<Door> =
+            doors.into_iter().filter(|door| door.node.is_none_or(|node| custodians.contains(&node))).collect();
+        let (mut members, mut failed): (Vec<QuorumMember>, Vec<ClientError>) = (Vec::new(), Vec::new());
+        for (_, answer) in connect::query_all(env, &asked, |door| builder.join(door)) {
+            match answer {
+                Ok(member) if members.iter().any(|known| known.node == member.node) => {}
+                Ok(member) => members.push(member),
+                Err(error) => failed.push(error),
+            }
+        }
+        members.retain(|member| custodians.contains(&member.node));
+        let mut quorum = Self {
+            platform: env.platform.clone(),
+            document: tenant.into(),
+            members,
+            failed,
+            patience: TIMEOUT,
+            disagreements: 0,
+            pace: Pace::new(TIMEOUT),
+        };
+        quorum.wait_for_agreement();
+        let is_sound = |member: &QuorumMember| {
+            is_endorsed(&member.overview, &endorsed) && member.overview.tenant == tenant && member.overview.mesh == mesh
+        };
+        let all = (0..quorum.members.len()).collect();
+        (quorum.members.iter().all(is_sound) && quorum.is_enough(&all)).then_some(quorum)
+    }
+
+    /// Returns true if the members at these places could open every live root, according to each of them.
+    fn is_enough(&self, places: &BTreeSet<usize>) -> bool {
+        let members = || places.iter().map(|place| &self.members[*place]);
+        let nodes = members().map(|member| member.node).collect();
+        !places.is_empty() && members().all(|member| can_open_all(&member.overview, &nodes))
+    }
+
+    /// Returns true if all members return the same overview.
+    pub fn agrees(&self) -> bool {
+        self.members.iter().all(|member| member.overview == self.members[0].overview)
+    }
+
+    /// Repeats the query for overviews until all are the same, for at most a quarter of [`TIMEOUT`].
+    fn wait_for_agreement(&mut self) {
+        let (until, mut pause) = (self.platform.instant() + TIMEOUT / 4, RETRY_DELAY);
+        while self.members.len() > 1 && !self.agrees() && self.platform.instant() < until {
+            self.platform.sleep(pause);
+            pause *= 2;
+            if self.refresh().is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Queries every member for its overview again.
+    pub fn refresh(&mut self) -> Result<(), AdminError> {
+        let overviews: Vec<TenantOverview> = self.ask("/frame")?;
+        for (member, overview) in self.members.iter_mut().zip(overviews) {
+            member.overview = overview;
+        }
+        Ok(())
+    }
+
+    /// Returns the overview that most members return.
+    pub fn overview(&self) -> &TenantOverview {
+        let overviews: Vec<&TenantOverview> = self.overviews().collect();
+        let differing = dissenters(&overviews);
+        let agreeing = (0..overviews.len()).find(|place| !differing.contains(place));
+        overviews[agreeing.unwrap_or(0)]
+    }
+
+    /// Returns the overview of each member.
+    pub fn overviews(&self) -> impl Iterator<Item = &TenantOverview> {
+        self.members.iter().map(|member| &member.overview)
+    }
+
+    /// Returns the members' doors.
+    pub fn doors(&self) -> impl Iterator<Item = &Door> {
+        self.members.iter().map(|member| &member.door)
+    }
+
+    /// Returns the errors of custodians that are not members.
+    pub fn failed(&self) -> &[ClientError] {
+        &self.failed
+    }
+
+    /// Queries all members for a path below the document.
+    ///
+    /// # Errors
+    /// [`ErrorKind::StoppedAnswering`] if a member does not answer.
+    fn ask<T: DeserializeOwned + Send>(&mut self, path: &str) -> Result<Vec<T>, AdminError> {
+        let path = format!("/v1/documents/{}{path}", self.document);
+        let answers: Vec<Result<T, ClientError>> =
+            self.platform.map_all(&mut self.members, |member| member.session.get_json(&path));
+        let (shown, failed): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
+        if failed.is_empty() && shown.len() == self.members.len() {
+            return Ok(shown.into_iter().filter_map(Result::ok).collect());
+        }
+        Err(AdminError::stopped_answering(failed.into_iter().filter_map(Result::err).collect()))
+    }
+
+    /// Returns one page on which enough members agree. `what` describes an entry by its id, for the error.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Disagree`].
+    pub fn page<E>(
+        &mut self,
+        (path, after): PageQuery<'_, E>,
+        what: impl Fn(&E::Id) -> String,
+    ) -> Result<PageOf<E>, AdminError>
+    where
+        E: Entry + DeserializeOwned + Send,
+        E::Id: DeserializeOwned + Send,
+    {
+        let (agreed, pages) = self.query_until_settled((path, after), TIMEOUT)?;
+        let Some(open) = agreed.open().first() else { return Ok(agreed.into_page()) };
+        let shown: Vec<Option<&E>> =
+            pages.iter().map(|page| page.entries.iter().find(|entry| entry.id() == open)).collect();
+        Err(self.disagreement(what(open), &dissenters(&shown)))
+    }
+
+    /// Returns one page of a list to display. Where members do not agree, it contains the majority's entry and counts
+    /// the difference: during heavy writes, some nodes are seconds behind. Before acting on an entry, read it with
+    /// [`CustodianQuorum::page`].
+    pub fn list<E>(&mut self, (path, after): PageQuery<'_, E>) -> Result<PageOf<E>, AdminError>
+    where
+        E: Entry + DeserializeOwned + Send,
+        E::Id: DeserializeOwned + Send,
+    {
+        let started = self.platform.instant();
+        let (mut agreed, pages) = self.query_until_settled((path, after), self.patience)?;
+        if !agreed.open().is_empty() {
+            self.patience = self.patience.saturating_sub(self.platform.since(started));
+            self.disagreements += agreed.open().len();
+            agreed.resolve_by_majority(&pages);
+        }
+        Ok(agreed.into_page())
+    }
+
+    /// Returns the number of list entries on which the members did not agree.
+    pub fn disagreements(&self) -> usize {
+        self.disagreements
+    }
+
+    /// Repeats the query for a page until the members agree on it or `patience` is over. Also returns the last
+    /// responses.
+    fn query_until_settled<E>(
+        &mut self,
+        (path, after): PageQuery<'_, E>,
+        patience: Duration,
+    ) -> Result<(MergedPage<E>, Vec<PageOf<E>>), AdminError>
+    where
+        E: Entry + DeserializeOwned + Send,
+        E::Id: DeserializeOwned + Send,
+    {
+        let (until, mut pause) = (self.platform.instant() + patience, RETRY_DELAY);
+        let started = self.platform.instant();
+        let mut pages: Vec<PageOf<E>> = self.ask(path)?;
+        if let Some(place) = self.pace.stalling(&pages, after, self.platform.since(started)) {
+            let (address, what) = (self.members[place].door.address, "its list does not end".to_owned());
+            return Err(AdminError::stopped_answering(vec![ClientError::Useless { address, what, passing: false }]));
+        }
+        let mut agreed = MergedPage::of(&pages, |places| self.is_enough(places));
+        while !agreed.open().is_empty() && self.platform.instant() < until {
+            self.platform.sleep(pause);
+            pause *= 2;
+            pages = self.ask(path)?;
+            agreed.settle(MergedPage::of(&pages, |places| self.is_enough(places)));
+        }
+        Ok((agreed, pages))
+    }
+
+    /// Derives a decision from the overview of each member. Returns it once enough members lead to the same decision
+    /// and none to another. Members that lead to none do not know the subject yet, or no longer.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Disagree`].
+    pub fn decide<T: PartialEq>(
+        &mut self,
+        what: &str,
+        decide: impl Fn(&TenantOverview) -> Option<T>,
+    ) -> Result<T, AdminError> {
+        let (until, mut pause) = (self.platform.instant() + TIMEOUT, RETRY_DELAY);
+        loop {
+            let known = self.overviews().enumerate().filter_map(|(place, overview)| Some((place, decide(overview)?)));
+            if let Some(decision) = undisputed(known.collect(), |places| self.is_enough(places)) {
+                return Ok(decision);
+            }
+            if self.platform.instant() >= until {
+                let decided: Vec<Option<T>> = self.overviews().map(&decide).collect();
+                return Err(self.disagreement(what.to_owned(), &dissenters(&decided)));
+            }
+            self.platform.sleep(pause);
+            pause *= 2;
+            self.refresh()?;
+        }
+    }
+
+    fn disagreement(&self, what: String, differing: &[usize]) -> AdminError {
+        let name = |(_, member): (usize, &QuorumMember)| member.door.name.clone();
+        let (who, others): (Vec<_>, Vec<_>) =
+            self.members.iter().enumerate().partition(|(place, _)| differing.contains(place));
+        let (who, others) = (who.into_iter().map(name), others.into_iter().map(name));
+        let who = match who.collect::<Vec<String>>().as_slice() {
+            [] => "some nodes disagree".to_owned(),
+            [one] => format!("{one} disagrees"),
+            several => format!("{} disagree", list_words(several)),
+        };
+        let others = list_words(&others.collect::<Vec<_>>());
+        let what = format!("{who} with {others} about {what}, even after {} s", TIMEOUT.as_secs());
+        AdminError::new(ErrorKind::Disagree, what)
+            .hint("a node that shows a false public key could read what is sealed to it, so nothing was sealed")
+            .hint("compare the nodes with `keymesh digest`")
+            .hint("to continue with nodes that you trust, name them with --node IP:PORT")
+    }
+
+    /// Returns the number of keys in the keyrings according to each member. While keys are being created, these always
+    /// differ.
+    pub fn usages(&mut self) -> Result<Vec<Usage>, AdminError> {
+        self.ask("/usage")
+    }
+
+    /// Returns the clients of gateways, once enough members return the same ones.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Disagree`].
+    pub fn clients(&mut self) -> Result<Clients, AdminError> {
+        let (until, mut pause) = (self.platform.instant() + TIMEOUT, RETRY_DELAY);
+        loop {
+            let answers: Vec<Clients> = self.ask("/clients")?;
+            let differing = dissenters(&answers);
+            let agreeing: BTreeSet<usize> = (0..answers.len()).filter(|place| !differing.contains(place)).collect();
+            let majority = answers.into_iter().enumerate().find(|(place, _)| agreeing.contains(place));
+            if let Some((_, clients)) = majority
+                && self.is_enough(&agreeing)
+            {
+                return Ok(clients);
+            }
+            if self.platform.instant() >= until {
+                return Err(self.disagreement("the clients of gateways".to_owned(), &differing));
+            }
+            self.platform.sleep(pause);
+            pause *= 2;
+        }
+    }
+
+    /// Returns the parents for the user's next statement, according to the first member. By naming false ones, it could
+    /// delay the statement, just as by not forwarding it; the meaning of the statement does not depend on them.
+    pub fn parents(&mut self) -> Result<Vec<StatementId>, AdminError> {
+        let path = format!("/v1/documents/{}/parents", self.document);
+        let asked = self.members.first_mut().map(|member| member.session.get_json(&path));
+        match asked {
+            Some(Ok(Parents { parents })) => Ok(parents),
+            Some(Err(error)) => Err(AdminError::stopped_answering(vec![error])),
+            None => Err(AdminError::stopped_answering(Vec::new())),
+        }
+    }
+}

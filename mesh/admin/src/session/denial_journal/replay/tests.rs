@@ -1,0 +1,184 @@
+//! Tests that decisions after a backup return with the same result, whoever signs them again first.
+
+use std::collections::BTreeMap;
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::{NewHalt, Revocation, Scope, Subject};
+use keymesh_wire::ids::{KeyId, KeyringId};
+
+use super::*;
+use crate::testing::document::{TestDocument, key_of, person};
+
+const ADMINS: [&str; 3] = ["ann", "bob", "cem"];
+/// The time of the restore.
+const LATER: u64 = 1_000_000;
+
+/// A tenant with two endorsements, its backup, and the admins' journals since.
+struct Past {
+    tenant: TestDocument,
+    backup: Document,
+    journals: BTreeMap<&'static str, Vec<CheckedStatement>>,
+    time: u64,
+    keyring: KeyringId,
+    key: KeyId,
+}
+
+impl Past {
+    fn new() -> Self {
+        let mut tenant = TestDocument::tenant(2);
+        let keyring = tenant.keyring();
+        let key = tenant.key("ann", keyring, "db");
+        tenant.make_block();
+        Self { backup: tenant.document.clone(), tenant, journals: BTreeMap::new(), time: 0, keyring, key }
+    }
+
+    /// Lets the first admin sign and the others endorse.
+    fn decide(&mut self, admins: &[&'static str], body: &Body) -> StatementId {
+        self.time += 1000;
+        let id = self.tenant.sign_at(admins[0], self.time, body);
+        for (place, admin) in admins.iter().enumerate() {
+            let own = if place == 0 { id } else { self.tenant.sign_at(admin, self.time + 1, &Body::Endorse(id)) };
+            let document = &self.tenant.document;
+            let [proposal, own] = [id, own].map(|id| document.graph().get(&id).expect("signed"));
+            self.journals
+                .entry(admin)
+                .or_default()
+                .extend(background(document, proposal).into_iter().chain([proposal, own]).cloned());
+        }
+        self.tenant.make_block();
+        id
+    }
+
+    fn destruction(&self) -> Body {
+        Body::SetKeyState(KeyStateChange { key: self.key, keyring: self.keyring, state: KeyState::Destroyed })
+    }
+
+    /// Returns the state after all admins have signed again in this order. Repeating that signs nothing.
+    fn replayed(&self, order: &[&str]) -> TenantState {
+        let mut tenant = TestDocument { document: self.backup.clone() };
+        order.iter().for_each(|admin| self.replay(&mut tenant, admin));
+        let statements = tenant.document.graph().len();
+        order.iter().for_each(|admin| self.replay(&mut tenant, admin));
+        let new = tenant.document.graph().entries().iter().skip(statements).filter_map(|entry| entry.statement.body());
+        assert_eq!(new.filter(|body| !matches!(body, Body::Block(_))).collect::<Vec<_>>(), Vec::<&Body>::new());
+        tenant.state().clone()
+    }
+
+    fn replay(&self, tenant: &mut TestDocument, admin: &str) {
+        let journal = Journal::of(self.journals.get(admin).cloned().unwrap_or_default(), &key_of(admin).principal());
+        let sign = |tenant: &mut TestDocument, step: Step| match step {
+            Step::Sign(body) => {
+                let equal = crate::session::equal_proposal::find(&tenant.document, &key_of(admin).principal(), &body);
+                tenant.sign_at(admin, LATER, &equal.map_or(body, |equal| Body::Endorse(equal.statement.id())))
+            }
+            Step::SignAt(time, body) => tenant.sign_at(admin, time.0, &body),
+            Step::Endorse(twin) => tenant.sign_at(admin, LATER, &Body::Endorse(twin)),
+        };
+        for step in journal.awaited_endorsements(&tenant.document) {
+            sign(tenant, step);
+        }
+        for decision in &journal.decisions {
+            for step in journal.steps(&tenant.document, decision, WallTime(LATER)) {
+                sign(tenant, step);
+            }
+        }
+        tenant.make_block();
+    }
+
+    /// Returns one fact about the state, which must be the same in every order of the admins.
+    fn result<T: PartialEq + std::fmt::Debug>(&self, fact: impl Fn(&TenantState) -> T) -> T {
+        let result = fact(&self.replayed(&ADMINS));
+        for order in
+            [[0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]].map(|order| order.map(|place| ADMINS[place]))
+        {
+            assert_eq!(fact(&self.replayed(&order)), result, "{order:?}");
+        }
+        result
+    }
+}
+
+fn revocation() -> Body {
+    Body::Revoke(Revocation { subject: Subject::Instance("i-1".into()), reason: "stolen".into() })
+}
+
+fn halt() -> Body {
+    Body::Halt(NewHalt { scope: Scope::Tenant, reason: "incident".into() })
+}
+
+#[test]
+fn a_destruction_returns_as_a_suspension_unless_it_was_cancelled() {
+    let mut past = Past::new();
+    let key = past.key;
+    let state = |past: &Past| past.result(|tenant| tenant.keys[&key].state);
+    let destruction = past.decide(&["ann", "bob"], &past.destruction());
+    assert_eq!(state(&past), KeyState::Suspended);
+    past.decide(&["ann", "bob"], &Body::Lift(vec![destruction]));
+    assert_eq!(state(&past), KeyState::Active);
+}
+
+#[test]
+fn a_revocation_returns_unless_enough_admins_lifted_it() {
+    for (lifters, denials) in [(&["ann"][..], 1), (&["ann", "bob"], 0), (&["bob", "ann", "cem"], 0)] {
+        let mut past = Past::new();
+        let revoked = past.decide(&["ann"], &revocation());
+        past.decide(lifters, &Body::Lift(vec![revoked]));
+        assert_eq!(past.result(|tenant| tenant.denials.len()), denials, "lifted by {lifters:?}");
+    }
+}
+
+#[test]
+fn a_revocation_after_a_lift_returns() {
+    for author in ADMINS {
+        let mut past = Past::new();
+        let revoked = past.decide(&["ann"], &revocation());
+        past.decide(&["ann", "bob"], &Body::Lift(vec![revoked]));
+        past.decide(&[author], &revocation());
+        assert!(past.result(|tenant| !tenant.denials.is_empty()), "revoked again by {author}");
+    }
+}
+
+#[test]
+fn a_lift_by_others_ends_a_revocation_before_or_after_it_returns() {
+    let mut past = Past::new();
+    let revoked = past.decide(&["cem"], &revocation());
+    past.decide(&["ann", "bob"], &Body::Lift(vec![revoked]));
+    for order in [["cem", "ann", "bob"], ["ann", "bob", "cem"]] {
+        assert!(past.replayed(&order).denials.is_empty(), "{order:?}");
+    }
+}
+
+#[test]
+fn a_halt_returns_unless_it_was_lifted() {
+    let mut past = Past::new();
+    past.decide(&["ann"], &halt());
+    past.decide(&["bob"], &halt());
+    assert_eq!(past.result(|tenant| tenant.halts.values().map(|halt| halt.by.len()).collect::<Vec<_>>()), [2]);
+    past.decide(&["ann", "bob"], &Body::Resume(Scope::Tenant));
+    assert!(past.result(|tenant| tenant.halts.is_empty()));
+    past.decide(&["ann"], &halt());
+    assert!(past.result(|tenant| !tenant.halts.is_empty()), "the same halt again");
+}
+
+#[test]
+fn a_new_admin_is_proposed_again_unless_it_was_removed() {
+    let mut past = Past::new();
+    let dan = person("dan");
+    let result = |past: &Past| past.result(|tenant| (tenant.is_admin(&dan.principal), tenant.pending.len()));
+    past.decide(&["ann", "bob"], &Body::AddAdmin(dan.clone()));
+    assert_eq!(result(&past), (false, 1));
+    past.decide(&["ann", "bob", "cem"], &Body::RemoveAdmin(dan.principal));
+    assert_eq!(result(&past), (false, 0));
+}
+
+#[test]
+fn the_revocations_of_a_removed_admin_return_through_the_others_unless_they_were_lifted() {
+    for is_lifted in [false, true] {
+        let mut past = Past::new();
+        let denial = past.decide(&["cem"], &revocation());
+        if is_lifted {
+            past.decide(&["ann", "bob"], &Body::Lift(vec![denial]));
+        }
+        past.decide(&["ann", "bob"], &Body::RemoveAdmin(key_of("cem").principal()));
+        assert_eq!(past.replayed(&["ann", "bob"]).denials.is_empty(), is_lifted);
+    }
+}

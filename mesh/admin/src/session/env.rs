@@ -1,0 +1,349 @@
+//! The environment of operations: the context, the options that override it, the user and the platform.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use keymesh_client::platform::{Platform, System};
+use keymesh_mesh::masks::Authors;
+use keymesh_mesh::state::MeshState;
+use keymesh_wire::ids::{MeshId, NodeId, TenantId};
+use keymesh_wire::secret::SecretBytes;
+use keymesh_wire::sign::Signer;
+use keymesh_wire::text::trim_copied;
+use keymesh_wire::time::{Millis, WallTime};
+
+use super::address_cache::AddressCache;
+use super::connect::{self, FetchedDocument};
+use super::context::Context;
+use super::signer;
+use crate::error::AdminError;
+use crate::text::ids::short;
+
+pub use super::door_flag::DoorFlag;
+
+/// Settings that override the context.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The context file, if not the default one.
+    pub context: Option<PathBuf>,
+    /// The nodes to use instead of those in the context.
+    pub nodes: Vec<DoorFlag>,
+    /// The key file that signs.
+    pub key: Option<PathBuf>,
+    /// The tenant, by name or id.
+    pub tenant: Option<String>,
+    /// True if a script reads the results as JSON, so that progress would be noise.
+    pub json: bool,
+    /// The time to wait for a response from a node.
+    pub timeout: Millis,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { context: None, nodes: Vec::new(), key: None, tenant: None, json: false, timeout: Millis::seconds(5) }
+    }
+}
+
+/// The person or program for whom operations run. The library never touches a terminal itself.
+pub trait User: fmt::Debug + Send + Sync {
+    /// Shows progress, or a warning about a node.
+    fn progress(&self, _text: &str) {}
+
+    /// Returns the passphrase of a key file, after this number of wrong ones.
+    fn passphrase(&self, key_file: &Path, _tries: usize) -> Result<SecretBytes, AdminError> {
+        Err(signer::cannot_ask(key_file))
+    }
+}
+
+/// A user who sees and types nothing.
+#[derive(Debug, Clone, Copy)]
+pub struct Unattended;
+
+impl User for Unattended {}
+
+/// The address of a node's API, and what is known of the node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Door {
+    pub address: SocketAddr,
+    /// The node, to whose key connections are pinned. If absent, the node must prove that the mesh admitted it.
+    pub node: Option<NodeId>,
+    /// The node's name, for output.
+    pub name: String,
+}
+
+/// The mesh, tenant and key that operations use, and what they have learned about the nodes.
+#[derive(Debug)]
+pub struct Env {
+    pub context: Context,
+    pub platform: Arc<dyn Platform>,
+    /// The file of the context, next to which the client keeps what it remembers.
+    context_file: Option<PathBuf>,
+    user: Arc<dyn User>,
+    /// The current addresses of nodes, as far as this command has learned them.
+    pub addresses: AddressCache,
+    /// The envelopes of the keys that this command creates.
+    pub authors: Authors,
+    /// The context as read at the start, to detect what this command has changed.
+    loaded: Context,
+    options: Options,
+    silent: Mutex<BTreeMap<SocketAddr, Instant>>,
+    /// The key that signs, or the reason why it cannot be used.
+    signer: OnceLock<Result<Arc<dyn Signer>, AdminError>>,
+    /// The mesh's state as this command first read it.
+    mesh_document: OnceLock<FetchedDocument>,
+    /// The document that this command changes, for questions to the user.
+    changed: Mutex<Option<ChangedDocument>>,
+}
+
+/// The document that a command changes.
+#[derive(Debug, Clone)]
+pub enum ChangedDocument {
+    Mesh,
+    Tenant { id: TenantId, name: String },
+}
+
+/// Time during which a door that did not answer is not tried again. A command should not wait for it twice, but a
+/// long-running one should notice when it is back.
+const SILENCE_MEMORY: Duration = Duration::from_secs(5);
+
+impl Env {
+    /// Reads the context that the command line uses, or the one that the options name.
+    pub fn open(options: Options, user: Arc<dyn User>) -> Result<Self, AdminError> {
+        // A name that does not resolve is an error at the start. Later, its last addresses are used.
+        for flag in &options.nodes {
+            flag.doors()?;
+        }
+        let path = Context::path(options.context.as_deref());
+        let env = Self::new(System::shared(), Context::load(&path)?, options, user);
+        Ok(Self { context_file: Some(path), ..env })
+    }
+
+    /// Creates an environment that uses no files. It therefore keeps no journal of denials, and no members of the mesh
+    /// except the nodes in the context.
+    pub fn in_memory(platform: Arc<dyn Platform>, context: Context, options: Options, signer: Arc<dyn Signer>) -> Self {
+        Self { signer: OnceLock::from(Ok(signer)), ..Self::new(platform, context, options, Arc::new(Unattended)) }
+    }
+
+    fn new(platform: Arc<dyn Platform>, context: Context, options: Options, user: Arc<dyn User>) -> Self {
+        Self {
+            loaded: context.clone(),
+            context,
+            platform,
+            context_file: None,
+            user,
+            addresses: AddressCache::default(),
+            authors: Authors::default(),
+            options,
+            silent: Mutex::default(),
+            signer: OnceLock::new(),
+            mesh_document: OnceLock::new(),
+            changed: Mutex::default(),
+        }
+    }
+
+    /// Returns the file of the context.
+    ///
+    /// # Errors
+    /// For an environment in memory.
+    pub fn context_path(&self) -> Result<&Path, AdminError> {
+        self.context_file.as_deref().ok_or_else(|| AdminError::usage("this needs a context file; use `Env::open`"))
+    }
+
+    /// Remembers which document this command changes.
+    pub fn note_changed(&self, document: ChangedDocument) {
+        *self.changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(document);
+    }
+
+    /// Names the tenant and mesh that this command changes, so that a user notices the wrong ones. Names alone are not
+    /// enough, because a test mesh often has tenants of the same names.
+    pub fn changed_place(&self) -> Option<String> {
+        let changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let mesh = self.mesh_state().map(|mesh| format!("mesh {} ({})", mesh.name, short(&mesh.mesh)))?;
+        Some(match changed {
+            ChangedDocument::Mesh => mesh,
+            ChangedDocument::Tenant { id, name } => format!("tenant {name} ({}) of {mesh}", short(&id)),
+        })
+    }
+
+    /// Returns the mesh's document, which a command reads once. If no node returns it, the next call tries again.
+    pub fn mesh_document(&self) -> Result<&FetchedDocument, AdminError> {
+        if let Some(known) = self.mesh_document.get() {
+            return Ok(known);
+        }
+        let read = connect::read_mesh(self, &self.doors())?;
+        Ok(self.mesh_document.get_or_init(|| read))
+    }
+
+    /// Makes the next call of [`Env::mesh_document`] read it again, for a command that changes the mesh and then continues.
+    pub fn forget_mesh_document(&mut self) {
+        self.mesh_document.take();
+    }
+
+    /// Returns the mesh's state, for names and membership, or `None` if no node returns it.
+    pub fn mesh_state(&self) -> Option<&MeshState> {
+        self.mesh_document().ok().map(FetchedDocument::mesh)
+    }
+
+    pub fn mesh(&self) -> Result<MeshId, AdminError> {
+        self.context.mesh.ok_or_else(|| AdminError::unset("mesh", "--context FILE", "--invitation FILE"))
+    }
+
+    /// Returns the key file for signing.
+    pub fn key_file(&self) -> Result<PathBuf, AdminError> {
+        let known = self.options.key.clone().or_else(|| self.context.key.clone());
+        known.ok_or_else(|| AdminError::unset("key file", "--as KEYFILE", "--key-file KEYFILE"))
+    }
+
+    /// Returns the key for signing. Asks for its passphrase only once: later calls return the same key or error.
+    pub fn signer(&self) -> Result<Arc<dyn Signer>, AdminError> {
+        if let Some(known) = self.signer.get() {
+            return known.clone();
+        }
+        let path = self.key_file()?;
+        self.signer.get_or_init(|| signer::load(&path, &*self.user)).clone()
+    }
+
+    pub fn key_flag(&self) -> Option<&PathBuf> {
+        self.options.key.as_ref()
+    }
+
+    pub fn node_flags(&self) -> &[DoorFlag] {
+        &self.options.nodes
+    }
+
+    pub fn tenant_flag(&self) -> Option<&str> {
+        self.options.tenant.as_deref()
+    }
+
+    /// Returns the tenant as far as it is known without a query: by id, by a name in the context, or the default
+    /// tenant.
+    pub fn tenant_offline(&self, named: Option<&str>) -> Result<Option<TenantId>, AdminError> {
+        match named.or(self.tenant_flag()).map(trim_copied) {
+            Some(text) if text.starts_with("ten_") => {
+                text.parse().map(Some).map_err(|error| AdminError::usage(format!("--tenant: {error}")))
+            }
+            Some(name) => Ok(self.context.tenants.get(name).copied()),
+            None => match self.context.tenant {
+                Some(tenant) => Ok(Some(tenant)),
+                None => Err(AdminError::no_tenant()),
+            },
+        }
+    }
+
+    /// Returns true if `--node` limits the nodes to query.
+    pub fn has_node_flag(&self) -> bool {
+        !self.options.nodes.is_empty()
+    }
+
+    /// Returns the doors to query, from `--node` or else from the context.
+    pub fn doors(&self) -> Vec<Door> {
+        let remembered = self.context.nodes.iter().map(|node| Door {
+            address: node.door,
+            node: Some(node.node),
+            name: node.name.clone(),
+        });
+        if !self.has_node_flag() {
+            let now = |door: Door| match &door.node {
+                Some(node) => Door { address: self.addresses.door(node, door.address), ..door },
+                None => door,
+            };
+            return remembered.map(now).collect();
+        }
+        let remembered: Vec<Door> = remembered.collect();
+        let pinned = |named: Door| {
+            let known = remembered.iter().find(|door| door.address == named.address);
+            Door {
+                address: named.address,
+                node: named.node.or(known.and_then(|door| door.node)),
+                name: known.map_or(named.name, |door| door.name.clone()),
+            }
+        };
+        self.options.nodes.iter().flat_map(|flag| flag.doors().unwrap_or_default()).map(pinned).collect()
+    }
+
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.options.timeout.0)
+    }
+
+    pub fn is_json(&self) -> bool {
+        self.options.json
+    }
+
+    /// Shows progress to the user. With `--json`, shows nothing, because scripts read only the result.
+    pub fn progress(&self, what: impl fmt::Display) {
+        if !self.options.json {
+            self.user.progress(&what.to_string());
+        }
+    }
+
+    pub fn now(&self) -> WallTime {
+        self.platform.wall()
+    }
+
+    /// Returns true if a door recently did not answer.
+    pub fn was_silent(&self, address: SocketAddr) -> bool {
+        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        silent.get(&address).is_some_and(|since| self.platform.since(*since) < SILENCE_MEMORY)
+    }
+
+    /// Records that a door did not answer.
+    pub fn note_silent(&self, address: SocketAddr) {
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner).insert(address, self.platform.instant());
+    }
+
+    /// Saves the new doors of moved nodes to the context. Errors are ignored, because this is only a convenience.
+    pub fn save_new_doors(&mut self) {
+        if self.addresses.correct(&mut self.context) {
+            let _ = self.save();
+        }
+    }
+
+    /// Saves this command's changes to the context.
+    pub fn save(&self) -> Result<(), AdminError> {
+        self.context_file.as_ref().map_or(Ok(()), |path| self.context.update(&self.loaded, path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_snapshots::assert_snapshot;
+
+    use super::*;
+    use crate::session::context::ContextNode;
+
+    fn env(context: Context, options: Options) -> Env {
+        Env::new(System::shared(), context, options, Arc::new(Unattended))
+    }
+
+    #[test]
+    fn a_door_flag_uses_the_saved_pin_of_its_address() {
+        let node = NodeId::from_bytes([3; 32]);
+        let options = Options {
+            nodes: vec!["127.0.0.1:7".parse().expect("a door"), "127.0.0.1:8".parse().expect("a door")],
+            ..Options::default()
+        };
+        let mut context = Context::default();
+        context.remember(ContextNode { name: "n1".into(), node, door: "127.0.0.1:7".parse().expect("an address") });
+        let env = env(context, options);
+        let (first, second) = (env.doors()[0].address, env.doors()[1].address);
+        env.note_silent(first);
+        assert!(env.was_silent(first) && !env.was_silent(second));
+        let doors = env.doors();
+        assert_eq!((doors[0].node, doors[0].name.as_str()), (Some(node), "n1"));
+        assert_eq!((doors[1].node, doors[1].name.as_str()), (None, "127.0.0.1:8"));
+    }
+
+    #[test]
+    fn the_error_for_a_missing_value_names_the_option_that_saves_it() {
+        let env = env(Context::default(), Options::default());
+        assert_snapshot!(
+            "missing-context-values",
+            env.mesh().expect_err("no mesh"),
+            env.key_file().expect_err("no key")
+        );
+    }
+}

@@ -1,0 +1,303 @@
+//! Proposals with the content that a command is about to propose. The command endorses such a proposal instead, because two
+//! equal proposals could both wait for the last signature. If enough others have agreed already, the command only says so.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Authority;
+use keymesh_mesh::state::document::Pending;
+use keymesh_wire::body::{Body, Forgetting};
+use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::kinds::EndorsementRule;
+use keymesh_wire::statement::CheckedStatement;
+
+use super::author::with_former;
+use crate::text::names::Names;
+
+/// A proposal with the content of a new one. It is pending or in effect.
+#[derive(Debug, Clone)]
+pub struct EqualProposal {
+    pub statement: CheckedStatement,
+    /// The name of its author.
+    pub by: String,
+    /// The admins who support it, including its author.
+    pub persons: BTreeSet<PrincipalId>,
+    /// The number of admins that it needs.
+    pub required: usize,
+    /// True if it is in effect, so that nothing is left to sign.
+    pub is_done: bool,
+}
+
+/// Returns the proposal that `who` can support instead of proposing `body`, or that already had this effect.
+pub fn find(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualProposal> {
+    if body.endorsement_rule() == EndorsementRule::Single {
+        return None;
+    }
+    done(document, body).or_else(|| pending(document, who, body))
+}
+
+/// Returns an equal proposal whose effect lasts, so that another one would change nothing.
+pub fn done(document: &Document, body: &Body) -> Option<EqualProposal> {
+    let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
+    let is_done = |index: &&usize| {
+        let statement = &graph.entries()[**index].statement;
+        statement.body() == Some(body) && authority.is_effective(**index) && lasts(document, statement, body)
+    };
+    let index = *graph.frame().iter().rev().find(is_done)?;
+    let (statement, support) = (graph.entries()[index].statement.clone(), authority.support(index));
+    let names = with_former(Names::default(), document);
+    Some(EqualProposal {
+        by: names.name(&statement.author()),
+        statement,
+        persons: support.persons,
+        required: support.required,
+        is_done: true,
+    })
+}
+
+/// Returns true if the document's state still follows from a statement that took effect.
+fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool {
+    let admins = document.mesh().map(|mesh| &mesh.admins).or(document.tenant().map(|tenant| &tenant.admins));
+    let admin = |who: &PrincipalId| admins.and_then(|admins| admins.get(who));
+    match (body, document.mesh(), document.tenant()) {
+        (Body::AddAdmin(new), ..) => admin(&new.principal).is_some_and(|admin| admin.person == *new),
+        (Body::RemoveAdmin(who), ..) => admin(who).is_none(),
+        (Body::LiftSuspension(who), ..) => admin(who).is_some_and(|admin| !admin.suspended),
+        (Body::AdmitNode(card), Some(mesh), _) => mesh.nodes.get(&card.node) == Some(card),
+        (Body::RemoveNode(node), Some(mesh), _) => !mesh.nodes.contains_key(node),
+        (Body::NameVoters(_), Some(_), _) => !is_outdated(document, statement),
+        (Body::Resume(_), Some(mesh), _) => mesh.halt.is_none(),
+        (Body::SetEndorsements(number), _, Some(tenant)) => tenant.endorsements == *number,
+        (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
+        (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
+        (Body::DeclareLost(nodes), _, Some(tenant)) => nodes.iter().all(|node| tenant.lost.contains(node)),
+        (Body::SetPolicy(new), _, Some(tenant)) => {
+            let heads = tenant.policies.get(&new.scope).map(Vec::as_slice);
+            matches!(heads, Some([only]) if only.text == new.text && !only.waits)
+        }
+        (Body::SetKeyState(change), _, Some(tenant)) => {
+            tenant.keys.get(&change.key).is_some_and(|key| key.state == change.state)
+        }
+        (Body::ForgetInstances(Forgetting::After(after)), _, Some(tenant)) => tenant.forget_after == *after,
+        (Body::AcceptProvider(provider), _, Some(tenant)) => tenant.accepted_providers.contains(provider),
+        (Body::NameHolders(named), _, Some(tenant)) => {
+            let newest = tenant.newest_recovery_set(&named.root);
+            newest.is_some_and(|(id, _)| *id == statement.id())
+        }
+        // Of several reshares for one epoch, custodians carry out the newest.
+        (Body::ReshareRoot(_), _, Some(_)) => !is_corrected(document, statement),
+        // It names what it changes, which happens only once.
+        (Body::Lift(_), _, Some(_)) => true,
+        (_, _, Some(tenant)) => tenant.shows(body) == Some(true),
+        _ => false,
+    }
+}
+
+/// Returns true if the admins agreed on other custodians for the same epoch after this reshare.
+fn is_corrected(document: &Document, reshare: &CheckedStatement) -> bool {
+    let graph = document.graph();
+    let (Some(Body::ReshareRoot(change)), Some(earlier)) = (reshare.body(), graph.index(&reshare.id())) else {
+        return false;
+    };
+    graph.frame().iter().any(|later| {
+        let statement = &graph.entries()[*later].statement;
+        matches!(statement.body(), Some(Body::ReshareRoot(other)) if other.sharing == change.sharing && other != change)
+            && graph.precedes(earlier, *later)
+            && document.is_in_effect(&statement.id())
+    })
+}
+
+/// Returns the pending proposal that `who` can support instead of proposing `body`. If there are several, returns the
+/// one that would have the most support.
+fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualProposal> {
+    let (admins, pending) = match (document.mesh(), document.tenant()) {
+        (Some(mesh), _) => (&mesh.admins, &mesh.pending),
+        (_, Some(tenant)) => (&tenant.admins, &tenant.pending),
+        (None, None) => return None,
+    };
+    admins.get(who).filter(|admin| !admin.suspended || body.is_open_to_suspended())?;
+    let is_equal = |proposal: &&Pending| {
+        // A proposal cannot take effect if its author's signature is too old. If the author is not an admin, it follows
+        // from the author's role and ends with it.
+        admins.contains_key(&proposal.author)
+            && proposal.persons.contains(&proposal.author)
+            && document
+                .graph()
+                .get(&proposal.statement)
+                .is_some_and(|statement| statement.body() == Some(body) && !is_outdated(document, statement))
+    };
+    let best = pending.iter().filter(is_equal).max_by_key(|proposal| {
+        // Each proposal creates a root of its own, so authors who endorsed each other's would create two.
+        if matches!(body, Body::ProposeRoot(_)) {
+            return (proposal.persons.len(), false, Reverse(proposal.statement));
+        }
+        let is_supported = proposal.persons.contains(who);
+        (proposal.persons.len() + usize::from(!is_supported), is_supported, Reverse(proposal.statement))
+    })?;
+    Some(EqualProposal {
+        statement: document.graph().get(&best.statement)?.clone(),
+        by: Names::of_admins(admins).name(&best.author),
+        persons: best.persons.iter().copied().collect(),
+        required: best.required,
+        is_done: false,
+    })
+}
+
+/// Returns true if a change in effect, which the author of this proposal had not seen, is about the same object. A new
+/// proposal would then have another effect than this one.
+fn is_outdated(document: &Document, proposal: &CheckedStatement) -> bool {
+    let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
+    let Some(proposed) = graph.index(&proposal.id()) else { return true };
+    graph.frame().iter().any(|change| {
+        let body = graph.entries()[*change].statement.body();
+        *change != proposed
+            && body.is_some_and(|body| concerns(proposal, body))
+            && !graph.precedes(*change, proposed)
+            && authority.is_effective(*change)
+    })
+}
+
+/// Returns true if the effect of a proposal depends on whether it is earlier or later than this change.
+fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
+    let Some(proposed) = proposal.body() else { return false };
+    match (proposed, change) {
+        (_, Body::Lift(targets)) => targets.contains(&proposal.id()),
+        (Body::AddAdmin(person), Body::RemoveAdmin(who)) | (Body::RemoveAdmin(who), Body::AddAdmin(person)) => {
+            person.principal == *who
+        }
+        (Body::LiftSuspension(who), Body::SuspendAdmin(other)) => who == other,
+        (Body::SetEndorsements(_), Body::SetEndorsements(_))
+        | (Body::NameVoters(_), Body::NameVoters(_))
+        | (Body::TrustEvidence(_), Body::DistrustEvidence(_))
+        | (Body::Resume(_), Body::Halt(_))
+        | (Body::ForgetInstances(Forgetting::After(_)), Body::ForgetInstances(Forgetting::After(_))) => true,
+        (Body::AdmitNode(card), Body::RemoveNode(node)) | (Body::RemoveNode(node), Body::AdmitNode(card)) => {
+            card.node == *node
+        }
+        (Body::AdmitNode(card), Body::AdmitNode(other)) => card.node == other.node,
+        (Body::PlaceNode(placement), Body::DisplaceNode(node))
+        | (Body::DisplaceNode(node), Body::PlaceNode(placement)) => placement.node == *node,
+        (Body::PlaceNode(placement), Body::PlaceNode(other)) => placement.node == other.node,
+        (Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_), Body::RevokeGrant(gone)) => {
+            proposed.references().empowers.contains(&gone.principal)
+        }
+        (Body::SetPolicy(policy), Body::SetPolicy(other)) => policy.scope == other.scope,
+        (Body::SetQuota(quota), Body::SetQuota(other)) => quota.scope == other.scope,
+        (Body::SetMaxAge(limit), Body::SetMaxAge(other)) => limit.scope == other.scope,
+        (Body::AddClient(new), Body::AddClient(other)) => (new.keyring, &new.name) == (other.keyring, &other.name),
+        (Body::AddClient(new), Body::RevokeClient(gone)) => (new.keyring, &new.name) == (gone.keyring, &gone.name),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::body::{NewPolicy, Scope};
+    use keymesh_wire::ids::{NodeId, StatementId};
+
+    use super::*;
+    use crate::testing::document::{TestDocument, key_of, person};
+    use crate::testing::values::node_card;
+
+    /// Returns the equal proposal that a person can support, with the number of its supporters.
+    fn equal(test: &TestDocument, name: &str, body: &Body) -> Option<(StatementId, usize)> {
+        let found = find(&test.document, &key_of(name).principal(), body)?;
+        Some((found.statement.id(), found.persons.len()))
+    }
+
+    fn admission(number: u8) -> Body {
+        Body::AdmitNode(node_card(number))
+    }
+
+    fn policy(text: &str) -> Body {
+        Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text: text.to_owned() })
+    }
+
+    #[test]
+    fn an_equal_proposal_is_found_by_everyone_who_can_endorse_it() {
+        let mut mesh = TestDocument::mesh();
+        let proposed = mesh.sign("ann", &admission(1));
+        for name in ["ann", "bob", "cem"] {
+            assert_eq!(equal(&mesh, name, &admission(1)), Some((proposed, 1)), "{name}");
+        }
+        assert_eq!(equal(&mesh, "bob", &admission(2)), None, "another content");
+        assert_eq!(equal(&mesh, "eve", &admission(1)), None, "eve is no operator");
+    }
+
+    #[test]
+    fn a_proposal_in_effect_is_found_as_long_as_its_effect_lasts() {
+        let mut mesh = TestDocument::mesh();
+        let done = |document: &TestDocument, name: &str, body: &Body| {
+            let found = find(&document.document, &key_of(name).principal(), body);
+            found.filter(|found| found.is_done).map(|found| (found.statement.id(), found.by))
+        };
+        let proposed = mesh.sign("ann", &admission(1));
+        assert_eq!(done(&mesh, "cem", &admission(1)), None);
+        mesh.sign("bob", &Body::Endorse(proposed));
+        assert_eq!(done(&mesh, "cem", &admission(1)), Some((proposed, "ann".to_owned())));
+        let removal = Body::RemoveNode(NodeId::from_bytes([1; 32]));
+        let removed = mesh.sign("cem", &removal);
+        mesh.sign("bob", &Body::Endorse(removed));
+        assert_eq!(done(&mesh, "cem", &admission(1)), None, "the node was removed since");
+        assert_eq!(done(&mesh, "ann", &removal), Some((removed, "cem".to_owned())));
+
+        let mut tenant = TestDocument::tenant(2);
+        let [permit, forbid] =
+            ["permit", "forbid"].map(|word| policy(&format!("{word} (principal, action, resource);")));
+        for (author, endorser, body) in [("ann", "bob", &permit), ("bob", "cem", &forbid)] {
+            let set = tenant.sign(author, body);
+            tenant.sign(endorser, &Body::Endorse(set));
+            assert_eq!(done(&tenant, "cem", body), Some((set, author.to_owned())));
+        }
+        assert_eq!(done(&tenant, "cem", &permit), None, "another policy is in force");
+    }
+
+    #[test]
+    fn of_several_equal_proposals_the_one_with_the_most_support_counts() {
+        let mut mesh = TestDocument::mesh();
+        let addition = Body::AddAdmin(person("dan"));
+        let first = mesh.sign("ann", &addition);
+        let second = mesh.sign("bob", &addition);
+        let found = |name: &str| equal(&mesh, name, &addition).map(|(id, _)| id);
+        assert_eq!(found("ann"), Some(second), "her own has one signature, and the other would have two");
+        assert_eq!(found("bob"), Some(first));
+    }
+
+    #[test]
+    fn a_proposal_that_a_later_change_made_obsolete_is_not_endorsed() {
+        let mut mesh = TestDocument::mesh();
+        mesh.sign("ann", &admission(1));
+        let removal = mesh.sign("bob", &Body::RemoveNode(NodeId::from_bytes([1; 32])));
+        assert!(equal(&mesh, "cem", &admission(1)).is_some(), "the removal is not in effect");
+        mesh.sign("cem", &Body::Endorse(removal));
+        assert_eq!(equal(&mesh, "cem", &admission(1)), None, "the node would stay removed");
+
+        let mut tenant = TestDocument::tenant(2);
+        tenant.sign("ann", &policy("permit (principal, action, resource);"));
+        let other = tenant.sign("bob", &policy("forbid (principal, action, resource);"));
+        tenant.sign("cem", &Body::Endorse(other));
+        assert_eq!(equal(&tenant, "cem", &policy("permit (principal, action, resource);")), None);
+    }
+
+    #[test]
+    fn a_withdrawn_proposal_is_not_endorsed() {
+        let mut tenant = TestDocument::tenant(2);
+        tenant.make_block();
+        let proposed = tenant.sign("ann", &Body::AddAdmin(person("dan")));
+        assert!(equal(&tenant, "bob", &Body::AddAdmin(person("dan"))).is_some());
+        tenant.sign("ann", &Body::Withdraw(proposed));
+        assert_eq!(equal(&tenant, "bob", &Body::AddAdmin(person("dan"))), None);
+    }
+
+    #[test]
+    fn suspended_operators_endorse_only_removals_of_operators() {
+        let mut mesh = TestDocument::mesh();
+        let removal = Body::RemoveAdmin(key_of("ann").principal());
+        mesh.sign("bob", &removal);
+        mesh.sign("bob", &admission(1));
+        mesh.sign("ann", &Body::SuspendAdmin(key_of("cem").principal()));
+        assert!(equal(&mesh, "cem", &removal).is_some());
+        assert_eq!(equal(&mesh, "cem", &admission(1)), None);
+    }
+}

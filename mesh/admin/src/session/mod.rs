@@ -1,0 +1,42 @@
+//! Everything between an operation and the nodes: options and context, connections, fetched documents, and change sets
+//! that are signed here.
+//!
+//! [`signer`] loads the user's key, and [`spread`] waits until the nodes have a change. [`custodian_quorum`] reads parts of
+//! large tenants. [`holder_exchange`] and [`denial_journal`] handle the files for recovery holders and restores.
+
+pub mod address_cache;
+pub mod audit_log;
+pub mod author;
+pub mod change_set;
+pub mod clock;
+pub mod committee;
+pub mod connect;
+pub mod context;
+pub mod custodian_quorum;
+pub mod denial_journal;
+pub mod door_flag;
+pub mod env;
+pub mod equal_proposal;
+pub mod final_rights;
+pub mod folding;
+pub mod forgotten_denials;
+pub mod generation;
+pub mod hardware_key;
+pub mod holder_exchange;
+pub mod holder_set_lookup;
+pub mod key_lengths;
+pub mod merged_page;
+pub mod names;
+pub mod node_levels;
+pub mod partial_change_set;
+pub mod partial_tenant;
+pub mod places;
+pub mod presence;
+pub mod revoked_rights;
+pub mod right;
+pub mod root_lookup;
+pub mod sealing;
+pub mod signer;
+pub mod spread;
+pub mod subject;
+pub mod tenant_lookup;

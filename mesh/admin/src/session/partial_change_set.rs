@@ -1,0 +1,147 @@
+//! Statements on a tenant that was read in part.
+//!
+//! A custodian provides their parents. The signer's right is checked against the tenant's overview, so that the user
+//! learns of a missing right at once; every node checks it again when it receives the statement.
+
+use keymesh_mesh::state::graph::Insertion;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
+use keymesh_wire::kinds::EndorsementRule;
+use keymesh_wire::limits::PARENTS;
+use keymesh_wire::quorum::majority;
+use keymesh_wire::sign::Signer;
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
+
+use super::change_set::{BaseState, not_entitled};
+use super::connect::{self, NodeSelection};
+use super::env::Env;
+use super::equal_proposal::EqualProposal;
+use super::partial_tenant::{PartialTenant, Source};
+use super::right::Right;
+use crate::error::AdminError;
+use crate::report::outcome::StatementStatus;
+
+impl BaseState for PartialTenant {
+    fn id(&self) -> DocumentId {
+        Self::tenant(self).tenant.into()
+    }
+
+    fn tenant(&self) -> &TenantState {
+        Self::tenant(self)
+    }
+
+    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, AdminError> {
+        match &self.source {
+            Source::Whole(held) => held.confirmed_tenant(env),
+            Source::Quorum(_) => Ok(Self::tenant(self)),
+        }
+    }
+
+    fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError> {
+        let quorum = match &mut self.source {
+            Source::Whole(held) => return held.sign(signer, time, body),
+            Source::Quorum(quorum) => quorum,
+        };
+        // A statement builds on the previous one, and so on everything that the previous one had seen.
+        let mut parents = match self.last {
+            Some(last) => vec![last],
+            None => quorum.parents()?,
+        };
+        // Unless the list of parents is full, it covers everything, including the namespace that the right depends on.
+        let needed = body.references().needs.into_iter().next();
+        if let Some(place) = needed.filter(|place| parents.len() + 1 >= PARENTS && !parents.contains(place)) {
+            parents.truncate(PARENTS - 1);
+            parents.push(place);
+        }
+        let (who, tenant) = (signer.principal(), Self::tenant(self));
+        if !Right::to(tenant, body).is_held(tenant, &who) {
+            return Err(not_entitled(tenant, who, body));
+        }
+        let statement = CheckedStatement::sign_by(body, Some(self.id()), parents, time, signer)?;
+        self.last = Some(statement.id());
+        if let Body::CreateKeyring(new) = body {
+            self.expect_keyring(who, new);
+        }
+        Ok(statement)
+    }
+
+    fn status(&self, statement: &CheckedStatement) -> StatementStatus {
+        let tenant = match &self.source {
+            Source::Whole(held) => return held.status(statement),
+            Source::Quorum(_) => Self::tenant(self),
+        };
+        let admins = tenant.admins.len().max(1);
+        let acts_by_role = statement.body().is_some_and(Body::can_be_proposed_by_role)
+            && !tenant.admins.contains_key(&statement.author());
+        let required = match statement.body().map(Body::endorsement_rule).filter(|_| !acts_by_role) {
+            None | Some(EndorsementRule::Single) => 1,
+            Some(EndorsementRule::Endorsed) => usize::from(tenant.endorsements).min(admins),
+            Some(EndorsementRule::Majority) => majority(admins),
+        };
+        let waits_for_block = tenant.block > 0 && statement.body().and_then(|body| tenant.shows(body)) == Some(false);
+        match required {
+            ..=1 if waits_for_block => StatementStatus::Agreed,
+            ..=1 => StatementStatus::Effective,
+            _ => StatementStatus::Waits { have: 1, required },
+        }
+    }
+
+    fn is_agreed(&self, statement: &CheckedStatement) -> bool {
+        match &self.source {
+            Source::Whole(held) => held.is_agreed(statement),
+            Source::Quorum(_) => self.status(statement) == StatementStatus::Agreed,
+        }
+    }
+
+    fn whole_document(&self) -> Option<&Document> {
+        match &self.source {
+            Source::Whole(held) => Some(&held.document),
+            Source::Quorum(_) => None,
+        }
+    }
+
+    /// An overview contains the kinds of pending proposals, but not their contents. If one is of the same kind, or if the
+    /// overview shows the effect of the statement already, the command continues with the whole document.
+    fn equal_proposal(
+        &mut self,
+        env: &Env,
+        who: &PrincipalId,
+        body: &Body,
+        unsent: &[&CheckedStatement],
+    ) -> Option<EqualProposal> {
+        if let Source::Quorum(quorum) = &self.source {
+            let may_endorse = body.endorsement_rule() != EndorsementRule::Single && Self::tenant(self).is_admin(who);
+            let is_pending = || quorum.overview().pending.iter().any(|proposal| proposal.kind == body.kind());
+            if !may_endorse || !(is_pending() || Self::tenant(self).shows(body) == Some(true)) {
+                return None;
+            }
+            let tenant = Self::tenant(self).tenant.to_string();
+            let mut held = connect::tenant_document(env, Some(&tenant), NodeSelection::First).ok()?.held;
+            for statement in unsent {
+                if let Insertion::Missing(_) = held.document.insert((*statement).clone()) {
+                    // This node is behind the custodians, so what was signed cannot build on its document.
+                    return None;
+                }
+            }
+            held.document.refold();
+            self.source = Source::Whole(Box::new(held));
+        }
+        match &mut self.source {
+            Source::Whole(held) => held.equal_proposal(env, who, body, unsent),
+            Source::Quorum(_) => None,
+        }
+    }
+
+    fn find(&self, id: &StatementId) -> Option<&CheckedStatement> {
+        match &self.source {
+            Source::Whole(held) => held.find(id),
+            Source::Quorum(_) => None,
+        }
+    }
+
+    fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
+        Self::reread(self, env)
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds a tenant by name or short id.
+//!
+//! Tenant names are not unique: every node accepts new tenants, and two can have the same name. The id in the context wins,
+//! because a node could otherwise offer a tenant of its own. Without one, the command fails if this key may read several
+//! tenants with the name, and describes each of them. Tenants that the nodes refuse to this key are ignored, or an attacker
+//! could block a name by creating another tenant with it. No other error removes a candidate.
+
+use std::collections::BTreeSet;
+
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::api::DocumentStatus;
+use keymesh_wire::ids::TenantId;
+use keymesh_wire::spelling::nearest;
+
+use super::connect::{self, FetchedTenant, NodeSelection};
+use super::env::Env;
+use super::names;
+use super::places::is_hidden;
+use crate::error::{AdminError, ErrorKind};
+use crate::text::format::{count, list_words};
+use crate::text::names::Names;
+use crate::text::time::moment;
+
+/// Returns the id of the given tenant, or of that in the flag or context.
+///
+/// # Errors
+/// [`ErrorKind::Unset`], [`ErrorKind::NotFound`], and [`ErrorKind::Ambiguous`] for a name with several tenants.
+pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError> {
+    if let Some(start) = named.or(env.tenant_flag()).filter(|text| is_short_id(text)) {
+        let (mesh, stored) = (env.mesh()?, documents(env)?);
+        let stored = stored.into_iter().filter(|held| held.document != mesh.into()).map(|held| held.document.into());
+        let known: BTreeSet<TenantId> =
+            stored.chain(env.context.tenants.values().copied()).chain(env.context.tenant).collect();
+        if let Some(id) = names::beginning("tenant", start, TenantId::PREFIX, known.into_iter())? {
+            return Ok(id);
+        }
+    }
+    let Some(name) = named.or(env.tenant_flag()).filter(|text| !text.starts_with("ten_")) else {
+        return env.tenant_offline(named)?.ok_or_else(AdminError::no_tenant);
+    };
+    if let Some(remembered) = env.context.tenants.get(name) {
+        return Ok(*remembered);
+    }
+    let candidates = called(env, name)?;
+    let Some(first) = candidates.first() else {
+        return Err(AdminError::not_found("tenant", name, "the documents on these nodes").hint(format!(
+            "{}only the nodes on which a tenant is placed know it; name one (--node), or give its id",
+            similar(env, name).map(|similar| format!("did you mean `{similar}`? ")).unwrap_or_default()
+        )));
+    };
+    if candidates.len() == 1 {
+        return Ok(*first);
+    }
+    let readable = candidates.iter().filter_map(|id| match TenantMatch::read(env, *id) {
+        Err(error) if is_hidden(&error) && error.answers.iter().all(Option::is_some) => None,
+        read => Some(read.unwrap_or_else(|error| TenantMatch { id: *id, words: format!("{id} ({error})") })),
+    });
+    let readable: Vec<TenantMatch> = readable.collect();
+    match readable.as_slice() {
+        [only] => Ok(only.id),
+        [] => Err(AdminError::ambiguous("tenant", name, candidates.iter().map(ToString::to_string).collect())),
+        several => {
+            let each: Vec<&str> = several.iter().map(|twin| twin.words.as_str()).collect();
+            Err(AdminError::new(ErrorKind::Ambiguous, format!("several tenants are called {name}"))
+                .hint(format!("select one by its id (--tenant ID):\n  {}", each.join("\n  "))))
+        }
+    }
+}
+
+/// Returns true for the start of a tenant's id, as tables print it.
+fn is_short_id(text: &str) -> bool {
+    names::id_prefix(text, TenantId::PREFIX).is_some() && text.parse::<TenantId>().is_err()
+}
+
+/// Returns the tenants with this name that the nodes store.
+fn called(env: &Env, name: &str) -> Result<BTreeSet<TenantId>, AdminError> {
+    let mesh = env.mesh()?;
+    let tenants = documents(env)?.into_iter().filter(|held| held.name == name && held.document != mesh.into());
+    Ok(tenants.map(|held| TenantId::from(held.document)).collect())
+}
+
+/// Returns the name of a tenant with a similar spelling.
+fn similar(env: &Env, name: &str) -> Option<String> {
+    let mesh = env.mesh().ok()?;
+    let stored = documents(env).unwrap_or_default();
+    let stored = stored.iter().filter(|held| held.document != mesh.into()).map(|held| held.name.as_str());
+    nearest(name, stored.chain(env.context.tenants.keys().map(String::as_str))).map(str::to_owned)
+}
+
+/// Returns all documents that the nodes store, once for each node.
+fn documents(env: &Env) -> Result<Vec<DocumentStatus>, AdminError> {
+    let answers = connect::statuses(env, &env.doors(), env.mesh()?);
+    if answers.iter().all(|(_, answer)| answer.is_err()) {
+        let failed = answers.into_iter().filter_map(|(_, answer)| answer.err()).collect();
+        return Err(AdminError::no_node_succeeded("no node listed its tenants", failed));
+    }
+    Ok(answers.into_iter().filter_map(|(_, answer)| answer.ok()).flat_map(|status| status.documents).collect())
+}
+
+/// Returns the name under which the nodes store a tenant, or `None` if no node that answers has it.
+///
+/// # Errors
+/// If no node answers.
+pub fn stored_name(env: &Env, id: TenantId) -> Result<Option<String>, AdminError> {
+    let documents = documents(env)?;
+    Ok(documents.into_iter().find(|held| held.document == id.into()).map(|held| held.name))
+}
+
+/// One of several tenants with the same name, as far as this key may read it.
+struct TenantMatch {
+    id: TenantId,
+    words: String,
+}
+
+impl TenantMatch {
+    fn read(env: &Env, id: TenantId) -> Result<Self, AdminError> {
+        let FetchedTenant { held, .. } = connect::tenant_document(env, Some(&id.to_string()), NodeSelection::First)?;
+        Ok(Self { id, words: described(&held.document, held.tenant()) })
+    }
+}
+
+/// Describes a tenant so that it can be distinguished from others with the same name.
+fn described(document: &Document, tenant: &TenantState) -> String {
+    let begun = document.graph().entries().first().map(|entry| moment(entry.statement.time())).unwrap_or_default();
+    let admins = Names::default().with_tenant(tenant).sorted(tenant.admins.keys());
+    let content = match (tenant.namespaces.len(), tenant.keys.len()) {
+        (0, 0) => "empty".to_owned(),
+        (namespaces, keys) => format!("{}, {}", count(namespaces, "namespace"), count(keys, "key")),
+    };
+    format!("{} ({content}; created {begun}; admins: {})", tenant.tenant, list_words(&admins))
+}
+
+/// Adds the other tenants with the same name to the error that the nodes do not show the one in the context.
+pub fn with_namesakes(env: &Env, named: Option<&str>, tenant: TenantId, error: AdminError) -> AdminError {
+    let name = named.or(env.tenant_flag()).filter(|name| is_hidden(&error) && env.context.tenants.contains_key(*name));
+    let others = name.map(|name| namesakes(env, name)).unwrap_or_default();
+    let others: Vec<String> = others.iter().filter(|other| **other != tenant).map(ToString::to_string).collect();
+    match others.is_empty() {
+        true => error,
+        false => {
+            error.hint(format!("nodes also show {} with this name; if that is yours, give its id", list_words(&others)))
+        }
+    }
+}
+
+/// Returns the tenants that already have this name, according to the nodes and the context.
+pub fn namesakes(env: &Env, name: &str) -> BTreeSet<TenantId> {
+    let remembered = env.context.tenants.get(name).copied();
+    called(env, name).unwrap_or_default().into_iter().chain(remembered).collect()
+}
+
+/// Returns the error for a name that the `known` tenants already have.
+pub fn taken(env: &Env, name: &str, known: &BTreeSet<TenantId>) -> AdminError {
+    let each = known.iter().map(|id| {
+        TenantMatch::read(env, *id)
+            .map_or_else(|_| format!("{id} (its admins are not shown to this key)"), |twin| twin.words)
+    });
+    AdminError::usage(format!(
+        "a tenant {name} exists already: {}. Nothing was created; use it with --tenant {name}, choose another name, or \
+         pass --allow-same-name to create a second one, which makes both selectable by id only",
+        each.collect::<Vec<_>>().join("; ")
+    ))
+}

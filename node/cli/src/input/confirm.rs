@@ -1,0 +1,92 @@
+//! Confirmation of changes that are hard to undo. Only a user who types the command at a terminal is asked.
+
+use std::io::{self, BufRead as _, Read as _, Write as _};
+
+use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+use keymesh_admin::session::subject::Spelling;
+use keymesh_client::passphrase_input::is_interactive;
+
+/// Maximum length of an answer, in bytes.
+const MAX_ANSWER: u64 = 4096;
+
+/// Asks a yes-or-no question if a user can answer it.
+///
+/// # Errors
+/// `ErrorKind::Declined` for every answer except yes.
+pub fn ask(env: &Env, question: &str) -> Result<(), AdminError> {
+    if !is_asked(env) {
+        return Ok(());
+    }
+    if is_yes(&answer(&format!("{question} [y/N]"))?) { Ok(()) } else { Err(AdminError::declined()) }
+}
+
+/// Asks a user, who has to be at the terminal, for a line.
+///
+/// # Errors
+/// `ErrorKind::Declined` for an empty one.
+pub fn answer(question: &str) -> Result<String, AdminError> {
+    let mut line = String::new();
+    let asked =
+        write!(io::stderr(), "{question} ").and_then(|()| io::stdin().lock().take(MAX_ANSWER).read_line(&mut line));
+    asked.ok().map(|_| line.trim().to_owned()).filter(|line| !line.is_empty()).ok_or_else(AdminError::declined)
+}
+
+/// Returns true if a user typed the command and can answer.
+pub fn is_asked(env: &Env) -> bool {
+    !env.is_json() && is_interactive()
+}
+
+/// Returns the spelling for a command that shows a machine to the user and asks.
+pub fn spelling(env: &Env) -> Spelling {
+    if is_asked(env) { Spelling::Start } else { Spelling::Whole }
+}
+
+/// The flag to skip the confirmation of commands that show what will be lost.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct Consent {
+    /// Do not ask for confirmation; keymesh asks only at a terminal
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Consent {
+    /// For a step of a command that has asked already.
+    pub const GIVEN: Self = Self { yes: true };
+
+    /// Returns true if [`Consent::ask`] asks.
+    pub fn is_asked(self, env: &Env) -> bool {
+        !self.yes && is_asked(env)
+    }
+
+    /// Shows where and what will be lost, and asks whether to continue. Calls `losses` only if there is a user to ask.
+    ///
+    /// # Errors
+    /// `ErrorKind::Declined` for every answer except yes.
+    pub fn ask(self, env: &Env, losses: impl FnOnce() -> Vec<String>) -> Result<(), AdminError> {
+        if !self.is_asked(env) {
+            return Ok(());
+        }
+        let place = env.changed_place().map(|place| format!("In {place}:"));
+        env.progress(place.into_iter().chain(losses()).collect::<Vec<_>>().join("\n"));
+        ask(env, "Continue?")
+    }
+}
+
+fn is_yes(answer: &str) -> bool {
+    matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_yes_is_yes() {
+        assert!(is_yes("y\n") && is_yes(" YES \r\n"));
+        for no in ["", "\n", "n", "yes please", "keymesh status\n"] {
+            assert!(!is_yes(no), "{no}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Queries that need a document's statements. The core thread has these, so it answers.
+
+use keymesh_advisor::names::Names;
+use keymesh_advisor::proposal::GatheredDetails;
+use keymesh_entries::changes::{self, Change};
+use keymesh_entries::document::{decisions, stage, statements};
+use keymesh_entries::{custody, revocations};
+use keymesh_mesh::replica::Replica;
+use keymesh_wire::entries::{DecisionEntry, Stage, StatementPage};
+use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
+use keymesh_wire::time::WallTime;
+use tokio::sync::oneshot;
+
+/// A query about a document, with the channel for the response.
+#[derive(Debug)]
+pub enum DocumentQuery {
+    /// The statements after the first N, in order of arrival.
+    Statements(u64, oneshot::Sender<StatementPage>),
+    /// The stage of one statement.
+    Stage(StatementId, oneshot::Sender<Stage>),
+    /// The parents for this author's next statement.
+    Parents(PrincipalId, oneshot::Sender<Vec<StatementId>>),
+    /// The statements that prove who the custodians are.
+    Custody(oneshot::Sender<Vec<Vec<u8>>>),
+    /// The time since which each of these denials has been effective.
+    EffectiveSince(Vec<StatementId>, oneshot::Sender<Vec<Option<WallTime>>>),
+    /// The latest decisions of approvers, newest first, and all that are in effect.
+    Decisions(oneshot::Sender<Vec<DecisionEntry>>),
+    /// The latest changes that people made.
+    Changes(Names, oneshot::Sender<Vec<Change>>),
+    /// What these proposals would change.
+    Proposals(Vec<StatementId>, Names, oneshot::Sender<Vec<(Change, GatheredDetails)>>),
+}
+
+impl DocumentQuery {
+    /// Answers from a replica's document. If the replica does not have it, the channel closes without a response.
+    pub fn answer(self, replica: &Replica, id: &DocumentId) {
+        let Some(document) = replica.document(id) else { return };
+        // Sending fails only if the caller no longer waits.
+        match self {
+            Self::Statements(after, to) => {
+                if let Some(page) = statements(replica, id, after) {
+                    drop(to.send(page));
+                }
+            }
+            Self::Stage(statement, to) => drop(to.send(stage(document, &statement))),
+            Self::Parents(author, to) => drop(to.send(document.graph().parents_for(&author))),
+            Self::Custody(to) => drop(to.send(custody::custody_proof(document))),
+            Self::EffectiveSince(denials, to) => {
+                let since = denials.iter().map(|denial| revocations::effective_since(document, denial));
+                drop(to.send(since.collect()));
+            }
+            Self::Decisions(to) => drop(to.send(decisions(document))),
+            Self::Changes(names, to) => drop(to.send(changes::latest(document, &names))),
+            Self::Proposals(ids, names, to) => {
+                let mesh = document.tenant().and_then(|tenant| replica.document(&tenant.mesh.into())?.mesh());
+                drop(to.send(changes::proposals(document, &ids, mesh, &names)));
+            }
+        }
+    }
+}
