@@ -5,6 +5,8 @@ pub mod backup;
 #[doc(hidden)]
 pub mod error;
 #[doc(hidden)]
+pub mod plan;
+#[doc(hidden)]
 pub mod report;
 #[doc(hidden)]
 pub mod session;
@@ -20,5 +22,8 @@ extern crate self as keymesh_admin;
 use keymesh_client::system;
 
 pub use error::{AdminError, ErrorKind};
+pub use plan::{Consequences, Plan, PlannedChange};
+pub use report::outcome::ChangeOutcome;
+pub use report::tolerance_change::ToleranceChange;
 pub use session::context::{Context, ContextNode};
 pub use session::env::{Env, Options, Unattended, User};

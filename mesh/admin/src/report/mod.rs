@@ -40,5 +40,6 @@ pub mod roots;
 pub mod status;
 pub mod tenant;
 pub mod tenants;
+pub mod tolerance_change;
 pub mod trust_report;
 pub mod waiting_for;

@@ -324,6 +324,15 @@ impl<G: BaseState> ChangeSet<G> {
         }
     }
 
+    /// Returns the statements that sending would make or endorse.
+    pub fn unsent(&self) -> impl Iterator<Item = &CheckedStatement> {
+        let new = self.changes.iter().filter(|change| change.signed.is_some()).filter_map(Change::statement);
+        new.map(|made| match made.body() {
+            Some(Body::Endorse(proposal)) => self.held.find(proposal).unwrap_or(made),
+            _ => made,
+        })
+    }
+
     /// Returns the proposals that the changes make or endorse.
     fn proposals(&self) -> impl Iterator<Item = &CheckedStatement> {
         let about = self.changes.iter().filter_map(Change::statement).filter_map(|made| match made.body() {

@@ -1,8 +1,10 @@
 //! What a proposal would do, in one line.
 
 use keymesh_mesh::evidence;
-use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, CommitteeSpec, EditOp, Forgetting, MaskScope, Named, Scope, Subject, Verdict};
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{
+    Body, CommitteeSpec, EditOp, Forgetting, KeyState, MaskScope, Named, Scope, Subject, Verdict,
+};
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::statement::CheckedStatement;
@@ -12,12 +14,35 @@ use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short};
 
+/// Returns the effect of a statement that no later statement can undo.
+pub fn irreversible(body: &Body) -> Option<&'static str> {
+    match body {
+        Body::SetKeyState(change) => match change.state {
+            KeyState::Active | KeyState::Suspended => None,
+            KeyState::Deactivated | KeyState::Compromised => Some("the key is never released again"),
+            KeyState::Destroyed => Some("after a day, nodes erase the key, and data encrypted with it is lost"),
+        },
+        Body::RetireRoot(_) => Some("the custodians erase their shares of the root"),
+        Body::NameHolders(_) => Some("the recovery holders keep their shares"),
+        Body::AcceptProvider(_) => Some("the provider can keep what it has read"),
+        Body::UseMasks(_) => Some("masks cannot be turned off"),
+        Body::AdoptLevel(_) => Some("the level cannot be lowered"),
+        Body::Restore(_) => Some("all previous nodes count as lost"),
+        _ => None,
+    }
+}
+
 /// Summarises what a proposal would do in one line. For the full content, see [`details`](super::details).
 pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String {
     let Some(body) = document.graph().get(id).and_then(|statement| statement.body()) else {
         return "a proposal that needs a newer version of keymesh".to_owned();
     };
-    let tenant = document.tenant();
+    describe_body(body, document.tenant(), Some(document), names)
+}
+
+/// Does the same as [`describe`] for a body. Without the `document`, statements that it refers to are only named.
+pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>, names: &Names) -> String {
+    let find = |target: &StatementId| document?.graph().get(target).and_then(CheckedStatement::body);
     let committee = |committee: &CommitteeSpec| {
         let members = list_words(&names.list(&committee.members));
         format!("{} of {} ({members}), f = {}", committee.threshold, committee.members.len(), committee.faults)
@@ -186,16 +211,15 @@ pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String 
         }
         Body::BeginHistory(new) => format!("accept the machine of agent {} with a new history", new.agent),
         Body::Lift(targets) => {
-            let what =
-                targets.iter().map(|target| match document.graph().get(target).and_then(CheckedStatement::body) {
-                    Some(Body::Lift(_)) | None => short(target),
-                    Some(_) => describe(document, target, names),
-                });
+            let what = targets.iter().map(|target| match find(target) {
+                Some(Body::Lift(_)) | None => short(target),
+                Some(target) => describe_body(target, tenant, document, names),
+            });
             format!("revert: {}", what.collect::<Vec<_>>().join("; "))
         }
-        Body::Endorse(target) => match document.graph().contains(target) {
-            true => format!("endorse: {}", describe(document, target, names)),
-            false => format!("endorse {}", short(target)),
+        Body::Endorse(target) => match document.filter(|document| document.graph().contains(target)) {
+            Some(document) => format!("endorse: {}", describe(document, target, names)),
+            None => format!("endorse {}", short(target)),
         },
         Body::CreateNamespace(new) => match new.parent {
             Some(parent) => format!("create namespace {}/{}", scope(&Scope::Namespace(parent)), new.name),

@@ -3,10 +3,16 @@
 use std::io::{self, BufRead as _, Read as _, Write as _};
 
 use clap::Args;
+use keymesh_admin::Plan;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::subject::Spelling;
+use keymesh_admin::text::Render;
+use keymesh_admin::text::format::to_json;
+use keymesh_admin::text::view::Detail;
 use keymesh_client::passphrase_input::is_interactive;
+
+use crate::output::Output;
 
 /// Maximum length of an answer, in bytes.
 const MAX_ANSWER: u64 = 4096;
@@ -60,6 +66,30 @@ impl Consent {
         !self.yes && is_asked(env)
     }
 
+    /// Shows the impact of a plan, asks if it has one, and applies it. The JSON of the result contains the plan.
+    pub fn apply<T: Render>(self, env: &Env, mut plan: Plan<T>) -> Result<Output, AdminError> {
+        self.agree(env, &mut plan)?;
+        let consequences = to_json(plan.consequences());
+        let mut output = Output::of(&plan.apply(env)?, Detail::Summary);
+        if let Some(fields) = output.json.as_object_mut() {
+            fields.insert("plan".to_owned(), consequences);
+        }
+        Ok(output)
+    }
+
+    /// Shows the impact of a plan, and asks if it has one.
+    pub fn agree<T>(self, env: &Env, plan: &mut Plan<T>) -> Result<(), AdminError> {
+        let mut lines = Vec::new();
+        if let Some(tolerance) = &plan.consequences().tolerance {
+            env.progress(tolerance.table());
+            lines.extend(tolerance.warnings.iter().map(|warning| format!("WARNING: {warning}.")));
+        }
+        if self.is_asked(env) {
+            lines.extend(plan.impact(env));
+        }
+        if lines.is_empty() { Ok(()) } else { self.ask(env, || lines) }
+    }
+
     /// Shows where and what will be lost, and asks whether to continue. Calls `losses` only if there is a user to ask.
     ///
     /// # Errors
@@ -72,6 +102,11 @@ impl Consent {
         env.progress(place.into_iter().chain(losses()).collect::<Vec<_>>().join("\n"));
         ask(env, "Continue?")
     }
+}
+
+/// Applies a plan of a command that never asks.
+pub fn apply<T: Render>(env: &Env, plan: Plan<T>) -> Result<Output, AdminError> {
+    Consent::GIVEN.apply(env, plan)
 }
 
 fn is_yes(answer: &str) -> bool {
