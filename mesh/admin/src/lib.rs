@@ -5,6 +5,16 @@ pub mod backup;
 #[doc(hidden)]
 pub mod error;
 #[doc(hidden)]
+pub mod impact;
+#[doc(hidden)]
+pub mod key;
+#[doc(hidden)]
+pub mod keyring;
+#[doc(hidden)]
+pub mod lift;
+#[doc(hidden)]
+pub mod machine;
+#[doc(hidden)]
 pub mod plan;
 #[doc(hidden)]
 pub mod report;

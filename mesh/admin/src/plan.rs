@@ -134,6 +134,11 @@ impl<S: 'static> Draft<S> {
         Self { impact: Box::new(impact), ..self }
     }
 
+    /// Like [`Draft::impact`], for lines that are known already.
+    pub fn warn(self, lines: Vec<String>) -> Self {
+        self.impact(move |_, _| lines.clone())
+    }
+
     /// Completes the plan with the function that applies it.
     pub fn then<T>(self, apply: impl FnOnce(&Env, S) -> Result<T, AdminError> + 'static) -> Plan<T> {
         let Self { state, consequences, impact } = self;

@@ -70,6 +70,11 @@ impl ChangeOutcome {
         self.lines(lines).facts(json!({ "warnings": warnings }))
     }
 
+    /// Adds a value for programs.
+    pub fn with<T>(self, value: T) -> Outcome<T> {
+        Outcome { value, change: self }
+    }
+
     /// Marks the outcome as a problem if `bad`, so that the exit status is 1.
     pub fn bad_if(self, bad: bool) -> Self {
         Self { is_bad: bad, ..self }
@@ -83,6 +88,26 @@ impl Render for ChangeOutcome {
 
     fn is_bad(&self) -> bool {
         self.is_bad
+    }
+}
+
+/// The outcome of an operation, with what it created.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Outcome<T> {
+    #[serde(skip)]
+    pub value: T,
+    #[serde(flatten)]
+    pub change: ChangeOutcome,
+}
+
+impl<T> Render for Outcome<T> {
+    fn text(&self, view: &View) -> String {
+        self.change.text(view)
+    }
+
+    fn is_bad(&self) -> bool {
+        self.change.is_bad
     }
 }
 

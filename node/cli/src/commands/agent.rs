@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::machine::revoke;
 use keymesh_admin::report::roots::hash_of;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
@@ -24,7 +25,6 @@ use keymesh_wire::ids::KeyId;
 use serde::Serialize;
 use serde_json::json;
 
-use super::revocation;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 use crate::output::generated;
@@ -66,7 +66,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
         Command::Config { out, metadata, keys } => partial_tenant::with(env, NodeSelection::First, |part| {
             configure(env, part, &out, metadata.as_deref(), &keys)
         }),
-        Command::Revoke { agent, reason, consent } => revocation::agent(env, &agent, &reason, consent),
+        Command::Revoke { agent, reason, consent } => consent.apply(env, revoke::agent(env, &agent, &reason)?),
     }
 }
 

@@ -2,20 +2,13 @@
 
 mod add;
 mod forget;
-pub mod fork;
 pub mod permits;
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::instances::{InstanceList, InstanceReport};
-use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::machine::{self, fork, revoke};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::partial_tenant::{self, PartialTenant};
-use keymesh_admin::text::view::Detail;
-use keymesh_wire::entries::InstanceQuery;
-use keymesh_wire::ids::RootId;
 
-use super::revocation;
 use crate::input::confirm::Consent;
 use crate::input::paging::PageArgs;
 use crate::output::Output;
@@ -88,26 +81,15 @@ Forgotten instances still get no keys and cannot enrol again. If their revocatio
 pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Add(add) => add::run(env, &add),
-        Command::List(page) => partial_tenant::with(env, NodeSelection::All, |part| list(env, part, &page)),
+        Command::List(page) => Ok(Output::summary(&machine::list(env, &page.into())?)),
         Command::Revoke { instance: Some(instance), reason, consent, .. } => {
-            revocation::instance(env, &instance, &reason, consent)
+            consent.apply(env, revoke::instance(env, &instance, &reason)?)
         }
         Command::Revoke { launched_by, reason, consent, .. } => {
-            revocation::launched_by(env, &launched_by.unwrap_or_default(), &reason, consent)
+            consent.apply(env, revoke::launched_by(env, &launched_by.unwrap_or_default(), &reason)?)
         }
         Command::Forget(forget) => forget::run(env, &forget),
-        Command::Accept { instance, consent } => fork::accept(env, &instance, consent),
-        Command::Reject { instance, consent } => fork::reject(env, &instance, consent),
+        Command::Accept { instance, consent } => consent.apply(env, fork::accept(env, &instance)?),
+        Command::Reject { instance, consent } => consent.apply(env, fork::reject(env, &instance)?),
     }
-}
-
-fn list(env: &Env, mut part: PartialTenant, page: &PageArgs) -> Result<Output, AdminError> {
-    let asked = InstanceQuery { after: page.after()?, limit: page.limit(), ..InstanceQuery::default() };
-    let (instances, next) = part.instances(&asked)?;
-    part.warn_disagreement(env);
-    let live: Vec<RootId> = part.tenant().live_roots().map(|root| root.id).collect();
-    let instances = instances.iter().flat_map(|entry| InstanceReport::of(entry, &live)).collect();
-    let report =
-        InstanceList { instances, page: page.followed_by(next.as_ref()), is_partial: !part.shows_everything() };
-    Ok(Output::of(&report, Detail::Summary))
 }

@@ -14,7 +14,6 @@ pub mod everyday;
 pub mod evidence;
 pub mod halt;
 pub mod holder;
-mod impact;
 pub mod instance;
 pub mod key;
 pub mod keyring;

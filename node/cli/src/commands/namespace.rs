@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::key::of_clients;
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
@@ -20,7 +21,6 @@ use keymesh_wire::name::new_name;
 use keymesh_wire::text::trim_copied;
 use serde::Serialize;
 
-use crate::commands::key::of_clients;
 use crate::output::Output;
 
 /// Manage namespaces.

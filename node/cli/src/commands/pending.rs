@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::impact;
 use keymesh_admin::report::outcome::{SentReport, StatementStatus};
 use keymesh_admin::report::pending::{PendingList, PendingProposal, lost_right_words};
 use keymesh_admin::report::proposal::details;
@@ -30,7 +31,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::commands::{approval, impact};
+use crate::commands::approval;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

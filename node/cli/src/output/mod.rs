@@ -33,6 +33,11 @@ impl Output {
         Self::new(report.text(&view(detail)), to_json(report)).bad_if(report.is_bad())
     }
 
+    /// Renders a report in its short form.
+    pub fn summary(report: &impl Render) -> Self {
+        Self::of(report, Detail::Summary)
+    }
+
     /// Renders a report whose long form the flag `--all` selects. A pipe always gets this form, and a last line
     /// explains that if a person ran the command.
     pub fn summary_unless(report: &impl Render, all: bool) -> Self {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::key;
 use keymesh_admin::report::clients::{AddedClient, ClientCertificate, Gateway};
 use keymesh_admin::report::outcome::SentReport;
 use keymesh_admin::session::change_set::ChangeSet;
@@ -37,7 +38,6 @@ use super::credentials::{self, Issued, WrittenFiles};
 use super::gateways;
 use super::place::Place;
 use super::protocols::{OperationWord, ProtocolWord, defaults, has_own_key, needs_secret};
-use crate::commands::key;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

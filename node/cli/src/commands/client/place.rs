@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::keyring;
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::generation::{self, Caution};
@@ -17,7 +18,6 @@ use keymesh_wire::body::{Body, ClientProtocol, CustodyClass, KeyState, NewKeyrin
 use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::{KeyId, KeyringId, Nonce, RootId};
 
-use crate::commands::keyring;
 use crate::input::confirm::Consent;
 
 /// A quorum keyring, which may not exist yet.

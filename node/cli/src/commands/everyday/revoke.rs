@@ -1,27 +1,20 @@
 //! `keymesh revoke`: ends the access of a machine or a person.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use clap::Args;
 use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::report::revocations::longest_lease;
+use keymesh_admin::machine::revoke::Revoked;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::names::principal_names;
 use keymesh_admin::session::partial_tenant::{self, PartialTenant};
 use keymesh_admin::session::subject::{self, Spelling};
-use keymesh_wire::ids::StatementId;
+use keymesh_admin::{Plan, machine};
 use keymesh_wire::text::trim_copied;
 
 use crate::commands::instance::permits;
-use crate::commands::{person, revocation};
+use crate::commands::person;
 use crate::input::confirm::{self, Consent};
 use crate::output::Output;
-
-/// Time for the custodians to confirm a revocation.
-const CONFIRMATION: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The reason of a script that gives none. An emergency should not fail for that.
 const NO_REASON: &str = "no reason given";
@@ -68,8 +61,8 @@ pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
         None => Ok(NO_REASON.to_owned()),
     };
     match target {
-        Target::Instance(id) => Ok(confirmed(env, revocation::instance(env, &id, &reason(&id)?, consent)?)),
-        Target::Agent(id) => Ok(confirmed(env, revocation::agent(env, &id, &reason(&id)?, consent)?)),
+        Target::Instance(id) => consent.apply(env, confirmed(machine::revoke::instance(env, &id, &reason(&id)?)?)),
+        Target::Agent(id) => consent.apply(env, confirmed(machine::revoke::agent(env, &id, &reason(&id)?)?)),
         Target::Person => {
             let command = person::revoke::Revoke { who: text.to_owned(), dry_run: false, consent };
             person::revoke::run(env, &command).map_err(|error| match error.kind {
@@ -104,27 +97,10 @@ fn find(env: &Env, part: &mut PartialTenant, text: &str, spelling: Spelling) -> 
     Err(AdminError::ambiguous("machine or person", text, [vec![id], people].concat()))
 }
 
-/// Waits briefly until a revocation is effective, and adds the result to its output.
-fn confirmed(env: &Env, mut output: Output) -> Output {
-    let id: Option<StatementId> = output.json["revocation"].as_str().and_then(|id| id.parse().ok());
-    let lease_if_effective = |mut part: PartialTenant| {
-        let is_effective =
-            part.revocations()?.iter().any(|one| Some(one.statement) == id && one.effective_since.is_some());
-        Ok(is_effective.then(|| longest_lease(part.tenant())))
-    };
-    let until = Instant::now() + CONFIRMATION;
-    let lease = loop {
-        match partial_tenant::with(env, NodeSelection::All, lease_if_effective) {
-            Ok(None) if Instant::now() < until => thread::sleep(POLL_INTERVAL),
-            // The revocation was sent in any case, and the output calls it pending.
-            read => break read.ok().flatten(),
-        }
-    };
-    output.json["effective"] = lease.is_some().into();
-    if let Some(lease) = lease {
-        let leases =
-            if lease.0 > 0 { format!("; leases that could still serve it end within {lease}") } else { String::new() };
-        output.text = output.text.replace(revocation::PENDING, &format!("EFFECTIVE{leases}"));
-    }
-    output
+/// Adds a short wait to a revocation, so that the output can say that it is effective.
+fn confirmed(plan: Plan<Revoked>) -> Plan<Revoked> {
+    plan.and_then(|env, mut revoked| {
+        revoked.wait_until_effective(env);
+        Ok(revoked)
+    })
 }

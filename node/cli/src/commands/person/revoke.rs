@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use ending::{Ending, admins_of, can_act};
 use keymesh_admin::error::AdminError;
+use keymesh_admin::key::rotate::{self, RotationReport, Which};
 use keymesh_admin::report::pending::Gap;
 use keymesh_admin::session::change_set::{ChangeSet, name_of};
 use keymesh_admin::session::connect::NodeSelection;
@@ -29,7 +30,6 @@ use outcome::{ChangedRight, PlaceOutcome, RevokedPerson};
 
 use super::known_keys::{self, KnownKey, LaunchedMachine, known_keys, launched};
 use super::subject::Subject;
-use crate::commands::key::rotate::{self, RotationReport, Which};
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

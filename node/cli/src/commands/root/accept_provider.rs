@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::impact;
 use keymesh_admin::report::layout::provider_power;
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::NodeSelection;
@@ -13,7 +14,6 @@ use keymesh_wire::body::Body;
 use keymesh_wire::text::trim_copied;
 use serde_json::json;
 
-use crate::commands::impact;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use keymesh_admin::error::AdminError;
+use keymesh_admin::impact;
 use keymesh_admin::report::post_quantum::{NEW_CARDS, QuantumReport, RootProtection};
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::{self, NodeSelection};
@@ -16,7 +17,6 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, MaskScope};
 use serde_json::json;
 
-use crate::commands::impact;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_admin::key::adopt;
+use keymesh_admin::lift;
 use keymesh_admin::text::format::{count, list_words, printable};
 use keymesh_admin::text::names::{Names, keyring_path};
 use keymesh_mesh::state::{Document, TenantState};
@@ -11,11 +13,9 @@ use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use crate::commands::client::protocols::needs_secret;
-use crate::commands::key::adopt;
 use crate::commands::person::history::{GivenRight, given_rights};
 use crate::commands::person::known_keys::LaunchedMachine;
 use crate::commands::person::subject::Subject;
-use crate::commands::revocation::lift;
 
 /// Something that the command does not end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

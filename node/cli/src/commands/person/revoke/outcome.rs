@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_admin::key::rotate::RotationReport;
 use keymesh_admin::report::outcome::StatementStatus;
 use keymesh_admin::report::pending::Gap;
 use keymesh_admin::session::change_set::{name_of, status_of};
@@ -19,7 +20,6 @@ use serde::Serialize;
 use super::ending::admins_of;
 use super::known_versions::{self, KnownVersion};
 use super::next_steps::NextStep;
-use crate::commands::key::rotate::RotationReport;
 use crate::commands::person::rights::gaps;
 use crate::commands::person::subject::Subject;
 

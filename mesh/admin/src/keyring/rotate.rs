@@ -1,49 +1,34 @@
-//! `keymesh keyring rotate`: opens a new generation in every leased keyring whose newest one is too old.
+//! Opens a new generation in every leased keyring whose newest one is too old.
 //!
 //! The tenant's document alone determines which those are, so the command can be interrupted and repeated at any point.
 
 use std::collections::BTreeMap;
 
-use clap::Args;
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::StatementStatus;
-use keymesh_admin::session::change_set::{ChangeSet, status_of};
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::{generation, names};
-use keymesh_admin::text::Render;
-use keymesh_admin::text::format::count;
-use keymesh_admin::text::names::keyring_path;
-use keymesh_admin::text::time::{moment, parse_age};
-use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, CustodyClass, NewKeyring, Role, Scope, keyring_id};
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan, PlannedChange};
+use crate::report::outcome::StatementStatus;
+use crate::session::change_set::{ChangeSet, status_of};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::{generation, names};
+use crate::text::Render;
+use crate::text::format::count;
+use crate::text::names::keyring_path;
+use crate::text::time::moment;
+use crate::text::view::View;
 
 /// Number of generations in one submission.
 const BATCH_SIZE: usize = 64;
 
-/// The keyrings to rotate.
-#[derive(Debug, Args)]
-pub struct Rotate {
-    /// Rotate keyrings whose newest generation is older than this, such as 365d
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    older_than: Millis,
-    /// Rotate only keyrings in or below this namespace, by path or id
-    #[arg(long, value_name = "PATH|ID")]
-    namespace: Option<String>,
-    /// Show what would be done, without doing it
-    #[arg(long)]
-    dry_run: bool,
-}
-
 /// The result of `keymesh keyring rotate`.
 #[derive(Debug, Serialize)]
-struct RotationReport {
+pub struct RotationReport {
     dry_run: bool,
     keyrings: Vec<OldKeyring>,
     /// The number of old keyrings that the signer may not change.
@@ -82,26 +67,20 @@ impl Render for RotationReport {
     }
 }
 
-/// Runs the command.
-pub fn run(env: &Env, rotate: &Rotate) -> Result<Output, AdminError> {
-    let now = env.now();
-    let mut changes = ChangeSet::on_tenant(env)?;
-    let (tenant, who) = (changes.held.tenant(), changes.signer.principal());
-    let namespace = rotate.namespace.as_deref().map(|text| names::namespace(tenant, text)).transpose()?;
-    let scope = namespace.map_or(Scope::Tenant, Scope::Namespace);
-    let old = newest_generations(&changes.held.document).into_iter().filter(|(id, since)| {
-        since.plus(rotate.older_than) < now
-            && tenant.keyrings.contains_key(id)
-            && tenant.covers(&scope, &Scope::Keyring(*id))
-    });
-    let (mine, others): (Vec<_>, Vec<_>) =
-        old.partition(|(id, _)| tenant.may(&who, Role::KeyringMaker, Scope::Keyring(*id)));
-    let entry =
-        |(keyring, since)| OldKeyring { keyring, path: keyring_path(tenant, &keyring), since, generation: None };
-    let mut keyrings: Vec<OldKeyring> = mine.into_iter().map(entry).collect();
-    if !rotate.dry_run {
-        let (total, mut done) = (count(keyrings.len(), "keyring"), 0);
-        for batch in keyrings.chunks_mut(BATCH_SIZE) {
+/// Returns the keyrings that [`older_than`] would rotate.
+pub fn dry_run(env: &Env, age: Millis, namespace: Option<&str>) -> Result<RotationReport, AdminError> {
+    select(env, &ChangeSet::on_tenant(env)?, age, namespace)
+}
+
+/// Rotates the keyrings whose newest generation is older than `age`, in the tenant or in a namespace.
+pub fn older_than(env: &Env, age: Millis, namespace: Option<&str>) -> Result<Plan<RotationReport>, AdminError> {
+    let changes = ChangeSet::on_tenant(env)?;
+    let mut report = RotationReport { dry_run: false, ..select(env, &changes, age, namespace)? };
+    let renewal =
+        |old: &OldKeyring| PlannedChange::later("open-generation", format!("open a generation of {}", old.path), 0);
+    Ok(Draft::with(changes).changes(report.keyrings.iter().map(renewal)).then(move |env, mut changes| {
+        let (total, mut done) = (count(report.keyrings.len(), "keyring"), 0);
+        for batch in report.keyrings.chunks_mut(BATCH_SIZE) {
             for old in batch.iter_mut() {
                 old.generation = Some(generation::open(env, &mut changes, old.keyring)?.number);
             }
@@ -111,9 +90,23 @@ pub fn run(env: &Env, rotate: &Rotate) -> Result<Output, AdminError> {
             done += batch.len();
             env.progress(format!("rotated {done} of {total}"));
         }
-    }
-    let report = RotationReport { dry_run: rotate.dry_run, keyrings, due_for_others: others.len() };
-    Ok(Output::of(&report, Detail::Summary))
+        Ok(report)
+    }))
+}
+
+fn select(env: &Env, changes: &ChangeSet, age: Millis, namespace: Option<&str>) -> Result<RotationReport, AdminError> {
+    let now = env.now();
+    let (tenant, who) = (changes.held.tenant(), changes.signer.principal());
+    let namespace = namespace.map(|text| names::namespace(tenant, text)).transpose()?;
+    let scope = namespace.map_or(Scope::Tenant, Scope::Namespace);
+    let old = newest_generations(&changes.held.document).into_iter().filter(|(id, since)| {
+        since.plus(age) < now && tenant.keyrings.contains_key(id) && tenant.covers(&scope, &Scope::Keyring(*id))
+    });
+    let (mine, others): (Vec<_>, Vec<_>) =
+        old.partition(|(id, _)| tenant.may(&who, Role::KeyringMaker, Scope::Keyring(*id)));
+    let entry =
+        |(keyring, since)| OldKeyring { keyring, path: keyring_path(tenant, &keyring), since, generation: None };
+    Ok(RotationReport { dry_run: true, keyrings: mine.into_iter().map(entry).collect(), due_for_others: others.len() })
 }
 
 /// Returns the time at which the newest generation of each leased keyring was opened.

@@ -4,17 +4,19 @@
 //! that is too slow only needs a successor. Missing parts of a path are created only while the tenant has nothing that the
 //! user could have mistyped.
 
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names;
-use keymesh_admin::session::partial_tenant::PartialTenant;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{Body, CustodyClass, NewKeyring, NewNamespace, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce};
 
+use crate::error::{AdminError, ErrorKind};
+use crate::session::change_set::ChangeSet;
+use crate::session::env::Env;
+use crate::session::names;
+use crate::session::partial_tenant::PartialTenant;
+
 /// The namespace of keyrings whose path names none.
 pub const NAMESPACE: &str = "default";
+
 /// The keyring of keys whose path names none.
 const KEYRING: &str = "default/keys";
 
@@ -55,7 +57,7 @@ pub fn keyring_of_key(
     let path = keyring_path(ring);
     let (parent, ring_name) = names::new_path(&path)?;
     let (namespace, root) = super::place_new(env, changes, parent, None)?;
-    let nonce = Nonce::from_bytes(keymesh_client::system::random_bytes());
+    let nonce = Nonce::from_bytes(env.platform.random_bytes());
     let keyring = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
     let new = NewKeyring { nonce, namespace, name: ring_name, root, class: CustodyClass::Quorum };
     changes.add(env, &Body::CreateKeyring(new))?;

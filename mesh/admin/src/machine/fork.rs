@@ -1,16 +1,5 @@
 //! Handles two machines that used the same agent key: shows what nodes saw of each, and accepts one or refuses both.
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_final_rights;
-use keymesh_admin::session::partial_tenant::{self, PartialTenant};
-use keymesh_admin::session::{clock, subject};
-use keymesh_admin::text::format::count;
-use keymesh_admin::text::table::Table;
-use keymesh_admin::text::time::moment;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::receipt::{DetectedFork, NewHistory, ReceiptSummary};
@@ -18,9 +7,19 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::commands::revocation;
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use super::revoke;
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::final_rights::ensure_final_rights;
+use crate::session::partial_tenant::{self, PartialTenant};
+use crate::session::{clock, subject};
+use crate::text::format::count;
+use crate::text::table::Table;
+use crate::text::time::moment;
 
 /// An instance with the alarms about its agents.
 struct AlarmedInstance {
@@ -98,7 +97,7 @@ pub fn side_by_side(DetectedFork { known, shown, .. }: &DetectedFork) -> String 
 }
 
 /// Accepts the next machine that requests a key.
-pub fn accept(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminError> {
+pub fn accept(env: &Env, text: &str) -> Result<Plan, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
         ensure_final_rights(env, part.tenant())?;
         let alarmed = AlarmedInstance::of(&mut part, text)?;
@@ -112,17 +111,14 @@ pub fn accept(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminEr
         for (agent, _) in alarmed.agents.iter().filter(|(_, forks)| seen.is_none() || !forks.is_empty()) {
             changes.add_at(now, &Body::BeginHistory(NewHistory { agent: *agent, until }))?;
         }
-        consent.ask(env, || {
-            let warning = "The next machine that requests the key is accepted. Make sure that only one is running.";
-            [alarmed.side_by_side(), vec![warning.to_owned()]].concat()
-        })?;
-        let sent = changes.send(env, NodeSelection::All)?.report();
-        Ok(accepted(sent, &alarmed.report(), until).into())
+        let warning = "The next machine that requests the key is accepted. Make sure that only one is running.";
+        let draft = Draft::of(env, changes).warn([alarmed.side_by_side(), vec![warning.to_owned()]].concat());
+        Ok(draft.send(NodeSelection::All, move |_, sent| accepted(sent.report(), &alarmed.report(), until)))
     })
 }
 
 /// Refuses both machines.
-pub fn reject(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminError> {
+pub fn reject(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let alarmed = partial_tenant::with(env, NodeSelection::First, |mut part| AlarmedInstance::of(&mut part, text))?;
     let Some((agent, _)) = alarmed.agents.iter().find(|(_, forks)| !forks.is_empty()) else {
         return Err(AdminError::usage(format!("no second machine used the key of {}", alarmed.instance))
@@ -130,17 +126,17 @@ pub fn reject(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminEr
     };
     alarmed.side_by_side().into_iter().for_each(|line| env.progress(line));
     let reason = "two machines used this agent's key";
-    let revocation = revocation::revoke_agent(env, &agent.to_string(), reason, consent)?;
-    Ok(rejected(revocation, &alarmed.report()).into())
+    let revocation = revoke::agent(env, &agent.to_string(), reason)?;
+    Ok(revocation.map(move |revoked| rejected(revoked.outcome(), &alarmed.report())))
 }
 
 #[cfg(test)]
 mod tests {
-    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::ids::{KeyId, StatementId};
 
     use super::*;
-    use crate::commands::revocation::tests::revoked_agent;
+    use crate::machine::revoke::tests::revoked_agent;
+    use crate::report::outcome::StatementStatus;
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;
 

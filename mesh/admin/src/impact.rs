@@ -5,23 +5,24 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::layout::provider_power;
-use keymesh_admin::report::old_versions;
-use keymesh_admin::session::audit_log::releases;
-use keymesh_admin::session::change_set::{BaseState, ChangeSet};
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::partial_tenant::PartialTenant;
-use keymesh_admin::text::format::{count, printable};
-use keymesh_admin::text::names::{key_path, keyring_path, namespace_path};
-use keymesh_admin::text::time::moment;
-use keymesh_admin::text::words::subject_words;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{Body, KeyState, MaskScope, Subject};
 use keymesh_wire::entries::{ClaimEntry, InstanceEntry};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
+
+use crate::error::AdminError;
+use crate::report::layout::provider_power;
+use crate::report::old_versions;
+use crate::session::audit_log::releases;
+use crate::session::change_set::{BaseState, ChangeSet};
+use crate::session::env::Env;
+use crate::session::partial_tenant::PartialTenant;
+use crate::text::format::{count, printable};
+use crate::text::names::{key_path, keyring_path, namespace_path};
+use crate::text::time::moment;
+use crate::text::words::subject_words;
 
 /// Maximum number of users of a key, or keys of an instance, in the list.
 const MAX_LISTED: usize = 8;

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::session::partial_tenant::PartialTenant;
-use keymesh_admin::text::names::key_path;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{ClientProtocol, KeyState, NewClient};
 use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::KeyId;
+
+use crate::error::AdminError;
+use crate::session::partial_tenant::PartialTenant;
+use crate::text::names::key_path;
 
 /// The ways in which clients replace their values.
 pub const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \

@@ -1,41 +1,27 @@
-//! `keymesh key expire` and `keymesh keyring expire`: stop releases from a given time on.
+//! Stops the releases of a key or keyring from a given time on.
 //!
 //! An earlier end applies at once. A later one, or none, widens access: the command lifts the statements that set earlier
 //! ends, which needs endorsements and the next block, and reads the whole document to find them.
 
 use std::collections::BTreeSet;
 
-use clap::Args;
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
-use keymesh_admin::session::change_set::{ChangeSet, status_of};
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_newest_rules;
-use keymesh_admin::session::partial_tenant::{self, PartialTenant};
-use keymesh_admin::session::{clock, names};
-use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, Expiry};
 use keymesh_wire::ids::{KeyId, KeyringId, StatementId};
-use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::WallTime;
 use serde_json::json;
 
-use crate::commands::revocation::lift;
-use crate::output::Output;
-
-/// The end of a key or keyring.
-#[derive(Debug, Clone, Copy, Args)]
-#[group(id = "end", required = true, multiple = false)]
-pub struct End {
-    /// Release it until this time: a UTC time such as 2027-06-30, or a duration such as 90d
-    #[arg(long, value_name = "TIME")]
-    on: Option<TimeInput>,
-    /// Remove the end
-    #[arg(long)]
-    never: bool,
-}
+use crate::error::AdminError;
+use crate::lift;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use crate::session::change_set::{ChangeSet, status_of};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::final_rights::ensure_newest_rules;
+use crate::session::names;
+use crate::session::partial_tenant::{self, PartialTenant};
+use crate::text::time::moment;
 
 /// A key, or all keys of a keyring.
 type Target = (KeyringId, Option<KeyId>);
@@ -57,8 +43,8 @@ fn outcome(sent: SentReport, (keyring, key): Target, path: &str, expires: Option
 }
 
 /// Sets or removes the end of a key.
-pub fn key(env: &Env, path: &str, end: End) -> Result<Output, AdminError> {
-    run(env, path, end, |part| {
+pub fn key(env: &Env, path: &str, expires: Option<WallTime>) -> Result<Plan, AdminError> {
+    run(env, path, expires, |part| {
         let id = part.find_key(path)?;
         let Some(key) = part.tenant().keys.get(&id) else { unreachable!("a key that was found is there") };
         Ok((key.keyring, Some(id)))
@@ -66,31 +52,31 @@ pub fn key(env: &Env, path: &str, end: End) -> Result<Output, AdminError> {
 }
 
 /// Sets or removes the end of a keyring.
-pub fn keyring(env: &Env, path: &str, end: End) -> Result<Output, AdminError> {
-    run(env, path, end, |part| Ok((names::keyring(part.tenant(), path)?, None)))
+pub fn keyring(env: &Env, path: &str, expires: Option<WallTime>) -> Result<Plan, AdminError> {
+    run(env, path, expires, |part| Ok((names::keyring(part.tenant(), path)?, None)))
 }
 
 fn run(
     env: &Env,
     path: &str,
-    end: End,
+    expires: Option<WallTime>,
     find: impl Fn(&mut PartialTenant) -> Result<Target, AdminError>,
-) -> Result<Output, AdminError> {
-    let expires = end.on.map(|on| clock::ahead(env, "--on", on)).transpose()?;
-    let (target, sent) = partial_tenant::with(env, NodeSelection::First, |part| {
+) -> Result<Plan, AdminError> {
+    let (target, changes) = partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let target = find(&mut changes.held)?;
         ensure_newest_rules(env, changes.held.tenant())?;
         let now = changes.held.tenant().expiries.get(&target).copied();
         let Some(until) = expires.filter(|until| now.is_none_or(|now| *until < now)) else { return Ok((target, None)) };
         changes.add(env, &set(target, until))?;
-        Ok((target, Some(changes.send(env, NodeSelection::All)?.report())))
+        Ok((target, Some(changes)))
     })?;
-    let sent = match sent {
-        Some(sent) => sent,
+    let plan = match changes {
+        Some(changes) => Draft::of(env, changes).send(NodeSelection::All, |_, sent| sent.report()),
         None => postpone(env, target, expires)?,
     };
-    Ok(outcome(sent, target, path, expires).into())
+    let path = path.to_owned();
+    Ok(plan.map(move |sent| outcome(sent, target, &path, expires)))
 }
 
 fn set((keyring, key): Target, until: WallTime) -> Body {
@@ -98,20 +84,19 @@ fn set((keyring, key): Target, until: WallTime) -> Body {
 }
 
 /// Lifts the ends before `expires`, or all of them, and sets this one.
-fn postpone(env: &Env, target: Target, expires: Option<WallTime>) -> Result<SentReport, AdminError> {
+fn postpone(env: &Env, target: Target, expires: Option<WallTime>) -> Result<Plan<SentReport>, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let ends = ends(&changes.held.document, target);
     let new = expires.filter(|until| !ends.iter().any(|(_, end)| end == until));
     let earlier = ends.iter().filter(|(_, end)| expires.is_none_or(|until| *end < until));
     let earlier: Vec<StatementId> = earlier.map(|(id, _)| *id).collect();
     if new.is_none() && earlier.is_empty() {
-        return Ok(SentReport::default());
+        return Ok(Plan::done(SentReport::default()));
     }
     if let Some(until) = new {
         changes.add(env, &set(target, until))?;
     }
-    lift::add(env, &mut changes, &earlier)?;
-    Ok(changes.send(env, NodeSelection::All)?.report())
+    lift::statements(env, changes, &earlier)
 }
 
 /// Returns the statements that set an end and were not lifted, with their times.

@@ -1,20 +1,10 @@
-//! `keymesh key adopt`: gives names to keys that someone created after losing the right to create keys.
+//! Gives names to keys that someone created after losing the right to create keys.
 //!
 //! Nodes keep such *late* keys, because a disk may depend on them, but without a name. Late versions of other keys are
 //! kept, too, and are never used as the newest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::Args;
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::{author, names};
-use keymesh_admin::text::format::{count, list_words, printable};
-use keymesh_admin::text::names::{key_path, keyring_path};
-use keymesh_admin::text::natural_order::natural_key;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Key, Lookup};
 use keymesh_mesh::state::{Document, TenantState};
@@ -23,32 +13,27 @@ use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::limits::NAME_BYTES;
 use serde::Serialize;
 
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::env::Env;
+use crate::session::{author, names};
+use crate::text::format::{count, list_words, printable};
+use crate::text::names::{key_path, keyring_path};
+use crate::text::natural_order::natural_key;
 
 /// Maximum number of keys that the text lists in one place.
 const MAX_LISTED: usize = 20;
 
-/// The keys to adopt.
-#[derive(Debug, Args)]
-pub struct Adopt {
-    /// Adopt the keys that this person created without the right to do so
-    #[arg(long, value_name = "NAME|ID")]
-    by: String,
-    /// Adopt only keys of this keyring, by path or id
-    #[arg(long, value_name = "PATH|ID")]
-    keyring: Option<String>,
-    #[command(flatten)]
-    consent: Consent,
-}
-
-/// Runs the command.
-pub fn run(env: &Env, adopt: &Adopt) -> Result<Output, AdminError> {
+/// Adopts the late keys of a person, in the tenant or in one keyring.
+pub fn by(env: &Env, person: &str, keyring: Option<&str>) -> Result<Plan, AdminError> {
     // A single node could leave some out.
     let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
     let tenant = held.tenant();
-    let author = author::find(&held.document, &adopt.by)?;
-    let keyring = adopt.keyring.as_deref().map(|text| names::keyring(tenant, text)).transpose()?;
+    let author = author::find(&held.document, person)?;
+    let keyring = keyring.map(|text| names::keyring(tenant, text)).transpose()?;
     let late = LateWork::by(&held.document, tenant, &author.principal, keyring);
     let report = AdoptedKeys {
         author: author.principal,
@@ -58,14 +43,15 @@ pub fn run(env: &Env, adopt: &Adopt) -> Result<Output, AdminError> {
         by: author.name,
     };
     if report.adopted.is_empty() {
-        return Ok(report.outcome(SentReport::default()).into());
+        return Ok(Plan::done(report.outcome(SentReport::default())));
     }
-    adopt.consent.ask(env, || report.question())?;
     let mut changes = ChangeSet::on(held, doors, env.signer()?);
     for key in &report.adopted {
         changes.add(env, &Body::Rename(Renaming { object: Named::Key(key.key), name: key.name.clone() }))?;
     }
-    Ok(report.outcome(changes.send(env, NodeSelection::First)?.report()).into())
+    Ok(Draft::of(env, changes)
+        .warn(report.question())
+        .send(NodeSelection::First, move |_, sent| report.outcome(sent.report())))
 }
 
 /// Returns the number of keys without a name that a person created without the right to do so.
@@ -211,10 +197,10 @@ impl AdoptedKeys {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_admin::report::outcome::StatementStatus;
     use keymesh_wire::body::NewVersion;
 
     use super::*;
+    use crate::report::outcome::StatementStatus;
     use crate::testing::document::{TestDocument, key_of, new_key, version};
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;

@@ -2,18 +2,17 @@
 
 mod by_author;
 
-use std::collections::BTreeSet;
-
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use crate::session::change_set::{ChangeSet, status_of};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::final_rights::ensure_final_rights;
+use crate::session::{clock, equal_proposal, names};
+use crate::text::time::moment;
+use crate::text::words::{state_word, subject_words};
 pub use by_author::{by_author, refusals};
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
-use keymesh_admin::session::change_set::{ChangeSet, status_of};
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_final_rights;
-use keymesh_admin::session::{clock, equal_proposal, names};
-use keymesh_admin::text::time::moment;
-use keymesh_admin::text::words::{state_word, subject_words};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::CANCEL_BEFORE;
 use keymesh_wire::body::{Body, KeyState, Subject};
@@ -22,20 +21,23 @@ use keymesh_wire::limits::LIFT_TARGETS;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde_json::json;
+use std::collections::BTreeSet;
 
-use crate::output::Output;
+/// Lifts these statements, together with the other changes.
+pub(crate) fn statements(
+    env: &Env,
+    mut changes: ChangeSet,
+    lifted: &[StatementId],
+) -> Result<Plan<SentReport>, AdminError> {
+    add(env, &mut changes, lifted)?;
+    Ok(Draft::of(env, changes).send(NodeSelection::All, |_, sent| sent.report()))
+}
 
-/// Adds lifts of these statements to a change set.
-pub fn add(env: &Env, changes: &mut ChangeSet, lifted: &[StatementId]) -> Result<(), AdminError> {
+fn add(env: &Env, changes: &mut ChangeSet, lifted: &[StatementId]) -> Result<(), AdminError> {
     for targets in batches(&changes.held.document, lifted) {
         changes.add(env, &Body::Lift(targets))?;
     }
     Ok(())
-}
-
-fn take_back(env: &Env, mut changes: ChangeSet, lifted: &[StatementId]) -> Result<SentReport, AdminError> {
-    add(env, &mut changes, lifted)?;
-    Ok(changes.send(env, NodeSelection::All)?.report())
 }
 
 fn lifted_revocation(sent: SentReport, lifted: &[StatementId], subject: &Subject) -> ChangeOutcome {
@@ -81,7 +83,7 @@ fn are_lifted(document: &Document, statements: &[StatementId]) -> bool {
 }
 
 /// Lifts all revocations of an instance or agent, or a single one by its id.
-pub fn revocation(env: &Env, text: &str) -> Result<Output, AdminError> {
+pub fn revocation(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
@@ -114,7 +116,7 @@ pub fn revocation(env: &Env, text: &str) -> Result<Output, AdminError> {
         return Err(AdminError::ambiguous("revocation", text, ids));
     }
     let statements: Vec<StatementId> = meant.iter().map(|(statement, _)| *statement).collect();
-    Ok(lifted_revocation(take_back(env, changes, &statements)?, &statements, &subject).into())
+    Ok(self::statements(env, changes, &statements)?.map(move |sent| lifted_revocation(sent, &statements, &subject)))
 }
 
 /// Returns the statements that set this state of a key, both effective and pending.
@@ -128,7 +130,7 @@ fn statements_of_key(changes: &ChangeSet, key: KeyId, state: KeyState) -> Vec<St
 }
 
 /// Reactivates a suspended key.
-pub fn key(env: &Env, text: &str) -> Result<Output, AdminError> {
+pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
@@ -142,11 +144,12 @@ pub fn key(env: &Env, text: &str) -> Result<Output, AdminError> {
         let state = state_word(state);
         return Err(AdminError::usage(format!("key {text} is {state}; only a suspended key can be reactivated")));
     }
-    Ok(resumed(take_back(env, changes, &statements)?, &statements, id, text).into())
+    let text = text.to_owned();
+    Ok(self::statements(env, changes, &statements)?.map(move |sent| resumed(sent, &statements, id, &text)))
 }
 
 /// Cancels the destruction of a key, or the proposal to destroy it.
-pub fn destruction(env: &Env, text: &str) -> Result<Output, AdminError> {
+pub fn destruction(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
@@ -168,7 +171,8 @@ pub fn destruction(env: &Env, text: &str) -> Result<Output, AdminError> {
             moment(last)
         )));
     }
-    Ok(cancelled(take_back(env, changes, &statements)?, &statements, id, text).into())
+    let text = text.to_owned();
+    Ok(self::statements(env, changes, &statements)?.map(move |sent| cancelled(sent, &statements, id, &text)))
 }
 
 #[cfg(test)]

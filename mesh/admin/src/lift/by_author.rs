@@ -2,16 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
-use keymesh_admin::session::author;
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::{FetchedTenant, NodeSelection};
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::settled_document;
-use keymesh_admin::text::format::{count, list_words, printable};
-use keymesh_admin::text::names::key_path;
-use keymesh_admin::text::words::subject_words;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, KeyState, Person, Subject};
@@ -19,15 +9,24 @@ use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{ensure_final_rights, take_back};
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use super::{add, ensure_final_rights};
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::author;
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::{FetchedTenant, NodeSelection};
+use crate::session::env::Env;
+use crate::session::final_rights::settled_document;
+use crate::text::format::{count, list_words, printable};
+use crate::text::names::key_path;
+use crate::text::words::subject_words;
 
 /// Maximum number of examples in the confirmation.
 const MAX_LISTED: usize = 8;
 
 /// Lifts everything that a person revoked or suspended, whatever rights the person has now.
-pub fn by_author(env: &Env, text: &str, consent: Consent) -> Result<Output, AdminError> {
+pub fn by_author(env: &Env, text: &str) -> Result<Plan, AdminError> {
     // A single node could leave some out.
     let FetchedTenant { held, doors } = settled_document(env, None, NodeSelection::All)?;
     ensure_final_rights(env, held.tenant())?;
@@ -36,11 +35,14 @@ pub fn by_author(env: &Env, text: &str, consent: Consent) -> Result<Output, Admi
     let lifted: Vec<StatementId> = refusals.own.keys().copied().collect();
     let summary = refusals.summary(&author);
     if lifted.is_empty() {
-        return Ok(summary.outcome(SentReport::default(), &lifted).into());
+        return Ok(Plan::done(summary.outcome(SentReport::default(), &lifted)));
     }
-    consent.ask(env, || refusals.examples(held.tenant(), &author))?;
-    let sent = take_back(env, ChangeSet::on(held, doors, env.signer()?), &lifted)?;
-    Ok(summary.outcome(sent, &lifted).into())
+    let examples = refusals.examples(held.tenant(), &author);
+    let mut changes = ChangeSet::on(held, doors, env.signer()?);
+    add(env, &mut changes, &lifted)?;
+    Ok(Draft::of(env, changes)
+        .warn(examples)
+        .send(NodeSelection::All, move |_, sent| summary.outcome(sent.report(), &lifted)))
 }
 
 /// Returns the number of revocations and suspensions of keys by a person that are in force.
@@ -180,7 +182,7 @@ mod tests {
     use keymesh_wire::body::{KeyStateChange, Revocation};
 
     use super::*;
-    use crate::commands::revocation::lift::batches;
+    use crate::lift::batches;
     use crate::testing::document::{TestDocument, key_of, person};
 
     fn revoke(instance: &str) -> Body {

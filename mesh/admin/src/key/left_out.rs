@@ -1,13 +1,13 @@
 //! The keys that a rotation of many keys only lists, because a generated version would make data unreadable.
 
-use keymesh_admin::text::format::count;
-use keymesh_admin::text::names::key_path;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Key;
 use keymesh_wire::ids::KeyId;
 use serde::Serialize;
 
 use super::of_clients::{OWN_WAYS, REBIND};
+use crate::text::format::count;
+use crate::text::names::key_path;
 
 /// A key that is due, and that was not rotated.
 #[derive(Debug, Serialize)]

@@ -1,4 +1,4 @@
-//! `keymesh key rotate --due` and `--older-than`: adds a version to many keys.
+//! Adds a version to many keys.
 //!
 //! A key is due if an expelled node or admin could read it, if another root replaced that of its newest version, if it
 //! has reached its maximum age, or if a new version would be protected better against quantum computers.
@@ -11,22 +11,6 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::generations::{self, Readiness};
-use keymesh_admin::report::keys::DueReport;
-use keymesh_admin::session::author::with_former;
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::generation::{self, Sealer};
-use keymesh_admin::session::key_lengths;
-use keymesh_admin::session::names::{self, principal_names};
-use keymesh_admin::session::sealing::{KeyBytes, Material};
-use keymesh_admin::text::Render;
-use keymesh_admin::text::format::{abridged, count};
-use keymesh_admin::text::names::{Names, key_path, keyring_path};
-use keymesh_admin::text::time::moment;
-use keymesh_admin::text::view::{Detail, View};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, RotationDue};
 use keymesh_wire::body::{Body, GenerationRef, KeyState, NewVersion, Role, Scope};
@@ -35,14 +19,31 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::{Serialize, Serializer};
 
 use super::left_out::{LeftOut, ListedKey};
-use crate::commands::key;
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::key;
+use crate::plan::{Draft, Plan, PlannedChange};
+use crate::report::generations::{self, Readiness};
+use crate::report::keys::DueReport;
+use crate::session::author::with_former;
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::generation::{self, Sealer};
+use crate::session::key_lengths;
+use crate::session::names::{self, principal_names};
+use crate::session::sealing::{KeyBytes, Material};
+use crate::text::Render;
+use crate::text::format::{abridged, count};
+use crate::text::names::{Names, key_path, keyring_path};
+use crate::text::time::moment;
+use crate::text::view::View;
 
 /// Number of keys that get a new version in one submission.
 const BATCH_SIZE: usize = 64;
+
 /// Number of submissions after which the document is read again, because another admin may be rotating keys, too.
 const BATCHES_UNTIL_REREAD: usize = 16;
+
 /// Maximum number of keys whose previous versions the text names.
 const MAX_NAMED: usize = 10;
 
@@ -73,7 +74,7 @@ struct Reasons {
 
 /// The keys to rotate.
 #[derive(Debug, Default)]
-struct Plan {
+struct Selection {
     keyrings: BTreeMap<KeyringId, Vec<(KeyId, Reasons)>>,
     /// The number of other keys, in keyrings that the signer may not change.
     others: usize,
@@ -82,7 +83,7 @@ struct Plan {
     to_renew: Vec<KeyringId>,
 }
 
-impl Plan {
+impl Selection {
     /// Selects keys. The sealer's time stays the same during a rotation, so that no key is rotated twice.
     fn new(tenant: &TenantState, which: &Which, sealer: &Sealer) -> Result<Self, AdminError> {
         let Sealer { who, members, now, .. } = sealer;
@@ -98,7 +99,7 @@ impl Plan {
             (*id, (tenant.may(who, Role::KeyMaker, Scope::Keyring(*id)), age))
         });
         let selected: BTreeMap<KeyringId, (bool, Option<Millis>)> = selected.collect();
-        let mut plan = Self::default();
+        let mut selection = Self::default();
         for (id, key) in &tenant.keys {
             let Some((is_mine, age)) = selected.get(&key.keyring) else { continue };
             let exposed = tenant.due(id, |node| members.has(node)).filter(|_| which.older_than.is_none());
@@ -114,12 +115,12 @@ impl Plan {
                 continue;
             }
             if !is_mine {
-                plan.others += 1;
-            } else if !plan.left_out.takes(tenant, id, key) {
-                plan.keyrings.entry(key.keyring).or_default().push((*id, Reasons { exposed, aged }));
+                selection.others += 1;
+            } else if !selection.left_out.takes(tenant, id, key) {
+                selection.keyrings.entry(key.keyring).or_default().push((*id, Reasons { exposed, aged }));
             }
         }
-        let is_lacking = |id: &&KeyringId| match plan.keyrings.contains_key(*id) {
+        let is_lacking = |id: &&KeyringId| match selection.keyrings.contains_key(*id) {
             true => readiness(tenant, id, sealer) == Some(Readiness::None),
             // Otherwise, those who may only create keys could not use the keyring.
             false => {
@@ -128,7 +129,7 @@ impl Plan {
             }
         };
         let to_renew = selected.keys().filter(is_lacking).filter(|id| sealer.may_open(tenant, id)).copied().collect();
-        Ok(Self { to_renew, ..plan })
+        Ok(Self { to_renew, ..selection })
     }
 
     fn ids(&self) -> impl Iterator<Item = &KeyId> {
@@ -177,26 +178,30 @@ fn readiness(tenant: &TenantState, keyring: &KeyringId, sealer: &Sealer) -> Opti
 }
 
 /// Shows what [`several`] would do.
-pub fn dry_run(env: &Env, which: &Which) -> Result<Output, AdminError> {
+pub fn dry_run(env: &Env, which: &Which) -> Result<RotationPlan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let (tenant, sealer) = (changes.held.tenant(), Sealer::of(env, &changes));
     let names = with_former(principal_names(env, tenant), &changes.held.document);
-    Ok(Output::of(&foreseen(tenant, Plan::new(tenant, which, &sealer)?, &sealer, &names), Detail::Summary))
+    Ok(foreseen(tenant, Selection::new(tenant, which, &sealer)?, &sealer, &names))
 }
 
-/// Rotates the selected keys, after a user at a terminal has seen them.
-pub fn several(env: &Env, which: &Which, bytes: Option<KeyBytes>, consent: Consent) -> Result<Output, AdminError> {
+/// Rotates the selected keys. Without `bytes`, each key keeps its length.
+pub fn several(env: &Env, which: Which, bytes: Option<KeyBytes>) -> Result<Plan<RotationReport>, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
-    if consent.is_asked(env) {
-        let tenant = changes.held.tenant();
-        let plan = Plan::new(tenant, which, &Sealer::of(env, &changes))?;
-        let paths: Vec<String> = plan.ids().map(|id| key_path(tenant, id)).collect();
-        if !paths.is_empty() {
-            let what = format!("rotate {}: {} (--dry-run lists all)", count(paths.len(), "key"), abridged(&paths));
-            consent.ask(env, || vec![what, format!("{PROGRAMS}.")])?;
-        }
+    let tenant = changes.held.tenant();
+    let selection = Selection::new(tenant, &which, &Sealer::of(env, &changes))?;
+    let paths: Vec<String> = selection.ids().map(|id| key_path(tenant, id)).collect();
+    let renewal =
+        |id| PlannedChange::later("open-generation", format!("open a generation of {}", keyring_path(tenant, id)), 0);
+    let mut planned: Vec<PlannedChange> = selection.to_renew.iter().map(renewal).collect();
+    let mut impact = Vec::new();
+    if !paths.is_empty() {
+        let what = format!("rotate {}: {}", count(paths.len(), "key"), abridged(&paths));
+        impact = vec![format!("{what} (--dry-run lists all)"), format!("{PROGRAMS}.")];
+        planned.push(PlannedChange::later("add-version", what, 0));
     }
-    Ok(Output::of(&rotate(env, changes, which, bytes)?, Detail::Summary))
+    let draft = Draft::with(changes).changes(planned).warn(impact);
+    Ok(draft.then(move |env, changes| rotate(env, changes, &which, bytes)))
 }
 
 /// Rotates the selected keys of a tenant. Without `bytes`, each key keeps its length.
@@ -207,7 +212,7 @@ pub fn rotate(
     bytes: Option<KeyBytes>,
 ) -> Result<RotationReport, AdminError> {
     let sealer = Sealer::of(env, &changes);
-    let planned = Plan::new(changes.held.tenant(), which, &sealer)?;
+    let planned = Selection::new(changes.held.tenant(), which, &sealer)?;
     let mut opened = Vec::new();
     for keyrings in planned.to_renew.chunks(BATCH_SIZE) {
         for keyring in keyrings {
@@ -223,17 +228,18 @@ pub fn rotate(
     let mut lengths: BTreeMap<KeyId, Option<KeyBytes>> = BTreeMap::new();
     let (mut rotated, mut batches) = (Vec::new(), 0);
     let left = loop {
-        let mut plan = Plan::new(changes.held.tenant(), which, &sealer)?;
-        let new: Vec<KeyId> = plan.ids().filter(|id| bytes.is_none() && !lengths.contains_key(id)).copied().collect();
+        let mut selection = Selection::new(changes.held.tenant(), which, &sealer)?;
+        let new: Vec<KeyId> =
+            selection.ids().filter(|id| bytes.is_none() && !lengths.contains_key(id)).copied().collect();
         if !new.is_empty() {
             let found = key_lengths::read(env, &changes, &new);
             lengths.extend(new.iter().map(|id| (*id, found.get(id).copied())));
         }
         let length_of = |id: &KeyId| bytes.or_else(|| *lengths.get(id)?);
-        plan.require_lengths(changes.held.tenant(), |id| length_of(id).is_some());
-        let batch = plan.next_batch(changes.held.tenant(), &sealer);
+        selection.require_lengths(changes.held.tenant(), |id| length_of(id).is_some());
+        let batch = selection.next_batch(changes.held.tenant(), &sealer);
         if batch.is_empty() {
-            break plan;
+            break selection;
         }
         for (keyring, generation, id) in batch {
             let Some(material) = length_of(&id).map(Material::Generated) else { unreachable!("its length is known") };
@@ -273,14 +279,14 @@ pub fn rotate(
 }
 
 /// Returns what a rotation would do.
-fn foreseen(tenant: &TenantState, plan: Plan, sealer: &Sealer, names: &Names) -> RotationPlan {
+fn foreseen(tenant: &TenantState, selection: Selection, sealer: &Sealer, names: &Names) -> RotationPlan {
     let key = |(key, reasons): &(KeyId, Reasons)| PlannedKey {
         key: *key,
         path: key_path(tenant, key),
         rotate_due: reasons.exposed.as_ref().map(|due| DueReport::of(due, names)),
         too_old_since: reasons.aged,
     };
-    let keyrings = plan.keyrings.iter().map(|(id, keys)| PlannedKeyring {
+    let keyrings = selection.keyrings.iter().map(|(id, keys)| PlannedKeyring {
         keyring: *id,
         path: keyring_path(tenant, id),
         action: readiness(tenant, id, sealer),
@@ -288,22 +294,22 @@ fn foreseen(tenant: &TenantState, plan: Plan, sealer: &Sealer, names: &Names) ->
     });
     RotationPlan {
         dry_run: true,
-        due: plan.keys(),
-        due_for_others: plan.others,
+        due: selection.keys(),
+        due_for_others: selection.others,
         keyrings: keyrings.collect(),
-        to_renew: plan
+        to_renew: selection
             .to_renew
             .iter()
-            .filter(|id| !plan.keyrings.contains_key(id))
+            .filter(|id| !selection.keyrings.contains_key(id))
             .map(|id| keyring_path(tenant, id))
             .collect(),
-        left_out: plan.left_out,
+        left_out: selection.left_out,
     }
 }
 
 /// The result of `keymesh key rotate` for several keys, with `--dry-run`.
 #[derive(Debug, Serialize)]
-struct RotationPlan {
+pub struct RotationPlan {
     dry_run: bool,
     /// The number of keys that would be rotated.
     due: usize,
@@ -436,7 +442,7 @@ fn as_ids<S: Serializer>(waiting: &[WaitingKeyring], serializer: S) -> Result<S:
 }
 
 /// Returns the keyrings with keys that are still due.
-fn waiting(tenant: &TenantState, left: &Plan, sealer: &Sealer) -> Vec<WaitingKeyring> {
+fn waiting(tenant: &TenantState, left: &Selection, sealer: &Sealer) -> Vec<WaitingKeyring> {
     let waiting = left.keyrings.iter().map(|(id, keys)| WaitingKeyring {
         keyring: *id,
         path: keyring_path(tenant, id),
@@ -545,8 +551,8 @@ mod tests {
         let actions = [Readiness::Current(generation(2)), Readiness::Awaited(generation(2)), Readiness::None];
         let keyrings = actions.map(keyring).into();
         let (to_renew, left_out) = (Vec::new(), LeftOut::default());
-        let plan = RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, to_renew, left_out };
-        assert_matches("key-rotate-plan", &plan);
+        let selection = RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, to_renew, left_out };
+        assert_matches("key-rotate-selection", &selection);
     }
 
     #[test]
@@ -560,7 +566,7 @@ mod tests {
             keys: vec![PlannedKey { key, path: path.clone(), rotate_due: None, too_old_since }],
         };
         let left_out = LeftOut { imported: vec![ListedKey { key, path }], ..LeftOut::default() };
-        let plan = RotationPlan {
+        let selection = RotationPlan {
             dry_run: true,
             due: 1,
             due_for_others: 0,
@@ -568,7 +574,7 @@ mod tests {
             to_renew: Vec::new(),
             left_out,
         };
-        assert_matches("key-rotate-old-plan", &plan);
+        assert_matches("key-rotate-old-selection", &selection);
     }
 
     #[test]

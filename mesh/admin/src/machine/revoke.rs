@@ -1,0 +1,473 @@
+//! Revokes instances and agents, and shows which revocations are effective, since when, and which custodians have them.
+//!
+//! Implements the display of I6: a revocation is pending until enough custodians have stored it, and leases that
+//! started before may continue for one more lease time.
+//!
+//! A revoked machine also loses its roles. Otherwise the thief of a gateway could still replace and deactivate the keys of
+//! its clients.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::{Claim, GrantedRole};
+use keymesh_wire::body::{Body, ClientProtocol, InstanceFacts, Revocation, Role, RoleRevocation, Subject};
+use keymesh_wire::entries::InstanceEntry;
+use keymesh_wire::ids::{PrincipalId, StatementId};
+use keymesh_wire::text::trim_copied;
+use keymesh_wire::time::Millis;
+use serde::Serialize;
+use serde::Serializer;
+use serde_json::json;
+
+use crate::error::AdminError;
+use crate::impact;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::revocations::{RevocationList, RevocationStatus, longest_lease};
+use crate::session::change_set::{BaseState, ChangeSet};
+use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::partial_tenant::{self, PartialTenant};
+use crate::session::right::Right;
+use crate::session::subject::{self, Named};
+use crate::text::Render;
+use crate::text::format::{count, list_words, printable};
+use crate::text::ids::short;
+use crate::text::names::{keyring_path, scope_path};
+use crate::text::view::View;
+use crate::text::words::subject_words;
+
+/// Time for the custodians to confirm a revocation.
+const CONFIRMATION: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// A revocation that nodes have stored.
+#[derive(Debug)]
+pub struct Revoked {
+    sent: SentReport,
+    revocation: StatementId,
+    subject: Subject,
+    reason: String,
+    /// True if an instance or agent with this id has enrolled.
+    is_enrolled: bool,
+    notes: Vec<String>,
+    /// The clients that trust the certificate of this gateway.
+    clients: Vec<String>,
+    effect: Effect,
+}
+
+/// What the custodians say about a revocation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    NotAsked,
+    Pending,
+    /// Leases that could still serve the machine end within this time.
+    Effective(Millis),
+}
+
+impl Revoked {
+    /// Returns the id of the revocation.
+    pub fn id(&self) -> StatementId {
+        self.revocation
+    }
+
+    /// Waits up to ten seconds until enough custodians have the revocation. Returns true if they do.
+    pub fn wait_until_effective(&mut self, env: &Env) -> bool {
+        let lease_if_effective = |mut part: PartialTenant| {
+            let is_effective =
+                part.revocations()?.iter().any(|one| one.statement == self.revocation && one.effective_since.is_some());
+            Ok(is_effective.then(|| longest_lease(part.tenant())))
+        };
+        let until = env.platform.instant() + CONFIRMATION;
+        let lease = loop {
+            match partial_tenant::with(env, NodeSelection::All, lease_if_effective) {
+                Ok(None) if env.platform.instant() < until => env.platform.sleep(POLL_INTERVAL),
+                // The revocation was sent in any case, and counts as pending.
+                read => break read.ok().flatten(),
+            }
+        };
+        self.effect = lease.map_or(Effect::Pending, Effect::Effective);
+        lease.is_some()
+    }
+
+    pub(super) fn outcome(&self) -> ChangeOutcome {
+        let Self { revocation, subject, reason, is_enrolled, clients, effect, .. } = self;
+        let what = format!("revoked {} ({})", subject_words(subject), short(revocation));
+        stored(self.sent.clone(), &what, *effect, &self.notes)
+            .facts(json!({"revocation": revocation, "subject": subject, "reason": reason, "enrolled": is_enrolled}))
+            .facts((!clients.is_empty()).then(|| json!({"clients_that_trust_it": clients})))
+            .facts((*effect != Effect::NotAsked).then(|| json!({"effective": *effect != Effect::Pending})))
+    }
+}
+
+impl Serialize for Revoked {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.outcome().serialize(serializer)
+    }
+}
+
+impl Render for Revoked {
+    fn text(&self, view: &View) -> String {
+        self.outcome().text(view)
+    }
+}
+
+/// Lists the revocations.
+pub fn status(env: &Env) -> Result<RevocationList, AdminError> {
+    partial_tenant::with(env, NodeSelection::All, |mut part| {
+        let revocations = part.revocations()?;
+        let names = principal_names(env, part.tenant());
+        let (asked, failed) = part.asked();
+        let tenant = part.tenant();
+        Ok(RevocationList {
+            tenant: tenant.tenant,
+            longest_lease: longest_lease(tenant),
+            revocations: revocations.iter().map(|entry| RevocationStatus::of(entry, tenant, &names)).collect(),
+            asked,
+            failed,
+            now: env.now(),
+        })
+    })
+}
+
+/// Returns the outcome of revoking all machines of a launcher.
+fn revoked_of(
+    sent: SentReport,
+    launcher: &str,
+    reason: &str,
+    machines: &[RevokedMachine],
+    notes: &[String],
+) -> ChangeOutcome {
+    let lines: Vec<String> = machines.iter().map(RevokedMachine::describe).collect();
+    let what = format!("revoked {}:\n{}", launched_words(machines.len(), launcher), lines.join("\n"));
+    stored(sent, &what, Effect::NotAsked, notes)
+        .facts(json!({"launched_by": launcher, "reason": reason, "revoked": machines}))
+}
+
+/// A machine that was revoked with others of its launcher.
+#[derive(Debug, Serialize)]
+struct RevokedMachine {
+    revocation: StatementId,
+    subject: Subject,
+    instance: String,
+    #[serde(skip)]
+    zone: String,
+    #[serde(skip)]
+    image: String,
+}
+
+impl RevokedMachine {
+    fn describe(&self) -> String {
+        printable(&format!("  {}, in {}, image {}", subject_words(&self.subject), self.zone, self.image))
+    }
+}
+
+fn launched_words(machines: usize, launcher: &str) -> String {
+    format!("{} launched by {launcher}", count(machines, "machine"))
+}
+
+/// Returns the outcome of revocations, with the nodes that stored them. "In effect" would refer to the statements: whether
+/// a revocation is effective depends on the custodians.
+fn stored(sent: SentReport, what: &str, effect: Effect, notes: &[String]) -> ChangeOutcome {
+    let status = match effect {
+        Effect::NotAsked | Effect::Pending => {
+            "pending until enough custodians have it: keymesh revocation status".to_owned()
+        }
+        Effect::Effective(Millis(0)) => "EFFECTIVE".to_owned(),
+        Effect::Effective(lease) => format!("EFFECTIVE; leases that could still serve it end within {lease}"),
+    };
+    let nodes = list_words(&sent.accepted_by);
+    ChangeOutcome::with_own_status(sent, what).line(format!("  stored by {nodes}; {status}")).lines(notes).unreached()
+}
+
+/// Revokes an instance, whatever key it uses.
+pub fn instance(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, AdminError> {
+    partial_tenant::with(env, NodeSelection::First, |mut part| {
+        let Named { id, seen, similar } = subject::instance(&mut part, text)?;
+        revoke(env, part, Named { id: Subject::Instance(id), seen, similar }, reason)
+    })
+}
+
+/// Revokes an agent's key.
+pub fn agent(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, AdminError> {
+    partial_tenant::with(env, NodeSelection::First, |mut part| {
+        let names = principal_names(env, part.tenant());
+        let Named { id, seen, similar } = subject::agent(&mut part, &names, text)?;
+        revoke(env, part, Named { id: Subject::Agent(id), seen, similar }, reason)
+    })
+}
+
+fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -> Result<Plan<Revoked>, AdminError> {
+    let known = named.is_known();
+    let Named { id: subject, seen, similar } = named;
+    let mut changes = ChangeSet::on_part(env, part)?;
+    let id = changes.add(env, &Body::Revoke(Revocation { subject: subject.clone(), reason: reason.to_owned() }))?;
+    let mut notes = notes(&subject, known, similar.as_deref());
+    let agents = agents_of(&subject, &seen);
+    notes.extend(end_roles(env, &mut changes, &agents)?);
+    // A revocation must work even if too few custodians answer.
+    let clients = changes.held.load_clients().map(|()| clients_that_trust(changes.held.tenant(), &agents));
+    notes.extend(trust_to_end(&clients));
+    let (shown, subject_shown) = (notes.clone(), subject.clone());
+    let draft = Draft::of(env, changes)
+        .impact(move |env, changes| [impact::of_subject(env, changes, &subject_shown, &seen), shown.clone()].concat());
+    let (reason, clients) = (reason.to_owned(), clients.unwrap_or_default());
+    // A revocation takes effect only where it is known, so all nodes get it.
+    Ok(draft.send(NodeSelection::All, move |_, sent| Revoked {
+        sent: sent.report(),
+        revocation: id,
+        subject,
+        reason,
+        is_enrolled: known,
+        notes,
+        clients,
+        effect: Effect::NotAsked,
+    }))
+}
+
+/// Returns the agents that a revocation affects, among those that enrolled.
+fn agents_of(subject: &Subject, seen: &[InstanceEntry]) -> BTreeSet<PrincipalId> {
+    match subject {
+        Subject::Agent(id) => BTreeSet::from([*id]),
+        Subject::Instance(_) => {
+            let claims = seen.iter().flat_map(|entry| &entry.claims);
+            claims.filter(|claim| !claim.roots.is_empty()).map(|claim| claim.agent).collect()
+        }
+    }
+}
+
+/// Revokes the roles of these agents. Returns a line about each role.
+fn end_roles<G: BaseState>(
+    env: &Env,
+    changes: &mut ChangeSet<G>,
+    agents: &BTreeSet<PrincipalId>,
+) -> Result<Vec<String>, AdminError> {
+    let signer = changes.signer.principal();
+    let mut lines = Vec::new();
+    for role in roles_of(changes.held.tenant(), agents) {
+        let (tenant, agent) = (changes.held.tenant(), role.principal.short());
+        let line =
+            format!("Agent who_{agent} also loses the role {} in {}.", role.role, scope_path(tenant, &role.scope));
+        let body = Body::RevokeGrant(role);
+        if Right::to(tenant, &body).is_held(tenant, &signer) {
+            changes.add(env, &body)?;
+            lines.push(printable(&line));
+        }
+    }
+    Ok(lines)
+}
+
+/// Returns a line about the clients that trust the certificates of revoked gateways.
+fn trust_to_end(clients: &Result<Vec<String>, AdminError>) -> Option<String> {
+    let line = match clients {
+        Ok(clients) if clients.is_empty() => return None,
+        Ok(clients) => {
+            let clients = list_words(clients);
+            format!("A thief can still impersonate this gateway: remove its ca.pem from its clients {clients}.")
+        }
+        Err(error) => format!(
+            "NOTE: the clients of gateways are unknown: {error}. If this machine is a gateway, `keymesh client list` shows from \
+             which clients to remove its ca.pem."
+        ),
+    };
+    Some(printable(&line))
+}
+
+/// Returns the paths of these gateways' clients that use TLS.
+fn clients_that_trust(tenant: &TenantState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
+    let clients: BTreeSet<String> = gateways
+        .iter()
+        .flat_map(|gateway| tenant.clients_of(gateway))
+        .filter(|client| uses_tls(&client.new.protocol))
+        .map(|client| format!("{}/{}", keyring_path(tenant, &client.new.keyring), client.new.name))
+        .collect();
+    clients.into_iter().collect()
+}
+
+/// Returns true if clients of this protocol verify the gateway's certificate.
+fn uses_tls(protocol: &ClientProtocol) -> bool {
+    match protocol {
+        ClientProtocol::KmsV2 | ClientProtocol::Tang => false,
+        ClientProtocol::Kmip | ClientProtocol::Vault | ClientProtocol::Xks | ClientProtocol::Other(_) => true,
+    }
+}
+
+fn roles_of(tenant: &TenantState, agents: &BTreeSet<PrincipalId>) -> Vec<RoleRevocation> {
+    let held = tenant.grants.iter().filter(|held| agents.contains(&held.principal));
+    // One role can be assigned under several names.
+    let held: BTreeSet<_> = held.map(|held| (held.principal, held.role, held.scope)).collect();
+    held.into_iter().map(|(principal, role, scope)| RoleRevocation { principal, role, scope }).collect()
+}
+
+/// Revokes all machines that enrolled with tickets of a launcher.
+pub fn launched_by(env: &Env, launcher: &str, reason: &str) -> Result<Plan, AdminError> {
+    let launcher = trim_copied(launcher);
+    // A single node could omit machines.
+    let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
+    let launched = launched(held.tenant(), launcher);
+    if launched.is_empty() {
+        return Err(AdminError::not_found(
+            "machine launched by",
+            launcher,
+            format!("tenant {} that is not revoked yet", held.tenant().name),
+        )
+        .hint("`keymesh instance list` shows the launcher of each"));
+    }
+    let is_registered = |grant: &GrantedRole| grant.role == Role::Launcher && grant.name == launcher;
+    let mut notes: Vec<String> = match held.tenant().grants.iter().any(is_registered) {
+        true => vec![format!("{launcher} can still launch others; to stop that: keymesh launcher revoke {launcher}")],
+        false => Vec::new(),
+    };
+    let back = impact::how_to_undo(held.tenant(), "Admins can lift each revocation", "revocation lift ID");
+    let claims = held.tenant().enrolments.values().flat_map(|enrolment| &enrolment.claims);
+    let agents: BTreeSet<PrincipalId> =
+        claims.filter(|claim| claim.facts.launched_by == launcher).map(|claim| claim.agent).collect();
+    let mut changes = ChangeSet::on(held, doors, env.signer()?);
+    let mut revoked = Vec::new();
+    for (subject, facts) in launched {
+        let id = changes.add(env, &Body::Revoke(Revocation { subject: subject.clone(), reason: reason.to_owned() }))?;
+        let InstanceFacts { instance, zone, image, .. } = facts;
+        revoked.push(RevokedMachine { revocation: id, subject, instance, zone, image });
+    }
+    notes.extend(end_roles(env, &mut changes, &agents)?);
+    notes.extend(trust_to_end(&Ok(clients_that_trust(changes.held.tenant(), &agents))));
+    let what = format!("revoke {}:", launched_words(revoked.len(), launcher));
+    let machines = revoked.iter().map(RevokedMachine::describe).collect();
+    let impact = [vec![what], machines, vec![impact::REVOKED.to_owned(), back], notes.clone()].concat();
+    let (launcher, reason) = (launcher.to_owned(), reason.to_owned());
+    let draft = Draft::of(env, changes).warn(impact);
+    Ok(draft.send(NodeSelection::All, move |_, sent| revoked_of(sent.report(), &launcher, &reason, &revoked, &notes)))
+}
+
+/// Returns what to revoke for a launcher: its instances, and agents that claimed an instance which belongs to another
+/// agent.
+fn launched(tenant: &TenantState, launcher: &str) -> Vec<(Subject, InstanceFacts)> {
+    let claims = tenant.enrolments.iter().flat_map(|(id, enrolment)| {
+        enrolment.claims.iter().map(move |claim| match enrolment.is_held_by(&claim.agent) {
+            true => (Subject::Instance(id.clone()), claim),
+            false => (Subject::Agent(claim.agent), claim),
+        })
+    });
+    let is_meant = |(_, claim): &(Subject, &Arc<Claim>)| {
+        claim.facts.launched_by == launcher && tenant.denial_of(&claim.agent, &claim.facts.instance).is_none()
+    };
+    claims.filter(is_meant).map(|(subject, claim)| (subject, claim.facts.clone())).collect()
+}
+
+/// Returns a note if nothing with this id has enrolled.
+fn notes(subject: &Subject, known: bool, similar: Option<&str>) -> Vec<String> {
+    if known {
+        return Vec::new();
+    }
+    let what = match subject {
+        Subject::Instance(_) => "no instance with this id has enrolled",
+        Subject::Agent(_) => "no agent with this key has enrolled",
+    };
+    let meant = similar.map(|id| format!(" Did you mean {id}?")).unwrap_or_default();
+    vec![format!("NOTE: {what}; if it ever does, it is refused. Check the id with `keymesh instance list`.{meant}")]
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use keymesh_mesh::state::tenant::Client;
+    use keymesh_wire::body::{NewClient, Scope};
+    use keymesh_wire::ids::{KeyringId, MeshId, TenantId};
+
+    use super::*;
+    use crate::report::outcome::StatementStatus;
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::sent;
+
+    const REVOCATION: StatementId = StatementId::from_bytes([5; 32]);
+
+    fn revoke() -> SentReport {
+        sent("revoke", StatementStatus::Effective)
+    }
+
+    fn revoked(subject: &Subject, is_enrolled: bool, notes: Vec<String>) -> Revoked {
+        let (subject, reason, clients) = (subject.clone(), "key copied".to_owned(), Vec::new());
+        Revoked {
+            sent: revoke(),
+            revocation: REVOCATION,
+            subject,
+            reason,
+            is_enrolled,
+            notes,
+            clients,
+            effect: Effect::NotAsked,
+        }
+    }
+
+    /// Returns the outcome of revoking an agent.
+    pub fn revoked_agent() -> ChangeOutcome {
+        revoked(&Subject::Agent(PrincipalId::from_bytes([11; 32])), true, Vec::new()).outcome()
+    }
+
+    #[test]
+    fn revoked_machines() {
+        assert_matches("agent-revoke", &revoked_agent());
+        let subject = Subject::Instance("aws:123456789012:i-0abc".into());
+        let notes = notes(&subject, false, Some("aws:123456789012:i-0abd"));
+        let unknown = revoked(&subject, false, notes);
+        assert_matches("instance-revoke", &unknown);
+        let machine = RevokedMachine {
+            revocation: REVOCATION,
+            subject,
+            instance: "aws:123456789012:i-0abc".into(),
+            zone: "aws/eu-west-1a".into(),
+            image: "ami-0abc".into(),
+        };
+        let notes = ["deploy can still launch others".to_owned()];
+        let launched = revoked_of(revoke(), "deploy", "key copied", &[machine], &notes);
+        assert_matches("instance-revoke-launched-by", &launched);
+    }
+
+    #[test]
+    fn the_clients_of_a_revoked_gateway_are_named_if_they_trust_its_certificate() {
+        let (gateway, keyring) = (PrincipalId::from_bytes([11; 32]), KeyringId::from_bytes([3; 32]));
+        let mut tenant =
+            TenantState::empty(TenantId::from_bytes([9; 32]), MeshId::from_bytes([1; 32]), "acme".into(), 1);
+        let client = |name: &str, protocol, gateway| {
+            let new = NewClient {
+                keyring,
+                name: name.into(),
+                protocol,
+                credentials: Vec::new(),
+                gateways: vec![gateway],
+                keys: Vec::new(),
+                operations: Vec::new(),
+                hourly: 1,
+                until: None,
+                index: None,
+            };
+            (name.to_owned(), Client { statement: REVOCATION, new, revoked_machines: BTreeSet::new() })
+        };
+        let other = PrincipalId::from_bytes([12; 32]);
+        let clients = [
+            client("vcenter", ClientProtocol::Kmip, gateway),
+            client("disks", ClientProtocol::Tang, gateway),
+            client("web", ClientProtocol::Vault, other),
+        ];
+        tenant.clients.insert(keyring, clients.into());
+        let named = clients_that_trust(&tenant, &BTreeSet::from([gateway]));
+        assert!(matches!(named.as_slice(), [only] if only.ends_with("/vcenter")), "{named:?}");
+    }
+
+    #[test]
+    fn a_revoked_machine_loses_each_of_its_roles_once() {
+        let (gateway, person) = (PrincipalId::from_bytes([11; 32]), PrincipalId::from_bytes([12; 32]));
+        let scope = Scope::Keyring(KeyringId::from_bytes([3; 32]));
+        let mut tenant =
+            TenantState::empty(TenantId::from_bytes([9; 32]), MeshId::from_bytes([1; 32]), "acme".into(), 1);
+        for (principal, name) in [(gateway, "gateway"), (gateway, "vault"), (person, "ann")] {
+            let role =
+                GrantedRole { principal, role: Role::KeyMaker, scope, name: name.into(), until: None, sponsor: None };
+            tenant.grants.insert(role);
+        }
+        let expected = [RoleRevocation { principal: gateway, role: Role::KeyMaker, scope }];
+        assert_eq!(roles_of(&tenant, &agents_of(&Subject::Agent(gateway), &[])), expected);
+    }
+}
