@@ -78,7 +78,7 @@ impl Drop for AtomicFile {
 }
 
 /// Returns the directory of a file.
-fn folder(target: &Path) -> &Path {
+pub(crate) fn folder(target: &Path) -> &Path {
     target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

@@ -5,9 +5,10 @@
 //! hash is the tenant's id, and the admins' statements about admins and roots. This module counts the endorsements in them.
 //!
 //! This evaluation is simpler than the fold's. It processes the statements in the given order, and a proposal counts
-//! once more than half of the admins known at that point have signed it. A node can omit statements, and thereby
-//! present custodians that the admins agreed on earlier, but it cannot invent any. If the order of concurrent changes
-//! makes this count stricter than the fold's, the proof fails, and the client reads the whole document or fails.
+//! once more than half of the admins have signed it: of those known at the proposal, or at a later point. A node can omit
+//! statements, and thereby present custodians that the admins agreed on earlier, but it cannot invent any. If the order of
+//! concurrent changes makes this count stricter than the fold's, the proof fails, and the client reads the whole document or
+//! fails.
 //!
 //! Admins who were once the majority can also sign another history from then on. Only a client that remembers later admins
 //! ([`KnownAdmins`]) is safe from them.
@@ -15,14 +16,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{Body, CommitteeSpec};
-use keymesh_wire::entries::RootEntry;
-use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
+use keymesh_wire::entries::{RootEntry, TenantOverview};
+use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
+
+use crate::custodian_answers::RootQuorums;
 
 /// Maximum number of statements in a proof.
 pub const STATEMENTS: usize = 4096;
+
+/// Time within which equal changes of admins count together. The fold adds up those whose authors saw the same state, which a
+/// proof does not show.
+const PARALLEL: Millis = Millis::seconds(3600);
 
 /// Returns true for a proposal that changes who the admins or custodians are.
 pub fn is_proposal(body: &Body) -> bool {
@@ -45,8 +53,34 @@ pub struct EndorsedCommittees {
 pub struct KnownAdmins {
     /// Their keys and names.
     pub admins: BTreeMap<PrincipalId, String>,
-    /// The proposals that led to them.
+    /// The proposals and endorsements that led to them.
     changes: BTreeSet<StatementId>,
+    /// The signatures under changes of admins that were too few when they were made. They may have been withdrawn or have
+    /// expired, so fewer admins alone do not complete such a change.
+    #[serde(default)]
+    waiting: BTreeSet<StatementId>,
+    /// The roots and reshares on which the admins agreed. They keep counting after their signers have left.
+    #[serde(default)]
+    committees: BTreeSet<StatementId>,
+}
+
+impl KnownAdmins {
+    /// Returns the statements that led to these admins. A history without one of them is older, or another one.
+    pub fn changes(&self) -> impl Iterator<Item = &StatementId> {
+        self.changes.iter()
+    }
+
+    /// Returns true if these know everything that `other` knows, and more.
+    pub fn is_later_than(&self, other: &Self) -> bool {
+        self != other
+            && self.changes.is_superset(&other.changes)
+            && self.waiting.is_superset(&other.waiting)
+            && self.committees.is_superset(&other.committees)
+    }
+
+    fn have_majority(&self, voices: &BTreeMap<PrincipalId, StatementId>) -> bool {
+        voices.keys().filter(|voice| self.admins.contains_key(voice)).count() >= majority(self.admins.len())
+    }
 }
 
 /// An error in a proof of custodians.
@@ -65,8 +99,21 @@ pub enum CommitteeProofError {
 /// A proposal that waits for endorsements.
 struct Proposal<'s> {
     body: &'s Body,
+    time: WallTime,
     required: usize,
-    voices: BTreeSet<PrincipalId>,
+    /// The admins who signed it, with their statements.
+    voices: BTreeMap<PrincipalId, StatementId>,
+}
+
+impl Proposal<'_> {
+    fn changes_admins(&self) -> bool {
+        matches!(self.body, Body::AddAdmin(_) | Body::RemoveAdmin(_))
+    }
+
+    /// Returns true if the signatures of both count together.
+    fn is_parallel_to(&self, other: &Self) -> bool {
+        self.changes_admins() && self.body == other.body && self.time.distance(other.time) <= PARALLEL
+    }
 }
 
 impl EndorsedCommittees {
@@ -101,43 +148,72 @@ impl EndorsedCommittees {
             return Err(CommitteeProofError::NoGenesis(tenant));
         };
         let first = genesis.admins.iter().map(|admin| (admin.principal, admin.name.clone())).collect();
-        let admins = known.cloned().unwrap_or(KnownAdmins { admins: first, changes: BTreeSet::new() });
+        let admins = known.cloned().unwrap_or(KnownAdmins { admins: first, ..KnownAdmins::default() });
         let mut waiting: BTreeMap<StatementId, Proposal<'_>> = BTreeMap::new();
         let mut sworn = Self { admins, ..Self::default() };
         for statement in statements.iter().filter(|statement| statement.document() == tenant.into()) {
-            let (author, KnownAdmins { admins, changes }) = (statement.author(), &sworn.admins);
-            let Some(body) = statement.body() else { continue };
-            let about = match body {
-                Body::Endorse(target) => *target,
+            let (id, author) = (statement.id(), statement.author());
+            let about = match statement.body() {
+                Some(Body::Endorse(target)) => *target,
                 // Its author may have been an admin only before the known changes, so that only the endorsements count.
-                body if is_proposal(body) && !changes.contains(&statement.id()) => {
-                    let required = majority(admins.len());
-                    waiting.insert(statement.id(), Proposal { body, required, voices: BTreeSet::new() });
-                    statement.id()
+                Some(body) if is_proposal(body) && !sworn.admins.changes.contains(&id) => {
+                    if sworn.admins.committees.contains(&id) {
+                        sworn.add_committees(id, body);
+                    }
+                    let (time, required) = (statement.time(), majority(sworn.admins.admins.len()));
+                    waiting.insert(id, Proposal { body, time, required, voices: BTreeMap::new() });
+                    id
                 }
                 _ => continue,
             };
-            let Some(proposal) = waiting.get_mut(&about).filter(|_| admins.contains_key(&author)) else { continue };
-            proposal.voices.insert(author);
-            if proposal.voices.len() >= proposal.required
-                && let Some(proposal) = waiting.remove(&about)
-            {
-                sworn.carry_out(about, proposal);
+            let is_admin = sworn.admins.admins.contains_key(&author);
+            let Some(proposal) = waiting.get_mut(&about).filter(|_| is_admin) else { continue };
+            proposal.voices.insert(author, id);
+            let is_new = |signature| known.is_none_or(|known| !known.waiting.contains(signature));
+            if proposal.voices.values().any(is_new) {
+                sworn.count(&mut waiting, about, id);
             }
         }
         Ok(sworn)
     }
 
-    fn carry_out(&mut self, id: StatementId, Proposal { body, voices, .. }: Proposal<'_>) {
+    /// Carries a proposal out if its new `signature` was the last one that it needed.
+    fn count(&mut self, waiting: &mut BTreeMap<StatementId, Proposal<'_>>, id: StatementId, signature: StatementId) {
+        let proposal = &waiting[&id];
+        let parallel = waiting.iter().filter(|(other, equal)| **other != id && proposal.is_parallel_to(equal));
+        let (mut voices, mut proposals) = (proposal.voices.clone(), vec![id]);
+        for (other, equal) in parallel {
+            for (admin, signed) in equal.voices.iter().filter(|(admin, _)| self.admins.admins.contains_key(admin)) {
+                voices.entry(*admin).or_insert(*signed);
+            }
+            proposals.extend((!equal.voices.is_empty()).then_some(*other));
+        }
+        let (body, changes_admins) = (proposal.body, proposal.changes_admins());
+        if voices.len() < proposal.required && !self.admins.have_majority(&voices) {
+            self.admins.waiting.extend(changes_admins.then_some(signature));
+            return;
+        }
+        proposals.iter().for_each(|done| _ = waiting.remove(done));
         match body {
-            Body::AddAdmin(person) => {
-                self.admins.admins.insert(person.principal, person.name.clone());
-                self.admins.changes.insert(id);
-            }
-            Body::RemoveAdmin(gone) => {
-                self.admins.admins.remove(gone);
-                self.admins.changes.insert(id);
-            }
+            Body::AddAdmin(person) => _ = self.admins.admins.insert(person.principal, person.name.clone()),
+            Body::RemoveAdmin(gone) => _ = self.admins.admins.remove(gone),
+            Body::ReshareRoot(_) => _ = self.reshares.insert(id, voices.keys().copied().collect()),
+            _ => {}
+        }
+        if changes_admins {
+            self.admins.changes.extend(proposals.into_iter().chain(voices.into_values()));
+            // With fewer admins, the signatures under a root or reshare can be enough.
+            let is_due =
+                |proposal: &Proposal<'_>| !proposal.changes_admins() && self.admins.have_majority(&proposal.voices);
+            let due: Vec<_> = waiting.iter().filter(|(_, proposal)| is_due(proposal)).map(|(id, _)| *id).collect();
+            due.into_iter().for_each(|id| self.count(waiting, id, signature));
+        } else if self.admins.committees.insert(id) {
+            self.add_committees(id, body);
+        }
+    }
+
+    fn add_committees(&mut self, id: StatementId, body: &Body) {
+        match body {
             Body::ProposeRoot(root) => {
                 for (place, committee) in (0u8..).zip(&root.committees) {
                     self.committees.entry((id.into(), place)).or_default().push(committee.clone());
@@ -147,10 +223,27 @@ impl EndorsedCommittees {
             Body::ReshareRoot(change) => {
                 let place = (change.sharing.root, change.sharing.committee);
                 self.committees.entry(place).or_default().push(change.spec.clone());
-                self.reshares.insert(id, voices);
             }
             _ => {}
         }
+    }
+
+    /// Returns true if the count led to exactly these admins, and to all of these roots that are live. A client remembers
+    /// the admins only then, because a node that omits statements could leave it with some that never were the majority.
+    pub fn leads_to<'p>(&self, admins: impl IntoIterator<Item = &'p PrincipalId>, roots: &[RootEntry]) -> bool {
+        self.admins.admins.keys().eq(admins.into_iter().collect::<BTreeSet<_>>())
+            && roots.iter().all(|root| !root.live || self.knows_root(root))
+    }
+
+    /// Returns true if the count [leads to](Self::leads_to) the overviews of so many custodians that one of them is honest.
+    pub fn is_confirmed_by<'o>(&self, shown: impl IntoIterator<Item = (NodeId, &'o TenantOverview)>) -> bool {
+        let agrees = |(_, overview): &(NodeId, &TenantOverview)| {
+            self.leads_to(overview.admins.iter().map(|admin| &admin.person.principal), &overview.roots)
+        };
+        let agreeing: BTreeMap<NodeId, &TenantOverview> = shown.into_iter().filter(agrees).collect();
+        let nodes = agreeing.keys().copied().collect();
+        let roots = agreeing.values().flat_map(|overview| &overview.roots).filter(|root| root.live);
+        roots.filter_map(RootQuorums::of).any(|quorums| quorums.can_vouch(&nodes))
     }
 
     /// Returns true if the admins agreed on this reshare.

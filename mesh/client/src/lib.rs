@@ -7,11 +7,13 @@
 //! [`platform`] is the seam to the operating system, which the simulator replaces.
 //!
 //! [`committee_proof`] determines who the custodians are, and [`custodian_answers`] whether enough of them agree.
-//! [`pins`] is the file in which an admin names the roots and lessees for agents.
+//! [`pins`] is the file in which an admin names the roots and lessees for agents, and [`admins_file`] the one in which other
+//! clients remember the admins.
 //! [`holder`] has the keys of recovery holders, and [`recovery`] the passphrases that open volumes without the mesh.
 //!
 //! This crate has no async runtime and depends only on `keymesh-wire`, so that the agent stays small.
 
+pub mod admins_file;
 pub mod atomic_file;
 mod certificate;
 pub mod client;

@@ -1,6 +1,5 @@
 //! `keymesh holder`: the keys of recovery holders, and their answers to requests. None of this needs a node.
 
-mod admins;
 pub mod open;
 
 use std::fs;

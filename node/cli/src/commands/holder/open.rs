@@ -14,13 +14,13 @@ use keymesh_admin::text::Render;
 use keymesh_admin::text::format::{list_words, path_text, printable};
 use keymesh_admin::text::view::{Detail, View};
 use keymesh_admin::text::words::holder_name;
+use keymesh_client::admins_file::AdminsFile;
 use keymesh_client::committee_proof::{EndorsedCommittees, KnownAdmins};
 use keymesh_client::system::randomness;
 use keymesh_mesh::recovery::{AnswerPart, HolderRequest, HolderTask, VerifiedCall};
 use keymesh_wire::ids::{PrincipalId, TenantId};
 use serde::Serialize;
 
-use super::admins::AdminsFile;
 use crate::input::confirm::Consent;
 use crate::input::holder::read_secret;
 use crate::output::Output;
@@ -47,8 +47,9 @@ pub struct Open {
 pub fn run(env: &Env, open: &Open) -> Result<Output, AdminError> {
     let path = &open.request;
     let DrillFile { request, admins: shown } = read_with_admins(path)?;
-    let mut file = AdminsFile::open(open.admins.as_deref(), open.holder.as_deref())?;
-    let known = file.as_ref().and_then(|file| Some((file.of(&request.tenant)?, file.path.as_path())));
+    let file = admins_file(open);
+    let admins = file.as_ref().map(|file| file.read(&request.tenant)).transpose()?.flatten();
+    let known = admins.as_ref().zip(file.as_ref().map(AdminsFile::path));
     let (task, calls, mut notes) = match &request.task {
         HolderTask::Drill { .. } => ("drill", Vec::new(), Vec::new()),
         HolderTask::Recover { proof, .. } => {
@@ -69,11 +70,18 @@ pub fn run(env: &Env, open: &Open) -> Result<Output, AdminError> {
     write(&out, &answer, replaces)?;
     let has_share = !answer.parts.iter().any(|part| matches!(part, AnswerPart::FalseDeal { .. }));
     if !shown.is_empty() {
-        notes.push(remember(file.as_mut(), request.tenant, &shown).unwrap_or_else(|error| format!("WARNING: {error}")));
+        notes.push(remember(file.as_ref(), request.tenant, &shown).unwrap_or_else(|error| format!("WARNING: {error}")));
     }
     let (tenant, answer) = (request.tenant, path_text(&out));
     let report = OpenedRequest { task, tenant, name: request.name, holder, answer, has_share, notes };
     Ok(Output::of(&report, Detail::Summary))
+}
+
+/// Returns the file in which the holder keeps the admins, so that a former one cannot request a recovery (I2). Returns `None` if
+/// none is named, and the key is not in a file.
+fn admins_file(open: &Open) -> Option<AdminsFile> {
+    let key = open.holder.as_deref().filter(|key| key.is_file() && !key.starts_with("/dev"));
+    open.admins.clone().or(key.map(|key| key.with_extension("admins"))).map(AdminsFile::new)
 }
 
 fn answer_path(request: &Path, holder: &str) -> PathBuf {
@@ -82,16 +90,17 @@ fn answer_path(request: &Path, holder: &str) -> PathBuf {
 }
 
 /// Stores the admins that a drill shows, as far as the known ones signed the changes. Returns a line about them.
-fn remember(file: Option<&mut AdminsFile>, tenant: TenantId, proof: &[Vec<u8>]) -> Result<String, AdminError> {
+fn remember(file: Option<&AdminsFile>, tenant: TenantId, proof: &[Vec<u8>]) -> Result<String, AdminError> {
     let Some(file) = file else {
         return Ok(
             "NOTE: pass --admins FILE at drills and recoveries, so that former admins cannot deceive you".to_owned()
         );
     };
+    let known = file.read(&tenant)?;
     let verify = |known| EndorsedCommittees::verify_after(tenant, proof, known).map_err(AdminError::usage);
-    let (claimed, endorsed) = (verify(None)?, verify(file.of(&tenant))?);
-    file.store(tenant, endorsed.admins())?;
-    let (path, admins) = (path_text(&file.path), described(endorsed.admins(), endorsed.admins().admins.keys()));
+    let (claimed, endorsed) = (verify(None)?, verify(known.as_ref())?);
+    file.advance(tenant, endorsed.admins())?;
+    let (path, admins) = (path_text(file.path()), described(endorsed.admins(), endorsed.admins().admins.keys()));
     Ok(match claimed.admins().admins == endorsed.admins().admins {
         true => format!("Keep {path} with your key. It lists the admins: {admins}"),
         false => format!(
