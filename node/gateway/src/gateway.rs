@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::listeners::{Listeners, certificates, certified_names};
 use crate::authority::{self, AuthorityError};
 use crate::config::Config;
-use crate::mesh::{MeshService, MeshSettings, THREADS};
+use crate::mesh::{MeshService, MeshSettings, THREADS, admins_file};
 use crate::service::{Health, KeyService as _};
 use crate::tls::CertificateError;
 
@@ -100,6 +100,13 @@ pub fn check(config: &Config) -> Result<String, GatewayError> {
     if let Some(pin) = remembered.read() {
         copy.write(&pin);
     }
+    // It also accepts only custodians that the admins whom it remembers have chosen.
+    let [admins, copy_of_admins] = [config.state.as_path(), folder.path()].map(admins_file);
+    let unusable = |error| GatewayError::File { path: config.state.clone(), source: io::Error::other(error) };
+    if let Some(known) = admins.read(&config.tenant).map_err(unusable)? {
+        copy_of_admins.advance(config.tenant, &known).map_err(unusable)?;
+    }
+    let state = config.state.display().to_string();
     let config = Config { state: folder.path().to_owned(), ..config.clone() };
     block_on(async {
         let service = open_service(&config)?;
@@ -108,8 +115,8 @@ pub fn check(config: &Config) -> Result<String, GatewayError> {
         match service.health() {
             Health::Serving => {}
             Health::Unreachable { reason } | Health::Rejected { reason } => {
-                let [copy, remembered] = [&copy, &remembered].map(|file| file.path().display().to_string());
-                return Err(GatewayError::NotServed(reason.replace(&copy, &remembered)));
+                // The user has to change the originals of these files.
+                return Err(GatewayError::NotServed(reason.replace(&config.state.display().to_string(), &state)));
             }
         }
         let names: Vec<String> =

@@ -30,3 +30,7 @@ pub mod tls;
 mod unknown_clients;
 pub mod vault;
 pub mod xks;
+
+// For the fake node, whose file other crates share.
+#[cfg(test)]
+use keymesh_client::system;

@@ -3,7 +3,7 @@
 //! | question | file |
 //! |---|---|
 //! | How are nodes reached? | `connections.rs` |
-//! | Who are the custodians? | `custodians.rs` |
+//! | Who are the custodians, and which admins may name them? | `custodians.rs`; `admins.rs` |
 //! | Which clients does this gateway serve? | `clients.rs` |
 //! | Can clients read? | `health.rs` |
 //! | What does each operation check and do? | `operations.rs` |
@@ -13,6 +13,7 @@
 //! | How do custodians use a key for this gateway? | `requests.rs`, `openings.rs`, `tang.rs` |
 //! | How is data encrypted? | `encryption.rs`, `values.rs`, `current.rs`; for external key stores, `derived_keys.rs` |
 
+mod admins;
 mod changes;
 mod clients;
 mod connections;
@@ -20,6 +21,8 @@ mod creations;
 mod current;
 mod custodians;
 mod derived_keys;
+#[cfg(test)]
+mod dishonest_nodes;
 mod encryption;
 mod error;
 mod health;
@@ -50,6 +53,8 @@ use keymesh_wire::sign::Identity;
 use keymesh_wire::time::WallTime;
 use tokio::sync::Semaphore;
 
+use self::admins::AdminsPin;
+pub use self::admins::admins_file;
 use self::clients::GatewayClients;
 use self::connections::Connections;
 pub use self::connections::THREADS;
@@ -82,7 +87,7 @@ pub struct MeshSettings<'s> {
     pub pool: NodePool,
     /// The only root that the gateway may use, if the configuration names one.
     pub root: Option<RootPin>,
-    /// The directory for the list of clients and the present versions of keys.
+    /// The directory for the admins, the list of clients and the present versions of keys.
     pub state: &'s Path,
 }
 
@@ -107,7 +112,8 @@ impl MeshService {
     pub fn new(settings: MeshSettings<'_>) -> io::Result<Self> {
         let MeshSettings { mesh, tenant, identity, pool, root, state } = settings;
         let connections = Connections::new(identity, tenant, pool);
-        let custodians = Arc::new(Custodians::new(connections.clone(), tenant, root));
+        let admins = AdminsPin::open(tenant, state).map_err(io::Error::other)?;
+        let custodians = Arc::new(Custodians::new(connections.clone(), tenant, root, admins));
         let requests = Requests::new(mesh, tenant, connections.clone(), custodians.clone());
         let clients =
             GatewayClients::open(connections.clone(), custodians.clone(), tenant.into(), state.join("clients.json"))?;

@@ -2,7 +2,8 @@
 //!
 //! A node that returns a false public key could read what is sealed to it. So the admins' signed statements say who the
 //! custodians are ([`EndorsedCommittees`]), and a public key counts if custodians that can open the root return it. If all
-//! of these are dishonest, they can open the root anyway.
+//! of these are dishonest, they can open the root anyway. The statements count from the admins that the gateway remembers
+//! ([`AdminsPin`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,19 +14,19 @@ use keymesh_agent::quorum::{RootPin, decode_committees};
 use keymesh_client::client::Session;
 use keymesh_client::committee_proof::EndorsedCommittees;
 use keymesh_client::custodian_answers::{RootQuorums, agreed, agreed_by};
-use keymesh_client::error::ClientError;
 use keymesh_client::system::wall;
 use keymesh_custody::hardware::TermKey;
 use keymesh_custody::seats::SeatPlan;
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_opening::Authors;
 use keymesh_wire::body::{CommitteeSpec, CustodyClass, HardwareTerm, MaskScope};
-use keymesh_wire::entries::{CustodyProof, KeyringEntry, RootEntry, TenantOverview};
+use keymesh_wire::entries::{KeyringEntry, RootEntry, TenantOverview};
 use keymesh_wire::ids::{DocumentId, KeyringId, NodeId, RootId, TenantId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::masks::SetKeys;
 use tokio::sync::Mutex;
 
+use super::admins::AdminsPin;
 use super::connections::{Answers, Connections};
 use crate::service::ServiceError;
 
@@ -125,6 +126,7 @@ pub struct Custodians {
     tenant: TenantId,
     /// The only root that this gateway may use, if the configuration names one.
     pin: Option<RootPin>,
+    admins: Arc<AdminsPin>,
     known: std::sync::Mutex<Option<(Instant, Arc<Custody>)>>,
     is_doubted: AtomicBool,
     /// Held while they are read.
@@ -141,11 +143,12 @@ struct First {
 }
 
 impl Custodians {
-    pub fn new(connections: Connections, tenant: TenantId, pin: Option<RootPin>) -> Self {
+    pub fn new(connections: Connections, tenant: TenantId, pin: Option<RootPin>, admins: AdminsPin) -> Self {
         Self {
             connections,
             tenant,
             pin,
+            admins: Arc::new(admins),
             known: Default::default(),
             is_doubted: AtomicBool::new(false),
             reading: Mutex::default(),
@@ -275,7 +278,27 @@ impl Custodians {
             );
             return Err(ServiceError::Refused);
         }
+        self.remember_admins(endorsed, &answers).await;
         Ok((node, custody))
+    }
+
+    /// Remembers the admins that these custodians show. If the first node's proof leads to others, asks the custodians for
+    /// theirs, because one node could otherwise hide a removal indefinitely.
+    async fn remember_admins(&self, first: EndorsedCommittees, answers: &Answers<TenantOverview>) {
+        let is_confirmed = |endorsed: &EndorsedCommittees| {
+            endorsed.is_confirmed_by(answers.shown.iter().map(|(node, overview)| (*node, overview)))
+        };
+        let mut confirmed = Some(first).filter(is_confirmed);
+        if confirmed.is_none() {
+            let (admins, nodes) = (self.admins.clone(), answers.nodes());
+            let read = move |session: &mut Session| admins.read_proof(session, &[]);
+            let proofs =
+                self.connections.gather(nodes.clone(), CONFIRMATION_TIMEOUT, |read| *read == nodes, read).await;
+            confirmed = proofs.shown.into_values().find(is_confirmed);
+        }
+        if let Some(endorsed) = confirmed {
+            self.admins.advance(endorsed.admins());
+        }
     }
 
     /// Returns the nearest node that serves the tenant, with its overview and the committees that the admins endorsed.
@@ -283,16 +306,10 @@ impl Custodians {
         let within = if except.is_some() { CONFIRMATION_TIMEOUT } else { TIMEOUT };
         let members = self.connections.members(TIMEOUT).await?;
         let nodes = members.nodes().map(|card| card.node).filter(|node| Some(*node) != except).collect();
-        let (tenant, path) = (self.tenant, format!("/v1/documents/{}", DocumentId::from(self.tenant)));
+        let (admins, path) = (self.admins.clone(), format!("/v1/documents/{}", DocumentId::from(self.tenant)));
         let read = move |session: &mut Session| {
             let overview = session.get_json(&format!("{path}/frame"))?;
-            let proof: CustodyProof = session.get_json(&format!("{path}/custody"))?;
-            let address = session.client().address();
-            let false_proof = |error| {
-                let what = format!("its proof of the custodians is invalid: {error}");
-                ClientError::Useless { address, what, passing: false }
-            };
-            let endorsed = EndorsedCommittees::verify(tenant, &proof.statements).map_err(false_proof)?;
+            let endorsed = admins.read_proof(session, &used_roots(&overview))?;
             Ok(First { overview, endorsed })
         };
         let mut answers = self.connections.gather(nodes, within, |nodes| !nodes.is_empty(), read).await;
@@ -315,16 +332,8 @@ struct Candidates {
 
 impl Candidates {
     fn new(overview: &TenantOverview, endorsed: &EndorsedCommittees) -> Self {
-        let mut used: BTreeSet<RootId> = overview.keyrings.iter().flat_map(roots_of).collect();
-        // Older versions can be sealed to roots that were replaced since.
-        let is_older = |root: &&RootEntry, used: &BTreeSet<RootId>| {
-            !used.contains(&root.root) && root.replaced_by.is_some_and(|by| used.contains(&by))
-        };
-        while let Some(older) = overview.roots.iter().find(|root| is_older(root, &used)) {
-            used.insert(older.root);
-        }
-        let roots = overview.roots.iter().filter(|root| root.live && used.contains(&root.root));
-        let roots: Vec<&RootEntry> = roots.filter(|root| endorsed.knows_root(root)).collect();
+        let mut roots = used_roots(overview);
+        roots.retain(|root| endorsed.knows_root(root));
         let quorums = roots.iter().filter_map(|root| Some((root.root, RootQuorums::of(root)?))).collect();
         // The committee that generated the root determines its seats, whatever changed since.
         let seats = roots.iter().filter(|root| root.committees.len() == 1 && root.hardware.is_empty());
@@ -394,6 +403,19 @@ impl Candidates {
         }
         custody
     }
+}
+
+/// Returns the live roots that versions in the overview's keyrings can be sealed to.
+fn used_roots(overview: &TenantOverview) -> Vec<&RootEntry> {
+    let mut used: BTreeSet<RootId> = overview.keyrings.iter().flat_map(roots_of).collect();
+    // Older versions can be sealed to roots that were replaced since.
+    let is_older = |root: &&RootEntry, used: &BTreeSet<RootId>| {
+        !used.contains(&root.root) && root.replaced_by.is_some_and(|by| used.contains(&by))
+    };
+    while let Some(older) = overview.roots.iter().find(|root| is_older(root, &used)) {
+        used.insert(older.root);
+    }
+    overview.roots.iter().filter(|root| root.live && used.contains(&root.root)).collect()
 }
 
 fn roots_of(keyring: &KeyringEntry) -> impl Iterator<Item = RootId> {

@@ -398,7 +398,7 @@ fn set_name(stored: &mut Stored, name: &str) {
 }
 
 /// Reads all pages of keys. Gives up at `until`, because a node that never sends the last page would occupy a thread.
-fn read_pages(
+pub(super) fn read_pages(
     session: &mut Session,
     path: &str,
     first: &KeyQuery,

@@ -137,8 +137,9 @@ fn recover(life: &mut Life) -> Result<(), Fault> {
     nodes::configure_machines(life)?;
     let gateway = life.gateway.as_ref().map(|gateway| &gateway.machine);
     for machine in life.model.machines.keys().chain(gateway) {
-        life.remove(&format!("instances/{machine}/agent.roster"));
-        life.remove(&format!("instances/{machine}/state/gateway.roster"));
+        for file in ["agent.roster", "state/gateway.roster", "state/gateway.known-admins"] {
+            life.remove(&format!("instances/{machine}/{file}"));
+        }
     }
     life.restart_gateway()?;
     // In doubt, a refusal that was lifted returns.
