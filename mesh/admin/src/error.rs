@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use keymesh_client::admins_file::AdminsFileError;
 use keymesh_client::client::is_refusal;
 use keymesh_client::error::ClientError;
 use keymesh_client::keyfile::KeyFileError;
@@ -313,6 +314,15 @@ impl From<KeyFileError> for AdminError {
             _ => ErrorKind::KeyFile,
         };
         Self::new(kind, error)
+    }
+}
+
+impl From<AdminsFileError> for AdminError {
+    fn from(error: AdminsFileError) -> Self {
+        match error {
+            AdminsFileError::Damaged { .. } => Self::new(ErrorKind::Content, error),
+            AdminsFileError::Read { .. } | AdminsFileError::Write { .. } => Self::new(ErrorKind::File, error),
+        }
     }
 }
 

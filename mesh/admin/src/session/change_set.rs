@@ -31,6 +31,7 @@ use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::{self, EqualProposal};
 use super::final_rights::settled_document;
+use super::known_admins;
 use super::partial_tenant::PartialTenant;
 use super::right::Right;
 use super::spread::AwaitedChange;
@@ -257,6 +258,11 @@ impl<G: BaseState> ChangeSet<G> {
             self.doors.iter().map(|door| (door.address, self.held.statements_for(door, &statements))).collect();
         let delivery = connect::deliver(env, &self.doors, |door| needed[&door.address].clone(), &self.blobs, targets)?;
         self.wait_until_usable(env, &delivery);
+        // The next command may already meet the history of the removed admin.
+        let removes_admin = self.proposals().any(|made| matches!(made.body(), Some(Body::RemoveAdmin(_))));
+        if let Some(document) = self.held.whole_document().filter(|_| removes_admin) {
+            known_admins::examine(env, document);
+        }
         Ok(self.sent(delivery))
     }
 

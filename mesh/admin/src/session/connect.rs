@@ -4,7 +4,7 @@
 //!
 //! - A document has the requested id; all its signatures are verified, and no statement lacks a parent.
 //! - A node that returns an invalid document is named and skipped. A tenant is read from at least two nodes if they answer,
-//!   because one can show an old state.
+//!   because one can show an old state, and from all if these two contradict the [admins known here](super::known_admins).
 //! - Each connection is pinned to a node's key, or to the mesh's signed membership.
 //! - Where an admin decides by the result, the command queries all nodes and merges their statements. This makes it
 //!   unlikely that a node can withhold one, and [`FetchedDocument::doors`] shows which nodes answered.
@@ -32,7 +32,7 @@ use keymesh_wire::time::{Millis, WallTime};
 
 use super::env::{Door, Env};
 use super::folding::{InvalidAnswer, fold, merge};
-use super::tenant_lookup;
+use super::{known_admins, tenant_lookup};
 use crate::error::{AdminError, ErrorKind, without_address};
 
 /// Time for which a command sends the same statements again if a node accepts no more for now.
@@ -92,8 +92,10 @@ impl FetchedDocument {
     }
 
     /// Returns an error if only one node of a tenant returned it, although it has others and the user did not choose that node. An
-    /// old state could make the command seal a key to a generation or root that former nodes know.
+    /// old state could make the command seal a key to a generation or root that former nodes know. Also returns one for a
+    /// [doubted](known_admins) document.
     pub fn ensure_confirmed(&self, env: &Env) -> Result<(), AdminError> {
+        known_admins::ensure_undoubted(env, &self.document.id().into())?;
         let ([only], false) = (&self.doors[..], env.has_node_flag()) else { return Ok(()) };
         let tenant = self.tenant();
         // The one node could hide the tenant's other nodes, but not that doors are silent.
@@ -394,7 +396,10 @@ pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -
     };
     let mut fetched = read(&doors);
     // Only some nodes hold a tenant, perhaps ones that are missing in the context.
-    if !fetched.as_ref().is_ok_and(|fetched| fetched.serving_doors(env).len() >= 2)
+    let is_enough = |fetched: &FetchedDocument| {
+        fetched.serving_doors(env).len() >= 2 && !known_admins::is_doubtful(env, &fetched.document)
+    };
+    if !fetched.as_ref().is_ok_and(is_enough)
         && let Ok(mesh) = env.mesh_document()
     {
         let more = all_doors(env, &mesh.document);
@@ -427,6 +432,7 @@ pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -
         let hint = "a node returned it under a false name; select the tenant by its id".to_owned();
         return Err(AdminError::not_found("tenant", name, place).hint(hint));
     }
+    known_admins::examine(env, &fetched.document);
     // Nodes on which the tenant is not placed would refuse its statements.
     let is_placed = |door: &Door| door.node.is_none_or(|node| state.nodes.contains_key(&node));
     let others: Vec<Door> = doors.into_iter().filter(|door| !fetched.doors.contains(door) && is_placed(door)).collect();

@@ -5,7 +5,8 @@
 //! can open the root anyway, so trusting them adds no risk.
 //!
 //! Guarantees: every member belongs to the mesh by its signed membership, and is a custodian by statements that more
-//! than half of the tenant's admins signed ([`EndorsedCommittees`]). Members have [`TIMEOUT`] to agree on a result.
+//! than half of the tenant's admins signed ([`EndorsedCommittees`]), starting with those [known here](known_admins).
+//! Members have [`TIMEOUT`] to agree on a result.
 //!
 //! Not here: what to do without a quorum, because nodes are down or run an earlier version ([`super::partial_tenant`]).
 
@@ -24,9 +25,9 @@ use keymesh_wire::ids::{DocumentId, MeshId, NodeId, RootId, StatementId, TenantI
 use keymesh_wire::sign::Signer;
 use serde::de::DeserializeOwned;
 
-use super::connect;
 use super::env::{Door, Env};
 use super::merged_page::{MergedPage, Pace, dissenters};
+use super::{connect, known_admins};
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
 
@@ -90,7 +91,7 @@ impl QuorumBuilder<'_> {
             return Some((EndorsedCommittees::default(), BTreeSet::new()));
         }
         let shown: CustodyProof = session.get_json(&format!("{}/custody", self.path())).ok()?;
-        let endorsed = EndorsedCommittees::verify(self.tenant, &shown.statements).ok()?;
+        let endorsed = known_admins::count(self.env, self.tenant, &shown.statements)?;
         let members = in_use(&overview).flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members);
         let custodians = members.copied().filter(|node| self.members.nodes.contains_key(node)).collect();
         is_endorsed(&overview, &endorsed).then_some((endorsed, custodians))
@@ -153,7 +154,27 @@ impl CustodianQuorum {
             is_endorsed(&member.overview, &endorsed) && member.overview.tenant == tenant && member.overview.mesh == mesh
         };
         let all = (0..quorum.members.len()).collect();
-        (quorum.members.iter().all(is_sound) && quorum.is_enough(&all)).then_some(quorum)
+        if !quorum.members.iter().all(is_sound) || !quorum.is_enough(&all) {
+            return None;
+        }
+        quorum.remember_admins(env, endorsed);
+        Some(quorum)
+    }
+
+    /// Remembers the admins that the members show. If the first node's proof leads to others, asks the members for theirs,
+    /// because one node could otherwise hide a removal indefinitely.
+    fn remember_admins(&mut self, env: &Env, first: EndorsedCommittees) {
+        let (tenant, path) = (self.document.into(), format!("/v1/documents/{}/custody", self.document));
+        let shown: Vec<_> = self.members.iter().map(|member| (member.node, member.overview.clone())).collect();
+        let others = self.members.iter_mut().filter_map(|member| {
+            let proof: CustodyProof = member.session.get_json(&path).ok()?;
+            known_admins::count(env, tenant, &proof.statements)
+        });
+        let is_confirmed =
+            |endorsed: &EndorsedCommittees| endorsed.is_confirmed_by(shown.iter().map(|(node, shown)| (*node, shown)));
+        if let Some(endorsed) = [first].into_iter().chain(others).find(is_confirmed) {
+            known_admins::remember(env, tenant, endorsed.admins());
+        }
     }
 
     /// Returns true if the members at these places could open every live root, according to each of them.

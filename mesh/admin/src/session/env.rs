@@ -19,6 +19,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use super::address_cache::AddressCache;
 use super::connect::{self, FetchedDocument};
 use super::context::Context;
+use super::known_admins::Doubts;
 use super::signer;
 use crate::error::AdminError;
 use crate::text::ids::short;
@@ -87,6 +88,7 @@ pub struct Env {
     pub addresses: AddressCache,
     /// The envelopes of the keys that this command creates.
     pub authors: Authors,
+    pub(super) doubts: Doubts,
     /// The context as read at the start, to detect what this command has changed.
     loaded: Context,
     options: Options,
@@ -137,6 +139,7 @@ impl Env {
             user,
             addresses: AddressCache::default(),
             authors: Authors::default(),
+            doubts: Doubts::default(),
             options,
             silent: Mutex::default(),
             signer: OnceLock::new(),

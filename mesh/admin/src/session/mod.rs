@@ -25,6 +25,7 @@ pub mod hardware_key;
 pub mod holder_exchange;
 pub mod holder_set_lookup;
 pub mod key_lengths;
+pub mod known_admins;
 pub mod merged_page;
 pub mod names;
 pub mod node_levels;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::api::DocumentStatus;
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::spelling::nearest;
 
@@ -51,8 +52,12 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
     if candidates.len() == 1 {
         return Ok(*first);
     }
+    // One node's refusal is not enough while others are down or busy.
+    let is_final = |code: &Option<Code>| {
+        matches!(code, Some(Code::Refused | Code::NotAuthorised | Code::NotServedHere | Code::NotFound))
+    };
     let readable = candidates.iter().filter_map(|id| match TenantMatch::read(env, *id) {
-        Err(error) if is_hidden(&error) && error.answers.iter().all(Option::is_some) => None,
+        Err(error) if is_hidden(&error) && error.answers.iter().all(is_final) => None,
         read => Some(read.unwrap_or_else(|error| TenantMatch { id: *id, words: format!("{id} ({error})") })),
     });
     let readable: Vec<TenantMatch> = readable.collect();

@@ -13,6 +13,7 @@ use keymesh_admin::machine::revoke;
 use keymesh_admin::report::roots::hash_of;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::session::known_admins;
 use keymesh_admin::session::partial_tenant::{self, PartialTenant};
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::path_text;
@@ -93,6 +94,7 @@ fn lessees<'e>(env: &'e Env, tenant: &TenantState) -> Result<Vec<&'e NodeCard>, 
 
 /// Returns what agents need so that no single node can give them a false key, with the classes of these keys.
 pub fn pins(env: &Env, tenant: &TenantState, keys: &[KeyId]) -> Result<Pins, AdminError> {
+    known_admins::ensure_undoubted(env, &tenant.tenant)?;
     // Admins may have retired a root because others know it.
     let roots = tenant.live_roots().filter(|root| !root.retired);
     let roots = roots.filter_map(|root| Some(PinnedRoot { public_hash: hash_of(root)?, committees: root.specs() }));
@@ -135,6 +137,7 @@ fn configure(
     keys: &[String],
 ) -> Result<Output, AdminError> {
     let keys: Vec<KeyId> = keys.iter().map(|key| part.find_key(key)).collect::<Result<_, _>>()?;
+    let pins = pins(env, part.tenant(), &keys)?;
     if keymesh_admin::session::change_set::BaseState::confirmed_tenant(&part, env).is_err() {
         env.progress("WARNING: only one node shows the tenant, and it may be out of date; write the files again when more answer");
     }
@@ -172,7 +175,7 @@ fn configure(
     let report = AgentConfig {
         omitted: before.map(|before| omitted(&before, &text)).unwrap_or_default(),
         config: path_text(out),
-        pins: write_pins(out, &pins(env, tenant, &keys)?)?.as_deref().map(path_text),
+        pins: write_pins(out, &pins)?.as_deref().map(path_text),
         identity: path_text(&identity),
         nodes,
         previous: kept.as_deref().map(path_text),

@@ -188,7 +188,7 @@ fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>) -> V
         Ok(held) => {
             let is_replaced = |node: &ContextNode| held.mesh().replaced.contains_key(&node.node);
             if env.context.nodes.extract_if(.., |node| is_replaced(node)).count() > 0 {
-                forget_voters(env);
+                forget_voters_and_admins(env);
             }
             let expected: BTreeSet<NodeId> =
                 connect::expected_nodes(&held.document).iter().map(|card| card.node).collect();
@@ -202,8 +202,10 @@ fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>) -> V
     notes
 }
 
-/// Deletes the record of the mesh's voters. After a restore, these can no longer confirm who follows them.
-pub fn forget_voters(env: &Env) {
+/// Deletes the records of the mesh's voters and of the tenants' admins. After a restore, the voters can no longer confirm who
+/// follows them, and the backup may be older than the admins.
+pub fn forget_voters_and_admins(env: &Env) {
+    keymesh_admin::session::known_admins::forget(env);
     let _ = env.context_path().map(|context| fs::remove_file(context.with_extension("roster")));
 }
 

@@ -360,6 +360,7 @@ fn status(env: &Env, wait: Option<Millis>) -> Result<Output, AdminError> {
     loop {
         let read = connect::tenant_document(env, None, NodeSelection::All)?;
         let tenant = read.held.tenant();
+        keymesh_admin::session::known_admins::ensure_undoubted(env, &tenant.tenant)?;
         let live = tenant.live_root().is_some();
         if wait.is_some() && !is_root_requested(tenant) {
             return Err(AdminError::no_root(&tenant.name));

@@ -1,13 +1,24 @@
-//! Tests that the first node in the context cannot choose what a command reads.
+//! Tests that dishonest nodes cannot choose what a command reads.
+
+use std::fs;
+use std::sync::Mutex;
 
 use keymesh_client::keyfile::{self, KeyKind};
-use keymesh_wire::body::{Placement, TenantGenesis};
-use keymesh_wire::ids::Nonce;
+use keymesh_entries::custody::custody_proof;
+use keymesh_entries::overview;
+use keymesh_wire::api::NodeInfo;
+use keymesh_wire::body::{CommitteeSpec, Placement, RootAttestation, RootSpec, TenantGenesis};
+use keymesh_wire::entries::CustodyProof;
+use keymesh_wire::ids::{BlobHash, Nonce, RootId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::LEVEL;
+use serde_json::json;
+use tempfile::TempDir;
 
-use self::fake::{FakeNode, Reply, identity};
+use self::fake::{Conversation, FakeNode, Reply};
 use super::*;
 use crate::session::context::ContextNode;
+use crate::session::custodian_quorum::CustodianQuorum;
 use crate::session::env::{Options, Unattended};
 use crate::testing::document::{TestDocument, key_of, person};
 
@@ -16,87 +27,256 @@ use crate::testing::document::{TestDocument, key_of, person};
 #[path = "../../../../client/src/fake.rs"]
 mod fake;
 
-/// What a node shows of the tenant.
-#[derive(Clone, Copy)]
+const NODES: [&str; 5] = ["1", "2", "3", "4", "5"];
+
+/// What a node shows of a tenant.
+#[derive(Clone)]
 enum Shows {
-    Everything,
-    OldState,
+    Document(Arc<Document>),
     Damage,
-    Nothing,
+    Error(Code),
 }
 
-/// Returns the number of keyrings that a command sees, and whether it may seal keys.
-fn read(shows: [Shows; 3]) -> (usize, bool) {
-    let nodes = [1, 2, 3].map(identity);
-    let (mesh, of_mesh) = fake::mesh(&nodes.iter().zip(["aws/a", "gcp/a", "azure/a"]).collect::<Vec<_>>());
-    let placement = |node: NodeId| Placement {
-        node,
-        sealing: [1; 32],
-        zone: "aws/a".into(),
-        provider: "aws".into(),
-        lessee: true,
-        own: false,
-    };
-    let genesis = Body::TenantGenesis(TenantGenesis {
-        mesh,
-        name: "acme".into(),
-        admins: vec![person("ann")],
-        endorsements: 1,
-        nodes: nodes.iter().map(|node| placement(node.principal())).collect(),
-        salt: Nonce::from_bytes([0; 16]),
-    });
-    let genesis = CheckedStatement::sign(&genesis, None, Vec::new(), WallTime(0), &key_of("ann")).expect("valid");
-    let mut tenant = TestDocument { document: Document::begin(genesis).expect("a document") };
-    tenant.keyring();
-    let all: Vec<Vec<u8>> =
-        tenant.document.graph().entries().iter().map(|entry| entry.statement.bytes().to_vec()).collect();
+const NOTHING: Shows = Shows::Error(Code::Unavailable);
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let key = folder.path().join("ann.key");
-    keyfile::create(&key, KeyKind::Person, &key_of("ann")).expect("a key file");
-    let options = Options {
-        context: Some(folder.path().join("context.toml")),
-        key: Some(key),
-        timeout: Millis::seconds(60),
-        ..Options::default()
-    };
-    let mut env = Env::open(options, Arc::new(Unattended)).expect("no context yet");
-    env.context.mesh = Some(mesh);
-    env.context.tenants.insert("acme".into(), tenant.document.id().into());
-    for (place, (node, shows)) in nodes.iter().zip(shows).enumerate() {
-        let (of_mesh, all, path) = (of_mesh.clone(), all.clone(), DocumentId::from(mesh).to_string());
-        let started = FakeNode::start(node, move |talk, call, body| {
-            let statements = match shows {
-                _ if call == "GET /v1/node" => {
-                    let (level, version) = (keymesh_wire::suite::LEVEL, String::new());
-                    return Reply::ok(&keymesh_wire::api::NodeInfo {
-                        mesh,
-                        node: talk.node,
-                        level,
-                        time: WallTime(0),
-                        version,
-                    });
-                }
-                _ if !call.starts_with("GET /v1/documents/") => return talk.honest(call, body, &of_mesh),
-                _ if call.contains(&path) => of_mesh.clone(),
-                Shows::Everything => all.clone(),
-                Shows::OldState => all[..1].to_vec(),
-                Shows::Damage => vec![all[0].clone(), vec![1, 2, 3]],
-                Shows::Nothing => return Reply::error(Code::Unavailable),
-            };
-            Reply::ok(&StatementPage { statements, next: None })
-        });
-        env.context.remember(ContextNode { name: format!("n{place}"), node: started.node, door: started.address });
+fn showing(tenant: &TestDocument) -> Shows {
+    Shows::Document(Arc::new(tenant.document.clone()))
+}
+
+/// What each node shows of each tenant.
+type Shown = Arc<Mutex<BTreeMap<(usize, TenantId), Shows>>>;
+
+/// Five nodes in a context.
+struct Scene {
+    mesh: MeshId,
+    nodes: Vec<FakeNode>,
+    shown: Shown,
+    folder: TempDir,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let keys = NODES.map(key_of);
+        let (mesh, of_mesh) = fake::mesh(&keys.iter().map(|key| (key, "aws/a")).collect::<Vec<_>>());
+        let (shown, folder) = (Shown::default(), tempfile::tempdir().expect("a folder"));
+        let start = |(place, key)| {
+            let (shown, of_mesh) = (shown.clone(), of_mesh.clone());
+            FakeNode::start(key, move |talk, call, body| {
+                let shown = shown.lock().expect("a lock").clone();
+                let own = shown.into_iter().filter(|((node, _), _)| *node == place);
+                reply(talk, (call, body), (mesh, &of_mesh), own.map(|((_, tenant), shows)| (tenant, shows)).collect())
+            })
+        };
+        let nodes = keys.iter().enumerate().map(start).collect();
+        keyfile::create(&folder.path().join("bob.key"), KeyKind::Person, &key_of("bob")).expect("a key file");
+        Self { mesh, nodes, shown, folder }
     }
-    let held = tenant_document(&env, Some("acme"), NodeSelection::First).expect("a node shows it").held;
-    (held.tenant().keyrings.len(), held.ensure_confirmed(&env).is_ok())
+
+    /// Begins a tenant `acme` on all nodes.
+    fn tenant(&self, admins: &[&str]) -> TestDocument {
+        let placement = |(place, node): (usize, &FakeNode)| {
+            let (zone, provider) = (format!("cloud{place}/a"), format!("cloud{place}"));
+            Placement { node: node.node, sealing: [1; 32], zone, provider, lessee: true, own: false }
+        };
+        let genesis = Body::TenantGenesis(TenantGenesis {
+            mesh: self.mesh,
+            name: "acme".into(),
+            admins: admins.iter().map(|name| person(name)).collect(),
+            endorsements: 1,
+            nodes: self.nodes.iter().enumerate().map(placement).collect(),
+            salt: Nonce::from_bytes([0; 16]),
+        });
+        let genesis = CheckedStatement::sign(&genesis, None, Vec::new(), WallTime(0), &key_of(admins[0]));
+        TestDocument { document: Document::begin(genesis.expect("valid")).expect("a document") }
+    }
+
+    fn show(&self, tenant: &TestDocument, shows: [Shows; 5]) {
+        let id = tenant.document.id().into();
+        self.shown
+            .lock()
+            .expect("a lock")
+            .extend(shows.into_iter().enumerate().map(|(place, shows)| ((place, id), shows)));
+    }
+
+    /// Returns the environment of a new command, whose context knows this tenant by its name.
+    fn command(&self, tenant: Option<&TestDocument>) -> Env {
+        let (context, key) = (self.folder.path().join("context.toml"), self.folder.path().join("bob.key"));
+        let options =
+            Options { context: Some(context), key: Some(key), timeout: Millis::seconds(60), ..Options::default() };
+        let mut env = Env::open(options, Arc::new(Unattended)).expect("no context yet");
+        env.context.mesh = Some(self.mesh);
+        env.context.tenants.extend(tenant.map(|tenant| ("acme".to_owned(), tenant.document.id().into())));
+        for (place, node) in self.nodes.iter().enumerate() {
+            env.context.remember(ContextNode { name: format!("n{place}"), node: node.node, door: node.address });
+        }
+        env
+    }
+
+    /// Returns the number of keyrings that a command sees, and whether it may seal keys.
+    fn read(&self, tenant: &TestDocument) -> (usize, Result<(), AdminError>) {
+        let env = self.command(Some(tenant));
+        let held = tenant_document(&env, Some("acme"), NodeSelection::First).expect("a node shows it").held;
+        (held.tenant().keyrings.len(), held.ensure_confirmed(&env))
+    }
+
+    /// Lets an admin create a root that opens with two of these nodes.
+    fn root(&self, tenant: &mut TestDocument, admin: &str, nodes: &[usize]) -> RootId {
+        let members: BTreeSet<NodeId> = nodes.iter().map(|place| self.nodes[*place].node).collect();
+        let spec = CommitteeSpec { members: members.into_iter().collect(), threshold: 2, faults: 0 };
+        let root = tenant.sign(admin, &Body::ProposeRoot(RootSpec::from(vec![spec]))).into();
+        let (transcript, public) = (BlobHash::from_bytes([1; 32]), vec![1]);
+        let attestation =
+            Body::AttestRoot(RootAttestation { root, committee: 0, attempt: 0, epoch: 0, transcript, public });
+        nodes.iter().for_each(|place| _ = tenant.sign(NODES[*place], &attestation));
+        root
+    }
+
+    fn admins_file(&self) -> std::path::PathBuf {
+        self.folder.path().join("context.known-admins")
+    }
+}
+
+fn reply(
+    talk: &mut Conversation,
+    (call, body): (&str, &[u8]),
+    (mesh, of_mesh): (MeshId, &[Vec<u8>]),
+    tenants: BTreeMap<TenantId, Shows>,
+) -> Reply {
+    let page = |statements| Reply::ok(&StatementPage { statements, next: None });
+    let is_about = |document: DocumentId| call.starts_with(&format!("GET /v1/documents/{document}"));
+    let shows = tenants.iter().find_map(|(tenant, shows)| is_about((*tenant).into()).then_some(shows));
+    match (call, shows) {
+        ("GET /v1/node", _) => {
+            Reply::ok(&NodeInfo { mesh, node: talk.node, level: LEVEL, time: WallTime(0), version: String::new() })
+        }
+        ("GET /v1/status", _) => {
+            let held = |tenant: &TenantId| {
+                let document = DocumentId::from(*tenant);
+                json!({ "document": document, "name": "acme", "statements": 1, "digest": "", "heads": [], "waiting": 0 })
+            };
+            let documents: Vec<_> = tenants.keys().map(held).collect();
+            Reply::ok(&json!({
+                "card": null, "node": talk.node, "mesh": mesh, "level": LEVEL, "version": "", "time": 0, "uptime": 0, "peers": [],
+                "documents": documents, "leases": [], "audit_sequence": 0, "warnings": [],
+            }))
+        }
+        _ if is_about(mesh.into()) => page(of_mesh.to_vec()),
+        (_, Some(Shows::Document(document))) if call.ends_with("/frame") => {
+            Reply::ok(&overview::of(document.tenant().expect("a tenant")))
+        }
+        (_, Some(Shows::Document(document))) if call.ends_with("/custody") => {
+            Reply::ok(&CustodyProof { statements: custody_proof(document) })
+        }
+        (_, Some(Shows::Document(document))) => {
+            page(document.graph().entries().iter().map(|entry| entry.statement.bytes().to_vec()).collect())
+        }
+        (_, Some(Shows::Damage)) => page(vec![vec![1, 2, 3]]),
+        (_, Some(Shows::Error(code))) => Reply::error(*code),
+        (_, None) => talk.honest(call, body, of_mesh),
+    }
+}
+
+/// Lets Bob take the place of Ann, who was the only admin.
+fn hand_over(tenant: &mut TestDocument) {
+    tenant.sign("ann", &Body::AddAdmin(person("bob")));
+    let removal = tenant.sign("bob", &Body::RemoveAdmin(key_of("ann").principal()));
+    tenant.sign("ann", &Body::Endorse(removal));
 }
 
 #[test]
 fn an_old_or_damaged_document_from_one_node_misleads_no_command() {
-    for first in [Shows::OldState, Shows::Damage, Shows::Nothing] {
-        assert_eq!(read([first, Shows::Everything, Shows::Everything]), (1, true));
+    let scene = Scene::new();
+    let mut tenant = scene.tenant(&["ann"]);
+    let old = showing(&tenant);
+    tenant.keyring();
+    let read = |[first, second, third]: [&Shows; 3]| {
+        scene.show(&tenant, [first, second, third, &NOTHING, &NOTHING].map(Shows::clone));
+        let (keyrings, may_seal) = scene.read(&tenant);
+        (keyrings, may_seal.is_ok())
+    };
+    let all = showing(&tenant);
+    for first in [&old, &Shows::Damage, &NOTHING] {
+        assert_eq!(read([first, &all, &all]), (1, true));
     }
-    assert_eq!(read([Shows::OldState, Shows::Nothing, Shows::Everything]), (1, true));
-    assert_eq!(read([Shows::OldState, Shows::Nothing, Shows::Nothing]), (0, false));
+    assert_eq!(read([&old, &NOTHING, &all]), (1, true));
+    assert_eq!(read([&old, &NOTHING, &NOTHING]), (0, false));
+}
+
+#[test]
+fn a_node_cannot_offer_its_own_tenant_under_the_name_of_another() {
+    let scene = Scene::new();
+    let (real, own) = (scene.tenant(&["ann", "bob"]), scene.tenant(&["eve", "bob"]));
+    let elsewhere = Shows::Error(Code::NotServedHere);
+    scene.show(&own, [showing(&own), elsewhere.clone(), elsewhere.clone(), elsewhere.clone(), elsewhere]);
+    let selected = |known| tenant_lookup::tenant_id(&scene.command(known), Some("acme")).map_err(|error| error.kind);
+    let refusal = Shows::Error(Code::Refused);
+    for (first, others) in
+        [(Shows::Damage, showing(&real)), (refusal, NOTHING), (Shows::Damage, NOTHING), (NOTHING, NOTHING)]
+    {
+        scene.show(&real, [first, others.clone(), others.clone(), others.clone(), others]);
+        assert_eq!(selected(None), Err(ErrorKind::Ambiguous));
+        assert_eq!(selected(Some(&real)), Ok(real.document.id().into()));
+    }
+}
+
+#[test]
+fn a_removed_admin_with_two_nodes_cannot_show_a_false_root() {
+    let scene = Scene::new();
+    let (mut real, mut forged) = (scene.tenant(&["ann"]), scene.tenant(&["ann"]));
+    let (root, false_root) = (scene.root(&mut real, "ann", &[2, 3, 4]), scene.root(&mut forged, "ann", &[0, 1]));
+    let before = showing(&real);
+    hand_over(&mut real);
+    let shown_root = |near: &Shows, far: &Shows| {
+        scene.show(&real, [near, near, far, far, far].map(Shows::clone));
+        let quorum = CustodianQuorum::connect(&scene.command(Some(&real)), real.document.id().into());
+        quorum.map(|quorum| quorum.overview().roots[0].root)
+    };
+    // The first nodes hide the removal. The root still counts after it, although only Ann signed it.
+    assert_eq!(shown_root(&before, &showing(&real)), Some(root));
+    assert_eq!(shown_root(&showing(&forged), &showing(&real)), Some(root));
+    assert_eq!(shown_root(&showing(&forged), &NOTHING), None);
+    // Commands then read the whole document.
+    let doubt = scene.read(&real).1.expect_err("a false root");
+    assert!(doubt.message.contains("custodians that its admins did not choose"), "{doubt:?}");
+    fs::remove_file(scene.admins_file()).expect("removed");
+    assert_eq!(shown_root(&showing(&forged), &NOTHING), Some(false_root), "a new context cannot know");
+}
+
+#[test]
+fn nothing_is_sealed_in_a_history_without_the_known_admins() {
+    let scene = Scene::new();
+    let (mut real, mut forged) = (scene.tenant(&["ann"]), scene.tenant(&["ann"]));
+    hand_over(&mut real);
+    // Even a history that ends with the right admins can contain what Ann made after her removal.
+    forged.keyring();
+    hand_over(&mut forged);
+    let read = |near: &Shows, far: &Shows| {
+        scene.show(&real, [near, near, far, far, far].map(Shows::clone));
+        scene.read(&real)
+    };
+    let (real, forged) = (showing(&real), showing(&forged));
+    assert_eq!(read(&real, &real), (0, Ok(())));
+    assert_eq!(read(&forged, &real).1, Ok(()), "the other nodes are asked");
+
+    let path = scene.admins_file().display().to_string();
+    let doubt = read(&forged, &NOTHING).1.expect_err("another history");
+    assert!(doubt.kind == ErrorKind::FalseDocument && doubt.hints[0].contains(&path), "{doubt:?}");
+    fs::write(&path, "{").expect("written");
+    assert!(read(&real, &real).1.expect_err("a damaged file").message.contains(&path));
+    // A restore from an older backup looks like the forged history.
+    known_admins::forget(&scene.command(None));
+    assert_eq!(read(&forged, &NOTHING), (1, Ok(())));
+}
+
+#[test]
+fn a_context_that_cannot_be_written_works() {
+    let scene = Scene::new();
+    let tenant = scene.tenant(&["ann"]);
+    scene.show(&tenant, [(); 5].map(|()| showing(&tenant)));
+    let env = scene.command(Some(&tenant));
+    // Permissions would not stop root.
+    env.signer().expect("Bob's key");
+    fs::remove_dir_all(scene.folder.path()).expect("removed");
+    let held = tenant_document(&env, Some("acme"), NodeSelection::First).expect("a node shows it").held;
+    assert_eq!(held.ensure_confirmed(&env), Ok(()));
 }

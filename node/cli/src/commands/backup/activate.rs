@@ -27,7 +27,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::LEVEL;
 
 use super::previous_nodes::ensure_lost;
-use crate::commands::context::{forget_voters, remember_card};
+use crate::commands::context::{forget_voters_and_admins, remember_card};
 use crate::commands::node::{ensure_distinct, read_invite, wait_for_start};
 use crate::commands::tenant::placement;
 use crate::commands::upgrade;
@@ -93,7 +93,7 @@ pub fn run(env: &mut Env, activate: &Activate) -> Result<Output, AdminError> {
     env.context.nodes.clear();
     cards.iter().for_each(|card| remember_card(env, card));
     env.save()?;
-    forget_voters(env);
+    forget_voters_and_admins(env);
     let notes = upgraded.values().cloned().collect();
     let mut report = ActivationReport { unrecoverable, unchecked, upgraded: notes, ..ActivationReport::new(&cards) };
     if is_operator {
