@@ -92,6 +92,8 @@ impl Rule {
     pub const SNP_PLATFORMS_ARE_CHECKED: Self = Self(Level(5));
     /// The distrust of a file that has editions has no effect, because an earlier edition would count again.
     pub const EDITIONS_STAY: Self = Self(Level(5));
+    /// All custodians count the openings of an approval that names both a request and a number of them.
+    pub const NAMED_OPENINGS_ARE_COUNTED: Self = Self(Level(5));
     /// The admins can name former recovery holders again.
     pub const HOLDERS_CAN_RETURN: Self = Self(Level(5));
     /// Statements without effect are set aside, and authors have accounts.

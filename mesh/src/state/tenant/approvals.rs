@@ -6,7 +6,7 @@
 //! their use, withdrawal or denial.
 //!
 //! Custodians count the openings of an approval for N of them ([`crate::custody::openings`]). An approval of one
-//! request names the agent's receipt instead, which the machine repeats until it has its key.
+//! request names the agent's receipt, which the machine repeats until it has its key. From level 5 on, it is counted, too.
 //!
 //! Everyone who got the role from the same person counts as one approver. An approval does not count for a machine that
 //! one of them launched.
@@ -48,9 +48,9 @@ impl ApprovalDecision {
         if self.request.is_some() { Some(1) } else { self.uses }
     }
 
-    /// Returns true if custodians have to count its openings. An approval of one request permits no other one anyway.
+    /// Returns true if custodians have to count its openings. That also limits the time for repetitions of a request.
     pub fn needs_count(&self) -> bool {
-        let is_limited = self.verdict == Verdict::Approve && self.uses.is_some() && self.request.is_none();
+        let is_limited = self.verdict == Verdict::Approve && self.uses.is_some();
         is_limited && !mutant::is(Mutant::OpeningsNotCounted)
     }
 }

@@ -25,6 +25,7 @@ use keymesh_admin::text::view::Detail;
 use keymesh_admin::text::words::machine;
 use keymesh_client::custodian_answers::agreed;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Approval, Body, CustodyClass, InstanceFacts, Role, Scope, Verdict};
 use keymesh_wire::duration::DurationError;
 use keymesh_wire::entries::{AwaitedEntry, DecisionEntry, PendingApprovals};
@@ -451,6 +452,8 @@ fn decide(env: &Env, mut part: PartialTenant, word: &ApprovalArgs, effect: Effec
         paths.push(format!("{}{}", key_path(tenant, &entry.key), limit.describe()));
         let Some(keyring) = tenant.keys.get(&entry.key).map(|key| key.keyring) else { continue };
         let DecisionLimit { key, uses, request } = limit;
+        // Only a counted opening ends after two minutes. Earlier custodians count none that an approval names.
+        let uses = uses.or((request.is_some() && tenant.has(Rule::NAMED_OPENINGS_ARE_COUNTED)).then_some(1));
         let approval = Approval { agent: entry.agent, key, keyring, verdict, until, uses, request };
         changes.add(env, &Body::Approve(approval))?;
         limits.push(limit);

@@ -1,10 +1,21 @@
 //! No single node, repeated job or earlier key silently undoes what admins decided.
 
+use std::time::Duration;
+use std::{fs, thread};
+
+use keymesh_agent::client::Trust;
+use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_agent::keys::{self, Class};
+use keymesh_agent::luks::header::Header;
+use keymesh_agent::node_pool::{Candidate, NodePool, Times};
+use keymesh_agent::quorum::KeyRequest;
+use keymesh_agent::volume::receipt;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::tool::Tool;
 use keymesh_testnet::topology::Place;
+use keymesh_wire::error::AWAITS_APPROVAL;
 use serde_json::json;
 
 use super::people::{json, person, refused, run};
@@ -48,6 +59,51 @@ fn a_revocation_is_not_undone_and_names_what_is_left() {
 
     assert!(run(&ci, &grant, 1).contains("only admins undo that"));
     assert!(run(&admin, &grant, 0).contains("undoes the revocation"));
+}
+
+#[test]
+fn another_process_cannot_repeat_an_approved_opening() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let ReadyMesh { net, instance, .. } = &mesh;
+    let (admin, lea, agent) = (in_tenant(&mesh, "admin"), in_tenant(&mesh, "lea"), instance.agent_plain());
+    let volumes = [(mesh.leased, Class::Leased), (mesh.quorum, Class::Quorum)].map(|(key, class)| {
+        let file = net.dir.join(format!("{key}.img")).display().to_string();
+        run(&agent, &["volume", "format", "--file", &file, "--size", "20M", "--key", &key.to_string()], 0);
+        (key, class, file)
+    });
+    let approver = format!("lea={}", net.new_person("lea").expect("a person"));
+    run(&admin, &["role", "grant", &approver, "approver", "--scope", "payments"], 0);
+    let policy = net.dir.join("approvals.cedar").display().to_string();
+    fs::write(&policy, "permit (principal, action, resource) when { context.approvals >= 1 };").expect("written");
+    run(&admin, &["policy", "set", "payments", "--file", &policy, "--yes"], 0);
+    settle(&mesh);
+
+    // This process has what a copy of the disk has: the agent's key, and the receipts in the headers.
+    let identity = keyfile::load(&instance.identity, KeyKind::Agent).expect("the agent's key").into();
+    let (id, tenant) = (net.members().expect("the members").mesh(), mesh.tenant.id.parse().expect("an id"));
+    let candidates = net.nodes.iter().map(|node| Candidate { address: node.door(), zone: None }).collect();
+    let times = Times { total: Duration::from_secs(3), ..Times::default() };
+    let pool = NodePool { candidates, trust: Trust::Mesh(id), zone: None, times, memory: None, is_open: false };
+    for (key, class, file) in volumes {
+        thread::scope(|scope| {
+            scope.spawn(|| run(&agent, &["--wait=90", "volume", "unlock", "--test", "--file", &file], 0));
+            let approve = || lea.run(["approval", "approve", &instance.subject, "--key", &key.to_string()]);
+            let is_approved = || Ok(approve()?.succeeded().then_some(()).ok_or_else(String::new));
+            net.wait("a request that waits", TIMEOUT, is_approved).expect("Lea approves it");
+        });
+        let receipt = receipt::last(&Header::read(file.as_ref()).expect("a header")).expect("a receipt");
+        let repeated = KeyRequest { mesh: id, tenant, key, version: None, root: None, receipt };
+        let waits = || {
+            let error = keys::get(&pool, &identity, &repeated, class).err().expect("the copy gets no key").to_string();
+            Ok(if error.contains(AWAITS_APPROVAL) { Ok(()) } else { Err(error) })
+        };
+        net.wait("the need for a new approval", TIMEOUT, waits).expect("the copy waits, and raises no alarm");
+    }
+    // Custodians counted the openings, so that even the same process can repeat them only for two minutes.
+    let counted = json(&admin, &["audit", "--kind", "approval-use"]);
+    for key in [mesh.leased, mesh.quorum] {
+        assert!(counted["records"].to_string().contains(&key.to_string()), "{counted}");
+    }
 }
 
 #[test]
