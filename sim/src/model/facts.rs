@@ -7,8 +7,8 @@ mod machines;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{
-    Approval, Body, ClientRevocation, CommitteeSpec, CustodyClass, EditOp, GenerationRef, HardwareRef, InstanceFacts,
-    KeyState, Named, Placement, Role, Scope, Subject, Verdict,
+    Approval, Body, ClientRevocation, CommitteeSpec, CustodyClass, EditOp, EvidenceKind, GenerationRef, HardwareRef,
+    InstanceFacts, KeyState, Named, Placement, Role, Scope, Subject, Verdict,
 };
 use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, PrincipalId, RootId, StatementId, VersionId,
@@ -691,7 +691,9 @@ impl Reading<'_, '_> {
                 matches!(self.log.body(*other), Some(Body::DistrustEvidence(gone)) if *gone == print)
                     && !self.saw(place, *other)
             });
-            if !gone {
+            // From level 5 on, Intel's JSON files stay, because an earlier edition would count again.
+            let is_edition = root.kind == EvidenceKind::TdxQuote && root.certificate.starts_with(b"{");
+            if !gone || (is_edition && self.rights.is_at_level_5()) {
                 believed.insert(print);
             }
         }

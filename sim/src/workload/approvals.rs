@@ -8,7 +8,7 @@ use crate::draw;
 use crate::node::EPOCH;
 
 /// The agent that needs approvals. Two keyrings' policies permit its zone only with one.
-const APPLICANT: usize = 2;
+pub(super) const APPLICANT: usize = 2;
 
 impl Run {
     /// Decides about a machine, which then requests the key more often than most approvals permit.

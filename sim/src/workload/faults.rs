@@ -182,6 +182,7 @@ impl Run {
                     self.world.lose_ciphertext(node);
                 }
                 if self.world.rot(node, what) {
+                    self.has_lost_records |= what == Rot::Audit;
                     self.world.crash(node);
                     self.world.repair_disk(node);
                     self.world.start(node);

@@ -10,7 +10,7 @@
 //!   lost access to `generations`,
 //! - attempts without the necessary rights to `abuse`, and concurrent contradictions to `conflicts`,
 //! - emergency stops to `halts`, clients of gateways to `clients`, and what gateways do for them to `client_uses`,
-//! - limited approvals to `approvals`,
+//! - limited approvals to `approvals` and `repeated_openings`, and Intel's files to `editions`,
 //! - changes of custody to `custody`, recovery holders to `recovery`, requests of agents to `agents`, and faults to
 //!   `faults`,
 //! - the setup of a scenario and the recovery at its end to `phases`, and what happens after that to `disasters`.
@@ -25,6 +25,7 @@ mod conflicts;
 mod custody;
 mod describe;
 mod disasters;
+mod editions;
 mod faults;
 mod generations;
 mod halts;
@@ -36,6 +37,7 @@ mod people;
 mod phases;
 mod promises;
 mod recovery;
+mod repeated_openings;
 mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +103,8 @@ pub(crate) struct Tenancy {
     pub(crate) volumes: BTreeMap<(PrincipalId, KeyId), Vec<Option<Receipt>>>,
     pub(crate) tickets: Vec<Verified<Ticket>>,
     pub(crate) questions: Vec<BlindRelease>,
+    /// The approved openings that their machine will repeat too late.
+    pub(crate) opened: Vec<repeated_openings::ApprovedOpening>,
     /// The statements and ciphertexts with which each key was created.
     pub(crate) made: BTreeMap<KeyId, (Vec<CheckedStatement>, Vec<Vec<u8>>)>,
     /// Nodes that admins have proposed to displace from the tenant.
@@ -226,6 +230,8 @@ pub(crate) struct Run {
     pub(crate) outside: BTreeSet<usize>,
     /// Nodes whose disks lost shares or were rolled back.
     pub(crate) spoiled: BTreeSet<usize>,
+    /// True if the audit log of a node was damaged.
+    pub(crate) has_lost_records: bool,
     /// Total jump of each node's wall clock, in milliseconds.
     pub(crate) jumped: BTreeMap<usize, i64>,
     pub(crate) backups: Vec<backups::Backup>,
@@ -283,6 +289,7 @@ impl Run {
         } else {
             self.fault();
         }
+        self.repeat_late(tenant);
         if !self.scenario.disasters.is_empty() && number.is_multiple_of(ACTS_PER_PRECAUTION) {
             self.take_precautions();
         }

@@ -57,7 +57,7 @@ impl Run {
         if self.scenario.bribed && tenant == 0 && draw::chance(&mut self.world.rng, 80) {
             return self.bribe(tenant, node);
         }
-        match self.place(92) {
+        match self.place(95) {
             0..=2 => self.create_keyring(tenant, node, true),
             3 => self.create_keyring(tenant, node, false),
             4..=8 => self.create_key(tenant, node),
@@ -94,6 +94,8 @@ impl Run {
             82 => self.limit_lifetime(tenant, node),
             83..=87 => self.client(tenant, node),
             88..=90 => self.approve(tenant, node),
+            92 | 93 => self.open_and_repeat(tenant, node),
+            94 => self.change_editions(tenant, node),
             _ => self.revoke_and_ask(tenant, node),
         }
     }

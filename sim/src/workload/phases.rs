@@ -117,6 +117,7 @@ impl Run {
             waiting: Vec::new(),
             outside,
             spoiled: BTreeSet::new(),
+            has_lost_records: false,
             jumped: BTreeMap::new(),
             backups: Vec::new(),
         };
@@ -165,6 +166,7 @@ impl Run {
             volumes: BTreeMap::new(),
             tickets: Vec::new(),
             questions: Vec::new(),
+            opened: Vec::new(),
             made: BTreeMap::new(),
             displaced: BTreeSet::new(),
             derived: BTreeMap::new(),
