@@ -104,9 +104,14 @@ impl Life {
 
     /// Returns the agent of a machine. All machines have the same `agent.toml`.
     pub fn agent(&self, machine: &str) -> Tool {
+        self.agent_with(machine, "agent.toml")
+    }
+
+    /// Returns the agent of a machine with another configuration.
+    pub fn agent_with(&self, machine: &str, config: &str) -> Tool {
         let identity = format!("--identity=instances/{machine}/agent.key");
         let metadata = format!("--metadata={}", self.metadata);
-        self.tool(&self.net.binaries.agent).with([&identity, &metadata, "--config=agent.toml", "--wait=5s"])
+        self.tool(&self.net.binaries.agent).with([&identity, &metadata, &format!("--config={config}"), "--wait=5s"])
     }
 
     fn tool(&self, program: &Path) -> Tool {

@@ -4,17 +4,20 @@ use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::lives::{self, Settings};
 use keymesh_testnet::testnet::TIMEOUT;
 
-/// Seeds, and their numbers of steps. The first replaces a root and a node and adds a gateway; the second loses a node
-/// and restores a backup. A new step or weight changes what they do.
-const LIVES: [(u64, usize); 2] = [(4, 3), (6, 10)];
+/// The steps are written out, because those of a seed change with every new step or weight.
+const LIVES: [&str; 2] = [
+    "replace-root:1 replace-node:2 add-gateway:3 enrol-confidential-machine:4",
+    "add-machine:1 lose-node:2 replace-node:3 back-up:4 add-admin:5 revoke-machine:6 lose-everything:7 recover-roots:8 \
+     repeat-revoked-grant:9 create-key:10",
+];
 
 #[test]
 fn two_short_lives_lose_nothing() {
     let binaries = Binaries::build().expect("the programs");
     let settings = Settings { binaries, patience: TIMEOUT, dir: None, on_directory: |_| {} };
     // Run them sequentially, because many nodes at once are slow on a small machine.
-    for (seed, steps) in LIVES {
-        if let Some(failure) = lives::run(&settings, seed, steps).expect("a life") {
+    for script in LIVES {
+        if let Some(failure) = lives::replay(&settings, &script.parse().expect("a script")).expect("a life") {
             panic!("{failure}\nTo reproduce it: keymesh-testnet lives --script '{}'", failure.script);
         }
     }

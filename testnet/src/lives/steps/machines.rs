@@ -64,12 +64,18 @@ pub const STEPS: &[Step] = &[
 
 /// Enrols a machine with a join token.
 pub fn enrol(life: &mut Life, machine: &str) -> Result<(), Fault> {
+    let line = launch(life, machine)?;
+    life.on_machine(machine, &line).map(drop)
+}
+
+/// Gives a new machine its key and a ticket, and returns the command that enrols it.
+pub fn launch(life: &mut Life, machine: &str) -> Result<String, Fault> {
     let folder = life.net.dir.join("instances").join(machine);
     fs::create_dir(&folder).map_err(TestnetError::io("make", &folder))?;
     let ticket = format!("instances/{machine}/launch.ticket");
     life.must("ann", &format!("ticket issue --instance join:{machine} --as people/ci.key --out {ticket}"))?;
     life.on_machine(machine, "identity new")?;
-    life.on_machine(machine, &format!("enrol --join {machine} --ticket {ticket}")).map(drop)
+    Ok(format!("enrol --join {machine} --ticket {ticket}"))
 }
 
 /// Enrols a machine that other steps can use.

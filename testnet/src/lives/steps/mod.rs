@@ -9,6 +9,7 @@
 
 pub mod backups;
 mod clients;
+mod confidential;
 pub mod keys;
 pub mod machines;
 pub mod nodes;
@@ -30,9 +31,10 @@ pub struct Step {
     pub run: fn(&mut Life) -> Result<(), Fault>,
 }
 
-static TOPICS: [&[Step]; 8] = [
+static TOPICS: [&[Step]; 9] = [
     keys::STEPS,
     machines::STEPS,
+    confidential::STEPS,
     people::STEPS,
     clients::STEPS,
     nodes::STEPS,

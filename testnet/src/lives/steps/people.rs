@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::Step;
 use crate::lives::advice;
-use crate::lives::fault::Fault;
+use crate::lives::commands::{output, words};
+use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, text};
 use crate::lives::model::FOUNDERS;
 
@@ -39,6 +40,7 @@ pub const STEPS: &[Step] = &[
             Ok(())
         },
     },
+    Step { name: "repeat-revoked-grant", weight: |model| model.weight(true, 2), run: repeat_revoked_grant },
     Step {
         name: "follow-advice",
         weight: |model| model.weight(true, 2 + 3 * model.unfinished()),
@@ -58,6 +60,28 @@ pub const STEPS: &[Step] = &[
         },
     },
 ];
+
+/// Lets a pipeline with a delegated role run again after an admin revoked what it had granted.
+fn repeat_revoked_grant(life: &mut Life) -> Result<(), Fault> {
+    let [pipeline, member] = ["pipeline", "member"].map(|kind| life.dice.name(kind));
+    let (pipeline_id, member_id) = (life.net.new_person(&pipeline)?, life.net.new_person(&member)?);
+    life.must_agree(&format!("role grant {pipeline}={pipeline_id} delegator auditor --scope pay"))?;
+    invite(life, &pipeline)?;
+    life.must(&pipeline, "context set --default-tenant acme")?;
+    let grant = format!("role grant {member}={member_id} auditor --scope pay");
+    life.must(&pipeline, &grant)?;
+    let has_role = |life: &Life| {
+        Ok::<_, Fault>(life.look("role list")?.list("/roles")?.iter().any(|role| role["name"] == *member))
+    };
+    life.soon(|| Check::Effect.require(has_role(life)?, format!("{member} did not get the role")))?;
+    life.must(&life.founder(), &format!("role revoke {member} auditor --scope pay"))?;
+    life.soon(|| Check::Refusal.require(!has_role(life)?, format!("{member} keeps a revoked role")))?;
+
+    life.say(format!("{pipeline}$ keymesh {grant}"));
+    let again = life.keymesh(&pipeline).run(words(&grant))?;
+    let is_refused = !again.succeeded() && !has_role(life)?;
+    Check::Refusal.require(is_refused, format!("{pipeline} gave a revoked role again: {}", output(&again)))
+}
 
 /// Shows a person the present nodes.
 pub fn invite(life: &mut Life, person: &str) -> Result<(), Fault> {
