@@ -456,11 +456,10 @@ pub fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Res
     let tenant = env.tenant_offline(None).ok().flatten();
     query_all(env, doors, |door| {
         let mut client = open(env, door, mesh)?;
-        match timed(env, || client.get_json("/v1/status")) {
+        match timed_status(env, &mut client) {
             Err(error) if error.code() == Some(Code::SessionRequired) => match (&signer, tenant) {
                 (Some(signer), Some(tenant)) => {
-                    let mut session = open_session(env, door, mesh, &**signer, tenant)?;
-                    timed(env, || session.get_json("/v1/status"))
+                    timed_status(env, open_session(env, door, mesh, &**signer, tenant)?.client_mut())
                 }
                 _ => Err(error),
             },
@@ -469,9 +468,10 @@ pub fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Res
     })
 }
 
-fn timed<T>(env: &Env, ask: impl FnOnce() -> Result<T, ClientError>) -> Result<(T, WallTime), ClientError> {
+fn timed_status(env: &Env, client: &mut Client) -> Result<TimedStatus, ClientError> {
     let started = env.now();
-    let answer = ask()?;
+    // Only the connection proves which node answers. Otherwise, a node could answer in the name of others.
+    let answer = Status { node: client.node(), ..client.get_json("/v1/status")? };
     Ok((answer, started.plus(Millis(env.now().0.saturating_sub(started.0) / 2))))
 }
 

@@ -41,3 +41,4 @@ pub mod signer;
 pub mod spread;
 pub mod subject;
 pub mod tenant_lookup;
+pub mod vouching;

@@ -168,12 +168,13 @@ fn halt_tenant(env: &Env, path: &str, reason: String, consent: Consent) -> Resul
         nodes.add_witnesses(&witnesses(env, &halt));
     }
     let signed = SignedHalt { halt, by, time, reason, path: Some(path) };
-    let mut report = signed.report(&nodes, &principal_names(env, &tenant));
+    let names = principal_names(env, &tenant);
+    let mut report = signed.report(&nodes, &names);
     report.halt.effective = tenant.is_stopped_by(&nodes.reached);
     if report.halt.effective {
         report.leases_end_at_latest = Some(clock::best(env).plus(longest_lease(&tenant)));
     }
-    Ok(report.outcome(sent).into())
+    Ok(report.outcome(sent).lines(nodes.unconfirmed_term(&names)).into())
 }
 
 fn halt_mesh(env: &Env, reason: String, consent: Consent) -> Result<Output, AdminError> {
@@ -191,7 +192,8 @@ fn halt_mesh(env: &Env, reason: String, consent: Consent) -> Result<Output, Admi
     let sent = changes.send_everything(env)?.report();
     let nodes = HaltedNodes::wait(env, &doors, &mesh.nodes.keys().copied().collect(), halt)?;
     let signed = SignedHalt { halt, by, time, reason, path: None };
-    Ok(signed.report(&nodes, &Names::of_mesh(&mesh)).outcome(sent).into())
+    let names = Names::of_mesh(&mesh);
+    Ok(signed.report(&nodes, &names).outcome(sent).lines(nodes.unconfirmed_term(&names)).into())
 }
 
 /// Shows the halts of the tenant, and that of all tenants.

@@ -10,17 +10,19 @@ use keymesh_wire::api::NodeInfo;
 use keymesh_wire::body::{CommitteeSpec, Placement, RootAttestation, RootSpec, TenantGenesis};
 use keymesh_wire::entries::CustodyProof;
 use keymesh_wire::ids::{BlobHash, Nonce, RootId};
+use keymesh_client::platform::System;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::LEVEL;
 use serde_json::json;
 use tempfile::TempDir;
 
-use self::fake::{Conversation, FakeNode, Reply};
+use self::fake::{Conversation, FakeNode, Reply, identity};
 use super::*;
-use crate::session::context::ContextNode;
+use crate::session::context::{Context, ContextNode};
 use crate::session::custodian_quorum::CustodianQuorum;
 use crate::session::env::{Options, Unattended};
 use crate::testing::document::{TestDocument, key_of, person};
+use crate::testing::reports::answering;
 
 #[allow(dead_code)] // Other crates use the rest.
 #[allow(clippy::disallowed_methods)] // It uses real sockets.
@@ -279,4 +281,20 @@ fn a_context_that_cannot_be_written_works() {
     fs::remove_dir_all(scene.folder.path()).expect("removed");
     let held = tenant_document(&env, Some("acme"), NodeSelection::First).expect("a node shows it").held;
     assert_eq!(held.ensure_confirmed(&env), Ok(()));
+}
+
+#[test]
+fn a_node_cannot_answer_in_the_name_of_another() {
+    let node = identity(1);
+    let (mesh, of_mesh) = fake::mesh(&[(&node, "aws/a")]);
+    let of_another = answering(2, "aa", vec![]).status().expect("it answers").clone();
+    let started = FakeNode::start(&node, move |talk, call, body| match call {
+        "GET /v1/status" => Reply::ok(&of_another),
+        _ => talk.honest(call, body, &of_mesh),
+    });
+    let options = Options { timeout: Millis::seconds(60), ..Options::default() };
+    let env = Env::in_memory(System::shared(), Context::default(), options, Arc::new(key_of("ann")));
+    let door = Door { address: started.address, node: Some(started.node), name: "n1".into() };
+    let (_, status) = statuses(&env, &[door], mesh).remove(0);
+    assert_eq!(status.expect("it answers").node, started.node);
 }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use keymesh_admin::error::{AdminError, without_address};
 use keymesh_admin::session::connect;
 use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::vouching::nodes_to_vouch;
+use keymesh_admin::text::format::list_words;
 use keymesh_admin::text::names::Names;
 use keymesh_client::error::ClientError;
 use keymesh_wire::api::{HaltStatus, Status};
@@ -45,19 +47,22 @@ pub struct HaltedNodes {
     pub reached: BTreeSet<NodeId>,
     /// The other nodes, and why.
     pub missing: BTreeMap<NodeId, String>,
-    /// True if the halt has no end.
+    /// True if f + 1 nodes report that the halt has no end.
     pub is_lasting: bool,
+    /// The nodes that report this.
+    without_end: BTreeSet<NodeId>,
     /// The missing nodes that answer.
     lacking: BTreeSet<NodeId>,
 }
 
 impl HaltedNodes {
-    /// Queries the nodes until all that answer have the halt, for at most [`TIMEOUT`].
+    /// Queries the nodes until all that answer have the halt and its term is clear, for at most [`TIMEOUT`].
     pub fn wait(env: &Env, doors: &[Door], nodes: &BTreeSet<NodeId>, halt: Halted) -> Result<Self, AdminError> {
         let (mesh, until) = (env.mesh()?, Instant::now() + TIMEOUT);
         loop {
             let found = Self::new(nodes, halt, &connect::statuses(env, doors, mesh));
-            if found.lacking.is_empty() || Instant::now() >= until {
+            let is_clear = found.is_lasting || found.without_end.is_empty() || found.without_end == found.reached;
+            if (found.lacking.is_empty() && is_clear) || Instant::now() >= until {
                 return Ok(found);
             }
             thread::sleep(POLL_INTERVAL);
@@ -71,12 +76,13 @@ impl HaltedNodes {
         for status in answered.filter(|status| nodes.contains(&status.node)) {
             if let Some(known) = halt.at(status) {
                 found.reached.insert(status.node);
-                found.is_lasting |= known.until.is_none();
+                found.without_end.extend(known.until.is_none().then_some(status.node));
             } else {
                 found.lacking.insert(status.node);
                 found.missing.insert(status.node, "it does not have the halt yet".to_owned());
             }
         }
+        found.is_lasting = found.without_end.len() >= nodes_to_vouch(nodes.len());
         for node in nodes.iter().filter(|node| !found.reached.contains(*node)) {
             let error = answers.iter().find_map(|(door, answer)| match answer {
                 Err(error) if door.node == Some(*node) => Some(without_address(error)),
@@ -95,6 +101,14 @@ impl HaltedNodes {
                 self.reached.insert(*node);
             }
         }
+    }
+
+    /// Returns a line for the report if some nodes say that the halt has no end, but too few to rely on it.
+    pub fn unconfirmed_term(&self, names: &Names) -> Option<String> {
+        let nodes = list_words(&names.sorted(&self.without_end));
+        (!self.is_lasting && !self.without_end.is_empty()).then(|| {
+            format!("  NOTE: according to {nodes}, it already stays until it is lifted, but too few nodes confirm that")
+        })
     }
 
     /// Returns the names of the nodes that lack the halt, and why.
@@ -140,7 +154,24 @@ mod tests {
 
         answers[1] = answer(2, Some((statement(6), None)));
         let found = HaltedNodes::new(&nodes, halt, &answers);
-        assert_eq!((found.reached.len(), found.is_lasting, found.lacking.len()), (2, true, 0));
+        assert_eq!((found.reached.len(), found.lacking.len()), (2, 0));
+    }
+
+    #[test]
+    fn one_node_cannot_call_a_halt_permanent_unless_there_is_no_other() {
+        let (ending, lasting) = (Some((statement(5), Some(WallTime(5)))), Some((statement(5), None)));
+        let term = |nodes: u8, answers: &[Answer]| {
+            let document = answers[0].1.as_ref().expect("a status").documents[0].document;
+            let nodes = (1..=nodes).map(|number| NodeId::from_bytes([number; 32])).collect();
+            let found = HaltedNodes::new(&nodes, Halted { document, scope: SCOPE, statement: statement(5) }, answers);
+            assert!(found.reached.contains(&NodeId::from_bytes([1; 32])));
+            (found.is_lasting, found.unconfirmed_term(&Names::default()).is_some())
+        };
+        assert_eq!(term(3, &[answer(1, lasting), answer(2, ending)]), (false, true));
+        assert_eq!(term(3, &[answer(1, lasting), answer(1, lasting)]), (false, true), "two doors of one node");
+        assert_eq!(term(3, &[answer(1, ending)]), (false, false));
+        assert_eq!(term(3, &[answer(1, lasting), answer(2, lasting)]), (true, false));
+        assert_eq!(term(1, &[answer(1, lasting)]), (true, false));
     }
 
     #[test]
