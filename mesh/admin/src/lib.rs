@@ -1,9 +1,23 @@
 //! Manages tenants and meshes. The command line `keymesh` is a thin layer over this library.
 
 #[doc(hidden)]
+pub mod admins;
+#[doc(hidden)]
+pub mod agent;
+#[doc(hidden)]
+pub mod audit;
+#[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
+pub mod client;
+#[doc(hidden)]
 pub mod error;
+#[doc(hidden)]
+pub mod evidence;
+#[doc(hidden)]
+pub mod generated;
+#[doc(hidden)]
+pub mod halt;
 #[doc(hidden)]
 pub mod impact;
 #[doc(hidden)]
@@ -15,15 +29,25 @@ pub mod lift;
 #[doc(hidden)]
 pub mod machine;
 #[doc(hidden)]
+pub mod namespace;
+#[doc(hidden)]
+pub mod person;
+#[doc(hidden)]
 pub mod plan;
 #[doc(hidden)]
+pub mod policy;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
+pub mod role;
 #[doc(hidden)]
 pub mod session;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]
 pub mod text;
+#[doc(hidden)]
+pub mod ticket;
 
 // For files that other crates share.
 #[cfg(test)]

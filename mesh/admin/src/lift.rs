@@ -1,6 +1,7 @@
 //! Lifts revocations and suspensions of keys, and cancels destructions that are not due yet.
 
 mod by_author;
+pub mod by_name;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};

@@ -7,6 +7,7 @@ use keymesh_wire::ids::StatementId;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use crate::session::confirmation::Unconfirmed;
 use crate::text::Render;
 use crate::text::format::{count, to_json};
 use crate::text::ids::short;
@@ -70,6 +71,11 @@ impl ChangeOutcome {
         self.lines(lines).facts(json!({ "warnings": warnings }))
     }
 
+    /// Returns true if enough nodes have acknowledged the change that no single one can lose it.
+    pub fn is_confirmed(&self) -> bool {
+        self.sent.unconfirmed.is_none()
+    }
+
     /// Adds a value for programs.
     pub fn with<T>(self, value: T) -> Outcome<T> {
         Outcome { value, change: self }
@@ -119,6 +125,9 @@ pub struct SentReport {
     pub accepted_by: Vec<String>,
     /// The nodes that did not, and why.
     pub not_reached: BTreeMap<String, String>,
+    /// Set if too few nodes acknowledged them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unconfirmed: Option<Unconfirmed>,
 }
 
 /// A sent statement.
@@ -297,6 +306,7 @@ mod tests {
             statements: statements.into_iter().flat_map(status).collect(),
             accepted_by: vec!["n1".into(), "n2".into()],
             not_reached: BTreeMap::from([("n3".into(), "no answer".into())]),
+            unconfirmed: None,
         };
         assert_matches("sent-statements", &ChangeOutcome::new(sent, "done").facts(json!({"number": 1, "none": null})));
     }

@@ -5,12 +5,13 @@
 //! pending, the command endorses that one, and if it is in effect, nothing is left to do ([`super::equal_proposal`]).
 //!
 //! A command ends when the next one can build on it: voters have confirmed the change, custodians have created a new root,
-//! and the nodes have all this ([`super::spread`]).
+//! and the nodes have all this ([`super::spread`]). It relies on no single acknowledgement ([`super::confirmation`]).
 //!
 //! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use keymesh_wire::sign::Signer;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
+use super::confirmation::{Confirmation, Unconfirmed};
 use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection};
 use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
@@ -127,6 +129,7 @@ pub struct SubmitReport<G = FetchedDocument> {
     pub statements: Vec<SentStatement>,
     /// The nodes that accepted them.
     pub delivery: Delivery,
+    unconfirmed: Option<Unconfirmed>,
     /// The document, including them.
     pub held: G,
 }
@@ -155,12 +158,9 @@ impl ChangeSet {
     }
 
     /// Sends each node the statements that it did not show. A new node has only the genesis.
-    pub fn send_everything(mut self, env: &Env) -> Result<SubmitReport, AdminError> {
-        self.record_denials(env);
-        let lacking = |door: &Door| self.held.lacking(door);
-        let delivery = connect::deliver(env, &self.doors, lacking, &self.blobs, NodeSelection::All)?;
-        self.wait_until_usable(env, &delivery);
-        Ok(self.sent(delivery))
+    pub fn send_everything(self, env: &Env) -> Result<SubmitReport, AdminError> {
+        let lacking = self.doors.iter().map(|door| (door.address, self.held.lacking(door))).collect();
+        self.deliver(env, &lacking, NodeSelection::All)
     }
 }
 
@@ -249,21 +249,56 @@ impl<G: BaseState> ChangeSet<G> {
         Ok(id)
     }
 
-    /// Sends the statements to the first node that accepts them, or to all.
-    pub fn send(mut self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
-        self.record_denials(env);
+    /// Sends the statements to the first nodes that accept them, or to all.
+    pub fn send(self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
         let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
         let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
-        let needed: BTreeMap<_, _> =
+        let needed =
             self.doors.iter().map(|door| (door.address, self.held.statements_for(door, &statements))).collect();
-        let delivery = connect::deliver(env, &self.doors, |door| needed[&door.address].clone(), &self.blobs, targets)?;
+        self.deliver(env, &needed, targets)
+    }
+
+    /// Sends the statements that each door needs, and waits until they are usable.
+    fn deliver(
+        mut self,
+        env: &Env,
+        needed: &BTreeMap<SocketAddr, Vec<Vec<u8>>>,
+        targets: NodeSelection,
+    ) -> Result<SubmitReport<G>, AdminError> {
+        self.record_denials(env);
+        let (mesh, blobs) = (env.mesh()?, std::mem::take(&mut self.blobs));
+        let mut delivery = connect::deliver(env, &self.doors, |door| needed[&door.address].clone(), &blobs, targets)?;
+        let is_new = self.changes.iter().any(|change| change.signed.is_some());
+        let confirmation = Confirmation::of(env, if is_new { self.serving_nodes() } else { BTreeSet::new() });
+        let send = |door: &Door| connect::deliver_to(env, door, mesh, &needed[&door.address], &blobs).ok();
+        // The first node cannot delay the change, because the others get it before the wait. A node that lacked its parents
+        // accepts it after the wait.
+        confirmation.complete(&mut delivery, &self.doors, send);
         self.wait_until_usable(env, &delivery);
         // The next command may already meet the history of the removed admin.
         let removes_admin = self.proposals().any(|made| matches!(made.body(), Some(Body::RemoveAdmin(_))));
         if let Some(document) = self.held.whole_document().filter(|_| removes_admin) {
             known_admins::examine(env, document);
         }
-        Ok(self.sent(delivery))
+        confirmation.complete(&mut delivery, &self.doors, send);
+        let unconfirmed = confirmation.check(&delivery);
+        unconfirmed.iter().for_each(|unconfirmed| env.progress(format_args!("WARNING: {unconfirmed}")));
+        Ok(self.sent(delivery, unconfirmed))
+    }
+
+    /// Returns the nodes that store the document.
+    fn serving_nodes(&self) -> BTreeSet<NodeId> {
+        match self.held.whole_document() {
+            Some(document) => document.state().serving_nodes(),
+            None => self
+                .held
+                .tenant()
+                .nodes
+                .keys()
+                .filter(|node| !self.held.tenant().lost.contains(*node))
+                .copied()
+                .collect(),
+        }
     }
 
     /// Saves the denials and lifts among the statements before they are sent, because a restored mesh may lack them.
@@ -301,10 +336,7 @@ impl<G: BaseState> ChangeSet<G> {
         self.wait_while(env, GENERATION_TIMEOUT, |set| {
             set.new_roots().any(|root| is_in_progress(set.held.tenant(), root, &absent))
         });
-        let serving = match self.held.whole_document() {
-            Some(document) => document.state().serving_nodes(),
-            None => self.held.tenant().nodes.keys().copied().collect(),
-        };
+        let serving = self.serving_nodes();
         let serves = |door: &&Door| door.node.is_some_and(|node| serving.contains(&node) && !absent.contains(&node));
         let (accepted, others) =
             self.doors.iter().filter(serves).cloned().partition(|door| delivery.accepted.contains(door));
@@ -367,7 +399,7 @@ impl<G: BaseState> ChangeSet<G> {
         AwaitedChange { document: self.document(), statements }
     }
 
-    fn sent(self, delivery: Delivery) -> SubmitReport<G> {
+    fn sent(self, delivery: Delivery, unconfirmed: Option<Unconfirmed>) -> SubmitReport<G> {
         let me = self.signer.principal();
         let report = |change: &Change| {
             let statement = change.statement()?;
@@ -384,7 +416,7 @@ impl<G: BaseState> ChangeSet<G> {
             })
         };
         let statements = self.changes.iter().filter_map(report).collect();
-        SubmitReport { statements, delivery, held: self.held }
+        SubmitReport { statements, delivery, unconfirmed, held: self.held }
     }
 }
 
@@ -544,6 +576,7 @@ impl<G> SubmitReport<G> {
             statements: self.statements.clone(),
             accepted_by: self.delivery.accepted.iter().map(|door| door.name.clone()).collect(),
             not_reached: connect::unreached(&self.delivery.failed),
+            unconfirmed: self.unconfirmed,
         }
     }
 

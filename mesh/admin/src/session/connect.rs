@@ -482,6 +482,16 @@ pub struct Delivery {
     pub accepted: Vec<Door>,
     /// Doors of nodes that do not, and why.
     pub failed: Vec<(Door, ClientError)>,
+    /// The nodes behind the doors that accepted, according to the connections.
+    pub nodes: BTreeSet<NodeId>,
+}
+
+impl Delivery {
+    /// Records that a node accepted the statements at a door.
+    pub fn add(&mut self, door: Door, node: NodeId) {
+        self.accepted.push(door);
+        self.nodes.insert(node);
+    }
 }
 
 /// Sends each door its statements, parents first, and the ciphertexts that they name: to the first door that accepts
@@ -497,44 +507,14 @@ pub fn deliver(
     targets: NodeSelection,
 ) -> Result<Delivery, AdminError> {
     let mesh = env.mesh()?;
-    let send = |door: &Door| {
-        let mut client = open(env, door, mesh)?;
-        // A node that lacks nothing only has to accept the connection, because it would reject an empty request.
-        let batches = batches(&statements(door), blobs);
-        let batches: Vec<&Submit> =
-            batches.iter().filter(|batch| !(batch.statements.is_empty() && batch.blobs.is_empty())).collect();
-        // A node accepts many statements of one author only as fast as blocks make room for them.
-        let until = env.platform.instant() + THROTTLED_TIMEOUT;
-        let mut post = |batch: &Submit| loop {
-            match client.post_json("/v1/statements", batch).map(|_: Submitted| ()) {
-                Err(error) if error.code() == Some(Code::Throttled) && env.platform.instant() < until => {
-                    env.platform.sleep(THROTTLED_PAUSE);
-                    client = open(env, door, mesh)?;
-                }
-                answer => break answer,
-            }
-        };
-        let mut answer = Ok(());
-        for batch in &batches {
-            answer = post(batch);
-            if answer.as_ref().is_err_and(|error: &ClientError| error.code() != Some(Code::NotServedHere)) {
-                return answer;
-            }
-        }
-        // A node that is new to a tenant accepts a document sent in several parts only when the last part arrives
-        // again.
-        match batches.as_slice() {
-            [_, .., last] if answer.is_err() => post(last),
-            _ => answer,
-        }
-    };
+    let send = |door: &Door| deliver_to(env, door, mesh, &statements(door), blobs);
     let mut delivery = Delivery::default();
     match targets {
         NodeSelection::First => {
             for door in doors {
                 match send(door) {
-                    Ok(()) => {
-                        delivery.accepted.push(door.clone());
+                    Ok(node) => {
+                        delivery.add(door.clone(), node);
                         break;
                     }
                     Err(error) => delivery.failed.push((door.clone(), error)),
@@ -544,7 +524,7 @@ pub fn deliver(
         NodeSelection::All => {
             for (door, answer) in query_all(env, doors, send) {
                 match answer {
-                    Ok(()) => delivery.accepted.push(door),
+                    Ok(node) => delivery.add(door, node),
                     Err(error) => delivery.failed.push((door, error)),
                 }
             }
@@ -555,6 +535,47 @@ pub fn deliver(
         return Err(AdminError::no_node_succeeded("no node accepted the statements", errors));
     }
     Ok(delivery)
+}
+
+/// Sends statements and ciphertexts to one door. Returns the node that accepted them.
+pub fn deliver_to(
+    env: &Env,
+    door: &Door,
+    mesh: MeshId,
+    statements: &[Vec<u8>],
+    blobs: &[Vec<u8>],
+) -> Result<NodeId, ClientError> {
+    let mut client = open(env, door, mesh)?;
+    let node = client.node();
+    // A node that lacks nothing only has to accept the connection, because it would reject an empty request.
+    let batches = batches(statements, blobs);
+    let batches: Vec<&Submit> =
+        batches.iter().filter(|batch| !(batch.statements.is_empty() && batch.blobs.is_empty())).collect();
+    // A node accepts many statements of one author only as fast as blocks make room for them.
+    let until = env.platform.instant() + THROTTLED_TIMEOUT;
+    let mut post = |batch: &Submit| loop {
+        match client.post_json("/v1/statements", batch).map(|_: Submitted| ()) {
+            Err(error) if error.code() == Some(Code::Throttled) && env.platform.instant() < until => {
+                env.platform.sleep(THROTTLED_PAUSE);
+                client = open(env, &Door { node: Some(node), ..door.clone() }, mesh)?;
+            }
+            answer => break answer,
+        }
+    };
+    let mut answer = Ok(());
+    for batch in &batches {
+        answer = post(batch);
+        if answer.as_ref().is_err_and(|error: &ClientError| error.code() != Some(Code::NotServedHere)) {
+            return answer.map(|()| node);
+        }
+    }
+    // A node that is new to a tenant accepts a document sent in several parts only when the last part arrives
+    // again.
+    match batches.as_slice() {
+        [_, .., last] if answer.is_err() => post(last),
+        _ => answer,
+    }
+    .map(|()| node)
 }
 
 /// Sends a node the whole document, although it may refuse statements that are void on all nodes.

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::api::FinalityConditions;
@@ -113,4 +114,13 @@ impl AwaitedUpgrade {
         let nodes = tenant.nodes.keys().copied().filter(|node| !tenant.lost.contains(node)).collect();
         Self::new(&nodes, EVERY_DOCUMENT, &node_levels(env), &principal_names(env, tenant))
     }
+}
+
+/// Returns an error unless the rules of this version apply to the mesh, which they do once all of its nodes run it.
+pub fn ensure_newest_mesh_rules(document: &Document) -> Result<(), AdminError> {
+    if document.blocks().level() >= EVERY_DOCUMENT {
+        return Ok(());
+    }
+    Err(AdminError::usage("this needs all nodes of the mesh to run this version and to be connected")
+        .hint("`keymesh status --all` shows the version of each node"))
 }

@@ -10,6 +10,7 @@ pub mod author;
 pub mod change_set;
 pub mod clock;
 pub mod committee;
+pub mod confirmation;
 pub mod connect;
 pub mod context;
 pub mod custodian_quorum;

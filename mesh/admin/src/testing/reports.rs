@@ -1,6 +1,5 @@
 //! Parts of reports that several tests need.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use keymesh_admin::report::layout::{Committee, Member};
@@ -15,7 +14,7 @@ use keymesh_wire::time::{Millis, WallTime};
 /// Returns the report of one statement, which one node accepted.
 pub fn sent(kind: &'static str, status: StatementStatus) -> SentReport {
     let statement = SentStatement { statement: StatementId::from_bytes([5; 32]), kind, status, supported: None };
-    SentReport { statements: vec![statement], accepted_by: vec!["n1".into()], not_reached: BTreeMap::new() }
+    SentReport { statements: vec![statement], accepted_by: vec!["n1".into()], ..SentReport::default() }
 }
 
 pub fn door(number: u8) -> SocketAddr {

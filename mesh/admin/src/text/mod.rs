@@ -5,7 +5,9 @@
 pub mod format;
 pub mod ids;
 pub mod names;
+pub mod one_of;
 pub mod page;
+pub mod period;
 pub mod table;
 pub mod time;
 pub mod view;

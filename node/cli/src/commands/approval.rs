@@ -19,18 +19,18 @@ use keymesh_admin::session::final_rights::ensure_final_rights;
 use keymesh_admin::session::names::principal_names;
 use keymesh_admin::session::partial_tenant::{self, PartialTenant};
 use keymesh_admin::text::format::{count, list_words};
-use keymesh_admin::text::names::{key_path, scope_path};
+use keymesh_admin::text::names::key_path;
 use keymesh_admin::text::time::{moment, parse_span};
 use keymesh_admin::text::view::Detail;
 use keymesh_admin::text::words::machine;
 use keymesh_client::custodian_answers::agreed;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Approval, Body, CustodyClass, InstanceFacts, Role, Scope, Verdict};
+use keymesh_wire::body::{Approval, Body, InstanceFacts, Role, Verdict};
 use keymesh_wire::duration::DurationError;
 use keymesh_wire::entries::{AwaitedEntry, DecisionEntry, PendingApprovals};
 use keymesh_wire::error::Code;
-use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, PrincipalId, StatementId};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, PrincipalId, StatementId};
 use keymesh_wire::limits::APPROVAL_USES;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
@@ -111,37 +111,6 @@ pub struct ApprovalArgs {
 
 fn span(text: &str) -> Result<Millis, DurationError> {
     parse_span(text)
-}
-
-/// Facts that the first release does not support. With a policy that reads one, it would refuse everything in the
-/// policy's scope.
-const NEW_FACTS: &[&str] = &["age", "approvals", "attested_by", "boot_count", "created", "measured", "spiffe_id"];
-
-/// Returns a note about a policy that requires approvals, before it is set for a scope.
-///
-/// # Errors
-/// If the policy reads new facts while a node of the tenant may still be downgraded to a release that does not support
-/// them.
-pub fn advice(env: &Env, tenant: &TenantState, scope: &Scope, policy: &str) -> Result<Option<String>, AdminError> {
-    let reads = |fact: &str| policy.contains(&format!("context.{fact}")) || policy.contains(&format!("has {fact}"));
-    if NEW_FACTS.iter().any(|fact| reads(fact)) {
-        ensure_final_rights(env, tenant)?;
-    }
-    if !policy.contains("context.approvals") {
-        return Ok(None);
-    }
-    let is_there = |id: &KeyringId| tenant.covers(scope, &Scope::Keyring(*id));
-    let leased = tenant.keyrings.iter();
-    let leased = leased.filter(|(id, ring)| matches!(ring.class, CustodyClass::Leased { .. }) && is_there(id));
-    let leased: Vec<String> = leased.map(|(id, _)| scope_path(tenant, &Scope::Keyring(*id))).collect();
-    let first = leased.first().map(|first| {
-        let more = if leased.len() > 1 { format!(" and {} more", leased.len() - 1) } else { String::new() };
-        format!(
-            "note: {first}{more}: in a leased keyring, only the lessee checks approvals; in a keyring of class quorum, \
-             every custodian does"
-        )
-    });
-    Ok(first)
 }
 
 /// Runs the subcommand.

@@ -1,31 +1,13 @@
 //! `keymesh client`: registers programs that use keys through gateways and other products' protocols.
 
 mod add;
-mod certificate;
-mod configuration;
-mod credentials;
-mod gateways;
-mod place;
-pub mod protocols;
-mod revoke;
-mod uses;
 
 use clap::{Args, Subcommand};
+use keymesh_admin::client::{self, revoke};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::clients::{ClientDetails, ClientList, ClientReport};
-use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names;
-use keymesh_admin::session::partial_tenant::{self, PartialTenant};
-use keymesh_admin::text::names::keyring_path;
-use keymesh_admin::text::natural_order::natural_key;
-use keymesh_admin::text::view::Detail;
-use keymesh_mesh::state::tenant::Client;
-use keymesh_wire::body::Scope;
-use keymesh_wire::ids::PrincipalId;
-use keymesh_wire::spelling::nearest;
-use keymesh_wire::text::trim_copied;
 
+use crate::input::confirm::Consent;
 use crate::output::Output;
 
 /// Manage clients of gateways.
@@ -67,7 +49,7 @@ Examples:
   keymesh client revoke payments/disks fleet --machine web-1 --yes
 
 One admin is enough. Custodians refuse the client as soon as they know the revocation.")]
-    Revoke(revoke::Revoke),
+    Revoke(Revoke),
 }
 
 /// A registered client.
@@ -80,61 +62,26 @@ pub struct Target {
     name: String,
 }
 
-impl Target {
-    /// Finds the client.
-    fn find(&self, part: &mut PartialTenant) -> Result<Client, AdminError> {
-        part.load_clients()?;
-        let tenant = part.tenant();
-        let keyring = names::keyring(tenant, &self.keyring)?;
-        let name = trim_copied(&self.name).to_lowercase();
-        tenant.client(&keyring, &name).cloned().ok_or_else(|| {
-            let known = tenant.clients.get(&keyring).into_iter().flat_map(|clients| clients.keys());
-            let meant = nearest(&name, known.map(String::as_str)).map(|near| format!("did you mean `{near}`? "));
-            AdminError::not_found("client", name, format!("keyring {}", keyring_path(tenant, &keyring)))
-                .hint(format!("{}see `keymesh client list`", meant.unwrap_or_default()))
-        })
-    }
+/// A client to revoke.
+#[derive(Debug, Args)]
+pub struct Revoke {
+    #[command(flatten)]
+    target: Target,
+    /// Revoke only this machine, by its name in the URL; for Tang
+    #[arg(long, value_name = "NAME")]
+    machine: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// Runs the subcommand.
 pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
-        Command::Add(add) => add::run(env, &add),
-        Command::List { place } => {
-            partial_tenant::with(env, NodeSelection::All, |part| list(env, part, place.as_deref()))
+        Command::Add(add) => add::run(env, add),
+        Command::List { place } => Ok(Output::summary(&client::list(env, place.as_deref())?)),
+        Command::Show(Target { keyring, name }) => Ok(Output::summary(&client::show(env, &keyring, &name)?)),
+        Command::Revoke(Revoke { target: Target { keyring, name }, machine, consent }) => {
+            consent.apply(env, revoke::plan(env, &keyring, &name, machine.as_deref())?)
         }
-        Command::Show(target) => partial_tenant::with(env, NodeSelection::All, |part| show(env, part, &target)),
-        Command::Revoke(revoke) => revoke::run(env, &revoke),
     }
-}
-
-fn list(env: &Env, mut part: PartialTenant, place: Option<&str>) -> Result<Output, AdminError> {
-    part.load_clients()?;
-    let place = place.map(|text| names::scope(part.tenant(), text)).transpose()?;
-    let tenant = part.tenant();
-    let is_asked =
-        |client: &&Client| place.is_none_or(|place| tenant.covers(&place, &Scope::Keyring(client.new.keyring)));
-    let all = tenant.clients.values().flat_map(|clients| clients.values());
-    let mut clients: Vec<Client> = all.filter(is_asked).cloned().collect();
-    clients.sort_by_cached_key(|client| {
-        (natural_key(keyring_path(tenant, &client.new.keyring)), natural_key(client.new.name.clone()))
-    });
-    let agents: Vec<PrincipalId> = clients.iter().flat_map(|client| client.new.gateways.iter().copied()).collect();
-    let keys = clients.iter().flat_map(|client| client.new.keys.iter().copied()).collect();
-    let instances = gateways::instances(&mut part, agents)?;
-    part.load_ids(&keys)?;
-    let report = |client: &Client| ClientReport::of(part.tenant(), client, &instances, env.now());
-    Ok(Output::of(&ClientList { clients: clients.iter().map(report).collect() }, Detail::Summary))
-}
-
-fn show(env: &Env, mut part: PartialTenant, target: &Target) -> Result<Output, AdminError> {
-    let client = target.find(&mut part)?;
-    let instances = gateways::instances(&mut part, client.new.gateways.iter().copied())?;
-    part.load_ids(&client.new.keys.iter().copied().collect())?;
-    let (latest_uses, unread) = match uses::latest(env, &mut part, client.new.keyring, &client.new.name) {
-        Ok(uses) => (Some(uses), None),
-        Err(error) => (None, Some(error.to_string())),
-    };
-    let client = ClientReport::of(part.tenant(), &client, &instances, env.now());
-    Ok(Output::of(&ClientDetails { client, latest_uses, unread }, Detail::Summary))
 }

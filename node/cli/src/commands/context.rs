@@ -15,6 +15,7 @@ use keymesh_admin::session::env::{Door, DoorFlag, Env};
 use keymesh_admin::session::signer;
 use keymesh_admin::session::tenant_lookup;
 use keymesh_admin::text::Render;
+use keymesh_admin::text::format::to_json;
 use keymesh_admin::text::format::{count, path_text};
 use keymesh_admin::text::table::Table;
 use keymesh_admin::text::view::{Detail, View};
@@ -23,6 +24,7 @@ use keymesh_client::error::ClientError;
 use keymesh_server::keyfile::{KeyFileError, KeyKind};
 use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, TenantId};
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::output::Output;
 
@@ -57,7 +59,7 @@ no rights; those come from the operators who founded the mesh or added the user.
 }
 
 /// The values to save.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Set {
     /// Use the mesh with this id
     #[arg(long, value_name = "MESH-ID")]
@@ -103,13 +105,32 @@ impl Set {
 
 pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
-        Command::Set(set) => remember(env, set),
+        Command::Set(set) => {
+            let (advice, notes) = remember(env, set)?;
+            Ok(Output::summary(&ContextReport::of(env, [advice, notes].concat())))
+        }
         Command::Invite { out } => invitation::write(env, &out, None),
         Command::Show => Ok(Output::of(&ContextReport::of(env, Vec::new()), Detail::Summary)),
     }
 }
 
-fn remember(env: &mut Env, set: Set) -> Result<Output, AdminError> {
+/// Saves an invitation and a key for `keymesh join`. Returns notes, and the context as JSON.
+pub fn join(
+    env: &mut Env,
+    invitation: &Path,
+    key: PathBuf,
+    tenant: Option<TenantId>,
+) -> Result<(Vec<String>, Value), AdminError> {
+    let (_, notes) = remember(env, Set { invitation: Some(invitation.to_owned()), key: Some(key), ..Set::default() })?;
+    if tenant.is_some() {
+        env.context.tenant = tenant;
+        env.save()?;
+    }
+    Ok((notes, to_json(&ContextReport::of(env, Vec::new()))))
+}
+
+/// Saves the values. Returns the advice of an invitation, and other notes.
+fn remember(env: &mut Env, set: Set) -> Result<(Vec<String>, Vec<String>), AdminError> {
     let mut notes = unused(env, &set);
     let set = set.or_flags(env);
     let (mut aside, before) = (None, env.context.clone());
@@ -133,9 +154,7 @@ fn remember(env: &mut Env, set: Set) -> Result<Output, AdminError> {
         }
         env.context.key = Some(absolute(key)?);
     }
-    if let Some(invitation) = &invitation {
-        notes.extend(accept(env, invitation, person));
-    }
+    let advice = invitation.map(|invitation| accept(env, &invitation, person, &mut notes)).unwrap_or_default();
     let mut given: Vec<ContextNode> = Vec::new();
     for flag in &set.doors {
         let node = learn(env, &flag.door()?, &mut notes)?;
@@ -173,17 +192,17 @@ fn remember(env: &mut Env, set: Set) -> Result<Output, AdminError> {
         notes.push(kept_context_note(&copy));
     }
     env.save()?;
-    Ok(Output::of(&ContextReport::of(env, notes), Detail::Summary))
+    Ok((advice, notes))
 }
 
 /// Saves the nodes of an invitation, except those that the mesh's document does not name. If no node answers, saves
-/// all.
-fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>) -> Vec<String> {
+/// all. Returns advice for the invited user.
+fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>, notes: &mut Vec<String>) -> Vec<String> {
     for node in &invitation.nodes {
         env.context.remember(node.clone());
     }
     let held = env.mesh_document().cloned();
-    let mut notes = invitation.notes(held.as_ref().ok().map(|held| held.mesh()), key);
+    let advice = invitation.notes(held.as_ref().ok().map(|held| held.mesh()), key);
     match held {
         Ok(held) => {
             let is_replaced = |node: &ContextNode| held.mesh().replaced.contains_key(&node.node);
@@ -199,7 +218,7 @@ fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>) -> V
         }
         Err(error) => notes.push(format!("NOTE: the nodes of the invitation were not checked: {error}")),
     }
-    notes
+    advice
 }
 
 /// Deletes the records of the mesh's voters and of the tenants' admins. After a restore, the voters can no longer confirm who

@@ -1,33 +1,17 @@
 //! `keymesh evidence`: manages the certificates with which this tenant verifies instances, and shows an instance's
 //! facts.
 
-mod facts;
-mod list;
-mod trust;
-
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::evidence::{self, facts, trust};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_final_rights;
-use keymesh_admin::session::partial_tenant;
-use keymesh_admin::text::view::Detail;
-use keymesh_mesh::evidence::snp::{Family, Firmware};
-use keymesh_mesh::evidence::{EvidenceRoots, describe, join, missing};
-use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, Role, Scope};
-use keymesh_wire::certificates::{self, CertificatesError};
+use keymesh_mesh::evidence::snp::Firmware;
+use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{KIND_NAMES, kind_named};
-use keymesh_wire::hash::read_prefix;
-use keymesh_wire::ids::BlobHash;
-use keymesh_wire::text;
-use list::EvidenceList;
-use serde::Serialize;
 
+use crate::input::confirm::apply;
 use crate::output::Output;
 
 /// Manage evidence.
@@ -93,145 +77,18 @@ fn kind(text: &str) -> Result<EvidenceKind, String> {
     kind_named(text).ok_or_else(|| format!("unknown kind of evidence; the kinds are {KIND_NAMES}"))
 }
 
-/// Maximum size of a file. A certificate takes 2 KiB, and a much longer file is something else.
-const MAX_BYTES: usize = 256 * 1024;
-
-/// The facts about a kind of evidence that a tenant now accepts.
-#[derive(Debug, Serialize)]
-struct AcceptedKind {
-    kind: EvidenceKind,
-}
-
-/// The facts about a certificate that is no longer trusted.
-#[derive(Debug, Serialize)]
-struct Distrusted {
-    sha256: String,
-}
-
 /// Runs the subcommand.
 pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
-        Command::Trust { amd_firmware: Some(lowest), allow_milan: false, .. }
-            if lowest.family.of_root() == Family::Milan =>
-        {
-            let what = "researchers report that software alone can forge the reports of AMD's family milan";
-            Err(AdminError::new(ErrorKind::Certificate, what)
-                .hint("use a later family, or accept this risk with --allow-milan"))
+        Command::Trust { amd_firmware: Some(lowest), allow_milan, .. } => {
+            apply(env, trust::firmware(env, lowest, allow_milan)?)
         }
-        Command::Trust { amd_firmware: Some(lowest), .. } => trust::firmware(env, lowest),
-        Command::Trust { cert: None, .. } => {
-            let mut changes = ChangeSet::on_tenant(env)?;
-            ensure_final_rights(env, changes.held.tenant())?;
-            let root = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
-            changes.add(env, &Body::TrustEvidence(root))?;
-            let sent = changes.send(env, NodeSelection::All)?;
-            let verb = if sent.is_effective() { "" } else { "proposed: " };
-            let text = format!("{verb}machines may enrol with only a launch ticket for join:NAME");
-            Ok(sent.outcome(text).facts(AcceptedKind { kind: EvidenceKind::JoinToken }).into())
-        }
+        Command::Trust { cert: None, .. } => apply(env, evidence::accept_join_tokens(env)?),
         Command::Trust { cert: Some(cert), kind, trust_domain, .. } => {
-            trust::run(env, &cert, kind, trust_domain.as_deref())
+            apply(env, trust::file(env, &cert, kind, trust_domain.as_deref())?)
         }
-        Command::Distrust { which } => {
-            let mut changes = ChangeSet::on_tenant(env)?;
-            let fingerprint = find(&changes, &which)?;
-            ensure_only_restricts(changes.held.tenant(), &fingerprint)?;
-            changes.add(env, &Body::DistrustEvidence(fingerprint))?;
-            let sent = changes.send(env, NodeSelection::All)?;
-            let report = Distrusted { sha256: hex(&fingerprint) };
-            Ok(sent.outcome(format!("{} is no longer trusted", report.sha256)).facts(report).into())
-        }
-        Command::Facts { instance } => {
-            partial_tenant::with(env, NodeSelection::All, |mut part| facts::run(env, &mut part, &instance))
-        }
-        Command::List => partial_tenant::with(env, NodeSelection::All, |part| {
-            let me = env.signer()?.principal();
-            if !part.tenant().holds(&me, Role::CertificateRenewer, Scope::Tenant) {
-                part.ensure_reader("your roles do not show evidence")?;
-            }
-            Ok(Output::of(&EvidenceList::of(env.now(), part.tenant()), Detail::Summary))
-        }),
-    }
-}
-
-/// Returns what a tenant trusts for one kind of evidence.
-fn roots_of(tenant: &TenantState, kind: EvidenceKind) -> Vec<Vec<u8>> {
-    tenant.evidence_roots.values().filter(|(of, _)| *of == kind).map(|(_, root)| root.clone()).collect()
-}
-
-/// Returns a note if evidence of a kind needs more than these roots.
-fn incomplete(kind: EvidenceKind, roots: &[Vec<u8>]) -> Option<String> {
-    let missing = missing(kind, roots);
-    (!missing.is_empty()).then(|| format!("{kind} evidence also needs: {}", missing.join("; ")))
-}
-
-fn hex(hash: &BlobHash) -> String {
-    hash.to_string().trim_start_matches("blob_").to_owned()
-}
-
-/// Returns an error if the distrust of a file would let another one count, or would have no effect.
-fn ensure_only_restricts(tenant: &TenantState, gone: &BlobHash) -> Result<(), AdminError> {
-    let Some((kind, file)) = tenant.evidence_roots.get(gone) else { return Ok(()) };
-    let without = |gone: Option<&BlobHash>| -> EvidenceRoots {
-        tenant.evidence_roots.iter().filter(|(hash, _)| Some(*hash) != gone).map(|(_, root)| root.clone()).collect()
-    };
-    let (before, after) = (without(None), without(Some(gone)));
-    let is_edition = describe(*kind, file).is_ok_and(|file| file.edition.is_some());
-    let stop_all = "to refuse all such machines, distrust Intel's root";
-    if is_edition && (before.of(*kind).contains(file) || tenant.has(Rule::EDITIONS_STAY)) {
-        return Err(AdminError::usage(
-            "only the newest edition of this file counts, and earlier ones must never count again",
-        )
-        .hint(format!("trust a newer edition instead; {stop_all}")));
-    }
-    match after.beyond(&before).next().and_then(|(kind, file)| describe(kind, file).ok()) {
-        Some(revived) => Err(AdminError::usage(format!("an earlier edition of {} would count again", revived.subject))
-            .hint(format!("first distrust the certificate that signed that edition; {stop_all}"))),
-        None => Ok(()),
-    }
-}
-
-fn find(changes: &ChangeSet, which: &str) -> Result<BlobHash, AdminError> {
-    let path = Path::new(which);
-    let tenant = changes.held.tenant();
-    if path.exists() {
-        let bytes = text::read_bytes(path, MAX_BYTES)?;
-        let wrong = |source: CertificatesError| trust::invalid(path, &source.into());
-        return match certificates::read(&bytes).map_err(wrong)?.as_slice() {
-            [one] => Ok(BlobHash::of(one)),
-            several => {
-                let ids = several.iter().map(|root| hex(&BlobHash::of(root))).collect();
-                Err(AdminError::ambiguous("certificate", which, ids))
-            }
-        };
-    }
-    // Any other text is the name of a missing file.
-    let digits = read_prefix(which).unwrap_or_default();
-    let fits = |hash: &&BlobHash| digits.len() >= 4 && hex(hash).starts_with(&digits);
-    let found: Vec<BlobHash> = tenant.evidence_roots.keys().filter(fits).copied().collect();
-    match found.as_slice() {
-        [one] => Ok(*one),
-        [] => Err(AdminError::not_found(
-            "certificate",
-            which,
-            format!("the trusted certificates of tenant {}", tenant.name),
-        )
-        .hint("see `keymesh evidence list`")),
-        several => {
-            let ids = several.iter().map(hex).collect();
-            Err(AdminError::ambiguous("certificate", which, ids))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::golden::assert_json_matches;
-
-    #[test]
-    fn facts_about_sent_statements() {
-        assert_json_matches("evidence-trust-join-tokens", &AcceptedKind { kind: EvidenceKind::JoinToken });
-        assert_json_matches("evidence-distrust", &Distrusted { sha256: "5f3c".repeat(16) });
+        Command::Distrust { which } => apply(env, evidence::distrust(env, &which)?),
+        Command::Facts { instance } => Ok(Output::summary(&facts::of_instance(env, &instance)?)),
+        Command::List => Ok(Output::summary(&evidence::list(env)?)),
     }
 }

@@ -29,7 +29,6 @@ use keymesh_wire::name::new_name;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::{membership, text};
 use serde::Serialize;
-pub use voters::ensure_newest_rules;
 
 use crate::commands::context::{absolute, kept_context_note};
 use crate::commands::upgrade;

@@ -26,6 +26,7 @@ use std::{fs, thread};
 use clap::{Args, Subcommand};
 use data_encoding::BASE64URL_NOPAD;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::generated;
 use keymesh_admin::report::founders::missing_signatures;
 use keymesh_admin::report::outcome::ChangeOutcome;
 use keymesh_admin::session::change_set::ChangeSet;
@@ -58,7 +59,6 @@ use crate::input::confirm::{Consent, is_asked};
 use crate::input::new_passphrase;
 use crate::node_error::failed;
 use crate::output::Output;
-use crate::output::generated;
 
 /// Time that a node which was just started has until its door answers.
 const START_TIMEOUT: Duration = Duration::from_secs(5);

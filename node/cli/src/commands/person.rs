@@ -1,11 +1,8 @@
 //! `keymesh person`: manages key files, shows what a person may do and did, and ends it. A person is a key, to which each
 //! document gives a name.
 
-pub mod history;
-pub mod known_keys;
+mod history;
 pub mod revoke;
-pub mod rights;
-pub mod subject;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -13,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::person::rights::{self, PersonList};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::{right, signer};
 use keymesh_admin::text::Render;
@@ -23,7 +21,6 @@ use keymesh_server::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::text::trim_copied;
-use rights::PersonList;
 use serde::Serialize;
 
 use crate::input::flags::Flags;

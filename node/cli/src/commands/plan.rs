@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::generated;
 use keymesh_admin::report::plan::{PlanReport, markdown};
 use keymesh_admin::text::format::{path_text, to_json};
 use keymesh_admin::text::view::Detail;
@@ -18,7 +19,6 @@ use keymesh_wire::printable::shell_word;
 use serde_json::json;
 
 use crate::output::Output;
-use crate::output::generated;
 
 /// The directory for plans that were made in a dialog.
 const DIR: &str = "keymesh-plan";

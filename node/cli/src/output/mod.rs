@@ -1,6 +1,5 @@
 //! The output of a command: text for users, or one JSON value with stable keys for scripts.
 
-pub mod generated;
 mod terminal;
 
 use std::io::{self, IsTerminal as _, Write as _};

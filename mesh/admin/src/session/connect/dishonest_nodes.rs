@@ -151,6 +151,10 @@ fn reply(
         ("GET /v1/node", _) => {
             Reply::ok(&NodeInfo { mesh, node: talk.node, level: LEVEL, time: WallTime(0), version: String::new() })
         }
+        ("POST /v1/statements", _) => match tenants.values().next() {
+            Some(Shows::Document(_)) => Reply::ok(&Submitted { statements: Vec::new() }),
+            _ => Reply::error(Code::Unavailable),
+        },
         ("GET /v1/status", _) => {
             let held = |tenant: &TenantId| {
                 let document = DocumentId::from(*tenant);
@@ -297,4 +301,20 @@ fn a_node_cannot_answer_in_the_name_of_another() {
     let door = Door { address: started.address, node: Some(started.node), name: "n1".into() };
     let (_, status) = statuses(&env, &[door], mesh).remove(0);
     assert_eq!(status.expect("it answers").node, started.node);
+}
+
+#[test]
+fn one_acknowledgement_confirms_no_change() {
+    let scene = Scene::new();
+    let tenant = scene.tenant(&["bob"]);
+    let all = showing(&tenant);
+    let create = |last: &Shows| {
+        scene.show(&tenant, [&all, &NOTHING, &NOTHING, &NOTHING, last].map(Shows::clone));
+        let mut env = scene.command(Some(&tenant));
+        env.context.tenant = Some(tenant.document.id().into());
+        let outcome = crate::namespace::create(&env, "payments").and_then(|plan| plan.apply(&env)).expect("sent");
+        (outcome.is_confirmed(), outcome.sent.accepted_by)
+    };
+    assert_eq!(create(&NOTHING), (false, vec!["n0".to_owned()]));
+    assert_eq!(create(&all), (true, vec!["n0".to_owned(), "n4".to_owned()]));
 }

@@ -2,6 +2,8 @@
 
 use std::io::{self, BufWriter, Write};
 
+use keymesh_admin::audit::filter::Filter;
+use keymesh_admin::audit::history::History;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::audit::RecordReport;
 use keymesh_admin::session::env::Env;
@@ -11,8 +13,6 @@ use keymesh_server::ocsf;
 use serde_json::Value;
 
 use super::Format;
-use super::filter::Filter;
-use super::history::History;
 use crate::output::Output;
 
 /// Writes the matching records to standard output, and the state of the logs to standard error.

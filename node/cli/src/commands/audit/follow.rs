@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
+use keymesh_admin::audit::filter::{Filter, Resolved};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::audit::RecordReport;
 use keymesh_admin::session::audit_log::{Pages, placed_doors, read};
@@ -20,7 +21,6 @@ use keymesh_wire::time::WallTime;
 
 use super::Format;
 use super::export::{Lines, line};
-use super::filter::{Filter, Resolved};
 use crate::output::Output;
 
 /// Delay between two polls.

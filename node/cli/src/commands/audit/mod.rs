@@ -2,16 +2,16 @@
 //! archives one node's log from its files.
 
 mod export;
-pub mod filter;
+mod filter;
 mod follow;
-mod history;
 mod offline;
 mod stored_log;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use filter::Filter;
+use filter::FilterArgs;
+use keymesh_admin::audit::history;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
@@ -39,7 +39,7 @@ pub struct Audit {
     #[command(subcommand)]
     offline: Option<Offline>,
     #[command(flatten)]
-    filter: Filter,
+    filter: FilterArgs,
     /// Follow the log until ctrl-c; without --since, show only new records
     #[arg(long)]
     follow: bool,
@@ -118,13 +118,12 @@ pub fn run(env: &Env, audit: Audit) -> Result<Output, AdminError> {
         let what = "--json prints one value at the end; for one object per line, use --format jsonl";
         return Err(AdminError::usage(what));
     }
+    let filter = audit.filter.into();
     match (audit.follow, audit.format) {
-        (true, format) => follow::run(env, &audit.filter, format),
-        (false, Format::Table) => {
-            partial_tenant::with(env, NodeSelection::First, |part| history::show(env, part, &audit.filter))
-        }
+        (true, format) => follow::run(env, &filter, format),
+        (false, Format::Table) => Ok(Output::summary(&history::show(env, &filter)?)),
         (false, format) => {
-            partial_tenant::with(env, NodeSelection::First, |part| export::run(env, part, &audit.filter, format))
+            partial_tenant::with(env, NodeSelection::First, |part| export::run(env, part, &filter, format))
         }
     }
 }

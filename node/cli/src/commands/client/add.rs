@@ -1,43 +1,17 @@
-//! `keymesh client add`: registers a client of gateways, creates what it needs in the same change, and prints its
-//! configuration.
-//!
-//! Guarantees: secrets are generated here and appear only in the client's configuration. Files that were written for the
-//! client are removed if no node accepted the change.
+//! `keymesh client add`: registers a client of gateways, and prints its configuration.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use keymesh_admin::client::add::{self, Registration};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::key;
-use keymesh_admin::report::clients::{AddedClient, ClientCertificate, Gateway};
-use keymesh_admin::report::outcome::SentReport;
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::clock;
-use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_newest_rules;
-use keymesh_admin::session::names::{self, principal_names};
-use keymesh_admin::session::partial_tenant::PartialTenant;
-use keymesh_admin::session::sealing::{KeyBytes, Material};
-use keymesh_admin::text::format::path_text;
-use keymesh_admin::text::names::joined;
-use keymesh_admin::text::time::moment;
-use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Body, ClientOperation, ClientProtocol, NewClient, Scope};
-use keymesh_wire::gateway::INDEX_KEY;
-use keymesh_wire::ids::KeyId;
+use keymesh_wire::body::{ClientOperation, ClientProtocol};
 use keymesh_wire::limits::CLIENT_HOURLY;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::secret::SecretBytes;
 
-use super::certificate;
-use super::configuration::Configuration;
-use super::credentials::{self, Issued, WrittenFiles};
-use super::gateways;
-use super::place::Place;
-use super::protocols::{OperationWord, ProtocolWord, defaults, has_own_key, needs_secret};
 use crate::input::confirm::Consent;
 use crate::output::Output;
 
@@ -95,165 +69,87 @@ pub struct Add {
     consent: Consent,
 }
 
-/// A registration that was checked, but not signed yet.
-struct Plan {
-    place: Place,
-    client: NewClient,
-    /// The present registration.
-    known: Option<NewClient>,
-    certificates: Vec<ClientCertificate>,
-    /// The names of keys to create: for the client, and for the attributes of all keys in the keyring.
-    missing_keys: Vec<String>,
+/// A protocol, as written on the command line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ProtocolWord {
+    /// Kubernetes' KMS plug-in API, version 2
+    KmsV2,
+    /// KMIP, for hypervisors, databases and storage
+    Kmip,
+    /// The HTTP API of Vault and OpenBao
+    Vault,
+    /// Tang, for disks that clevis opens
+    Tang,
+    /// The external key store API of AWS KMS
+    Xks,
 }
 
-/// Registers a client or changes its registration.
-pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
-    let name = names::new_name(&add.name)?;
-    if name == INDEX_KEY {
-        return Err(
-            AdminError::usage(format!("gateways use the name {INDEX_KEY} themselves")).hint("choose another one")
-        );
-    }
-    let certificates = add.certificate.iter().map(|path| certificate::read(path, env.now()));
-    let certificates = certificates.collect::<Result<Vec<_>, _>>()?.concat();
-    let changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
-    ensure_newest_rules(env, changes.held.tenant())?;
-    let (mut changes, place) = Place::find(env, changes, &add.keyring, add.root.as_deref())?;
-    changes.held.load_clients()?;
-    let known = changes.held.tenant().client(&place.keyring, &name).map(|client| client.new.clone());
-    let mut client = add.registration(env, &mut changes.held, &place, (name.as_str(), known.as_ref()))?;
-    add.check_credentials(env, client.protocol, known.is_none())?;
-    place.check_root(changes.held.tenant(), client.protocol)?;
-    let mut missing_keys = Vec::new();
-    let names_index = names_index(changes.held.tenant(), &client);
-    client.index = place.index_key(&mut changes.held, names_index)?;
-    if client.index.is_none() {
-        missing_keys.push(INDEX_KEY.to_owned());
-    }
-    if client.keys.is_empty() && has_own_key(client.protocol) {
-        match place.find_key(&mut changes.held, &name)? {
-            Some(key) => client.keys.push(key),
-            None => missing_keys.push(name),
+impl From<ProtocolWord> for ClientProtocol {
+    fn from(word: ProtocolWord) -> Self {
+        match word {
+            ProtocolWord::KmsV2 => Self::KmsV2,
+            ProtocolWord::Kmip => Self::Kmip,
+            ProtocolWord::Vault => Self::Vault,
+            ProtocolWord::Tang => Self::Tang,
+            ProtocolWord::Xks => Self::Xks,
         }
     }
-    let mut instances = gateways::instances(&mut changes.held, client.gateways.iter().copied())?;
-    let gateways = client.gateways.iter().map(|agent| Gateway { agent: *agent, instance: instances.remove(agent) });
-    let gateways = gateways.collect();
-    place.confirm(env, add.consent)?;
-    let (sent, report) = register(env, add, changes, Plan { place, client, known, certificates, missing_keys })?;
-    Ok(AddedClient { gateways, ..report }.outcome(sent).into())
 }
 
-/// Returns true if registrations in this tenant can name the key for attributes. Nodes of earlier releases cannot read such
-/// registrations.
-fn names_index(tenant: &TenantState, client: &NewClient) -> bool {
-    let index = Some(client.index.unwrap_or(KeyId::from_bytes([0; KeyId::LEN])));
-    tenant.is_in_use(&Body::AddClient(NewClient { index, ..client.clone() }))
+/// An operation, as written on the command line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum OperationWord {
+    /// Read keys and values
+    Read,
+    /// Create and change keys and values
+    Write,
+    /// Destroy keys and values
+    Destroy,
+    /// Encrypt under a key that stays hidden
+    Encrypt,
+    /// Decrypt such data
+    Decrypt,
+    /// Open disks with Tang
+    Exchange,
 }
 
-/// Signs and sends everything that the client needs, and then shows its new secret.
-fn register(
-    env: &Env,
-    add: &Add,
-    mut changes: ChangeSet<PartialTenant>,
-    plan: Plan,
-) -> Result<(SentReport, AddedClient), AdminError> {
-    let Plan { place, mut client, known, certificates, missing_keys } = plan;
-    let (mut issued, mut written) = (Issued::new(certificates), WrittenFiles::default());
-    let mut created: Vec<String> = place.create(env, &mut changes)?.into_iter().collect();
-    let mut create_key = |changes: &mut ChangeSet<PartialTenant>, name: String, material: &Material| {
-        created.push(format!("{}/{name}", place.path));
-        key::add_new(env, changes, (place.keyring, None), name, material).map(|(key, _)| key)
-    };
-    for name in missing_keys {
-        let is_index = name == INDEX_KEY;
-        let key = create_key(&mut changes, name, &Material::Generated(KeyBytes::Short))?;
-        if is_index {
-            client.index = Some(key);
-        } else {
-            client.keys.push(key);
+impl From<OperationWord> for ClientOperation {
+    fn from(word: OperationWord) -> Self {
+        match word {
+            OperationWord::Read => Self::Read,
+            OperationWord::Write => Self::Write,
+            OperationWord::Destroy => Self::Destroy,
+            OperationWord::Encrypt => Self::Encrypt,
+            OperationWord::Decrypt => Self::Decrypt,
+            OperationWord::Exchange => Self::Exchange,
         }
     }
-    client.index = client.index.filter(|_| names_index(changes.held.tenant(), &client));
-    if add.creates_secret(client.protocol, known.is_none()) {
-        issued.create_secret(client.protocol);
-    }
-    if let Some((name, secret)) = issued.access_key_to_store() {
-        let key = create_key(&mut changes, name, &Material::Text(secret))?;
-        issued.store_access_key(key);
-        // The gateway opens it to verify AWS's signatures.
-        client.keys.push(key);
-    }
-    if add.token {
-        issued.create_token(&client);
-    }
-    if let Some(folder) = &add.new_certificate {
-        issued.create_certificate(folder, &client.name, env.now(), &mut written)?;
-    }
-    let new = issued.credentials(&changes.held.tenant().tenant, &client);
-    let old = std::mem::take(&mut client.credentials);
-    client.credentials = credentials::merged(&old, new, add.drop_old, env.now());
-    credentials::forget_access_keys(&old, &mut client);
-    let roles = gateways::assignments(changes.held.tenant(), &client);
-    if known.as_ref() == Some(&client) && roles.is_empty() {
-        let (name, path) = (&client.name, &place.path);
-        return Err(AdminError::usage(format!("client {name} of {path} is registered like this already")));
-    }
-    let (signer, registration) = (changes.signer.principal(), Body::AddClient(client.clone()));
-    keymesh_admin::session::revoked_rights::check(
-        env,
-        changes.held.tenant(),
-        &signer,
-        &registration,
-        "this certificate",
-    )?;
-    for role in roles {
-        changes.add(env, &role)?;
-    }
-    changes.add(env, &registration)?;
+}
 
-    let tenant = changes.held.tenant();
-    let scope = Scope::Keyring(client.keyring);
-    let has_policy = tenant.policies.keys().any(|around| tenant.covers(around, &scope));
-    let known_key = client.keys.first().and_then(|key| tenant.keys.get(key));
-    let key = known_key.map_or_else(|| client.name.clone(), |key| joined(&key.names));
-    let (configuration, instructions) = {
-        let settings = issued.settings(&client, &key);
-        (settings.configuration(), settings.instructions())
+/// Runs the command.
+pub fn run(env: &Env, add: Add) -> Result<Output, AdminError> {
+    let registration = Registration {
+        keyring: add.keyring,
+        name: add.name,
+        protocol: add.protocol.map(Into::into),
+        gateway: add.gateway,
+        operations: add.operations.into_iter().map(Into::into).collect(),
+        hourly: add.hourly,
+        until: add.until,
+        keys: add.keys,
+        certificate: add.certificate,
+        new_certificate: add.new_certificate,
+        new_secret: add.new_secret,
+        drop_old: add.drop_old,
+        token: add.token,
+        out: add.out,
+        root: add.root,
     };
-    if let (Some(out), Some(configuration)) = (&add.out, &configuration) {
-        written.write(out, configuration.as_bytes())?;
-    }
-    let sent = changes.send(env, NodeSelection::First)?.report();
-    written.keep();
-    let (configuration, is_shown) = match (configuration, &add.out) {
-        (Some(Configuration::Public(text)), None) => (Some(text), false),
-        (Some(Configuration::Secret(text)), None) => {
-            show(&text)?;
-            (None, true)
-        }
-        (None, _) | (_, Some(_)) => (None, false),
-    };
-    let added = AddedClient {
-        client: client.name,
-        keyring: client.keyring,
-        keyring_path: place.path,
-        protocol: client.protocol,
-        gateways: Vec::new(),
-        keys: client.keys,
-        operations: client.operations,
-        hourly: client.hourly,
-        until: client.until,
-        credentials: client.credentials,
-        certificates: issued.certificates,
-        created,
-        configuration,
-        configuration_file: add.out.as_deref().map(path_text),
-        instructions,
-        is_shown,
-        has_policy,
-    };
-    Ok((sent, added))
+    let plan = add::plan(env, &registration)?.and_then(|_, added| {
+        added.value.as_ref().map_or(Ok(()), show)?;
+        Ok(added.change)
+    });
+    add.consent.apply(env, plan)
 }
 
 /// Shows a configuration with a secret. Writes it directly, because other output is copied in memory.
@@ -265,102 +161,22 @@ fn show(configuration: &SecretBytes) -> Result<(), AdminError> {
     })
 }
 
-impl Add {
-    /// Returns the registration without new keys and credentials. `known` is the present one.
-    fn registration(
-        &self,
-        env: &Env,
-        part: &mut PartialTenant,
-        place: &Place,
-        (name, known): (&str, Option<&NewClient>),
-    ) -> Result<NewClient, AdminError> {
-        let missing = |flag: &str| {
-            AdminError::usage(format!("{} has no client {name} yet", place.path)).hint(format!("add {flag}"))
-        };
-        let protocol = match (self.protocol.map(ClientProtocol::from), known.map(|known| known.protocol)) {
-            (Some(new), Some(known)) if new != known => {
-                return Err(AdminError::usage(format!("client {name} of {} uses {known}", place.path))
-                    .hint("choose another name, or revoke it first"));
-            }
-            (new, known) => new.or(known).ok_or_else(|| missing("--protocol PROTOCOL"))?,
-        };
-        let names = principal_names(env, part.tenant());
-        let mut gateways = Vec::new();
-        for text in &self.gateway {
-            let agent = gateways::find(part, &names, text)?;
-            if !gateways.contains(&agent) {
-                gateways.push(agent);
-            }
-        }
-        if gateways.is_empty() {
-            gateways = known.map(|known| known.gateways.clone()).ok_or_else(|| missing("--gateway MACHINE"))?;
-        }
-        let mut keys = Vec::new();
-        for text in &self.keys {
-            let key = place.named_key(part, text)?;
-            if !keys.contains(&key) {
-                keys.push(key);
-            }
-        }
-        let (operations, hourly) = defaults(protocol);
-        let mut client = known.cloned().unwrap_or_else(|| NewClient {
-            keyring: place.keyring,
-            name: name.to_owned(),
-            protocol,
-            credentials: Vec::new(),
-            gateways: Vec::new(),
-            keys: Vec::new(),
-            operations,
-            hourly,
-            until: None,
-            index: None,
-        });
-        client.gateways = gateways;
-        if !keys.is_empty() {
-            let secrets = credentials::access_keys(&client.credentials);
-            client.keys = keys.into_iter().chain(secrets).collect();
-        }
-        if !self.operations.is_empty() {
-            let operations: BTreeSet<ClientOperation> = self.operations.iter().copied().map(Into::into).collect();
-            client.operations = operations.into_iter().collect();
-        }
-        client.hourly = self.hourly.unwrap_or(client.hourly);
-        if let Some(until) = self.until {
-            client.until = Some(clock::ahead(env, "--until", until)?);
-        }
-        match client.until.filter(|until| *until <= env.now()) {
-            Some(ended) => {
-                Err(AdminError::usage(format!("the registration of client {name} ended at {}", moment(ended)))
-                    .hint("set a new end with --until"))
-            }
-            None => Ok(client),
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use keymesh_admin::client::protocols::defaults;
 
-    /// Returns true if the command creates a secret.
-    fn creates_secret(&self, protocol: ClientProtocol, is_new: bool) -> bool {
-        self.new_secret || self.token || (is_new && needs_secret(protocol))
-    }
+    use super::*;
 
-    /// Returns an error if the options for credentials do not fit the protocol, or if a new secret could not be shown.
-    fn check_credentials(&self, env: &Env, protocol: ClientProtocol, is_new: bool) -> Result<(), AdminError> {
-        let has_certificate = !self.certificate.is_empty() || self.new_certificate.is_some();
-        let creates_secret = self.creates_secret(protocol, is_new);
-        let refused = if has_certificate && protocol != ClientProtocol::Kmip {
-            "certificates are for KMIP; omit --certificate and --new-certificate"
-        } else if is_new && !has_certificate && protocol == ClientProtocol::Kmip {
-            "a KMIP client needs a certificate; pass its file with --certificate, or create one with --new-certificate DIR"
-        } else if self.token && protocol != ClientProtocol::Vault {
-            "tokens are for Vault's API; omit --token"
-        } else if self.new_secret && protocol == ClientProtocol::KmsV2 {
-            "clients of Kubernetes have no secret, because they use the gateway on their own machine; omit --new-secret"
-        } else if creates_secret && env.is_json() && self.out.is_none() {
-            "with --json, name a file for the secret: --out FILE"
-        } else if self.out.is_some() && !creates_secret && needs_secret(protocol) {
-            "the present secret cannot be shown again, so there is no configuration to write; omit --out, or add --new-secret"
-        } else {
-            return self.out.as_deref().map_or(Ok(()), certificate::ensure_new);
-        };
-        Err(AdminError::usage(refused))
+    #[test]
+    fn every_protocol_has_its_word_and_permits_something() {
+        for word in ProtocolWord::value_variants() {
+            let protocol = ClientProtocol::from(*word);
+            assert_eq!(word.to_possible_value().expect("a value").get_name(), protocol.to_string());
+            assert!(!defaults(protocol).0.is_empty());
+        }
+        for word in OperationWord::value_variants() {
+            let operation = ClientOperation::from(*word);
+            assert_eq!(word.to_possible_value().expect("a value").get_name(), operation.to_string());
+        }
     }
 }

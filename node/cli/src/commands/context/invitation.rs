@@ -8,6 +8,7 @@ use std::path::Path;
 
 use data_encoding::BASE64URL_NOPAD;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::generated;
 use keymesh_admin::session::connect;
 use keymesh_admin::session::context::ContextNode;
 use keymesh_admin::session::env::Env;
@@ -22,7 +23,6 @@ use keymesh_wire::text;
 use serde::{Deserialize, Serialize};
 
 use crate::output::Output;
-use crate::output::generated;
 
 /// The version of the file format.
 const VERSION: u32 = 1;

@@ -7,17 +7,21 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum as _};
 use keymesh_admin::error::AdminError;
+use keymesh_admin::report::lockout::Role;
 use keymesh_admin::session::env::{ChangedDocument, Env};
 use keymesh_admin::session::{names, signer, tenant_lookup};
 use keymesh_admin::text::format::list_words;
+use keymesh_admin::{admins, role};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::name::new_name;
 
 use super::init::OwnKey;
-use super::{Steps, call};
+use super::Steps;
+use crate::commands::context;
 use crate::commands::context::invitation::{self, Invitee};
 use crate::commands::role::RoleWord;
 use crate::input::confirm::Consent;
+use crate::input::confirm::apply;
 use crate::output::Output;
 
 const ADMIN: &str = "admin";
@@ -104,14 +108,13 @@ fn grant(env: &mut Env, invite: &Invite, tenant: Option<TenantId>) -> Result<Out
     invite
         .consent
         .ask(env, || vec![format!("make {name} {roles}. Check with {name} that this is the right id:\n{id}")])?;
-    let (who, mut steps) = (format!("{name}={id}"), Steps::default());
-    for role in &invite.roles {
-        let granted = match role.as_str() {
-            ADMIN => call(env, &[&"admin", &"add", &"--", &who]),
-            OPERATOR => call(env, &[&"admin", &"add", &"--mesh", &"--", &who]),
-            role => call(env, &[&"role", &"grant", &"--", &who, &role]),
+    let mut steps = Steps::default();
+    for right in &invite.roles {
+        let plan = match RoleWord::from_str(right, false) {
+            Ok(word) => role::grant(env, &person, &[word.into()], "/", None),
+            Err(_) => admins::add(env, if right == OPERATOR { Role::Operator } else { Role::Admin }, &person, false),
         };
-        steps.add(role, granted.map_err(|error| steps.before(error))?);
+        steps.add(right, plan.and_then(|plan| apply(env, plan)).map_err(|error| steps.before(error))?);
     }
     Ok(steps.output())
 }
@@ -134,17 +137,10 @@ pub fn join(env: &mut Env, join: &Join) -> Result<Output, AdminError> {
     }
     let mut steps = Steps::default();
     let key = join.key.find_or_create(env, &name, &mut steps)?;
-    let mut context = call(env, &[&"context", &"set", &"--invitation", file, &"--key-file", &key])?;
-    if let Some(tenant) = tenant {
-        env.context.tenant = Some(tenant);
-        env.save()?;
-        context.json["tenant"] = tenant.to_string().into();
-    }
+    let (warnings, context) = context::join(env, file, key.clone(), tenant)?;
     steps.say(format!("Compare the mesh's id with the one that the inviter tells you: {}", invitation.mesh));
-    let is_for_others = |note: &&str| note.contains("compare its id") || note.contains("is not an operator");
-    let notes = context.text.lines().filter(|line| line.starts_with("NOTE") && !is_for_others(line));
-    notes.for_each(|note| steps.say(note));
-    steps.record("context", context.json);
+    warnings.into_iter().for_each(|note| steps.say(note));
+    steps.record("context", context);
     let options: String = roles.iter().filter(|_| roles != [ADMIN]).map(|role| format!(" --role {role}")).collect();
     let answer = format!("keymesh invite {name}={}{options}", signer::whose(&key)?.1);
     steps.say(format!("To get your rights, send this line back to the inviter, who runs it:\n  {answer}"));

@@ -1,15 +1,12 @@
 //! `keymesh who`: shows which machine got which key.
 
-use std::ffi::OsStr;
 
 use clap::Args;
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::audit::reports::{self, Topic};
+use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::partial_tenant::{self, PartialTenant};
-use keymesh_admin::session::subject::{self, Spelling};
+use keymesh_admin::text::period::{Bound, Period};
 
-use super::call;
 use crate::output::Output;
 
 /// Arguments of `keymesh who`.
@@ -27,29 +24,11 @@ pub struct Who {
     key_or_machine: Option<String>,
     /// Show only requests since this day or time, or in this duration, such as 2026-05-01 or 7d [default: 90d]
     #[arg(long, value_name = "TIME")]
-    since: Option<String>,
+    since: Option<Bound>,
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, who: &Who) -> Result<Output, AdminError> {
-    let find = |text: &str| partial_tenant::with(env, NodeSelection::First, |mut part| filter(&mut part, text));
-    let filter = who.key_or_machine.as_deref().map(find).transpose()?;
-    let since = who.since.as_ref().map(|since| format!("--since={since}"));
-    let mut words: Vec<&dyn AsRef<OsStr>> = vec![&"report", &"instances"];
-    words.extend(filter.iter().chain(&since).map(|word| word as &dyn AsRef<OsStr>));
-    call(env, &words)
-}
-
-/// Returns the argument of `keymesh report instances` for a key or machine.
-fn filter(part: &mut PartialTenant, text: &str) -> Result<String, AdminError> {
-    let no_key = match part.find_key(text) {
-        Ok(key) => return Ok(format!("--key={key}")),
-        Err(error @ AdminError { kind: ErrorKind::NotFound | ErrorKind::Usage, .. }) => error,
-        Err(error) => return Err(error),
-    };
-    subject::machine_if_any(part, text, Spelling::Start)?.ok_or_else(|| match text.contains('/') {
-        true => no_key,
-        false => AdminError::not_found("key or machine", text, format!("tenant {}", part.tenant().name))
-            .hint("see `keymesh key list` and `keymesh machine list`"),
-    })
+pub fn run(env: &Env, who: &Who) -> Result<Output, AdminError> {
+    let topic = Topic::instances(env, who.key_or_machine.as_deref())?;
+    Ok(Output::summary(&reports::create(env, topic, &Period { since: who.since, until: None }, None)?))
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::policy::requests::Requests;
 use keymesh_admin::session::audit_log::{gather, placed_doors};
 use keymesh_admin::session::author::with_former;
 use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
@@ -22,7 +23,6 @@ use serde::Serialize;
 
 use super::call;
 use crate::commands::instance::permits;
-use crate::commands::policy::requests::Requests;
 use crate::output::Output;
 
 /// The time for which refusals are searched.

@@ -10,6 +10,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::{self, FetchedDocument};
 use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::final_rights::ensure_newest_mesh_rules;
 use keymesh_admin::session::names;
 use keymesh_admin::session::presence;
 use keymesh_admin::text::Render;
@@ -17,7 +18,6 @@ use keymesh_admin::text::format::{count, list_words};
 use keymesh_admin::text::names::Names;
 use keymesh_admin::text::table::Table;
 use keymesh_admin::text::view::{Detail, View};
-use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_mesh::state::{Document, MeshState};
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{MeshId, NodeId};
@@ -64,15 +64,6 @@ pub struct Lost {
     consent: Consent,
 }
 
-/// Returns an error unless the rules of this version apply to the mesh, which they do once all of its nodes run it.
-pub fn ensure_newest_rules(document: &Document) -> Result<(), AdminError> {
-    if document.blocks().level() >= EVERY_DOCUMENT {
-        return Ok(());
-    }
-    Err(AdminError::usage("this needs all nodes of the mesh to run this version and to be connected")
-        .hint("`keymesh status --all` shows the version of each node"))
-}
-
 /// Runs `keymesh mesh voters`.
 pub fn run(env: &Env, command: &Voters) -> Result<Output, AdminError> {
     if command.nodes.is_empty() && !command.auto {
@@ -80,7 +71,7 @@ pub fn run(env: &Env, command: &Voters) -> Result<Output, AdminError> {
         return Ok(Output::of(&VoterList::of(held, &answering(env, held)?), Detail::Summary));
     }
     let mut changes = ChangeSet::on_mesh(env)?;
-    ensure_newest_rules(&changes.held.document)?;
+    ensure_newest_mesh_rules(&changes.held.document)?;
     let cards: Vec<NodeCard> = names::nodes(changes.held.mesh(), &command.nodes)?.into_iter().cloned().collect();
     if cards.len() > limits::VOTERS {
         return Err(AdminError::usage(format!("at most {} nodes can vote; you named {}", limits::VOTERS, cards.len())));
@@ -125,7 +116,7 @@ struct NamedVoters {
 /// Runs `keymesh mesh lost`.
 pub fn declare_lost(env: &Env, command: &Lost) -> Result<Output, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
-    ensure_newest_rules(&changes.held.document)?;
+    ensure_newest_mesh_rules(&changes.held.document)?;
     let mesh = changes.held.mesh().with_former_nodes();
     let cards: Vec<NodeCard> = names::nodes(&mesh, &command.nodes)?.into_iter().cloned().collect();
     let lost: BTreeSet<NodeId> = cards.iter().map(|card| card.node).collect();

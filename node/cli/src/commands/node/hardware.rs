@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use data_encoding::HEXLOWER;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::generated;
 use keymesh_admin::session::hardware_key;
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::path_text;
@@ -15,7 +16,6 @@ use serde::Serialize;
 
 use crate::node_error::failed;
 use crate::output::Output;
-use crate::output::generated;
 
 /// A key in the HSM next to a node.
 #[derive(Debug, Args)]

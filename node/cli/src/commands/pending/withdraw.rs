@@ -8,6 +8,7 @@ use keymesh_admin::report::proposal::summary::describe;
 use keymesh_admin::session::change_set::{ChangeSet, status_of};
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::session::final_rights::ensure_newest_mesh_rules;
 use keymesh_admin::session::final_rights::ensure_newest_rules;
 use keymesh_admin::session::names;
 use keymesh_admin::session::places::Places;
@@ -20,7 +21,6 @@ use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
-use crate::commands::mesh;
 use crate::output::Output;
 
 /// Withdraws the signer's support for a proposal, given by a unique prefix of its id or of the endorsement's.
@@ -38,7 +38,7 @@ pub fn run(env: &Env, text: &str) -> Result<Output, AdminError> {
     let Some(place) = holding.next() else { unreachable!("the id was found in one of these documents") };
     match place.document().tenant() {
         Some(tenant) => ensure_newest_rules(env, tenant)?,
-        None => mesh::ensure_newest_rules(place.document())?,
+        None => ensure_newest_mesh_rules(place.document())?,
     }
     let (proposal, withdrawn) = own_support(place.document(), place.pending(), &place.names, &signer.principal(), id)?;
     let what = describe(place.document(), &proposal, &place.names);

@@ -8,6 +8,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::roots::hash_of;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::names::key_path;
+use keymesh_admin::{agent, ticket};
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::pins::Pins;
 use keymesh_mesh::state::TenantState;
@@ -18,8 +19,6 @@ use keymesh_wire::text;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 use zeroize::Zeroizing;
-
-use crate::commands::{agent, ticket};
 
 /// The version of the file format.
 const VERSION: u32 = 1;

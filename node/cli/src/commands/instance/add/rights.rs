@@ -1,6 +1,8 @@
 //! The changes of rights and policies that a new machine needs.
 
 use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::policy::prospect::{Candidate, Prospect};
+use keymesh_admin::role;
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
@@ -18,8 +20,6 @@ use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 
 use crate::commands::everyday::Steps;
 use crate::commands::instance::permits::{self, Permit};
-use crate::commands::policy::prospect::{Candidate, Prospect};
-use crate::commands::role;
 use crate::input::confirm::{self, Consent};
 
 /// A machine, and what the tenant lacks to enrol it.

@@ -1,0 +1,115 @@
+//! Merges the audit records of all nodes by time, and reports the state of each node's hash chain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::api::AuditEntry;
+use keymesh_wire::ids::NodeId;
+use keymesh_wire::spelling::nearest;
+
+use super::filter::{Filter, Resolved};
+use crate::error::AdminError;
+use crate::report::audit::{AuditReport, ChainReport, CopiedLog, LogsReport, RecordReport};
+use crate::session::audit_log::copies::Copied;
+use crate::session::audit_log::{Gathered, Pages, gather, placed_doors};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::partial_tenant;
+use crate::session::partial_tenant::PartialTenant;
+use crate::text::names::{Names, key_path};
+
+/// Audit records with the names to display.
+#[derive(Debug)]
+pub struct History {
+    /// The responses of the nodes.
+    pub gathered: Gathered,
+    pub names: Names,
+    /// Notes for the user, one line each.
+    pub notes: Vec<String>,
+}
+
+impl History {
+    /// Reads the records that match the filter.
+    pub fn read(env: &Env, part: &mut PartialTenant, filter: &Filter) -> Result<Self, AdminError> {
+        let Resolved { query, instance } = filter.resolve(part, env.now())?;
+        let names = principal_names(env, part.tenant());
+        let mut gathered = gather(env, &placed_doors(env, part.tenant(), part.doors()), &query)?;
+        gathered.expect_from(part.tenant(), &names);
+        let own = gathered.nodes.iter().flat_map(|node| &node.records);
+        let records = own.chain(gathered.copied.iter().map(|copied| &copied.entry));
+        part.load_ids(&records.filter_map(|entry| entry.record.key).collect())?;
+        let mut notes = Vec::new();
+        if let Some(zone) = query.zone.as_deref().filter(|_| gathered.is_empty()) {
+            let zones = part.tenant().nodes.values().map(|placed| placed.zone.as_str());
+            let meant = nearest(zone, zones).filter(|near| *near != zone);
+            notes.extend(meant.map(|near| format!("NOTE: did you mean zone {near}?")));
+        }
+        if let Some(found) = instance.filter(|found| !found.is_known()) {
+            let meant = found.similar.map(|id| format!(" Did you mean {id}?")).unwrap_or_default();
+            notes.push(format!("NOTE: no instance with the id {} has enrolled.{meant}", found.id));
+        }
+        Ok(Self { gathered, names, notes })
+    }
+
+    /// Returns the records with the names of their nodes and keys, sorted by time.
+    pub fn records<'h>(&'h self, tenant: &'h TenantState) -> impl Iterator<Item = RecordReport> + 'h {
+        let own = self.gathered.nodes.iter().flat_map(|node| node.records.iter().map(|entry| (node.node, entry, None)));
+        let copied = self.gathered.copied.iter();
+        let copied = copied.map(|Copied { entry, keepers }| (entry.record.node, entry, Some(keepers)));
+        let mut records: Vec<_> = own.chain(copied).collect();
+        records.sort_by_key(|(node, entry, _)| (entry.record.time, *node, entry.sequence));
+        let report = move |(node, entry, keepers): (NodeId, &AuditEntry, Option<&BTreeSet<NodeId>>)| {
+            let key = entry.record.key.map(|key| key_path(tenant, &key));
+            let keepers = keepers.map(|keepers| self.names.list(keepers)).unwrap_or_default();
+            RecordReport::of(entry, self.names.name(&node), key, keepers)
+        };
+        records.into_iter().map(report)
+    }
+
+    /// Returns the state of each node's log.
+    pub fn logs(&self) -> LogsReport {
+        let chain = |node: &Pages| ChainReport {
+            node: node.node,
+            name: self.names.name(&node.node),
+            head: node.head,
+            chain: node.chain.clone(),
+            verified: node.is_whole(),
+            broken: node.broken.clone(),
+            archived: node.archived,
+        };
+        let damaged = self.gathered.damaged.iter();
+        LogsReport {
+            chains: self.gathered.nodes.iter().map(chain).collect(),
+            not_reached: self.gathered.silent.clone(),
+            copied: self.copied(),
+            damaged: damaged.map(|(node, what)| (self.names.name(node), what.clone())).collect(),
+        }
+    }
+
+    /// Returns the nodes whose records come from copies.
+    fn copied(&self) -> Vec<CopiedLog> {
+        let mut writers: BTreeMap<NodeId, (usize, BTreeSet<NodeId>)> = BTreeMap::new();
+        for Copied { entry, keepers } in &self.gathered.copied {
+            let (records, all) = writers.entry(entry.record.node).or_default();
+            *records += 1;
+            all.extend(keepers);
+        }
+        let log = |(writer, (records, keepers)): (NodeId, (usize, BTreeSet<NodeId>))| CopiedLog {
+            name: self.names.name(&writer),
+            records,
+            keepers: self.names.list(&keepers),
+            answers: self.gathered.nodes.iter().any(|node| node.node == writer),
+        };
+        writers.into_iter().map(log).collect()
+    }
+}
+
+/// Shows the records that match the filter.
+pub fn show(env: &Env, filter: &Filter) -> Result<AuditReport, AdminError> {
+    partial_tenant::with(env, NodeSelection::First, |mut part| {
+        let history = History::read(env, &mut part, filter)?;
+        let (records, logs) = (history.records(part.tenant()).collect(), history.logs());
+        Ok(AuditReport { records, logs, notes: history.notes })
+    })
+}

@@ -1,0 +1,260 @@
+//! Report on who could open a volume, now or in a past period, according to the nodes' decision ([`outlook`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use keymesh_advisor::history::{History, have_same_rules};
+use keymesh_advisor::outlook::{ApprovalLogs, outlook};
+use keymesh_mesh::cold_store::Ciphertexts;
+use keymesh_mesh::state::tenant::ByRoot;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_mesh::view::{BoundAgent, TenantView};
+use keymesh_wire::body::CustodyClass;
+use keymesh_wire::ids::{KeyId, PrincipalId};
+use keymesh_wire::time::{Millis, WallTime};
+use serde::Serialize;
+
+use super::{Entries, Report, Section, Sources};
+use crate::error::AdminError;
+use crate::session::names;
+use crate::text::format::list_words;
+use crate::text::names::{key_path, scope_path};
+use crate::text::table::cell;
+use crate::text::time::moment;
+
+/// Maximum number of decisions about an instance and a key, which take a few seconds.
+const MAX_DECISIONS: usize = 200_000;
+
+/// In the past, changes are evaluated together if they were signed within this time. The audit log still shows a key that was
+/// released in between.
+const RESOLUTION: Millis = Millis::seconds(10);
+
+/// The note if the number of used approvals is unknown.
+const UNKNOWN: &str = "some machines have approvals for a limited number of openings. Audit logs of nodes are missing, so instances whose \
+                       approvals may be used up are not listed";
+
+/// The instances that could open volumes now, and those that could before.
+#[derive(Debug, Serialize)]
+pub struct AccessEntries {
+    pub access: Vec<AccessEntry>,
+    pub former_access: Vec<FormerAccess>,
+}
+
+/// An instance that would get a key now.
+#[derive(Debug, Serialize)]
+pub struct AccessEntry {
+    pub key: KeyId,
+    pub key_path: String,
+    pub instance: String,
+    pub agent: PrincipalId,
+    pub zone: String,
+    pub image: String,
+    pub launched_by: String,
+    pub last_release: Option<WallTime>,
+    /// `volumes` if services do not get the key, otherwise `any`.
+    #[serde(rename = "use")]
+    pub purpose: &'static str,
+}
+
+/// An instance that received a key but would not get it now.
+#[derive(Debug, Serialize)]
+pub struct FormerAccess {
+    pub key: KeyId,
+    pub key_path: String,
+    pub instance: String,
+    pub last_release: WallTime,
+}
+
+impl AccessEntries {
+    pub fn sections(&self, is_past: bool) -> Vec<Section> {
+        let row = |entry: &AccessEntry| {
+            vec![
+                entry.key_path.clone(),
+                entry.instance.clone(),
+                entry.zone.clone(),
+                entry.launched_by.clone(),
+                entry.purpose.to_owned(),
+                cell(entry.last_release.map(moment)),
+            ]
+        };
+        let mut rows: Vec<Vec<String>> = self.access.iter().map(row).collect();
+        rows.sort();
+        let former =
+            |entry: &FormerAccess| vec![entry.key_path.clone(), entry.instance.clone(), moment(entry.last_release)];
+        let (allowed, others) = if is_past {
+            (
+                "Instances that could get a key in this period",
+                "Other instances that received a key in this period, for example just after their access ended",
+            )
+        } else {
+            (
+                "Instances that would get a key now",
+                "Instances that received a key but would not get it now; open volumes stay open",
+            )
+        };
+        vec![
+            Section {
+                title: allowed.to_owned(),
+                columns: vec!["KEY", "INSTANCE", "ZONE", "LAUNCHER", "FOR", "LAST RELEASE"],
+                rows,
+                empty: "none",
+            },
+            Section {
+                title: others.to_owned(),
+                columns: vec!["KEY", "INSTANCE", "LAST RELEASE"],
+                rows: self.former_access.iter().map(former).collect(),
+                empty: "none",
+            },
+        ]
+    }
+}
+
+/// Finds the keys that the user named. Returns `None` for all keys.
+pub fn choose(tenant: &TenantState, texts: &[String]) -> Result<Option<Vec<KeyId>>, AdminError> {
+    let keys: Result<Vec<KeyId>, AdminError> = texts.iter().map(|text| names::key(tenant, text)).collect();
+    Ok(Some(keys?).filter(|keys| !keys.is_empty()))
+}
+
+/// The machines that would get keys, found by asking for each machine and key.
+struct Search<'s> {
+    keys: &'s [KeyId],
+    found: BTreeMap<(KeyId, PrincipalId), AccessEntry>,
+    /// Number of decisions that were computed.
+    decisions: usize,
+    /// True if used approvals cannot be counted.
+    has_gaps: bool,
+}
+
+impl Search<'_> {
+    /// Adds the machines among `agents` that would get a key at this time.
+    fn evaluate<'a>(
+        &mut self,
+        view: &Arc<TenantView>,
+        agents: impl Iterator<Item = &'a PrincipalId>,
+        now: WallTime,
+        logs: &ApprovalLogs,
+    ) -> Result<(), AdminError> {
+        for agent in agents {
+            for key in self.keys {
+                if self.found.contains_key(&(*key, *agent)) {
+                    continue;
+                }
+                self.decisions += 1;
+                if self.decisions > MAX_DECISIONS {
+                    let what = format!(
+                        "{} instances and {} keys are too many to evaluate",
+                        view.agents.len(),
+                        self.keys.len()
+                    );
+                    return Err(
+                        AdminError::usage(what).hint("name some keys, or a shorter period: keymesh report access PATH")
+                    );
+                }
+                let outlook = outlook(view, *agent, *key, now, logs);
+                self.has_gaps |= !outlook.unknown.is_empty();
+                let bound = view.agents.get(agent).and_then(|bound| bound.values().next());
+                let Some(facts) = bound.map(|bound| &bound.claim.facts).filter(|_| outlook.refused.is_none()) else {
+                    continue;
+                };
+                let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
+                let entry = AccessEntry {
+                    key: *key,
+                    key_path: key_path(view.tenant(), key),
+                    instance: facts.instance.clone(),
+                    agent: *agent,
+                    zone: facts.zone.clone(),
+                    image: facts.image.clone(),
+                    launched_by: facts.launched_by.clone(),
+                    last_release: None,
+                    purpose: if is_for_volumes { "volumes" } else { "any" },
+                };
+                self.found.insert((*key, *agent), entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the machines that would have got a key at any time in a period.
+    fn evaluate_period(&mut self, document: &Document, since: WallTime, until: WallTime) -> Result<(), AdminError> {
+        let Some(mut history) = History::of(document) else { return Ok(()) };
+        let (mut time, mut before) = (since, None::<Arc<TenantView>>);
+        loop {
+            history.advance_to(time);
+            let Some(view) = history.view(before.as_deref()) else { return Ok(()) };
+            // Approvals that were used up earlier are not distinguished.
+            let unused = ApprovalLogs::new(view.tenant().nodes.keys().copied(), []);
+            match &before {
+                Some(before) if have_same_rules(before.tenant(), view.tenant(), self.keys) => {
+                    let is_known = |agent: &PrincipalId, bound: &ByRoot<BoundAgent>| {
+                        before.agents.get(agent).is_some_and(|known| known == bound)
+                    };
+                    let new = view.agents.iter().filter(|(agent, bound)| !is_known(agent, bound));
+                    self.evaluate(&view, new.map(|(agent, _)| agent), time, &unused)?;
+                }
+                _ => self.evaluate(&view, view.agents.keys(), time, &unused)?,
+            }
+            before = Some(view);
+            match history.next_change().filter(|next| *next < until) {
+                Some(next) => time = next.plus(RESOLUTION).min(until),
+                None => return Ok(()),
+            }
+        }
+    }
+}
+
+pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) -> Result<Report, AdminError> {
+    let tenant = sources.held.tenant();
+    let keys = keys.unwrap_or_else(|| tenant.keys.keys().copied().collect());
+    let mut search = Search { keys: &keys, found: BTreeMap::new(), decisions: 0, has_gaps: false };
+    match sources.until {
+        Some(until) => search.evaluate_period(&sources.held.document, sources.since, until)?,
+        None => {
+            let state = sources.held.document.state();
+            let Some(view) = TenantView::build(state, None, Ciphertexts::default(), &mut BTreeMap::new()) else {
+                unreachable!("fetched as a tenant's document and checked to be one")
+            };
+            let view = Arc::new(view);
+            search.evaluate(&view, view.agents.keys(), sources.now, logs)?;
+        }
+    }
+    let mut last: BTreeMap<(KeyId, &str), WallTime> = BTreeMap::new();
+    for request in sources.ledger.releases().filter(|request| request.key.is_some_and(|key| keys.contains(&key))) {
+        if let (Some(key), Some(instance)) = (request.key, request.instance.as_deref()) {
+            last.insert((key, instance), request.time);
+        }
+    }
+    let mut access: Vec<AccessEntry> = search.found.into_values().collect();
+    for entry in &mut access {
+        entry.last_release = last.get(&(entry.key, entry.instance.as_str())).copied();
+    }
+    let allowed: BTreeSet<(KeyId, &str)> = access.iter().map(|entry| (entry.key, entry.instance.as_str())).collect();
+    last.retain(|received, _| !allowed.contains(received));
+    let former = |((key, instance), time): ((KeyId, &str), WallTime)| FormerAccess {
+        key,
+        key_path: key_path(tenant, &key),
+        instance: instance.to_owned(),
+        last_release: time,
+    };
+    let former_access = last.into_iter().map(former).collect();
+    let halted = tenant.halts.iter().filter(|(_, halt)| sources.until.is_none() && halt.is_active(sources.now));
+    let halted = halted.map(|(scope, _)| {
+        let path = scope_path(tenant, scope);
+        format!("key releases in {path} are halted; the list shows who gets keys afterwards: keymesh halt status")
+    });
+    let is_leased = |key: &KeyId| {
+        let keyring = tenant.keys.get(key).and_then(|key| tenant.keyrings.get(&key.keyring));
+        keyring.is_some_and(|keyring| matches!(keyring.class, CustodyClass::Leased { .. }))
+    };
+    let lessees = tenant.nodes.iter().filter(|(_, placed)| placed.lessee).map(|(node, _)| node);
+    let readers = keys.iter().any(is_leased).then(|| {
+        let lessees = list_words(&sources.names.sorted(lessees));
+        format!("leased keys can also be read by root on the nodes that lease them: {lessees}")
+    });
+    let entries = AccessEntries { access, former_access };
+    Ok(Report {
+        sections: entries.sections(sources.until.is_some()),
+        notes: search.has_gaps.then(|| UNKNOWN.to_owned()).into_iter().chain(halted).chain(readers).collect(),
+        entries: Entries { access: Some(entries), ..Entries::default() },
+        ..Report::default()
+    })
+}

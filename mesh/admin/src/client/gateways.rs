@@ -1,0 +1,176 @@
+//! The machines that request keys for clients: finds those that the user names, and assigns their roles.
+//!
+//! A gateway signs the keys that its clients create, so it needs the role `key-maker` in their keyring. The role's name shows
+//! that a registration assigned it, so that the last revocation can remove it.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::Path;
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
+use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
+use keymesh_wire::ids::{KeyringId, PrincipalId};
+use keymesh_wire::text::trim_copied;
+use keymesh_wire::time::WallTime;
+
+use crate::error::AdminError;
+use crate::session::partial_tenant::PartialTenant;
+use crate::session::subject::{self, Named};
+use crate::text::names::Names;
+
+/// Finds the agent of a machine by the instance's id or the last part of it, or by the agent's id or key file.
+pub fn find(part: &mut PartialTenant, names: &Names, text: &str) -> Result<PrincipalId, AdminError> {
+    let text = trim_copied(text);
+    if text.starts_with("who_") || Path::new(text).is_file() {
+        return Ok(subject::agent(part, names, text)?.id);
+    }
+    let Named { id, seen, .. } = subject::instance(part, text)?;
+    let mut claims = seen.iter().flat_map(|entry| &entry.claims);
+    let bound = claims.find(|claim| !claim.roots.is_empty() && claim.denial.is_none());
+    bound.map(|claim| claim.agent).ok_or_else(|| {
+        AdminError::usage(format!("{id} is not enrolled or is revoked (`keymesh instance list`)"))
+            .hint("enrol the gateway's agent first, or name it by the agent's id")
+    })
+}
+
+/// Returns the instances of these agents, without those that are not enrolled.
+pub fn instances(
+    part: &mut PartialTenant,
+    agents: impl IntoIterator<Item = PrincipalId>,
+) -> Result<BTreeMap<PrincipalId, String>, AdminError> {
+    let mut found = BTreeMap::new();
+    for agent in agents {
+        if let Entry::Vacant(place) = found.entry(agent) {
+            let asked = InstanceQuery { agent: Some(agent.to_string()), ..InstanceQuery::default() };
+            place.insert(instance_of(&part.instances(&asked)?.0, &agent));
+        }
+    }
+    Ok(found.into_iter().filter_map(|(agent, instance)| Some((agent, instance?))).collect())
+}
+
+fn instance_of(seen: &[InstanceEntry], agent: &PrincipalId) -> Option<String> {
+    let is_its = |entry: &&InstanceEntry| {
+        entry.claims.iter().any(|claim| claim.agent == *agent && !claim.roots.is_empty() && claim.denial.is_none())
+    };
+    seen.iter().find(is_its).map(|entry| entry.instance.clone())
+}
+
+/// Returns true if the client creates, changes or destroys keys.
+pub fn writes(client: &NewClient) -> bool {
+    client.operations.iter().any(|operation| matches!(operation, ClientOperation::Write | ClientOperation::Destroy))
+}
+
+/// Returns the name of a role that was assigned for clients.
+fn role_name(agent: &PrincipalId) -> String {
+    format!("gateway-{}", agent.short())
+}
+
+/// Returns the statements that let the gateways of a client create keys, as far as they may not yet.
+pub fn assignments(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
+    let scope = Scope::Keyring(client.keyring);
+    let lasts = |end: Option<WallTime>| end.is_none_or(|end| client.until.is_some_and(|until| until <= end));
+    let has_role = |agent: &PrincipalId| {
+        tenant.grants.iter().any(|held| {
+            held.principal == *agent
+                && matches!(held.role, Role::KeyMaker | Role::NamespaceAdmin)
+                && tenant.covers(&held.scope, &scope)
+                && lasts(held.until)
+        })
+    };
+    let assignment = |agent: &PrincipalId| {
+        let (principal, name, roles) = (*agent, role_name(agent), vec![Role::KeyMaker]);
+        Body::AssignRoles(NewRoles { principal, name, scope, roles, until: client.until })
+    };
+    let gateways = client.gateways.iter().filter(|agent| writes(client) && !has_role(agent));
+    gateways.map(assignment).collect()
+}
+
+/// Returns the statements that remove the roles that gateways need only for this client.
+pub fn removals(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
+    let scope = Scope::Keyring(client.keyring);
+    let serves_others = |agent: &PrincipalId| {
+        let mut others = clients_in(tenant, &client.keyring).filter(|other| other.name != client.name);
+        others.any(|other| writes(other) && other.gateways.contains(agent))
+    };
+    let has_role = |agent: &PrincipalId| {
+        let wanted = (*agent, Role::KeyMaker, scope);
+        let mut roles = tenant.grants.iter().filter(|held| (held.principal, held.role, held.scope) == wanted);
+        roles.any(|held| held.name == role_name(agent))
+    };
+    let gateways = client.gateways.iter().filter(|agent| has_role(agent) && !serves_others(agent));
+    let removal = |agent: &PrincipalId| RoleRevocation { principal: *agent, role: Role::KeyMaker, scope };
+    gateways.map(|agent| Body::RevokeGrant(removal(agent))).collect()
+}
+
+fn clients_in<'t>(tenant: &'t TenantState, keyring: &KeyringId) -> impl Iterator<Item = &'t NewClient> {
+    tenant.clients.get(keyring).into_iter().flat_map(|clients| clients.values().map(|client| &client.new))
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_mesh::state::tenant::{Client, GrantedRole};
+    use keymesh_wire::body::ClientProtocol;
+    use keymesh_wire::ids::{MeshId, StatementId, TenantId};
+
+    use super::*;
+
+    const RING: KeyringId = KeyringId::from_bytes([3; 32]);
+    const GATEWAY: PrincipalId = PrincipalId::from_bytes([11; 32]);
+
+    fn client(name: &str, operation: ClientOperation) -> NewClient {
+        NewClient {
+            keyring: RING,
+            name: name.into(),
+            protocol: ClientProtocol::Vault,
+            credentials: Vec::new(),
+            gateways: vec![GATEWAY],
+            keys: Vec::new(),
+            operations: vec![operation],
+            hourly: 1,
+            until: None,
+            index: None,
+        }
+    }
+
+    /// Returns a tenant with these clients, after its roles were assigned.
+    fn tenant(clients: &[NewClient]) -> TenantState {
+        let mut tenant =
+            TenantState::empty(TenantId::from_bytes([9; 32]), MeshId::from_bytes([1; 32]), "acme".into(), 1);
+        let mut named = BTreeMap::new();
+        for new in clients {
+            for body in assignments(&tenant, new) {
+                let Body::AssignRoles(NewRoles { principal, name, scope, until, .. }) = body else {
+                    panic!("another statement")
+                };
+                let role = GrantedRole { principal, role: Role::KeyMaker, scope, name, until, sponsor: None };
+                tenant.grants.insert(role);
+            }
+            let (statement, revoked_machines) = (StatementId::from_bytes([5; 32]), Default::default());
+            named.insert(new.name.clone(), Client { statement, new: new.clone(), revoked_machines });
+        }
+        tenant.clients.insert(RING, named);
+        tenant
+    }
+
+    #[test]
+    fn only_gateways_of_writing_clients_can_create_keys() {
+        let (reader, writer) = (client("web", ClientOperation::Read), client("app", ClientOperation::Write));
+        assert!(tenant(std::slice::from_ref(&reader)).grants.is_empty());
+        let both = tenant(&[reader.clone(), writer.clone()]);
+        assert_eq!(both.grants.len(), 1);
+        assert!(assignments(&both, &writer).is_empty(), "it has the role");
+        assert_eq!(removals(&both, &writer).len(), 1);
+        let other = client("api", ClientOperation::Destroy);
+        assert!(removals(&tenant(&[writer.clone(), other]), &writer).is_empty(), "another client needs the role");
+    }
+
+    #[test]
+    fn a_role_that_ends_before_the_client_is_assigned_again() {
+        let short = NewClient { until: Some(WallTime(5)), ..client("app", ClientOperation::Write) };
+        let state = tenant(std::slice::from_ref(&short));
+        assert!(assignments(&state, &short).is_empty());
+        assert_eq!(assignments(&state, &NewClient { until: Some(WallTime(6)), ..short.clone() }).len(), 1);
+        assert_eq!(assignments(&state, &NewClient { until: None, ..short }).len(), 1);
+    }
+}

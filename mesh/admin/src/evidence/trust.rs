@@ -1,0 +1,246 @@
+//! Proposes to trust the certificates in a file.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use keymesh_mesh::evidence::snp::Family;
+use keymesh_mesh::evidence::snp::Firmware;
+use keymesh_mesh::evidence::{CertificateError, Trusted, describe, is_needed, read_trusted, recognise};
+use keymesh_mesh::state::authority::Rule;
+use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
+use keymesh_wire::ids::{BlobHash, StatementId};
+use keymesh_wire::text;
+use keymesh_wire::time::WallTime;
+use serde::Serialize;
+
+use super::{MAX_BYTES, hex, incomplete, roots_of};
+use crate::error::{AdminError, ErrorKind};
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::ChangeOutcome;
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::final_rights::{ensure_final_rights, needs_upgrade};
+use crate::session::partial_tenant::{self, PartialTenant};
+use crate::text::Render;
+use crate::text::one_of::OneOf;
+use crate::text::time::moment;
+use crate::text::view::View;
+
+/// The certificates and keys in a file.
+#[derive(Debug, Serialize)]
+struct TrustReport {
+    /// For compatibility, the fields of a single certificate stay at the top level.
+    sha256: Option<String>,
+    subject: Option<String>,
+    kind: EvidenceKind,
+    certificates: Vec<CertificateReport>,
+    /// True if the kind was detected from the file.
+    #[serde(skip)]
+    is_detected: bool,
+    /// A note on files that this kind of evidence still needs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    incomplete: Option<String>,
+}
+
+/// A certificate or key in a file.
+#[derive(Debug, Serialize)]
+struct CertificateReport {
+    sha256: String,
+    subject: String,
+    /// True if it was not trusted before.
+    new: bool,
+    /// True if it is left out, because the trusted edition is newer, or says the same and lasts long enough.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    skipped: bool,
+    #[serde(skip)]
+    validity: Option<(WallTime, WallTime)>,
+}
+
+/// The result if all certificates are trusted already. It has the same keys as after signing something.
+#[derive(Debug, Serialize)]
+pub struct AlreadyTrusted {
+    #[serde(flatten)]
+    trust: TrustReport,
+    /// Always empty, like the following fields.
+    statements: Vec<StatementId>,
+    accepted_by: Vec<String>,
+    not_reached: BTreeMap<String, String>,
+}
+
+type TrustPlan = Plan<OneOf<ChangeOutcome, AlreadyTrusted>>;
+
+/// The content of a file.
+struct CertificateFile {
+    kind: EvidenceKind,
+    /// True if the kind was detected from the file.
+    is_detected: bool,
+    /// The certificates or keys, with what they contain.
+    roots: Vec<(Vec<u8>, Trusted)>,
+}
+
+/// Proposes to trust all certificates in a file that are not trusted yet.
+pub fn file(
+    env: &Env,
+    path: &Path,
+    asked: Option<EvidenceKind>,
+    domain: Option<&str>,
+) -> Result<TrustPlan, AdminError> {
+    let file = CertificateFile::read(path, asked, domain)?;
+    // Those who only renew certificates do not see the whole tenant.
+    partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, path, &file))
+}
+
+/// Proposes to accept AMD's processors of one family from this firmware on.
+pub fn firmware(env: &Env, lowest: Firmware, allow_milan: bool) -> Result<TrustPlan, AdminError> {
+    if lowest.family.of_root() == Family::Milan && !allow_milan {
+        let what = "researchers report that software alone can forge the reports of AMD's family milan";
+        return Err(AdminError::new(ErrorKind::Certificate, what)
+            .hint("use a later family, or accept this risk with --allow-milan"));
+    }
+    let (kind, root, name) = (EvidenceKind::SnpReport, lowest.to_trusted(), Path::new("--amd-firmware"));
+    let trusted = describe(kind, &root).map_err(|problem| invalid(name, &problem))?;
+    let file = CertificateFile { kind, is_detected: false, roots: vec![(root, trusted)] };
+    partial_tenant::with(env, NodeSelection::First, |part| {
+        if !part.tenant().has(Rule::SNP_PLATFORMS_ARE_CHECKED) {
+            if lowest.family != lowest.family.of_root() {
+                return Err(needs_upgrade(part.tenant()));
+            }
+            env.progress(
+                "WARNING: under this tenant's rules, the entry covers all models with the same root, and neither the firmware at a \
+                 machine's launch nor aliases in its memory are checked; see `keymesh tenant upgrade`",
+            );
+        }
+        trust(env, part, name, &file)
+    })
+}
+
+fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<TrustPlan, AdminError> {
+    let mut changes = ChangeSet::on_part(env, part)?;
+    let (kind, tenant) = (file.kind, changes.held.tenant());
+    if kind > EvidenceKind::AwsInstanceIdentity {
+        ensure_final_rights(env, tenant)?;
+    }
+    let is_known = |(root, _): &&(Vec<u8>, Trusted)| tenant.evidence_roots.contains_key(&BlobHash::of(root));
+    let (known, unknown): (Vec<_>, Vec<_>) = file.roots.iter().partition(is_known);
+    let report = |(root, trusted): &(Vec<u8>, Trusted), new, skipped| CertificateReport {
+        sha256: hex(&BlobHash::of(root)),
+        subject: trusted.subject.clone(),
+        new,
+        skipped,
+        validity: trusted.validity,
+    };
+    let mut certificates: Vec<_> = known.iter().map(|root| report(root, false, false)).collect();
+    let (mut roots, mut new) = (roots_of(tenant, kind), Vec::new());
+    for entry @ (root, _) in unknown {
+        let body = Body::TrustEvidence(EvidenceRoot { kind, certificate: root.clone() });
+        if kind.is_confidential() && !tenant.is_in_use(&body) {
+            return Err(needs_upgrade(tenant));
+        }
+        let is_needed = is_needed(kind, &roots, root, env.now()).map_err(|problem| invalid(path, &problem))?;
+        certificates.push(report(entry, is_needed, !is_needed));
+        if is_needed {
+            roots.push(root.clone());
+            new.push(body);
+        }
+    }
+    let trust =
+        TrustReport { incomplete: incomplete(kind, &roots), ..TrustReport::new(kind, certificates, file.is_detected) };
+    if new.is_empty() {
+        return Ok(Plan::done(OneOf::Other(AlreadyTrusted::new(trust))));
+    }
+    for body in &new {
+        changes.add(env, body)?;
+    }
+    Ok(Draft::of(env, changes).send(NodeSelection::All, |_, sent| {
+        OneOf::Usual(sent.outcome(trust.describe(sent.is_effective())).facts(trust))
+    }))
+}
+
+/// Returns the error for a certificate that cannot verify evidence.
+pub fn invalid(path: &Path, problem: &CertificateError) -> AdminError {
+    AdminError::new(ErrorKind::Certificate, format!("{}: {problem}", path.display()))
+}
+
+impl CertificateFile {
+    /// Reads a file. Without a kind, detects it from the content.
+    fn read(path: &Path, asked: Option<EvidenceKind>, domain: Option<&str>) -> Result<Self, AdminError> {
+        let bytes = text::read_bytes(path, MAX_BYTES)?;
+        let wrong = |source| invalid(path, &source);
+        let kind = asked.map_or_else(|| recognise(&bytes), Ok).map_err(wrong)?;
+        let roots = read_trusted(kind, &bytes, domain).map_err(wrong)?;
+        let described = roots.into_iter().map(|root| describe(kind, &root).map(|trusted| (root, trusted)));
+        let roots = described.collect::<Result<_, _>>().map_err(wrong)?;
+        Ok(Self { kind, is_detected: asked.is_none(), roots })
+    }
+}
+
+impl TrustReport {
+    fn new(kind: EvidenceKind, certificates: Vec<CertificateReport>, is_detected: bool) -> Self {
+        let first = certificates.iter().find(|certificate| certificate.new).or(certificates.first());
+        Self {
+            sha256: first.map(|certificate| certificate.sha256.clone()),
+            subject: first.map(|certificate| certificate.subject.clone()),
+            kind,
+            certificates,
+            is_detected,
+            incomplete: None,
+        }
+    }
+
+    /// Describes the certificates. `is_effective` is false if the new ones are only proposed.
+    fn describe(&self, is_effective: bool) -> String {
+        let line = |CertificateReport { sha256, subject, new, skipped, validity }: &CertificateReport| {
+            let verb = match (new, is_effective) {
+                _ if *skipped => "skipped, because the trusted edition is newer or still says the same:",
+                (false, _) => "trusted already:",
+                (true, true) => "trusted:",
+                (true, false) => "proposed to trust",
+            };
+            let valid = validity
+                .map(|(from, until)| format!("\n  validity in the certificate: {} to {}", moment(from), moment(until)));
+            format!("{verb} {subject}\n  SHA-256 {sha256}{}", valid.unwrap_or_default())
+        };
+        let lines: Vec<String> = self.certificates.iter().map(line).collect();
+        let chosen = self
+            .is_detected
+            .then(|| format!("\nfor evidence of kind {}, as detected from the file; change it with --kind", self.kind));
+        let incomplete = self.incomplete.as_ref().map(|note| format!("\n{note}"));
+        lines.join("\n") + &chosen.unwrap_or_default() + &incomplete.unwrap_or_default()
+    }
+}
+
+impl AlreadyTrusted {
+    fn new(trust: TrustReport) -> Self {
+        Self { trust, statements: Vec::new(), accepted_by: Vec::new(), not_reached: BTreeMap::new() }
+    }
+}
+
+impl Render for AlreadyTrusted {
+    fn text(&self, _: &View) -> String {
+        self.trust.describe(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::golden::{assert_json_matches, assert_matches};
+
+    #[test]
+    fn certificates_in_a_file() {
+        let certificate = |digits: &str, new| CertificateReport {
+            sha256: digits.repeat(16),
+            subject: format!("CN={digits}"),
+            new,
+            skipped: false,
+            validity: Some((WallTime(1_700_000_000_000), WallTime(1_790_000_000_000))),
+        };
+        let report = |new| {
+            let certificates = vec![certificate("5f3c", false), certificate("00aa", new)];
+            TrustReport::new(EvidenceKind::GcpIdentityToken, certificates, true)
+        };
+        assert_json_matches("evidence-trust", &report(true));
+        assert_matches("evidence-trust-already", &AlreadyTrusted::new(report(false)));
+    }
+}

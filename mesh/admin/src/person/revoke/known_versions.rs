@@ -1,0 +1,135 @@
+//! The versions that a person could have known, with the machines that still use them. A rotation changes no volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::{Key, KeyVersion};
+use keymesh_wire::body::KeyState;
+use keymesh_wire::ids::{KeyId, VersionId};
+use keymesh_wire::time::WallTime;
+use serde::Serialize;
+
+use crate::audit::reports::request_log::{Request, RequestFilter, RequestLog};
+use crate::person::known_keys::KnownKey;
+use crate::session::audit_log::{gather, placed_doors};
+use crate::session::env::{Door, Env};
+use crate::text::format::{abridged, count};
+use crate::text::ids::short;
+use crate::text::names::Names;
+
+/// Number of keys up to which the releases of each are read separately.
+const FEW_KEYS: usize = 16;
+/// Number of versions that the text names.
+const MAX_LINES: usize = 20;
+
+/// A version that a person could have known.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct KnownVersion {
+    pub key: KeyId,
+    pub path: String,
+    pub version: VersionId,
+    /// The machines with access that still use it: they got no later version, or have a volume whose header is from its time.
+    pub machines: Vec<String>,
+    /// The other machines with access that got it. Nothing shows whether they have encrypted all their data again.
+    pub earlier_machines: Vec<String>,
+}
+
+/// Returns the versions of these keys that can still be released, with notes on logs that could not be read completely.
+pub fn read(
+    env: &Env,
+    tenant: &TenantState,
+    doors: &[Door],
+    known: &[KnownKey],
+    names: &Names,
+) -> (Vec<KnownVersion>, Vec<String>) {
+    let known: Vec<&KnownKey> = known.iter().filter(|known| known.state < KeyState::Deactivated).collect();
+    let keys = if known.len() > FEW_KEYS { vec![None] } else { known.iter().map(|known| Some(known.key)).collect() };
+    let (doors, mut releases, mut notes) = (placed_doors(env, tenant, doors), Vec::new(), Vec::new());
+    for key in keys {
+        let filter = RequestFilter { key, ..RequestFilter::default() };
+        match RequestLog::collect(tenant.tenant, WallTime(0), filter, |query| gather(env, &doors, query)) {
+            Ok(log) => {
+                releases.extend(log.releases().cloned());
+                notes.extend(log.notes(names));
+            }
+            Err(error) => notes.push(format!("could not read which machines use the keys: {error}")),
+        }
+    }
+    notes.sort();
+    notes.dedup();
+    let has_access = |instance: &String| {
+        let mut claims = tenant.enrolments.get(instance).into_iter().flat_map(|enrolment| &enrolment.claims);
+        claims.any(|claim| tenant.denial_of(&claim.agent, instance).is_none())
+    };
+    let mut by_key: BTreeMap<Option<KeyId>, Vec<Request>> = BTreeMap::new();
+    for release in releases.into_iter().filter(|release| release.instance.as_ref().is_some_and(has_access)) {
+        by_key.entry(release.key).or_default().push(release);
+    }
+    let of_key = |known: &KnownKey| {
+        let Some(key) = tenant.keys.get(&known.key) else { return Vec::new() };
+        let releases = by_key.get(&Some(known.key)).into_iter().flatten();
+        let got = releases
+            .filter_map(|release| Some((release.instance.clone()?, version_at(key, release.version, release.time)?)));
+        // `volume rotate` stores a new copy of the header.
+        let copies =
+            tenant.header_copies.iter().filter(|((of, _), copy)| *of == known.key && copy.change.ciphertext.is_some());
+        let volumes = copies.filter_map(|(_, copy)| {
+            let instance = tenant.enrolments_of(&copy.change.agent).next()?.0.to_owned();
+            Some((instance, version_at(key, None, copy.change.time)?)).filter(|(instance, _)| has_access(instance))
+        });
+        with_machines(known, &got.collect::<Vec<_>>(), &volumes.collect::<Vec<_>>())
+    };
+    (known.into_iter().flat_map(of_key).collect(), notes)
+}
+
+/// A machine, and a version that it got.
+type Use<'k> = (String, &'k KeyVersion);
+
+/// Returns the `named` version, or else the newest one at a time.
+fn version_at(key: &Key, named: Option<VersionId>, time: WallTime) -> Option<&KeyVersion> {
+    let fits = |version: &&KeyVersion| named.map_or(version.time <= time, |id| id == version.wrapped.version);
+    key.versions.iter().filter(fits).max_by_key(|version| version.time)
+}
+
+fn with_machines(known: &KnownKey, got: &[Use<'_>], volumes: &[Use<'_>]) -> Vec<KnownVersion> {
+    let mut latest: BTreeMap<&String, WallTime> = BTreeMap::new();
+    for (machine, version) in got {
+        let time = latest.entry(machine).or_default();
+        *time = version.time.max(*time);
+    }
+    let with_machines = |id: &VersionId| {
+        let is_it = |(_, version): &&Use<'_>| version.wrapped.version == *id;
+        let last = got.iter().filter(is_it).filter(|(machine, version)| latest[machine] == version.time);
+        let machines: BTreeSet<&String> =
+            last.chain(volumes.iter().filter(is_it)).map(|(machine, _)| machine).collect();
+        let all: BTreeSet<&String> = got.iter().filter(is_it).map(|(machine, _)| machine).collect();
+        KnownVersion {
+            key: known.key,
+            path: known.path.clone(),
+            version: *id,
+            earlier_machines: all.difference(&machines).copied().cloned().collect(),
+            machines: machines.into_iter().cloned().collect(),
+        }
+    };
+    known.versions.iter().map(with_machines).collect()
+}
+
+/// Lists the versions, first those that machines use.
+pub fn describe(versions: &[KnownVersion], name: &str) -> Vec<String> {
+    let mut sorted: Vec<&KnownVersion> = versions.iter().collect();
+    sorted.sort_by_key(|known| (known.machines.is_empty(), &known.path));
+    let line = |known: &&KnownVersion| {
+        let mut line = format!("{name} could have known {} of {}", short(&known.version), known.path);
+        if !known.machines.is_empty() {
+            line += &format!("; still in use on {}: keymesh-agent volume rotate", abridged(&known.machines));
+        }
+        if !known.earlier_machines.is_empty() {
+            line +=
+                &format!("; also released to {}, so check what it protects there", abridged(&known.earlier_machines));
+        }
+        line
+    };
+    let more = sorted.len().checked_sub(MAX_LINES).filter(|more| *more > 0);
+    let more = more.map(|more| format!("--json lists {}", count(more, "other version")));
+    sorted.iter().take(MAX_LINES).map(line).chain(more).collect()
+}

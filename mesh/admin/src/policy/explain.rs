@@ -1,0 +1,707 @@
+//! Explains why an instance gets a key or not, and what would change that.
+//!
+//! The result is the nodes' own decision ([`outlook_for_client`]), combined with earlier releases in their audit logs. If it
+//! depends on facts that are known only when the request is made, the output names them. For a refusal in the audit
+//! log, the output explains the refused request, and notes whether policies have changed since.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, outlook_for_client};
+use keymesh_advisor::policy::draft::{Draft, with_drafts};
+use keymesh_advisor::policy::explain::{Change, Explanation, PolicyAnswer, PolicyExplanation};
+use keymesh_advisor::policy::history::State;
+use keymesh_entries::instances::is_spelt_like;
+use keymesh_mesh::custody::receipts::ReceiptConflict;
+use keymesh_mesh::policy::{Policy, PolicyRequest};
+use keymesh_mesh::release::RefusalReason;
+use keymesh_mesh::state::tenant::{Claim, Enrolment};
+use keymesh_wire::audit::{AuditRecord, Outcome};
+use keymesh_wire::body::{KeyState, Scope, Verdict};
+use keymesh_wire::ids::{KeyId, NodeId, StatementId};
+use serde::Serialize;
+
+use super::approval_logs;
+use super::evaluation_context::{DraftFile, DraftSource, EvaluationContext};
+use super::render::way;
+use super::requests::Requests;
+use crate::error::AdminError;
+use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names;
+use crate::text::Render;
+use crate::text::format::{count, list_words, printable};
+use crate::text::ids::short;
+use crate::text::names::{key_path, scope_path};
+use crate::text::one_of::OneOf;
+use crate::text::time::moment;
+use crate::text::view::View;
+
+/// Maximum number of audit records that are searched for a refusal.
+const MAX_SEARCHED: usize = 10_000;
+
+/// An explanation with advice.
+struct Answer {
+    /// The result, as a word for JSON.
+    kind: &'static str,
+    /// The reasons.
+    why: Vec<String>,
+    /// Changes that would lead to another result.
+    next: Vec<String>,
+    explanation: Option<Explanation>,
+    /// Other facts with which the policies would permit the release.
+    ways: Vec<Vec<Change>>,
+}
+
+impl Answer {
+    fn new(kind: &'static str, why: String, next: impl IntoIterator<Item = String>) -> Self {
+        Self { kind, why: vec![why], next: next.into_iter().collect(), explanation: None, ways: Vec::new() }
+    }
+}
+
+/// The result if the audit logs contain no refusal to explain.
+#[derive(Debug, Serialize)]
+pub struct NoRefusal {
+    instance: String,
+    /// Always 0.
+    refusals: usize,
+    /// Names the nodes whose logs are missing.
+    #[serde(skip)]
+    note: Option<String>,
+}
+
+/// The reasons why an instance gets a key or not.
+#[derive(Debug, Serialize)]
+pub struct AccessExplanation {
+    instance: String,
+    key: KeyId,
+    key_path: String,
+    permitted: bool,
+    /// The result, as a word.
+    because: &'static str,
+    why: Vec<String>,
+    /// Changes that would lead to another result.
+    next: Vec<String>,
+    policies: Option<Vec<PolicyExplanation>>,
+    /// Other facts with which the policies would permit the release.
+    ways: Vec<Vec<Change>>,
+    /// The refusal to explain, if the user asked about the last one.
+    audited: Option<AuditRecord>,
+    /// The name of the node that refused it.
+    #[serde(skip)]
+    refused_by: Option<String>,
+}
+
+/// Explains why an instance gets a key or not; without a key, why it was last refused. A gateway asks for a `client`.
+pub fn access(
+    env: &Env,
+    machine: &str,
+    key: Option<&str>,
+    client: Option<String>,
+    draft: &DraftSource,
+) -> Result<OneOf<AccessExplanation, NoRefusal>, AdminError> {
+    let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
+    let in_force = EvaluationContext::of(env, &held);
+    let draft: Vec<DraftFile> = draft.read(held.tenant())?.into_iter().collect();
+    let mut context = if draft.is_empty() { in_force } else { in_force.with(&draft) };
+    let (id, enrolment) = instance(&context, machine)?;
+    let (key, audited) = match key {
+        Some(key) => (names::key(context.tenant(), key)?, None),
+        None => {
+            let requests = Requests::read(env, &doors, context.tenant().tenant, Some(&id), MAX_SEARCHED)?;
+            let last = requests.records.iter().rev().find(|record| record.outcome == Outcome::Refused);
+            let Some((record, key)) = last.and_then(|record| Some((record.clone(), record.key?))) else {
+                let report = NoRefusal { instance: id, refusals: 0, note: requests.note() };
+                return Ok(OneOf::Other(report));
+            };
+            (key, Some(record))
+        }
+    };
+    let audited_client = audited.as_ref().and_then(|record| record.client.clone());
+    context.client = client.or(audited_client);
+    let audit_facts = AuditFacts {
+        logs: approval_logs::read(env, &doors, context.tenant(), Some(key)),
+        audited: audited.clone(),
+        last: &|| {
+            let requests = Requests::read(env, &doors, context.tenant().tenant, Some(&id), MAX_SEARCHED).ok()?;
+            requests.records.into_iter().rev().find(|record| record.key == Some(key))
+        },
+    };
+    let answer = answer(&context, &id, enrolment.as_deref(), key, &audit_facts);
+    Ok(OneOf::Usual(AccessExplanation::new(&context, id, key, audited, answer)))
+}
+
+/// Information from the audit logs.
+struct AuditFacts<'a> {
+    /// The number of times that nodes used approvals.
+    logs: ApprovalLogs,
+    /// The refusal to explain, if the user asked about the last one.
+    audited: Option<AuditRecord>,
+    /// Reads the instance's last request for the key.
+    last: &'a dyn Fn() -> Option<AuditRecord>,
+}
+
+/// Finds the instance that the user named, with its enrolment if there is one.
+fn instance(context: &EvaluationContext, text: &str) -> Result<(String, Option<Arc<Enrolment>>), AdminError> {
+    let (text, tenant) = (text.trim(), context.tenant());
+    match super::instances(tenant, text).as_slice() {
+        [(id, enrolment)] => Ok(((*id).clone(), Some((*enrolment).clone()))),
+        [] if text.starts_with("aws:") => Ok((text.to_lowercase(), None)),
+        [] => {
+            let near = tenant.enrolments.keys().find(|id| is_spelt_like(id, text));
+            let near = near.map(|id| format!("did you mean {id}? ")).unwrap_or_default();
+            Err(AdminError::not_found("instance", text, format!("the enrolled instances of tenant {}", tenant.name))
+                .hint(format!(
+                    "{near}see `keymesh instance list`. An instance that never enrolled gets no key: it needs a ticket \
+                     (`keymesh ticket issue`) and `keymesh-agent enrol`"
+                )))
+        }
+        several => Err(AdminError::ambiguous("instance", text, several.iter().map(|(id, _)| (*id).clone()).collect())),
+    }
+}
+
+/// Evaluates a request like a node, and explains the result.
+fn answer(
+    context: &EvaluationContext,
+    id: &str,
+    enrolment: Option<&Enrolment>,
+    key: KeyId,
+    audit_facts: &AuditFacts<'_>,
+) -> Answer {
+    let tenant = context.tenant();
+    let root = tenant.keys.get(&key).and_then(|key| tenant.keyrings.get(&key.keyring)).map(|ring| ring.root);
+    let enrol = || {
+        format!(
+            "keymesh ticket issue --instance {id} --as LAUNCHER-KEY --out launch.ticket; on the machine: keymesh-agent enrol --ticket launch.ticket"
+        )
+    };
+    let Some(enrolment) = enrolment else {
+        return Answer::new(
+            "not-enrolled",
+            "the instance has never enrolled".to_owned(),
+            [format!("enrol it: {}", enrol())],
+        );
+    };
+    let holder = root.and_then(|root| enrolment.holders.get(&root)).or_else(|| enrolment.holders.values().next());
+    let Some(claim) = holder else {
+        let votes = enrolment.claims.iter().map(|claim| claim.votes.len()).max().unwrap_or_default();
+        let why = match enrolment.claims.as_slice() {
+            [_, _, ..] => "several agent keys claim to be this instance, and none has enough votes".to_owned(),
+            _ => format!("its enrolment is incomplete: {} voted for it, which is too few", count(votes, "custodian")),
+        };
+        let next = [
+            "check that the custodians are running: keymesh status".to_owned(),
+            format!("repeat the enrolment: {}", enrol()),
+        ];
+        return Answer::new("not-enrolled", why, next);
+    };
+    let client = context.client.as_deref();
+    let outlook = outlook_for_client(&context.view, claim.agent, client, key, context.now, &audit_facts.logs);
+    let halt = tenant.keys.get(&key).and_then(|key| tenant.halt_of(&key.keyring, context.now));
+    let mut answer = match (&outlook.refused, halt) {
+        (None, Some(halt)) => Answer::new(
+            "halted",
+            format!("admins halted key releases ({})", printable(&halt.reason)),
+            ["the end of the halt: keymesh halt status".to_owned()],
+        ),
+        (None, None) => by_receipt(context, claim, key, &outlook, audit_facts),
+        (Some(RefusalReason::Policy(_)), _) => by_policy(context, claim, key, &outlook, audit_facts),
+        (Some(other), _) => by_state(context, id, claim, key, other, &enrol()),
+    };
+    // An admin who wants to lift a revocation has to know whether the policies also refuse.
+    if answer.explanation.is_none() {
+        answer.explanation = explained(context, claim, key, true, &outlook);
+        let policies = answer.explanation.as_ref().filter(|explanation| !explanation.allowed);
+        if let Some(explanation) = policies {
+            answer.why.push(format!("the policies refuse it, too: {}", context.short(explanation)));
+        }
+    }
+    answer
+}
+
+/// Explains the policies' decision on a request with the valid approvals, and with or without a receipt.
+fn explained(
+    context: &EvaluationContext,
+    claim: &Claim,
+    key: KeyId,
+    receipt: bool,
+    outlook: &Outlook,
+) -> Option<Explanation> {
+    let approvals = outlook.missing.map_or(outlook.approvals, |missing| missing.have);
+    context.ask(&key, &claim.facts, |scopes, request| {
+        context.explainer.explain(scopes, &PolicyRequest { approvals, receipt, ..*request })
+    })
+}
+
+/// Explains a key that nodes release for a volume. Policies can still refuse it to services, whose requests have no
+/// receipt.
+fn by_receipt(
+    context: &EvaluationContext,
+    claim: &Claim,
+    key: KeyId,
+    outlook: &Outlook,
+    audit_facts: &AuditFacts<'_>,
+) -> Answer {
+    let is_rolled_back = |last: &AuditRecord| last.reason.as_deref() == Some(ReceiptConflict::Past.reason());
+    if audit_facts.audited.as_ref().is_some_and(is_rolled_back) {
+        let why = "the machine showed an older state of its volume than before, as after restoring a snapshot. Its next request \
+                   is permitted only if it continues from the newest state";
+        let next = format!(
+            "if you restored it on purpose, accept the machine: keymesh instance accept {} --as KEYFILE",
+            claim.facts.instance
+        );
+        return Answer::new("depends", why.to_owned(), [next]);
+    }
+    match &outlook.without_receipt {
+        None => return permitted(context, claim, key, outlook),
+        Some(RefusalReason::Held) => {
+            let why = "nodes found a copy of another volume of this machine. Until an admin decides, only volumes that nodes have seen \
+                       before get this key";
+            let next = format!(
+                "see what was found: keymesh instance list; then `keymesh instance accept {}` or `reject`",
+                claim.facts.instance
+            );
+            return Answer::new("depends", why.to_owned(), [next]);
+        }
+        Some(_) => {}
+    }
+    let last = audit_facts.audited.clone().or_else(audit_facts.last);
+    let without = || explained(context, claim, key, false, outlook);
+    match last {
+        Some(last) if last.outcome == Outcome::Refused && last.receipt.is_none() => {
+            let explanation = without();
+            let mut why = explanation.as_ref().map(|explanation| context.long(explanation)).unwrap_or_default();
+            why.push(
+                "the machine's last request for this key had no receipt: only requests for a volume do, not \
+                 `keymesh-agent key get` and `key load`"
+                    .to_owned(),
+            );
+            let next = vec![
+                "a request for a volume that the key opens, such as `keymesh-agent volume unlock`".to_owned(),
+                "an exception for this key in the policy, such as `unless { context.receipt || resource in Keyring::\"ring_…\" }`"
+                    .to_owned(),
+            ];
+            Answer { kind: "receipt", why, next, explanation, ways: Vec::new() }
+        }
+        // The last request contained a valid receipt.
+        Some(last) if last.outcome == Outcome::Allowed && last.receipt.is_some() => {
+            let mut answer = permitted(context, claim, key, outlook);
+            answer.why.push(
+                "for its volume, like the last time: a policy needs the volume's next receipt. Services do not get the key"
+                    .to_owned(),
+            );
+            answer
+        }
+        _ => {
+            let explanation = without();
+            let refused = explanation.as_ref().map(|explanation| context.short(explanation)).unwrap_or_default();
+            let why = vec![
+                "a request for a volume is permitted if it shows the volume's next receipt. Only the first volume under a key \
+                 has receipts that count"
+                    .to_owned(),
+                format!("any other request, such as `keymesh-agent key get`, is refused: {refused}"),
+            ];
+            Answer { kind: "depends", why, next: Vec::new(), explanation, ways: Vec::new() }
+        }
+    }
+}
+
+fn permitted(context: &EvaluationContext, claim: &Claim, key: KeyId, outlook: &Outlook) -> Answer {
+    let explanation = explained(context, claim, key, true, outlook);
+    let mut why = explanation.as_ref().map(|explanation| context.long(explanation)).unwrap_or_default();
+    why.extend(used_up(context, outlook));
+    if outlook.is_for_one_request {
+        why.push("only the request that waits is approved; the next one needs new approvals".to_owned());
+    }
+    let next = match context.draft() {
+        Some((path, scope)) => format!(
+            "This is the result with the draft. To set it: keymesh policy set {} --file {} --as KEYFILE",
+            scope_path(context.tenant(), scope),
+            path.display()
+        ),
+        None => format!(
+            "If it still does not get the key, check the nodes' logs: keymesh audit --instance {}, keymesh status",
+            claim.facts.instance
+        ),
+    };
+    Answer { kind: "permitted", why, next: vec![next], explanation, ways: Vec::new() }
+}
+
+/// Names the nodes on which approvals are used up, and those for which it is unknown.
+fn used_up(context: &EvaluationContext, outlook: &Outlook) -> Vec<String> {
+    let at = |nodes: &BTreeSet<NodeId>, what: &str| {
+        (!nodes.is_empty()).then(|| format!("{what} {}", list_words(&context.names.sorted(nodes))))
+    };
+    let used_up = at(&outlook.used_up, "approvals are used up on");
+    used_up
+        .into_iter()
+        .chain(at(&outlook.unknown, "whether approvals are used up is unknown without the audit log of"))
+        .collect()
+}
+
+/// Explains the approvers' denials of a release, and the approvals that are missing.
+fn approvals(
+    context: &EvaluationContext,
+    claim: &Claim,
+    key: KeyId,
+    missing: MissingApprovals,
+) -> (Vec<String>, String) {
+    let said = context.tenant().approvals.get(&(claim.agent, key));
+    let denied = said.into_iter().flat_map(|said| said.iter()).filter(|(_, said)| said.verdict == Verdict::Deny);
+    let denied: Vec<String> = denied.map(|(who, _)| context.names.name(who)).collect();
+    let why = (!denied.is_empty())
+        .then(|| format!("{} denied the release; until that ends, approvals have no effect", list_words(&denied)));
+    let MissingApprovals { have, required } = missing;
+    let machine = claim.facts.instance.rsplit(':').next().unwrap_or_default();
+    let next = format!(
+        "{} ({have} of {required} count), once the machine has asked again: keymesh approval approve {machine} --as \
+         KEYFILE",
+        count(required - have, "further approval")
+    );
+    (why.into_iter().collect(), next)
+}
+
+fn by_policy(
+    context: &EvaluationContext,
+    claim: &Claim,
+    key: KeyId,
+    outlook: &Outlook,
+    audit_facts: &AuditFacts<'_>,
+) -> Answer {
+    let explanation = explained(context, claim, key, true, outlook);
+    let Some(explanation) = explanation else {
+        return Answer::new("policy", "the key's keyring does not exist".to_owned(), []);
+    };
+    let ways = context.ask(&key, &claim.facts, |scopes, request| context.explainer.counterfactuals(scopes, request));
+    let ways = ways.unwrap_or_default();
+    let mut why = context.long(&explanation);
+    why.extend(used_up(context, outlook));
+    let mut next: Vec<String> = Vec::new();
+    if let Some(missing) = outlook.missing {
+        let (denied, approve) = approvals(context, claim, key, missing);
+        why.extend(denied);
+        next.push(approve);
+    }
+    next.extend(ways.iter().map(|changes| format!("a machine with {}", way(changes))));
+    next.extend(proposals(context, claim, key, audit_facts));
+    let says = |wanted: fn(&PolicyAnswer) -> bool| explanation.policies.iter().find(|policy| wanted(&policy.says));
+    let set = |scope: &Scope| {
+        let path = scope_path(context.tenant(), scope);
+        format!("try it with `keymesh policy check {path} --file FILE`, then `keymesh policy set {path} --file FILE`")
+    };
+    next.push(if let Some(policy) = says(|says| matches!(says, PolicyAnswer::Unreadable(_))) {
+        format!(
+            "a newer version of keymesh here and on the nodes, or another text instead of {}: {}",
+            context.policy(policy),
+            set(&policy.scope)
+        )
+    } else if let Some(policy) = says(|says| matches!(says, PolicyAnswer::Fails(_))) {
+        format!("a text without that error instead of {}: {}", context.policy(policy), set(&policy.scope))
+    } else if let Some(policy) = says(|says| *says == PolicyAnswer::Forbids) {
+        format!(
+            "an exception in {}, such as `unless {{ … }}` after the forbid: {}",
+            context.policy(policy),
+            set(&policy.scope)
+        )
+    } else if let Some(policy) = says(|says| *says == PolicyAnswer::Permits) {
+        let path = scope_path(context.tenant(), &policy.scope);
+        format!(
+            "one policy that replaces both; `keymesh policy diff {path}` shows how they differ; {}",
+            set(&policy.scope)
+        )
+    } else if let Some((policy, _)) = explanation.nearest().first() {
+        format!("a permit for this machine in {}: {}", context.policy(policy), set(&policy.scope))
+    } else {
+        let scope = explanation.policies.first().map(|policy| policy.scope);
+        let namespace = || {
+            let keyring = context.tenant().keys.get(&key).and_then(|key| context.tenant().keyrings.get(&key.keyring));
+            keyring.map(|keyring| Scope::Namespace(keyring.namespace))
+        };
+        format!("a policy with a permit: {}", set(&scope.or_else(namespace).unwrap_or(Scope::Tenant)))
+    });
+    // If all refusing nodes lack their logs, nothing is known about the approvals.
+    let kind = if outlook.unknown.is_empty() { "policy" } else { "depends" };
+    Answer { kind, why, next, explanation: Some(explanation), ways }
+}
+
+/// Returns pending policies that would permit the release.
+fn proposals(context: &EvaluationContext, claim: &Claim, key: KeyId, audit_facts: &AuditFacts<'_>) -> Vec<String> {
+    let waiting = context.versions.iter().filter(|version| version.state == State::Waits);
+    let helps = waiting.filter(|version| {
+        let Ok(policy) = Policy::parse(&version.text) else { return false };
+        let draft = Draft { scope: version.scope, text: version.text.clone(), policy };
+        let after = with_drafts(&context.view, &[draft]);
+        let client = context.client.as_deref();
+        outlook_for_client(&after, claim.agent, client, key, context.now, &audit_facts.logs).refused.is_none()
+    });
+    let lines = helps.map(|version| {
+        let have = version.endorsements.len() + 1;
+        format!(
+            "the proposed policy {} of {} ({have} of {} agreed): keymesh endorse {0} --as KEYFILE",
+            short(&version.statement),
+            context.names.name(&version.author),
+            version.required
+        )
+    });
+    lines.collect()
+}
+
+fn by_state(
+    context: &EvaluationContext,
+    id: &str,
+    claim: &Claim,
+    key: KeyId,
+    refused: &RefusalReason,
+    enrol: &str,
+) -> Answer {
+    let path = key_path(context.tenant(), &key);
+    // Nodes of the first release cannot lift revocations.
+    let once_final = match context.tenant().block {
+        0 => ", as soon as the tenant's rights are final (`keymesh tenant show` says when)",
+        _ => "",
+    };
+    match refused {
+        RefusalReason::Revoked { statement, reason } => {
+            let denial = context.tenant().denials.get(statement);
+            let by =
+                denial.map(|denial| format!(" by {} at {}", context.names.name(&denial.author), moment(denial.time)));
+            let why = format!("it was revoked{} ({}): {}", by.unwrap_or_default(), short(statement), printable(reason));
+            let lift = format!(
+                "if that was a mistake, lift the revocation{once_final}: keymesh revocation lift {} --as KEYFILE",
+                short(statement)
+            );
+            Answer::new("revoked", why, [lift])
+        }
+        RefusalReason::Held => {
+            let why = "two machines used its agent's key, or its disk was rolled back; an admin has to decide first";
+            Answer::new(
+                "held",
+                why.to_owned(),
+                [
+                    format!(
+                        "if it is one machine, such as after restoring a snapshot: keymesh instance accept {id} --as KEYFILE"
+                    ),
+                    format!("if one of them is a copy: keymesh instance reject {id} --as KEYFILE"),
+                ],
+            )
+        }
+        RefusalReason::Restored { .. } => {
+            let next = "each of them runs, where the key was used: keymesh backup resubmit --as KEYFILE";
+            Answer::new("restored", refused.to_string(), [next.to_owned()])
+        }
+        RefusalReason::State(state) => {
+            let (what, next) = by_key_state(*state, &path, once_final);
+            Answer::new("key-state", format!("the key is {what}; no machine gets it"), next)
+        }
+        RefusalReason::Expired { since } => {
+            let why = format!("the key expired at {}; machines that have it keep it", moment(*since));
+            let postpone = format!("if it is still needed: keymesh key expire {path} --on DATE --as KEYFILE");
+            Answer::new("expired", why, [postpone])
+        }
+        RefusalReason::OtherRoot { root } => {
+            let why = format!("the custodians of root {root}, which guards this key, have not bound the instance");
+            Answer::new("other-root", why, [format!("enrol it again: {enrol}")])
+        }
+        RefusalReason::OtherScope { launcher_scope } => {
+            let place = scope_path(context.tenant(), launcher_scope);
+            let launcher = printable(&claim.facts.launched_by);
+            let why =
+                format!("its launcher {launcher} could start machines only for {place}, so it gets no other keys");
+            Answer::new(
+                "launcher-scope",
+                why,
+                [
+                    format!("a new agent key: keymesh agent revoke {} --reason TEXT --as KEYFILE", claim.agent),
+                    format!("then, with the key of a launcher for {path}: {enrol}"),
+                ],
+            )
+        }
+        RefusalReason::NoClient { .. } => {
+            let list = "see which clients are registered for which machines: keymesh client list".to_owned();
+            Answer::new("no-client", refused.to_string(), [list])
+        }
+        RefusalReason::OnlyForClients => {
+            let add = "register a client of this gateway: keymesh client add --help".to_owned();
+            let audit = "if it has one, see why its requests are refused: keymesh audit --client NAME".to_owned();
+            Answer::new("only-for-clients", refused.to_string(), [add, audit])
+        }
+        RefusalReason::NotBound => {
+            let why =
+                format!("its agent's key {} is also bound to another instance, so it counts for neither", claim.agent);
+            Answer::new(
+                "not-enrolled",
+                why,
+                [
+                    format!("a new agent key: keymesh agent revoke {} --reason TEXT --as KEYFILE", claim.agent),
+                    format!("then {enrol}"),
+                ],
+            )
+        }
+        RefusalReason::NoVersion => {
+            let rotate = format!("add one: keymesh key rotate {path} --as KEYFILE");
+            Answer::new("no-version", "the key has no version".to_owned(), [rotate])
+        }
+        RefusalReason::NoLessee => {
+            let why = "no node of the tenant may hold leases, which keys of leased keyrings need".to_owned();
+            Answer::new("unserved", why, ["use a node that may: keymesh tenant place NODE --as KEYFILE".to_owned()])
+        }
+        RefusalReason::NoCustodians { root } => {
+            let why = format!("too few custodians of root {root}, which guards this key, can open it");
+            Answer::new("unserved", why, ["see what it waits for: keymesh root status".to_owned()])
+        }
+        other @ (RefusalReason::NotServed
+        | RefusalReason::NoKey
+        | RefusalReason::NoKeyring
+        | RefusalReason::NoQuote { .. }
+        | RefusalReason::InvalidQuote(_)
+        | RefusalReason::Unprepared
+        | RefusalReason::Policy(_)) => {
+            Answer::new("other", other.to_string(), [format!("keymesh audit --instance {id}")])
+        }
+    }
+}
+
+/// Describes the state of a key that is not released, and how to continue. `once_final` limits when that is possible.
+fn by_key_state(state: KeyState, path: &str, once_final: &str) -> (&'static str, Vec<String>) {
+    match state {
+        KeyState::Active => ("active", Vec::new()),
+        KeyState::Suspended => {
+            ("suspended", vec![format!("resume it{once_final}: keymesh key resume {path} --as KEYFILE")])
+        }
+        KeyState::Deactivated => {
+            ("permanently deactivated", vec!["another key: keymesh key create PATH --as KEYFILE".to_owned()])
+        }
+        KeyState::Compromised => (
+            "permanently marked as compromised",
+            vec!["a new key, and re-encrypt the data: keymesh key create PATH --as KEYFILE".to_owned()],
+        ),
+        KeyState::Destroyed => (
+            "being destroyed",
+            vec![format!(
+                "cancel that, until an hour before it is erased{once_final}: keymesh key destroy {path} \
+                 --cancel --as KEYFILE"
+            )],
+        ),
+    }
+}
+
+impl AccessExplanation {
+    fn new(context: &EvaluationContext, id: String, key: KeyId, audited: Option<AuditRecord>, answer: Answer) -> Self {
+        let Answer { kind, why, next, explanation, ways } = answer;
+        Self {
+            instance: id,
+            key,
+            key_path: key_path(context.tenant(), &key),
+            permitted: kind == "permitted",
+            because: kind,
+            why,
+            next,
+            policies: explanation.map(|explanation| explanation.policies),
+            ways,
+            refused_by: audited.as_ref().map(|record| context.names.name(&record.node)),
+            audited,
+        }
+    }
+
+    /// Returns true if a policy that decided at that time is no longer in force.
+    fn is_outdated(&self, decided: &[StatementId]) -> bool {
+        let now: Vec<StatementId> = self.policies.iter().flatten().map(|policy| policy.statement).collect();
+        decided.iter().any(|statement| !now.contains(statement))
+    }
+}
+
+impl Render for AccessExplanation {
+    fn text(&self, _: &View) -> String {
+        let Self { instance, key_path, permitted, .. } = self;
+        let mut lines = Vec::new();
+        if let Some((record, node)) = self.audited.as_ref().zip(self.refused_by.as_ref()) {
+            let reason = record.reason.as_deref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+            lines.push(format!("{key_path} was refused at {} by {node}{reason}", moment(record.time)));
+            if *permitted {
+                lines.push("It would be released now.".to_owned());
+            } else if self.is_outdated(&record.policies) {
+                lines.push("Policies have changed since. The current result is:".to_owned());
+            }
+        }
+        let word = match self.because {
+            "permitted" => "PERMITTED",
+            "depends" => "DEPENDS",
+            _ => "REFUSED",
+        };
+        lines.push(format!("{word} {instance} {key_path}"));
+        lines.extend(self.why.iter().map(|why| format!("  {why}")));
+        if !self.next.is_empty() && !permitted {
+            lines.push("What would change it:".to_owned());
+        }
+        lines.extend(self.next.iter().map(|next| if *permitted { next.clone() } else { format!("  - {next}") }));
+        lines.join("\n")
+    }
+
+    fn is_bad(&self) -> bool {
+        !self.permitted
+    }
+}
+
+impl Render for NoRefusal {
+    fn text(&self, _: &View) -> String {
+        let Self { instance, note, .. } = self;
+        let note = note.as_ref().map(|note| format!("\n{note}")).unwrap_or_default();
+        format!("no refusal of {instance} is on record; name a key to see whether the instance would get it{note}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_advisor::policy::explain::{Condition, Fact, Rule};
+    use keymesh_wire::audit::AuditKind;
+    use keymesh_wire::ids::RequestId;
+    use keymesh_wire::time::WallTime;
+
+    use super::*;
+    use crate::testing::golden::assert_matches;
+
+    #[test]
+    fn explanations() {
+        let instance = || "aws:123456789012:i-0abc".to_owned();
+        let (node, request) = (NodeId::from_bytes([1; 32]), RequestId::from_bytes([6; 16]));
+        let time = WallTime(1_790_000_000_000);
+        let mut record = AuditRecord::new(AuditKind::Release, Outcome::Refused, time, node, request);
+        record.policies = vec![StatementId::from_bytes([4; 32])];
+        let zone = Fact { name: "zone".into(), value: "aws/eu-west-1b".into() };
+        let text = "context.zone == \"aws/eu-west-1a\"".into();
+        let condition = Condition { line: 2, text, holds: false, facts: vec![zone] };
+        let rule =
+            Rule { name: "permit 1".into(), line: 1, permits: true, applies: false, conditions: vec![condition] };
+        let policy = PolicyExplanation {
+            scope: Scope::Tenant,
+            statement: StatementId::from_bytes([5; 32]),
+            says: PolicyAnswer::Nothing,
+            rules: vec![rule],
+        };
+        let report = AccessExplanation {
+            instance: instance(),
+            key: KeyId::from_bytes([7; 32]),
+            key_path: "payments/disks/web".into(),
+            permitted: false,
+            because: "policy",
+            why: vec!["permit 1 does not apply".into()],
+            next: vec!["a machine with zone aws/eu-west-1a".into()],
+            policies: Some(vec![policy]),
+            ways: vec![vec![Change { fact: "zone", to: Some("aws/eu-west-1a".into()) }]],
+            audited: Some(record),
+            refused_by: Some("n1".into()),
+        };
+        assert_matches("policy-explain", &report);
+        let report = AccessExplanation {
+            permitted: true,
+            because: "permitted",
+            policies: None,
+            ways: Vec::new(),
+            audited: None,
+            refused_by: None,
+            ..report
+        };
+        assert_matches("policy-explain-permitted", &report);
+        assert_matches("policy-explain-no-refusal", &NoRefusal { instance: instance(), refusals: 0, note: None });
+    }
+}

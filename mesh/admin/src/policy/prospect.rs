@@ -1,0 +1,78 @@
+//! Evaluates policies for a machine that may not have enrolled yet.
+
+use std::sync::Arc;
+
+use keymesh_advisor::policy::draft::Draft;
+use keymesh_advisor::policy::review::other_facts;
+use keymesh_mesh::evidence::forms::parts;
+use keymesh_mesh::evidence::join;
+use keymesh_mesh::policy::{PolicyRequest, evaluate};
+use keymesh_mesh::state::DocumentState;
+use keymesh_wire::body::InstanceFacts;
+use keymesh_wire::ids::KeyId;
+use keymesh_wire::time::WallTime;
+
+use super::evaluation_context::{DraftFile, EvaluationContext};
+use super::test::APPROVALS;
+use crate::text::format::list_words;
+
+/// The facts of a machine in a cloud that only its evidence shows.
+const UNKNOWN: [&str; 7] = ["zone", "region", "image", "pending", "attested_by", "measured", "spiffe_id"];
+
+/// The answer of the policies to a request for a volume's key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Prospect {
+    Permitted,
+    NeedsApproval,
+    /// It depends on these facts.
+    Depends(String),
+    /// They refuse, for this reason.
+    Refused(String),
+}
+
+/// A machine, as far as it is known.
+#[derive(Debug)]
+pub struct Candidate {
+    pub facts: InstanceFacts,
+    unknown: &'static [&'static str],
+}
+
+impl Candidate {
+    pub fn enrolled(facts: InstanceFacts) -> Self {
+        Self { facts, unknown: &[] }
+    }
+
+    /// Returns a machine that is going to enrol with a ticket of this launcher.
+    pub fn new(instance: &str, launcher: &str, now: WallTime) -> Self {
+        let mut facts =
+            InstanceFacts { instance: instance.to_owned(), launched_by: launcher.to_owned(), ..other_facts() };
+        if let Some((provider, account, _)) = parts(instance) {
+            (facts.provider, facts.account, facts.pending) = (provider.to_owned(), account.to_owned(), now);
+            return Self { facts, unknown: &UNKNOWN };
+        }
+        (facts.provider, facts.zone) = (join::PROVIDER.to_owned(), join::PROVIDER.to_owned());
+        (facts.account, facts.region, facts.image) = Default::default();
+        Self { facts, unknown: &UNKNOWN[4..] }
+    }
+
+    /// Evaluates the policies of a key, with a draft instead of the one in its scope.
+    pub fn prospect(&self, state: &Arc<DocumentState>, draft: Option<Draft>, key: &KeyId, now: WallTime) -> Prospect {
+        let draft = draft.map(|draft| DraftFile { path: "the new policy".into(), draft });
+        let context = EvaluationContext::of_state(state, now).with(draft.as_slice());
+        let prospect = context.ask(key, &self.facts, |scopes, request| {
+            let request = PolicyRequest { approvals: 0, receipt: true, ..*request };
+            let approved = PolicyRequest { approvals: APPROVALS, ..request };
+            if let Some(changes) = context.explainer.change_of_open_facts(scopes, &approved, self.unknown) {
+                return Prospect::Depends(list_words(
+                    &changes.iter().map(|one| one.fact.to_owned()).collect::<Vec<_>>(),
+                ));
+            }
+            match (evaluate(scopes, &request).allowed, evaluate(scopes, &approved).allowed) {
+                (true, _) => Prospect::Permitted,
+                (false, true) => Prospect::NeedsApproval,
+                (false, false) => Prospect::Refused(context.short(&context.explainer.explain(scopes, &approved))),
+            }
+        });
+        prospect.unwrap_or_else(|| Prospect::Refused("this node does not have the key yet".to_owned()))
+    }
+}

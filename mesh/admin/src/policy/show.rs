@@ -1,0 +1,95 @@
+//! The policies in force.
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::Scope;
+use keymesh_wire::ids::StatementId;
+use serde::Serialize;
+
+use super::history::advice;
+use crate::error::AdminError;
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names;
+use crate::session::partial_tenant;
+use crate::text::Render;
+use crate::text::ids::short;
+use crate::text::names::scope_path;
+use crate::text::view::View;
+
+/// The policies in force.
+#[derive(Debug, Serialize)]
+pub struct PolicyList {
+    /// Sorted by scope.
+    policies: Vec<PolicyReport>,
+    /// Scopes with several policies.
+    conflicts: Vec<Scope>,
+}
+
+/// A policy in force.
+#[derive(Debug, Serialize)]
+struct PolicyReport {
+    scope: Scope,
+    path: String,
+    statement: StatementId,
+    text: String,
+}
+
+/// Shows the policies of a tenant, or of one scope.
+pub fn in_force(env: &Env, scope: Option<&str>) -> Result<PolicyList, AdminError> {
+    partial_tenant::with(env, NodeSelection::All, |part| list(part.tenant(), scope))
+}
+
+fn list(tenant: &TenantState, scope: Option<&str>) -> Result<PolicyList, AdminError> {
+    let only = scope.map(|text| names::scope(tenant, text)).transpose()?;
+    let mut list = PolicyList { policies: Vec::new(), conflicts: Vec::new() };
+    for (scope, heads) in tenant.policies.iter().filter(|(scope, _)| only.is_none_or(|only| only == **scope)) {
+        if heads.len() > 1 {
+            list.conflicts.push(*scope);
+        }
+        list.policies.extend(heads.iter().map(|head| PolicyReport {
+            scope: *scope,
+            path: scope_path(tenant, scope),
+            statement: head.statement,
+            text: head.text.clone(),
+        }));
+    }
+    Ok(list)
+}
+
+impl Render for PolicyList {
+    fn text(&self, _: &View) -> String {
+        let mut parts = Vec::new();
+        for heads in self.policies.chunk_by(|one, other| one.scope == other.scope) {
+            if heads.len() > 1 {
+                parts.push(advice(&heads[0].path, heads.len()));
+            }
+            parts.extend(
+                heads.iter().map(|head| format!("{}  {}\n{}", head.path, short(&head.statement), head.text.trim_end())),
+            );
+        }
+        match parts.is_empty() {
+            true => "no policy is in force here, so nothing is released".to_owned(),
+            false => parts.join("\n\n"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::golden::assert_matches;
+
+    #[test]
+    fn policies_in_force() {
+        let policy = |number: u8| PolicyReport {
+            scope: Scope::Tenant,
+            path: "/".into(),
+            statement: StatementId::from_bytes([number; 32]),
+            text: "permit (principal, action, resource);\n".into(),
+        };
+        assert_matches(
+            "policy-show",
+            &PolicyList { policies: vec![policy(1), policy(2)], conflicts: vec![Scope::Tenant] },
+        );
+    }
+}
