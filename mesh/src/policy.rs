@@ -38,6 +38,7 @@ use std::sync::Arc;
 
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::right::AccessTerms;
 
 pub use error::{PolicyError, locate};
@@ -63,6 +64,8 @@ pub struct Verdict {
     pub decided_by: Vec<StatementId>,
     /// The reason, for operators and the audit log. Agents must not see it, because it reveals what the policies check.
     pub reason: String,
+    /// The same as a code, if the request is denied.
+    pub cause: Option<Reason>,
     /// What all permits that apply demand together when access ends, so that a second permit never relaxes the first
     /// one.
     pub demand: AccessTerms,
@@ -115,6 +118,7 @@ pub fn evaluate_prepared(scopes: &[ScopeHeads<'_>], action: Action, subject: &Su
         allowed: true,
         decided_by: sorted(permitting.into_iter().map(|(statement, _)| statement)),
         reason,
+        cause: None,
         demand,
     }
 }
@@ -123,34 +127,40 @@ pub fn evaluate_prepared(scopes: &[ScopeHeads<'_>], action: Action, subject: &Su
 #[derive(Default)]
 struct Denials {
     statements: BTreeSet<StatementId>,
-    reasons: BTreeSet<(u8, StatementId, String)>,
+    reasons: BTreeSet<(u8, StatementId, String, Reason)>,
 }
 
 impl Denials {
     fn unreadable(&mut self, statement: StatementId, error: &PolicyError) {
         let reason = format!("denied: {} cannot be read here: {error}", statement.short());
-        self.add(0, statement, reason);
+        self.add(0, statement, reason, Reason::PolicyError);
     }
 
     fn failure(&mut self, statement: StatementId, failure: String) {
-        self.add(1, statement, format!("denied: evaluating {} failed: {failure}", statement.short()));
+        self.add(
+            1,
+            statement,
+            format!("denied: evaluating {} failed: {failure}", statement.short()),
+            Reason::PolicyError,
+        );
     }
 
     fn forbid(&mut self, statement: StatementId, rule: &str) {
-        self.add(2, statement, format!("forbidden by {rule} of {}", statement.short()));
+        self.add(2, statement, format!("forbidden by {rule} of {}", statement.short()), Reason::Forbidden);
     }
 
-    fn add(&mut self, weight: u8, statement: StatementId, reason: String) {
+    fn add(&mut self, weight: u8, statement: StatementId, reason: String, cause: Reason) {
         self.statements.insert(statement);
-        self.reasons.insert((weight, statement, reason));
+        self.reasons.insert((weight, statement, reason, cause));
     }
 
     fn verdict(self) -> Option<Verdict> {
-        let (_, _, reason) = self.reasons.into_iter().next()?;
+        let (_, _, reason, cause) = self.reasons.into_iter().next()?;
         Some(Verdict {
             allowed: false,
             decided_by: self.statements.into_iter().collect(),
             reason,
+            cause: Some(cause),
             demand: AccessTerms::default(),
         })
     }
@@ -163,7 +173,8 @@ fn nothing_permits(without_permit: Vec<StatementId>) -> Verdict {
         [one] => format!("nothing permits: no permit of {} applies", one.short()),
         several => format!("nothing permits: no permit applies in each of {}", short_list(several)),
     };
-    Verdict { allowed: false, decided_by, reason, demand: AccessTerms::default() }
+    let cause = Some(if decided_by.is_empty() { Reason::NoPolicy } else { Reason::NoPermit });
+    Verdict { allowed: false, decided_by, reason, cause, demand: AccessTerms::default() }
 }
 
 fn short_list(statements: &[StatementId]) -> String {

@@ -23,6 +23,8 @@ use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, NodeId, PrincipalId, RequestId, RootId, StatementId, TenantId, VersionId,
 };
 use keymesh_wire::label::VersionLabel;
+use keymesh_wire::reason::Reason;
+use keymesh_wire::reason::texts::RENEWAL_REFUSED;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
 use keymesh_wire::sealing::SealError;
 use keymesh_wire::secret::SecretBytes;
@@ -36,16 +38,13 @@ use crate::view::{BoundAgent, KeyTarget, Lease, TenantView, View, class_name, re
 
 pub use counting::{CountedApprovals, opening_id};
 pub use quote::{QuoteStatus, ShownQuote, ValidQuote};
-pub use refused::RefusalReason;
+pub use refused::{Denied, RefusalReason};
 
 /// The reason why a lessee does not release a key of a quorum keyring to an authorised agent.
 pub const IS_QUORUM: &str = "the keyring is a quorum keyring; send a quorum request";
 
 /// The reason why custodians do not open a key of a leased keyring for an authorised agent.
 pub const IS_LEASED: &str = "the keyring is leased; send the request to a lessee";
-
-/// The start of the recorded reason if a renewal was refused, in contrast to a release.
-pub const RENEWAL_REFUSED: &str = "renewal refused: ";
 
 /// Proof that an audit record is on stable storage. Only the audit log creates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -255,8 +254,8 @@ pub fn decide(view: &View, request: &ReleaseRequest, now: Now) -> (Decision, Aud
     };
     match decision {
         Ok(decision) => (decision, record),
-        Err(reason) => {
-            record.reason = Some(reason);
+        Err(Denied { cause, text }) => {
+            record.refuse(cause, text);
             (Decision::Refuse, record)
         }
     }
@@ -276,7 +275,7 @@ pub fn access_status(view: &View, request: &ReleaseRequest, now: Now) -> (Access
         Ok(permitted) => (AccessStatus::Holds(permitted.demand), record),
         Err(_) if mutant::is(Mutant::RenewalNotJudged) => (AccessStatus::Holds(AccessTerms::default()), record),
         Err(refusal) => {
-            record.reason = Some(format!("{RENEWAL_REFUSED}{}", refusal.because));
+            record.refuse(refusal.because.cause(), format!("{RENEWAL_REFUSED}{}", refusal.because));
             (AccessStatus::Ended(refusal.demand), record)
         }
     }
@@ -319,15 +318,15 @@ pub(crate) fn permit<'v>(
     view: &'v View,
     request: &ReleaseRequest,
     record: &mut AuditRecord,
-) -> Result<Permitted<'v>, String> {
+) -> Result<Permitted<'v>, Denied> {
     let evaluated = match view.tenant(&request.tenant) {
         Some(tenant) => evaluate_request(tenant, request, record, Assume::Nothing),
         None => Err(RefusalReason::NotServed.into()),
     };
-    let permitted = evaluated.map_err(|refusal| refusal.because.to_string())?;
+    let permitted = evaluated.map_err(|refusal| Denied::from(refusal.because))?;
     // This comes last, so that the record of any other refusal contains its own reason.
     match view.halt_of(permitted.tenant.tenant(), &permitted.keyring_id, record.time) {
-        Some(halt) => Err(halt.refusal()),
+        Some(halt) => Err(Denied { cause: Reason::Halted, text: halt.refusal() }),
         None => Ok(permitted),
     }
 }
@@ -514,7 +513,8 @@ fn evaluate_request<'v>(
     let verdict = verdict.ok_or(RefusalReason::Unprepared)?;
     record.policies.clone_from(&verdict.decided_by);
     if !verdict.allowed {
-        return Err(RefusalReason::Policy(quote::with_changes(verdict.reason, facts, &machine.claim.facts)).into());
+        let text = quote::with_changes(verdict.reason, facts, &machine.claim.facts);
+        return Err(RefusalReason::Policy(Denied { cause: verdict.cause.unwrap_or(Reason::NoPermit), text }).into());
     }
     Ok(Permitted { tenant, keyring_id: key.keyring, keyring, version, demand: verdict.demand })
 }
@@ -618,10 +618,10 @@ fn release(
     permitted: &Permitted<'_>,
     now: Now,
     record: &mut AuditRecord,
-) -> Result<Decision, String> {
+) -> Result<Decision, Denied> {
     match &permitted.keyring.class {
         CustodyClass::Leased { .. } => {}
-        CustodyClass::Quorum => return Err(IS_QUORUM.to_owned()),
+        CustodyClass::Quorum => return Err(Denied { cause: Reason::KeyIsQuorum, text: IS_QUORUM.to_owned() }),
     }
     if !may_lease(view, permitted.tenant, &view.me) {
         return Ok(Decision::Elsewhere { why: "this node may not lease keyrings of the tenant" });

@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 use keymesh_custody::{KeyShare, Ristretto, RootPublic};
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{EpochRef, GenerationRef, KeyState, NodeCard, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RootId, StatementId, TenantId};
 use keymesh_wire::suite::Level;
@@ -23,6 +24,7 @@ use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 use crate::cold_store::Ciphertexts;
 use crate::evidence::EvidenceRoots;
 use crate::policy::{Policy, ScopeHeads, Subject};
+use crate::state::authority::Rule;
 use crate::state::halts::Halt;
 use crate::state::tenant::{Claim, RootCommittee, TenantState};
 
@@ -233,6 +235,15 @@ impl TenantView {
 }
 
 impl View {
+    /// Encodes a record for the audit log, so that all nodes of its tenant can decode it.
+    pub fn audit_payload(&self, record: &AuditRecord) -> Vec<u8> {
+        let tenant = || self.tenant(&record.tenant?);
+        if record.reason_code.is_none() || tenant().is_some_and(|held| held.tenant().has(Rule::RECORDS_HAVE_CODES)) {
+            return record.to_payload();
+        }
+        AuditRecord { reason_code: None, ..record.clone() }.to_payload()
+    }
+
     /// Returns a tenant's part if this node holds the document and supports its level.
     pub fn tenant(&self, tenant: &TenantId) -> Option<&Arc<TenantView>> {
         self.tenants.get(tenant).filter(|tenant| tenant.above.is_none())

@@ -5,6 +5,7 @@ use keymesh_mesh::replica::Input;
 use keymesh_mesh::view::View;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::CustodyClass;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::right::AccessStatus;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::Now;
@@ -96,9 +97,7 @@ impl World {
         let is_blind = keyring.is_some_and(|keyring| keyring.class == CustodyClass::Quorum);
         let refused = matches!(decision, Decision::Refuse);
         // Halts and expired keys only end releases. Such a refusal does not say whether the machine has lost its right, too.
-        let only_releases = ["halted by ", "the key expired at "];
-        let ends_releases = |reason: &String| only_releases.iter().any(|start| reason.starts_with(start));
-        let is_unclear = refused && record.reason.as_ref().is_some_and(ends_releases);
+        let is_unclear = refused && matches!(record.cause(), Some(Reason::Halted | Reason::KeyExpired));
         let is_held = state.is_some_and(|state| state.is_held(&request.agent));
         let is_unapproved = refused && approvals_needed(view, request, now.wall).is_some();
         if holds == refused && !is_unclear && !is_blind && !is_held && !is_unapproved {

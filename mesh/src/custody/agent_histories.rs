@@ -3,16 +3,15 @@
 //! Every request for a key depends on it (I9): [`AgentHistories::remembered`] returns what the decision depends on,
 //! and before a permitted key leaves, its receipt must continue the known history ([`AgentHistories::follow`]).
 
-use keymesh_wire::audit::{AuditRecord, Outcome};
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::receipt::{Fork, VerifiedReceipt};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::grant::PartialDecision;
-use super::message::RefusalCode;
 use super::openings::OpeningCounts;
-use super::partial::refusal;
+use super::partial::{finish, refused};
 use super::receipts::{ReceiptConflict, ReceiptScope, Receipts};
 use crate::release::RequestHistory;
 use crate::view::View;
@@ -86,9 +85,7 @@ impl AgentHistories {
     ) -> (PartialDecision, Option<Box<Fork>>) {
         let followed = shown.filter(|_| decision.is_ok()).map(|shown| self.follow(view, shown));
         let Some(Err(conflict)) = followed else { return ((decision, record), None) };
-        let reason = conflict.reason();
-        let record = AuditRecord { outcome: Outcome::Refused, reason: Some(reason.to_owned()), ..record };
-        ((Err(refusal(RefusalCode::Refused, reason)), record), conflict.fork())
+        (finish(Err(refused(conflict.cause(), conflict.reason())), record), conflict.fork())
     }
 
     /// Like [`AgentHistories::follow`], for a receipt that the node `from` received. Returns the fork to report.

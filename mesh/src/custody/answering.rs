@@ -23,7 +23,7 @@
 use std::sync::Arc;
 
 use keymesh_custody::hardware::{TermQuestion, TermValue};
-use keymesh_wire::audit::{AuditRecord, Outcome};
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::EnrolmentVote;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::gateway::GatewayRequest;
@@ -90,6 +90,7 @@ impl Recipient {
         for verdict in &mut verdicts {
             if let (Self::Agent, Verdict::No(refusal)) = (self, verdict) {
                 refusal.reason.clear();
+                refusal.cause = None;
             }
         }
         verdicts
@@ -312,16 +313,15 @@ pub struct Answering {
 impl Answering {
     /// Continues with the result of the computation.
     pub fn computed(self, result: Result<Vec<PartialReply>, Refusal>) -> Next {
-        let Self { record, recipient, mut place } = self;
+        let Self { mut record, recipient, mut place } = self;
         match result {
             Ok(made) => {
                 place.memory.note_release(&record);
                 Next::Answer(place.made.insert(made).iter().cloned().map(Verdict::Partial).collect())
             }
             Err(refusal) => {
-                let reason = Some(refusal.reason.clone());
-                let refused = AuditRecord { outcome: Outcome::Refused, reason, ..record };
-                Next::Refuse(refused, recipient.refuse(refusal))
+                refusal.record_in(&mut record);
+                Next::Refuse(record, recipient.refuse(refusal))
             }
         }
     }

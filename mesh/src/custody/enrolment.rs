@@ -14,10 +14,11 @@
 //! The facts also name the scope in which the launcher has its role, because the machine gets no keys outside of it. It
 //! stays as it was at the enrolment.
 //!
-//! The audit record contains the full reason. The agent gets a [`Hint`]: what is wrong and what to do, without naming
-//! anything that the agent did not show itself.
+//! The audit record contains the full reason. The agent gets a hint, the code of the [`Reason`]: what is wrong and what
+//! to do, without naming anything that the agent did not show itself. So a custodian cannot show its own text to the
+//! machine's operator.
 
-mod hint;
+mod reasons;
 
 use std::collections::BTreeSet;
 
@@ -30,6 +31,7 @@ use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::ticket::{Ticket, Voucher};
 use keymesh_wire::time::{Millis, Now, WallTime};
@@ -41,8 +43,6 @@ use crate::policy::facts::further_of;
 use crate::state::authority::Rule;
 use crate::state::tenant::{BindingStatus, GrantedRole, TenantState, is_same_instance};
 use crate::view::{TenantView, View};
-
-pub use hint::Hint;
 
 /// The tolerated difference between the clocks of a launcher and a provider.
 const LAUNCH_SKEW: Millis = Millis::seconds(300);
@@ -56,23 +56,25 @@ pub enum EnrolmentDecision {
     Known(InstanceFacts),
 }
 
-/// A refusal: its code, the full reason for the audit log, and the hint for the agent.
+/// A refusal, with the full reason for the audit log.
 struct Refused {
     code: RefusalCode,
+    cause: Reason,
     reason: String,
-    hint: Option<Hint>,
+    /// True if the agent may learn `cause`.
+    has_hint: bool,
 }
 
-fn refused(code: RefusalCode, hint: Hint, reason: impl Into<String>) -> Refused {
-    Refused { code, reason: reason.into(), hint: Some(hint) }
+fn refused(code: RefusalCode, cause: Reason, reason: impl Into<String>) -> Refused {
+    Refused { code, cause, reason: reason.into(), has_hint: true }
 }
 
 fn not_now(code: RefusalCode, reason: impl Into<String>) -> Refused {
-    Refused { code, reason: reason.into(), hint: None }
+    Refused { code, cause: code.cause(), reason: reason.into(), has_hint: false }
 }
 
-/// Decides about an enrolment, based on this custodian's own replica. The reason of a refusal is the name of a
-/// [`Hint`], or empty; the audit record contains the full reason.
+/// Decides about an enrolment, based on this custodian's own replica. The reason of a refusal is the code of a
+/// [`Reason`], or empty; the audit record contains the full reason.
 pub fn decide_enrolment(
     view: &View,
     request: &Verified<EnrolmentRequest>,
@@ -86,9 +88,9 @@ pub fn decide_enrolment(
             record.outcome = Outcome::Allowed;
             Ok(decision)
         }
-        Err(Refused { code, reason, hint }) => {
-            record.reason = Some(refusal(code, reason).reason);
-            Err(refusal(code, hint.map(Hint::name).unwrap_or_default()))
+        Err(Refused { code, cause, reason, has_hint }) => {
+            record.refuse(cause, refusal(code, reason).reason);
+            Err(refusal(code, if has_hint { cause.code() } else { "" }))
         }
     };
     (decision, record)
@@ -96,12 +98,12 @@ pub fn decide_enrolment(
 
 /// Returns the custodian's response after the core has cast or refused its vote.
 pub fn vote_response(cast: &Result<Submitted, WireError>) -> Verdict {
-    let refused = |code, hint: Hint| Verdict::No(refusal(code, hint.name()));
+    let refused = |code, hint: Reason| Verdict::No(refusal(code, hint.code()));
     match cast {
         Ok(_) => Verdict::Voted,
-        Err(error) if error.code == Code::AlreadyBound => refused(RefusalCode::AlreadyBound, Hint::OtherKey),
-        Err(error) if error.code == Code::TicketInvalid => refused(RefusalCode::TicketInvalid, Hint::TicketUsed),
-        Err(error) if error.code == Code::NotAuthorised => refused(RefusalCode::Refused, Hint::TenantFull),
+        Err(error) if error.code == Code::AlreadyBound => refused(RefusalCode::AlreadyBound, Reason::OtherKey),
+        Err(error) if error.code == Code::TicketInvalid => refused(RefusalCode::TicketInvalid, Reason::TicketUsed),
+        Err(error) if error.code == Code::NotAuthorised => refused(RefusalCode::Refused, Reason::TenantFull),
         Err(_) => Verdict::No(refusal(RefusalCode::NotReady, "")),
     }
 }
@@ -134,18 +136,18 @@ fn enrol(
     if let Some(denial) = state.denial_of(&request.agent, &facts.instance) {
         let reason = format!("revoked by {}: {}", denial.statement, denial.reason);
         // Identity documents are not secret. Without a valid ticket, one must not reveal who was revoked.
-        let hint = checked(None).is_ok().then_some(Hint::Revoked);
-        return Err(Refused { code: RefusalCode::Refused, reason, hint });
+        let has_hint = checked(None).is_ok();
+        return Err(Refused { code: RefusalCode::Refused, cause: Reason::Revoked, reason, has_hint });
     }
     if let Some(changes) = changes_since_binding(state, &request.agent, &facts) {
         let reason = format!("alarm: the instance has changed since it enrolled: {changes}");
-        return Err(refused(RefusalCode::AlreadyBound, Hint::FactsChanged, reason));
+        return Err(refused(RefusalCode::AlreadyBound, Reason::FactsChanged, reason));
     }
     let standing = state.binding_status(&request.agent, &facts.instance, &view.me);
     let revoked = match &standing {
         BindingStatus::Taken(other) => {
             let reason = format!("alarm: the instance is bound to {other}, but another key requests it");
-            return Err(refused(RefusalCode::AlreadyBound, Hint::OtherKey, reason));
+            return Err(refused(RefusalCode::AlreadyBound, Reason::OtherKey, reason));
         }
         BindingStatus::Bound(claim) => {
             record.launched_by = Some(claim.facts.launched_by.clone());
@@ -157,7 +159,7 @@ fn enrol(
     // One key on two machines means that a machine was copied, until an admin has checked it (I9).
     if let Some(other) = state.other_instance_of(&request.agent, &facts.instance, &view.me) {
         let reason = format!("alarm: the agent's key belongs to instance {other}, but another instance presents it");
-        return Err(refused(RefusalCode::AlreadyBound, Hint::OtherInstance, reason));
+        return Err(refused(RefusalCode::AlreadyBound, Reason::OtherInstance, reason));
     }
     let (ticket, launcher) = match (checked(revoked), &standing) {
         (Ok(good), _) => good,
@@ -194,7 +196,7 @@ fn verify_evidence(
     now: WallTime,
 ) -> Result<InstanceFacts, Refused> {
     let evidence: Evidence = codec::decode(&request.evidence, limits::EVIDENCE_BYTES + 64).map_err(|error| {
-        refused(RefusalCode::EvidenceInvalid, Hint::EvidenceUnreadable, format!("evidence: {error}"))
+        refused(RefusalCode::EvidenceInvalid, Reason::EvidenceUnreadable, format!("evidence: {error}"))
     })?;
     // The ticket is checked later, but the provider's signature must cover it in any case.
     let ticket = Verified::<Ticket>::from_bytes(&request.ticket).ok();
@@ -205,8 +207,8 @@ fn verify_evidence(
     let checks_platform = tenant.tenant().has(crate::state::authority::Rule::SNP_PLATFORMS_ARE_CHECKED);
     let expected = EvidenceExpectation { challenge, now, tolerance, tpm, is_enrolled, checks_platform };
     let shown = evidence.verify(&tenant.evidence, &expected).map_err(|error| {
-        let hint = match Hint::from_evidence_error(&error) {
-            Hint::EvidenceElsewhere if ticket.is_none() && !request.ticket.is_empty() => Hint::TicketUnreadable,
+        let hint = match reasons::of_evidence(&error) {
+            Reason::EvidenceElsewhere if ticket.is_none() && !request.ticket.is_empty() => Reason::TicketUnreadable,
             hint => hint,
         };
         refused(RefusalCode::EvidenceInvalid, hint, format!("evidence: {error}"))
@@ -304,31 +306,31 @@ fn check_ticket<'s>(
     revoked: Option<WallTime>,
     now: Now,
 ) -> Result<(Verified<Ticket>, &'s GrantedRole), Refused> {
-    let invalid = |hint: Hint, reason: String| refused(RefusalCode::TicketInvalid, hint, reason);
+    let invalid = |hint: Reason, reason: String| refused(RefusalCode::TicketInvalid, hint, reason);
     let ticket = Verified::<Ticket>::from_bytes(&request.ticket)
-        .map_err(|error| invalid(Hint::TicketUnreadable, format!("ticket: {error}")))?;
+        .map_err(|error| invalid(Reason::TicketUnreadable, format!("ticket: {error}")))?;
     if ticket.tenant != request.tenant {
-        return Err(invalid(Hint::TicketTenant, format!("the ticket is for tenant {}", ticket.tenant)));
+        return Err(invalid(Reason::TicketTenant, format!("the ticket is for tenant {}", ticket.tenant)));
     }
     let launcher = state
         .launcher(&ticket.launcher)
-        .ok_or_else(|| invalid(Hint::TicketLauncher, format!("{} is not a registered launcher", ticket.launcher)))?;
+        .ok_or_else(|| invalid(Reason::TicketLauncher, format!("{} is not a registered launcher", ticket.launcher)))?;
     if let Some(meant) = ticket.instance.as_deref().filter(|meant| *meant != instance) {
-        return Err(invalid(Hint::TicketInstance, format!("the ticket is for instance {meant}")));
+        return Err(invalid(Reason::TicketInstance, format!("the ticket is for instance {meant}")));
     }
-    check_holder(request, &ticket).map_err(|reason| invalid(Hint::TicketAgent, reason))?;
+    check_holder(request, &ticket).map_err(|reason| invalid(Reason::TicketAgent, reason))?;
     if now.wall > ticket.expires {
-        return Err(invalid(Hint::TicketExpired, "the ticket has expired".to_owned()));
+        return Err(invalid(Reason::TicketExpired, "the ticket has expired".to_owned()));
     }
     if state.ticket_used_by_another(&ticket.nonce, instance, &view.me) {
-        return Err(invalid(Hint::TicketUsed, "the ticket was used by another instance".to_owned()));
+        return Err(invalid(Reason::TicketUsed, "the ticket was used by another instance".to_owned()));
     }
     if let Some(revoked) = revoked {
         // A thief of the first key may have its ticket, too. Ignore revocations that are dated ahead of all clocks.
         let is_older = ticket.issued < revoked && revoked <= now.wall.plus(view.clock_tolerance);
         if ticket.instance.is_none() || is_older {
             let reason = "the instance's earlier key was revoked, and the ticket is older than the revocation or names no instance";
-            return Err(invalid(Hint::NeedsNewTicket, reason.to_owned()));
+            return Err(invalid(Reason::NeedsNewTicket, reason.to_owned()));
         }
     }
     match fits_ticket(launched, ticket.issued, ticket.expires, LAUNCH_SKEW) {
@@ -337,8 +339,8 @@ fn check_ticket<'s>(
         Err(TicketMismatch::LaunchedBefore { .. }) if ticket.instance.is_some() => {}
         Err(mismatch) => {
             let hint = match mismatch {
-                TicketMismatch::LaunchedBefore { .. } => Hint::TicketTooLate,
-                TicketMismatch::LaunchedAfter { .. } => Hint::TicketTooEarly,
+                TicketMismatch::LaunchedBefore { .. } => Reason::TicketTooLate,
+                TicketMismatch::LaunchedAfter { .. } => Reason::TicketTooEarly,
             };
             return Err(refused(RefusalCode::EvidenceInvalid, hint, mismatch.to_string()));
         }
@@ -352,7 +354,7 @@ mod tests {
     use std::sync::Arc;
 
     use keymesh_snapshots::assert_snapshot;
-    use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, Role};
+    use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, Revocation, Role, Subject};
     use keymesh_wire::ids::RequestId;
     use keymesh_wire::suite::{Level, Suite};
 
@@ -364,16 +366,28 @@ mod tests {
     use crate::state::DocumentState;
     use crate::state::tests::document_builder::{Folded, grant, identity, nonce, who};
 
-    /// Lets a custodian decide about the enrolment of the machine `rack-1`, with a ticket by the launcher `deploy`.
-    fn decided(fixture: &TestMesh, level: Option<Level>) -> Result<EnrolmentDecision, Refusal> {
-        let (tenant, agent, node) = (fixture.tenant_id(), identity("new-agent"), fixture.node("n1"));
+    fn view_at(fixture: &TestMesh, level: Option<Level>) -> View {
         let mut state = fixture.tenant.tenant_now();
         state.level = level;
         let document = Arc::new(DocumentState::Tenant(state));
         let held =
             TenantView::build(&document, None, Ciphertexts::default(), &mut BTreeMap::new()).expect("a tenant's");
-        let view = View { tenants: [(tenant, Arc::new(held))].into_iter().collect(), ..copy(node.view()) };
-        let ticket = Ticket {
+        let tenants = [(fixture.tenant_id(), Arc::new(held))].into_iter().collect();
+        View { tenants, ..copy(fixture.node("n1").view()) }
+    }
+
+    fn decided(fixture: &TestMesh, level: Option<Level>) -> Result<EnrolmentDecision, Refusal> {
+        with_ticket(fixture, level, |_| {}).0
+    }
+
+    /// Lets a custodian decide about the enrolment of the machine `rack-1`, with a ticket by the launcher `deploy`.
+    fn with_ticket(
+        fixture: &TestMesh,
+        level: Option<Level>,
+        change: impl FnOnce(&mut Ticket),
+    ) -> (Result<EnrolmentDecision, Refusal>, AuditRecord) {
+        let (tenant, agent, view) = (fixture.tenant_id(), identity("new-agent"), view_at(fixture, level));
+        let mut ticket = Ticket {
             suite: Suite::V1,
             tenant,
             launcher: who("deploy"),
@@ -384,6 +398,7 @@ mod tests {
             expires: NOW.wall.plus(Millis::seconds(600)),
             tpm: None,
         };
+        change(&mut ticket);
         let request = EnrolmentRequest {
             suite: Suite::V1,
             tenant,
@@ -394,7 +409,48 @@ mod tests {
             ticket: Verified::sign(ticket, &identity("deploy")).bytes().to_vec(),
             voucher: None,
         };
-        decide_enrolment(&view, &Verified::sign(request, &agent), NOW).0
+        decide_enrolment(&view, &Verified::sign(request, &agent), NOW)
+    }
+
+    #[test]
+    fn a_code_is_stored_only_if_no_node_of_an_earlier_version_has_to_decode_it() {
+        let fixture = TestMesh::new();
+        let (_, record) = with_ticket(&fixture, None, |_| {});
+        let stored = |level| {
+            let payload = view_at(&fixture, Some(level)).audit_payload(&record);
+            codec::decode::<AuditRecord>(&payload, AuditRecord::LIMIT).expect("a record")
+        };
+        assert!(record.reason_code.is_some() && stored(Level(5)) == record);
+        assert_eq!(stored(Level(4)), AuditRecord { reason_code: None, ..record.clone() });
+    }
+
+    #[test]
+    fn a_refusal_has_the_same_reason_with_and_without_its_code() {
+        let mut fixture = TestMesh::new();
+        let check = |fixture: &TestMesh, reason: Reason, change: &dyn Fn(&mut Ticket)| {
+            let (decision, record) = with_ticket(fixture, None, change);
+            assert_eq!(record.reason_code.as_deref(), Some(reason.code()));
+            assert_eq!(AuditRecord { reason_code: None, ..record }.cause(), Some(reason));
+            decision.expect_err("refused").hint()
+        };
+        check(&fixture, Reason::NoJoins, &|_| {});
+        let joins = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
+        fixture.tenant.sign("ann", &Body::TrustEvidence(joins));
+        check(&fixture, Reason::TicketLauncher, &|_| {});
+        fixture.tenant.sign("ann", &grant("deploy", Role::Launcher, Scope::Tenant));
+        for name in ["web-2", "fire-alarm", "game-launcher"] {
+            let hint =
+                check(&fixture, Reason::TicketInstance, &|ticket| ticket.instance = Some(format!("join:{name}")));
+            assert_eq!(hint, Some(Reason::TicketInstance));
+        }
+        check(&fixture, Reason::TicketAgent, &|ticket| ticket.agent = Some(who("other")));
+        let expire = |ticket: &mut Ticket| (ticket.issued, ticket.expires) = (WallTime(1), WallTime(2));
+        check(&fixture, Reason::TicketExpired, &expire);
+
+        let subject = Subject::Instance("join:rack-1".to_owned());
+        fixture.tenant.sign("ann", &Body::Revoke(Revocation { subject, reason: "the ticket has expired".to_owned() }));
+        assert_eq!(check(&fixture, Reason::Revoked, &|_| {}), Some(Reason::Revoked));
+        assert_eq!(check(&fixture, Reason::Revoked, &expire), None, "only a valid ticket shows who was revoked");
     }
 
     #[test]

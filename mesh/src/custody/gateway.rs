@@ -24,6 +24,7 @@ use keymesh_wire::gateway::{
 use keymesh_wire::ids::{BlobHash, RootId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Now, WallTime};
@@ -33,7 +34,7 @@ use super::client_rates::{ClientId, ClientItems};
 use super::grant::{Condition, GrantRequest, PartialDecision, PartialGrant, grant, still_permitted};
 use super::mask::MaskRequest;
 use super::message::{Refusal, RefusalCode};
-use super::partial::{finish, fresh, hardware_of, refusal, stored_version};
+use super::partial::{finish, fresh, hardware_of, refusal, refused, stored_version};
 use super::seats::{SeatRef, SeatTable, tang_label};
 use super::work::{SealedItems, TangWork, Work};
 use crate::release::{Permitted, ReleaseRequest, RequestHistory, permit};
@@ -123,12 +124,8 @@ fn shortened(text: &str, limit: usize) -> String {
     text[..text.floor_char_boundary(limit)].to_owned()
 }
 
-fn refused(reason: impl Into<String>) -> Refusal {
-    refusal(RefusalCode::Refused, reason)
-}
-
 fn not_for_client(reason: ClientRefusal) -> Refusal {
-    refused(reason.to_string())
+    refused(reason.cause(), reason.to_string())
 }
 
 fn decide(
@@ -140,17 +137,21 @@ fn decide(
     record: &mut AuditRecord,
 ) -> Result<PartialGrant, Refusal> {
     let expires = fresh(view, request.issued, now)?;
-    check_form(&request.task).map_err(refused)?;
+    check_form(&request.task).map_err(|what| refused(Reason::InvalidRequest, what))?;
     let release = as_release(request, remembered);
     // Evaluate the policies in any case, so that a gateway without this client learns nothing from the time.
     let permitted = permit(view, &release, record);
-    let tenant = view.tenant(&request.tenant).ok_or_else(|| refused("this node does not serve the tenant"))?;
+    let tenant = view
+        .tenant(&request.tenant)
+        .ok_or_else(|| refused(Reason::NotServed, "this node does not serve the tenant"))?;
     let mut usage = ClientUse::new(request);
     let client = usage.prove(tenant.tenant(), request, now.wall).map_err(not_for_client)?;
-    let permitted = permitted.map_err(refused)?;
+    let permitted = permitted.map_err(|denied| refused(denied.cause, denied.text))?;
     match &permitted.keyring.class {
         CustodyClass::Quorum => {}
-        CustodyClass::Leased { .. } => return Err(refused("clients of gateways use only quorum keyrings")),
+        CustodyClass::Leased { .. } => {
+            return Err(refused(Reason::UnfitForClients, "clients of gateways use only quorum keyrings"));
+        }
     }
     let name = client.new.name.clone();
     let items = ClientItems {
@@ -224,7 +225,10 @@ fn prepare(
         GatewayTask::Open(operation) => {
             let (Layers { capsule, hardware, mask }, purpose) = stored_version(view, permitted, root, key)?;
             if matches!(purpose, CapsulePurpose::Secret { .. }) && *operation != ClientOperation::Read {
-                return Err(refused("the value is a secret, so it is opened only for clients that may read it"));
+                return Err(refused(
+                    Reason::ClientNotPermitted,
+                    "the value is a secret, so it is opened only for clients that may read it",
+                ));
             }
             let (mask, subject) = (MaskRequest::of(mask, permitted.version.envelope), permitted.version.ciphertext);
             return Ok(Prepared { work: Work::Open(capsule), terms: Some(hardware), mask, subject });
@@ -238,7 +242,7 @@ fn prepare(
             Work::Unseal(SealedItems { capsules: capsules.clone(), label: label.bytes(), publics })
         }
         GatewayTask::Derive(_) if has_hardware => {
-            return Err(refused("roots with hardware terms derive no keys"));
+            return Err(refused(Reason::UnfitForClients, "roots with hardware terms derive no keys"));
         }
         GatewayTask::Derive(selectors) => {
             let input = |selector: &ByteVec| {
@@ -250,7 +254,7 @@ fn prepare(
         GatewayTask::Advertise(machine) => Work::Tang(tang(view, request, permitted, root, machine, None)?),
         GatewayTask::Exchange(machine, point) => {
             let point = <[u8; POINT_BYTES]>::try_from(point.as_slice());
-            let point = point.map_err(|_| refused(MALFORMED_TASK))?;
+            let point = point.map_err(|_| refused(Reason::InvalidRequest, MALFORMED_TASK))?;
             Work::Tang(tang(view, request, permitted, root, machine, Some(point))?)
         }
     };
@@ -267,7 +271,10 @@ fn tang(
 ) -> Result<TangWork, Refusal> {
     let table = permitted.tenant.tenant().roots.get(&root).and_then(SeatTable::from_root);
     let table = table.ok_or_else(|| {
-        refused("Tang needs a root with one committee of a few custodians and without hardware terms")
+        refused(
+            Reason::UnfitForClients,
+            "Tang needs a root with one committee of a few custodians and without hardware terms",
+        )
     })?;
     let seat = table.seat_of(&view.me);
     let seat = seat.ok_or_else(|| refusal(RefusalCode::NotReady, "this node has no seat of the root"))?;

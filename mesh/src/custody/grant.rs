@@ -13,6 +13,7 @@ use keymesh_opening::WithValues;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::ids::{BlobHash, NodeId, RequestId, RootId, TenantId};
 use keymesh_wire::label::{PartialBinding, PartialPurpose};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::sealing::recipient::{RecipientKey, request_id};
@@ -25,7 +26,7 @@ use super::client_rates::ClientItems;
 use super::gateway::ClientCondition;
 use super::mask::{MaskGrant, MaskRequest};
 use super::message::{PartialReply, Prerequisites, Refusal, RefusalCode};
-use super::partial::{Lessee, hardware_of, refusal};
+use super::partial::{Lessee, hardware_of, refusal, refused};
 use super::seats::{SeatRef, SeatSeeds};
 use super::seeds::SeatHolder;
 use super::work::Work;
@@ -108,7 +109,7 @@ pub(super) fn still_permitted(
     request: &ReleaseRequest,
     now: WallTime,
 ) -> Result<(), Refusal> {
-    let gone = || refusal(RefusalCode::Refused, "the permission ended while the audit record was written");
+    let gone = || refused(Reason::PermissionEnded, "the permission ended while the audit record was written");
     is_still_permitted(view, decided_on, request, now).then_some(()).ok_or_else(gone)
 }
 

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use keymesh_custody::mask::{Envelope, MaskContext, SetValues};
 use keymesh_wire::body::EnvelopeRef;
 use keymesh_wire::ids::{BlobHash, NodeId, RootId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sealing::recipient::RecipientKey;
 use keymesh_wire::secret::wipe_stack_after;
 
 use super::message::{Refusal, RefusalCode};
-use super::partial::refusal;
+use super::partial::{refusal, refused};
 use crate::view::{EnvelopeOpener, TenantView};
 
 /// The mask of a verified capsule.
@@ -50,16 +51,16 @@ impl MaskRequest {
         if !matches!(recipient, RecipientKey::Hybrid(_)) {
             let what =
                 "the key is protected against quantum computers, and the requester is too old for that; update it";
-            return Err(refusal(RefusalCode::Refused, what));
+            return Err(refused(Reason::RequesterTooOld, what));
         }
         let not_ready = |what: &str| refusal(RefusalCode::NotReady, what);
         let bytes = tenant.blobs.get(&self.envelope).ok_or_else(|| not_ready("the envelope has not arrived yet"))?;
-        let envelope =
-            Envelope::from_bytes(&bytes).ok_or_else(|| refusal(RefusalCode::Refused, "the envelope is malformed"))?;
+        let envelope = Envelope::from_bytes(&bytes)
+            .ok_or_else(|| refused(Reason::InvalidCiphertext, "the envelope is malformed"))?;
         let edition = tenant.tenant().masks.edition(root, envelope.keys());
         let edition = edition.ok_or_else(|| not_ready("the envelope is for unknown set secrets"))?;
         if envelope.sets() != edition.sets().count_ones() as usize {
-            return Err(refusal(RefusalCode::Refused, "the envelope lacks sets, or has too many"));
+            return Err(refused(Reason::InvalidCiphertext, "the envelope lacks sets, or has too many"));
         }
         let secrets = edition.dealers.iter().filter_map(|dealer| tenant.set_secrets.get(&dealer.offer?));
         let secrets: Vec<Arc<EnvelopeOpener>> = secrets.cloned().collect();

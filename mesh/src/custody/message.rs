@@ -1,6 +1,7 @@
 //! Messages on the custody channel between nodes.
 
 use keymesh_opening::SealedAnswer;
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{EpochRef, GenerationRef};
 use keymesh_wire::codec::{self, CodecError};
 use keymesh_wire::envelope::Signable;
@@ -9,6 +10,7 @@ use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, NodeId, Nonce, PrincipalId, RequestId, RootId, StatementId, TenantId,
 };
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::{Level, Suite};
 use keymesh_wire::time::WallTime;
@@ -199,6 +201,21 @@ pub struct Refusal {
     /// For operators, at most [`limits::TEXT_BYTES`].
     #[n(1)]
     pub reason: String,
+    /// The reason for this node's own audit record, if `code` does not show it. It is never sent.
+    #[cbor(skip)]
+    pub cause: Option<Reason>,
+}
+
+impl Refusal {
+    /// Returns the hint in the refusal of an enrolment, if this version knows it.
+    pub fn hint(&self) -> Option<Reason> {
+        Reason::from_code(&self.reason)
+    }
+
+    /// Writes this refusal into an audit record.
+    pub fn record_in(&self, record: &mut AuditRecord) {
+        record.refuse(self.cause.unwrap_or(self.code.cause()), self.reason.clone());
+    }
 }
 
 /// The reason why a custodian contributes nothing.
@@ -239,6 +256,18 @@ impl RefusalCode {
     /// is not recorded.
     pub fn is_temporary(self) -> bool {
         matches!(self, Self::NotReady | Self::DenialsDiffer | Self::Throttled)
+    }
+
+    /// Returns the reason for a refusal that names no other.
+    pub(super) fn cause(self) -> Reason {
+        match self {
+            Self::DenialsDiffer | Self::NotReady => Reason::NotReady,
+            Self::ClockDifference => Reason::ClockDifference,
+            Self::Throttled => Reason::HourlyLimit,
+            Self::Refused | Self::Stale | Self::EvidenceInvalid | Self::TicketInvalid | Self::AlreadyBound => {
+                Reason::InvalidRequest
+            }
+        }
     }
 
     /// Returns the code for clients.

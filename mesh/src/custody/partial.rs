@@ -20,6 +20,7 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, NodeId, RootId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::QuorumRequest;
 use keymesh_wire::sealing::hybrid::HybridPublic;
@@ -55,16 +56,16 @@ impl Lessee {
         now: WallTime,
     ) -> Result<Option<Prerequisites>, Refusal> {
         if let Some(halt) = view.halt_of(tenant.tenant(), &self.keyring, now) {
-            return Err(refusal(RefusalCode::Refused, halt.refusal()));
+            return Err(refused(Reason::Halted, halt.refusal()));
         }
         if tenant.tenant().cloned.contains(&self.node) {
-            return Err(refusal(RefusalCode::Refused, "two machines use the node's identity"));
+            return Err(refused(Reason::NodeNotPermitted, "two machines use the node's identity"));
         }
         if !may_lease(view, tenant, &self.node) {
-            return Err(refusal(RefusalCode::Refused, "the node may not lease for this tenant"));
+            return Err(refused(Reason::NodeNotPermitted, "the node may not lease for this tenant"));
         }
         if let Some(reason) = RefusalReason::after_restore(tenant.tenant()) {
-            return Err(refusal(RefusalCode::Refused, reason.to_string()));
+            return Err(refused(reason.cause(), reason.to_string()));
         }
         let known = tenant.tenant().restrictions_of(&self.keyring);
         if let Some((block, pending)) = known.filter(|(_, pending)| pending.len() <= Prerequisites::MAX_PENDING) {
@@ -81,7 +82,12 @@ impl Lessee {
 pub fn refusal(code: RefusalCode, reason: impl Into<String>) -> Refusal {
     let mut reason: String = reason.into();
     reason.truncate(reason.floor_char_boundary(limits::TEXT_BYTES));
-    Refusal { code, reason }
+    Refusal { code, reason, cause: None }
+}
+
+/// Creates the refusal of a request that is not permitted.
+pub(super) fn refused(cause: Reason, reason: impl Into<String>) -> Refusal {
+    Refusal { cause: Some(cause), ..refusal(RefusalCode::Refused, reason) }
 }
 
 /// Returns the request for a key that policies and approvals decide about.
@@ -137,7 +143,7 @@ pub fn decide_lease(
 pub(super) fn finish(decision: Result<PartialGrant, Refusal>, mut record: AuditRecord) -> PartialDecision {
     match &decision {
         Ok(_) => record.outcome = Outcome::Allowed,
-        Err(refusal) => record.reason = Some(refusal.reason.clone()),
+        Err(refusal) => refusal.record_in(&mut record),
     }
     (decision, record)
 }
@@ -163,11 +169,11 @@ fn quorum(
 ) -> Result<PartialGrant, Refusal> {
     let expires = fresh(view, request.issued, now)?;
     let asked = as_release(request, remembered);
-    let permitted = permit(view, &asked, record).map_err(|reason| refusal(RefusalCode::Refused, reason))?;
+    let permitted = permit(view, &asked, record).map_err(|denied| refused(denied.cause, denied.text))?;
     match &permitted.keyring.class {
         CustodyClass::Quorum => {}
         CustodyClass::Leased { .. } => {
-            return Err(refusal(RefusalCode::Refused, IS_LEASED));
+            return Err(refused(Reason::KeyIsLeased, IS_LEASED));
         }
     }
     let root = permitted.keyring.root_of(&permitted.version.sealed_to(permitted.keyring_id));
@@ -214,14 +220,14 @@ fn lease(
         state.keyrings.get(&request.keyring).ok_or_else(|| refusal(RefusalCode::NotReady, "no such keyring here"))?;
     match &keyring.class {
         CustodyClass::Leased { .. } => {}
-        CustodyClass::Quorum => return Err(refusal(RefusalCode::Refused, "a quorum keyring is never leased")),
+        CustodyClass::Quorum => return Err(refused(Reason::NodeNotPermitted, "a quorum keyring is never leased")),
     }
     let wanted = request.wanted();
     let generation =
         keyring.generation(&wanted).ok_or_else(|| refusal(RefusalCode::NotReady, "no such generation here"))?;
     // A lessee may read only generations that live keys depend on.
     if !state.is_needed(&wanted) {
-        return Err(refusal(RefusalCode::Refused, "no live key needs this generation"));
+        return Err(refused(Reason::NodeNotPermitted, "no live key needs this generation"));
     }
     let root = generation.root.unwrap_or(keyring.root);
     let generation = &generation.generation;
@@ -288,14 +294,16 @@ pub fn stored_capsule(
     let not_ready = |what: &str| refusal(RefusalCode::NotReady, what);
     let publics = tenant.roots.get(&root).ok_or_else(|| not_ready("the root is not live"))?;
     let bytes = tenant.blobs.get(hash).ok_or_else(|| not_ready("the capsule has not arrived yet"))?;
-    let terms = hardware_keys(tenant, &root).map_err(|error| refusal(RefusalCode::Refused, error.to_string()))?;
+    let terms = hardware_keys(tenant, &root).map_err(|error| refused(Reason::InvalidCiphertext, error.to_string()))?;
     let label =
         CapsuleLabel { suite: Suite::V1, mesh: view.mesh, tenant: tenant.tenant().tenant, root, keyring, purpose };
     let capsule = StoredCapsule::from_bytes(&bytes, !terms.is_empty())
-        .map_err(|error| refusal(RefusalCode::Refused, format!("the capsule is malformed: {error}")))?;
+        .map_err(|error| refused(Reason::InvalidCiphertext, format!("the capsule is malformed: {error}")))?;
     capsule
         .verify_layers(&[label.bytes()], envelope.as_ref().map(|envelope| envelope.hash.as_bytes()), publics, &terms)
-        .map_err(|error| refusal(RefusalCode::Refused, format!("the capsule is invalid for this purpose: {error}")))
+        .map_err(|error| {
+            refused(Reason::InvalidCiphertext, format!("the capsule is invalid for this purpose: {error}"))
+        })
 }
 
 /// Returns the capsule of a version in a quorum keyring, like [`stored_capsule`], and its purpose.

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::receipt::{Fork, VerifiedReceipt};
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -50,7 +51,14 @@ pub enum ReceiptConflict {
 }
 
 impl ReceiptConflict {
-    /// Returns the reason for the audit log.
+    pub fn cause(&self) -> Reason {
+        match self {
+            Self::Fork(_) => Reason::Cloned,
+            Self::Past => Reason::RolledBack,
+        }
+    }
+
+    /// Returns the text for the audit log.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Fork(_) => {

@@ -14,6 +14,7 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::gateway::{DerivationInput, DerivationPurpose};
 use keymesh_wire::ids::{BlobHash, NodeId, RequestId, RootId, TenantId};
 use keymesh_wire::label::PartialPurpose;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sealing::SealingSecret;
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
@@ -24,7 +25,7 @@ use sha2::{Digest, Sha256};
 
 use super::grant::{Condition, GrantRequest, PartialDecision, PartialGrant, grant};
 use super::message::{PartialReply, Refusal, RefusalCode, SeedRequest};
-use super::partial::{finish, fresh, refusal};
+use super::partial::{finish, fresh, refusal, refused};
 use super::seats::{SeatRef, SeatSeeds, SeatTable};
 use super::work::Work;
 use crate::view::{Sharing, TenantView, View};
@@ -40,17 +41,19 @@ impl SeatHolder {
     /// Returns the custodian's seat, according to this node's replica.
     pub(super) fn seat(&self, view: &View, tenant: &TenantView) -> Result<(SeatTable, u8), Refusal> {
         let state = tenant.tenant();
-        let refused = |what: &str| refusal(RefusalCode::Refused, what);
         if state.cloned.contains(&self.node) {
-            return Err(refused("two machines use the node's identity"));
+            return Err(refused(Reason::NodeNotPermitted, "two machines use the node's identity"));
         }
         if !view.counts(state, &self.node) {
-            return Err(refused("the node is not admitted, or not placed by the tenant"));
+            return Err(refused(Reason::NodeNotPermitted, "the node is not admitted, or not placed by the tenant"));
         }
         let root = state.roots.get(&self.root).filter(|root| root.live);
         let root = root.ok_or_else(|| refusal(RefusalCode::NotReady, "the root is not live"))?;
-        let table = SeatTable::from_root(root).ok_or_else(|| refused("the root has no Tang keys"))?;
-        let seat = table.seat_of(&self.node).ok_or_else(|| refused("the node has no seat of the root"))?;
+        let table =
+            SeatTable::from_root(root).ok_or_else(|| refused(Reason::UnfitForClients, "the root has no Tang keys"))?;
+        let seat = table
+            .seat_of(&self.node)
+            .ok_or_else(|| refused(Reason::NodeNotPermitted, "the node has no seat of the root"))?;
         Ok((table, seat))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use keymesh_custody::hardware::{SoftwareKey, StoredCapsule};
 use keymesh_custody::{Capsule, Committee, Dkg, DkgMessage, KeyShare, Output, Ristretto, RootPublic, seal};
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::*;
 use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, MeshId, RootId, StatementId, TenantId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
@@ -355,4 +356,10 @@ impl TestMesh {
         }
         replica
     }
+}
+
+/// Checks that the record of a refusal has a code, and the same reason if it is stored without it.
+pub(crate) fn assert_code_fits_text(record: &AuditRecord) {
+    let without = AuditRecord { reason_code: None, ..record.clone() };
+    assert!(record.reason_code.is_some() && without.cause() == record.cause(), "{record:?}");
 }

@@ -3,6 +3,7 @@
 
 use keymesh_wire::body::{EvidenceKind, KeyState, Scope};
 use keymesh_wire::ids::{RootId, StatementId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 
@@ -96,7 +97,21 @@ pub enum RefusalReason {
     Unprepared,
     /// The policies do not permit the request.
     #[error("{0}")]
-    Policy(String),
+    Policy(Denied),
+}
+
+/// A reason with its text for the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Denied {
+    pub cause: Reason,
+    pub text: String,
+}
+
+impl From<RefusalReason> for Denied {
+    fn from(reason: RefusalReason) -> Self {
+        Self { cause: reason.cause(), text: reason.to_string() }
+    }
 }
 
 fn time(at: &WallTime) -> String {
@@ -104,6 +119,34 @@ fn time(at: &WallTime) -> String {
 }
 
 impl RefusalReason {
+    /// Returns the reason without its details.
+    pub fn cause(&self) -> Reason {
+        match self {
+            Self::NotServed => Reason::NotServed,
+            Self::NotBound => Reason::NotEnrolled,
+            Self::NoQuote { .. } => Reason::QuoteMissing,
+            Self::InvalidQuote(_) => Reason::QuoteInvalid,
+            Self::NoKey => Reason::NoKey,
+            Self::NoKeyring => Reason::NoKeyring,
+            Self::Revoked { .. } => Reason::Revoked,
+            Self::Held => Reason::Cloned,
+            Self::Restored { .. } => Reason::Restored,
+            Self::OtherRoot { .. } => Reason::OtherRoot,
+            Self::OtherScope { .. } => Reason::OtherScope,
+            Self::NoClient { .. } => Reason::NoClient,
+            Self::OnlyForClients => Reason::OnlyForClients,
+            Self::State(KeyState::Suspended) => Reason::KeySuspended,
+            Self::State(KeyState::Destroyed) => Reason::KeyDestroyed,
+            Self::State(_) => Reason::KeyInactive,
+            Self::Expired { .. } => Reason::KeyExpired,
+            Self::NoVersion => Reason::NoVersion,
+            Self::NoLessee => Reason::NoLessee,
+            Self::NoCustodians { .. } => Reason::NoCustodians,
+            Self::Unprepared => Reason::Unprepared,
+            Self::Policy(denied) => denied.cause,
+        }
+    }
+
     /// Returns the reason why a restored tenant releases no keys yet.
     pub(crate) fn after_restore(tenant: &TenantState) -> Option<Self> {
         let admins = tenant.awaited_denials();
@@ -116,5 +159,48 @@ fn place(scope: &Scope) -> String {
         Scope::Tenant => "the whole tenant".to_owned(),
         Scope::Namespace(id) => format!("namespace {id}"),
         Scope::Keyring(id) => format!("keyring {id}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::reason::texts;
+
+    use super::RefusalReason::*;
+    use super::*;
+    use crate::custody::receipts::ReceiptConflict;
+
+    #[test]
+    fn the_text_of_a_refusal_shows_its_reason_whatever_names_it_contains() {
+        let (root, statement) = (RootId::from_bytes([1; 32]), StatementId::from_bytes([2; 32]));
+        for name in ["", "no such key", "is not a registered launcher", "of 2 approvals"] {
+            let name = || name.to_owned();
+            for reason in [
+                NotServed,
+                NotBound,
+                NoQuote { kind: EvidenceKind::TdxQuote },
+                InvalidQuote(name()),
+                NoKey,
+                NoKeyring,
+                Revoked { statement, reason: name() },
+                Held,
+                Restored { admins: vec![name()] },
+                OtherRoot { root },
+                OtherScope { launcher_scope: Scope::Tenant },
+                NoClient { client: name() },
+                OnlyForClients,
+                State(KeyState::Suspended),
+                State(KeyState::Compromised),
+                State(KeyState::Destroyed),
+                Expired { since: WallTime(0) },
+                NoVersion,
+                NoLessee,
+                NoCustodians { root },
+                Unprepared,
+            ] {
+                assert_eq!(texts::of_record(&reason.to_string()), Some(reason.cause()), "{reason}");
+            }
+        }
+        assert_eq!(texts::of_record(ReceiptConflict::Past.reason()), Some(ReceiptConflict::Past.cause()));
     }
 }

@@ -12,6 +12,7 @@ use keymesh_wire::right::WhenRevoked;
 use keymesh_wire::time::Millis;
 
 use super::*;
+use crate::custody::test_mesh::assert_code_fits_text;
 use crate::custody::test_mesh::{CUSTODIANS, DATA, LEASE, NOW, TestMesh, copy};
 use crate::leases::request::tests::lease_of;
 use crate::policy::facts::further_of;
@@ -53,6 +54,7 @@ fn refused(view: &View, request: &ReleaseRequest) -> String {
     match decide(view, request, NOW) {
         (Decision::Refuse, record) => {
             assert_eq!(record.outcome, Outcome::Refused);
+            assert_code_fits_text(&record);
             record.reason.expect("a reason")
         }
         other => panic!("{other:?}"),

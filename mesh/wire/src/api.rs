@@ -374,7 +374,8 @@ pub struct Blob {
     pub bytes: Vec<u8>,
 }
 
-/// Part of those [warnings](Status::warnings) after which stopping the node would lose data.
+/// Part of those [warnings](Status::warnings) after which stopping the node would lose data. Released programs
+/// look for it.
 pub const DO_NOT_STOP: &str = "do not stop it";
 
 /// A node's status and its view of the mesh.
@@ -624,6 +625,7 @@ pub struct AuditCopies {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AuditEntry {
     pub sequence: u64,
+    #[serde(with = "crate::audit::with_code")]
     pub record: AuditRecord,
 }
 

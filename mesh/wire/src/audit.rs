@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::ids::{BlobHash, KeyId, KeyringId, NodeId, PrincipalId, RequestId, StatementId, TenantId, VersionId};
+use crate::reason::Reason;
 use crate::time::WallTime;
 
 /// The event that a record describes.
@@ -141,6 +142,11 @@ pub struct AuditRecord {
     #[n(26)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opening: Option<CountedOpening>,
+    /// The [code](Reason::code) of `reason`, possibly of a later version. Read it with [`AuditRecord::cause`]. Nodes store
+    /// it only for tenants from level 5 on, because earlier nodes would keep no copy of the record.
+    #[n(27)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<String>,
 }
 
 /// An opening of a key with approvals.
@@ -188,7 +194,21 @@ impl AuditRecord {
             items: None,
             origin: None,
             opening: None,
+            reason_code: None,
         }
+    }
+
+    /// Makes this the record of a refusal.
+    pub fn refuse(&mut self, reason: Reason, text: impl Into<String>) {
+        self.outcome = Outcome::Refused;
+        self.reason = Some(text.into());
+        self.reason_code = Some(reason.code().to_owned());
+    }
+
+    /// Returns the reason for a refusal, if this version knows it.
+    pub fn cause(&self) -> Option<Reason> {
+        let text = self.reason.as_deref().filter(|_| self.outcome == Outcome::Refused)?;
+        Reason::recorded(self.reason_code.as_deref(), text)
     }
 
     /// Encodes the record for the log, in at most [`AuditRecord::LIMIT`] bytes. Texts and lists that do not fit are
@@ -214,6 +234,30 @@ impl AuditRecord {
         short.approvals.as_mut().into_iter().for_each(|approvals| approvals.truncate(MAX_NAMED));
         short.custodians.truncate(MAX_NAMED);
         codec::encode(&short)
+    }
+}
+
+/// A record in JSON, with its code even if it is stored without one, or comes from a node of an earlier version.
+pub(crate) mod with_code {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::AuditRecord;
+
+    fn missing(record: &AuditRecord) -> Option<String> {
+        Some(record.cause().filter(|_| record.reason_code.is_none())?.code().to_owned())
+    }
+
+    pub(crate) fn serialize<S: Serializer>(record: &AuditRecord, serializer: S) -> Result<S::Ok, S::Error> {
+        match missing(record) {
+            None => record.serialize(serializer),
+            reason_code => AuditRecord { reason_code, ..record.clone() }.serialize(serializer),
+        }
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AuditRecord, D::Error> {
+        let mut record = AuditRecord::deserialize(deserializer)?;
+        record.reason_code = missing(&record).or(record.reason_code);
+        Ok(record)
     }
 }
 
@@ -254,6 +298,7 @@ mod tests {
             task: long(),
             items: Some(u32::MAX),
             origin: long(),
+            reason_code: Some(Reason::ClientMachineRevoked.code().to_owned()),
             tenant: Some(TenantId::from_bytes([1; 32])),
             asker: Some(PrincipalId::from_bytes([1; 32])),
             keyring: Some(KeyringId::from_bytes([1; 32])),

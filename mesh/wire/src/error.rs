@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::reason::{self, Reason, texts};
 use crate::time::Millis;
 
 /// Stable error codes. New codes may be added; existing ones are never removed.
@@ -97,8 +98,8 @@ impl Code {
     }
 }
 
-/// The start of the error message if a release needs only approvals. Clients recognise it by this text, because its
-/// code is [`Code::Unavailable`], like that of every request that may succeed later.
+/// The start of the error message if a release needs only approvals. Released clients recognise it by this text,
+/// so it never changes. Others use [`WireError::cause`].
 pub const AWAITS_APPROVAL: &str = "people have to approve this release first";
 
 /// An error that is sent over the network.
@@ -110,6 +111,9 @@ pub struct WireError {
     pub retryable: bool,
     /// A text for users, which is safe to show and has at most a few lines.
     pub message: String,
+    /// The reason that `message` describes, if it is one of a refusal. Read it with [`WireError::cause`].
+    #[serde(default, deserialize_with = "reason::if_known", skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<Reason>,
     /// The time after which the client should retry, if the node specified one. Sent in the header `Retry-After`.
     #[serde(skip)]
     pub retry_after: Option<Millis>,
@@ -118,7 +122,23 @@ pub struct WireError {
 impl WireError {
     /// Creates an error with a text for users.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, retryable: code.retryable(), message: message.into(), retry_after: None }
+        Self { code, retryable: code.retryable(), message: message.into(), reason_code: None, retry_after: None }
+    }
+
+    /// Creates an error that describes a reason. Use it only if the client may know the reason.
+    pub fn because(code: Code, reason: Reason) -> Self {
+        Self::new(code, reason.describe()).with_reason(reason)
+    }
+
+    /// Adds the reason that the text describes.
+    #[must_use]
+    pub fn with_reason(self, reason: Reason) -> Self {
+        Self { reason_code: Some(reason), ..self }
+    }
+
+    /// Returns the reason, if the node gave one.
+    pub fn cause(&self) -> Option<Reason> {
+        self.reason_code.or_else(|| texts::of_error(self.code, &self.message))
     }
 
     /// Adds the time after which the client should retry.

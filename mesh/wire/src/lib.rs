@@ -6,7 +6,7 @@
 //!
 //! - [`body`] has the content of statements, and [`kinds`] says who may sign each.
 //! - [`sealing`] encrypts to public keys, and [`quorum`] says how many custodians are enough.
-//! - [`error`] and [`limits`] list all error codes and size limits.
+//! - [`error`] and [`limits`] list all error codes and size limits, and [`reason`] the reasons for refusals.
 //! - [`ids`], [`name`], [`duration`], [`moment`], [`hash`] and [`text`] parse what users type or save.
 
 pub mod addresses;
@@ -37,6 +37,7 @@ pub mod name;
 mod open;
 pub mod printable;
 pub mod quorum;
+pub mod reason;
 pub mod receipt;
 pub mod request;
 pub mod rfc3339;

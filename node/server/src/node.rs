@@ -186,6 +186,7 @@ pub struct Parts {
 impl Node {
     /// Creates a node that has just started.
     pub fn new(parts: Parts) -> Self {
+        parts.audit.set_view(parts.view.clone());
         let audit_search = Search::records(parts.audit.dir(), parts.audit.log_id());
         let copies_search = Search::copies(parts.keeper.dir(), parts.keeper.log_id());
         Self {
@@ -237,6 +238,7 @@ impl Node {
 
     /// Publishes a view, on which all further decisions are based.
     pub fn publish(&self, view: Arc<View>) {
+        self.audit.set_view(view.clone());
         self.view.store(view);
         self.published.send_modify(|count| *count += 1);
     }

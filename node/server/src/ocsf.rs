@@ -4,6 +4,7 @@
 //! instance. Values for which the class has no field are under `unmapped`, with their names in keymesh.
 
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
+use keymesh_wire::reason::Reason;
 use serde_json::{Value, json};
 
 const VERSION: &str = "1.3.0";
@@ -61,6 +62,9 @@ pub fn event(record: &AuditRecord, sequence: u64, node_name: &str, key: Option<&
     });
     if let Some(reason) = &record.reason {
         event["status_detail"] = json!(reason);
+    }
+    if let Some(code) = record.reason_code.as_deref().or_else(|| record.cause().map(Reason::code)) {
+        event["unmapped"]["reason_code"] = json!(code);
     }
     if let Some(tenant) = &record.tenant {
         event["metadata"]["tenant_uid"] = json!(tenant);

@@ -95,7 +95,7 @@ impl ByzantineNode {
             return None;
         }
         if self.does(Attack::RefusesAll) {
-            let refusal = Refusal { code: RefusalCode::NotReady, reason: "not today".to_owned() };
+            let refusal = Refusal { code: RefusalCode::NotReady, reason: "not today".to_owned(), cause: None };
             return Some(Answer { verdict: Verdict::No(refusal), ..answer });
         }
         let attacks: Vec<Attack> = PARTIALS.into_iter().filter(|attack| self.does(*attack)).collect();

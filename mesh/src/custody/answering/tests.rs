@@ -1,5 +1,6 @@
 //! In which order a custodian decides, records, computes and responds, and what a request costs that gets no key.
 
+use keymesh_wire::audit::Outcome;
 use keymesh_wire::body::{Approval, Body, Role, Scope, Verdict as Opinion};
 use keymesh_wire::ids::{KeyId, RequestId, StatementId};
 use keymesh_wire::request::Receipt;

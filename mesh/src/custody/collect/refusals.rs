@@ -4,21 +4,15 @@ use std::collections::BTreeMap;
 
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::error::{Code, WireError};
+use keymesh_wire::reason::Reason;
 
-use crate::custody::enrolment::Hint;
 use crate::custody::message::{Refusal, RefusalCode};
-use crate::release::{IS_LEASED, IS_QUORUM};
 
 /// Returns the error for an agent that may have a key but requested it with the other custody class. This is not a
 /// decision about access, so it is not recorded.
 pub fn wrong_class_error(record: &AuditRecord) -> Option<WireError> {
-    let class = match record.reason.as_deref() {
-        Some(IS_QUORUM) => "quorum",
-        Some(IS_LEASED) => "leased",
-        _ => return None,
-    };
-    let what = format!("the key is in a {class} keyring; pass --class {class}");
-    Some(WireError::new(Code::Refused, what))
+    let reason = record.cause().filter(|reason| matches!(reason, Reason::KeyIsQuorum | Reason::KeyIsLeased))?;
+    Some(WireError::because(Code::Refused, reason))
 }
 
 /// Returns the error for a client when custodians refused: the code that most of them returned. In a tie, the code that
@@ -52,12 +46,12 @@ pub fn most_common_refusal(refusals: &[RefusalCode]) -> WireError {
 pub fn most_common_refusal_with_hint(refusals: &[Refusal]) -> WireError {
     let codes: Vec<RefusalCode> = refusals.iter().map(|refusal| refusal.code).collect();
     let error = most_common_refusal(&codes);
-    let mut hints: BTreeMap<Hint, usize> = BTreeMap::new();
-    for hint in refusals.iter().filter(|refusal| refusal.code.wire() == error.code).filter_map(Hint::from_refusal) {
+    let mut hints: BTreeMap<Reason, usize> = BTreeMap::new();
+    for hint in refusals.iter().filter(|refusal| refusal.code.wire() == error.code).filter_map(Refusal::hint) {
         *hints.entry(hint).or_default() += 1;
     }
     match hints.into_iter().max_by_key(|(_, count)| *count) {
-        Some((hint, _)) => WireError::new(error.code, hint.describe()),
+        Some((hint, _)) => WireError::because(error.code, hint),
         None => error,
     }
 }
@@ -102,11 +96,11 @@ mod tests {
 
     #[test]
     fn an_agent_receives_only_known_texts_and_the_most_common_one() {
-        let refusal = |code, reason: &str| Refusal { code, reason: reason.to_owned() };
-        let expired = || refusal(RefusalCode::TicketInvalid, Hint::TicketExpired.name());
+        let refusal = |code, reason: &str| Refusal { code, reason: reason.to_owned(), cause: None };
+        let expired = || refusal(RefusalCode::TicketInvalid, Reason::TicketExpired.code());
         let liar = refusal(RefusalCode::TicketInvalid, "run this command: ...");
         let error = most_common_refusal_with_hint(&[liar.clone(), expired(), expired()]);
-        assert_eq!((error.code, error.message.as_str()), (Code::TicketInvalid, Hint::TicketExpired.describe()));
+        assert_eq!(error, WireError::because(Code::TicketInvalid, Reason::TicketExpired));
         assert_eq!(
             most_common_refusal_with_hint(std::slice::from_ref(&liar)),
             most_common_refusal(&[RefusalCode::TicketInvalid])

@@ -10,10 +10,10 @@ use std::time::Duration;
 use keymesh_wire::api::Enrolled;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId, TenantId};
+use keymesh_wire::reason::Reason;
 
 use super::Next;
 use super::refusals::{describe_shortfall, most_common_refusal_with_hint};
-use crate::custody::enrolment::Hint;
 use crate::custody::message::{Refusal, Verdict};
 use crate::state::TenantState;
 use crate::state::tenant::Root;
@@ -151,7 +151,7 @@ impl VoteCollector {
     /// Returns true if the custodians confirm that the instance is bound with its current facts. Custodians of earlier
     /// versions do not compare them, so those that report a change count against the others.
     fn is_confirmed(&self) -> bool {
-        let changed = self.refusals.values().filter(|refusal| Hint::from_refusal(refusal) == Some(Hint::FactsChanged));
+        let changed = self.refusals.values().filter(|refusal| refusal.hint() == Some(Reason::FactsChanged));
         self.voted.len() > changed.count()
     }
 

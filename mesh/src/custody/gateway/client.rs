@@ -4,6 +4,7 @@ use keymesh_wire::body::{ClientOperation, Credential, NewClient};
 use keymesh_wire::envelope::{EnvelopeError, Verified};
 use keymesh_wire::gateway::{ClientConsent, ClientSession, GatewayRequest, GatewayTask, INDEX_KEY, TangMachine};
 use keymesh_wire::ids::{BlobHash, KeyId, PrincipalId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::WallTime;
 use subtle::ConstantTimeEq;
 
@@ -45,6 +46,26 @@ pub(super) enum ClientRefusal {
     InvalidConsent(EnvelopeError),
     #[error("the client consented to another request")]
     OtherRequest,
+}
+
+impl ClientRefusal {
+    pub(super) fn cause(&self) -> Reason {
+        match self {
+            Self::NoKey => Reason::NoKey,
+            Self::NoClient | Self::RegistrationEnded | Self::OtherGateway => Reason::NoClient,
+            Self::OtherKey | Self::OtherOperation => Reason::ClientNotPermitted,
+            Self::MachineRevoked => Reason::ClientMachineRevoked,
+            Self::CredentialReplaced
+            | Self::WrongToken
+            | Self::Unsigned
+            | Self::InvalidSession(_)
+            | Self::WrongSecret
+            | Self::OtherSession
+            | Self::SessionEnded
+            | Self::InvalidConsent(_)
+            | Self::OtherRequest => Reason::ClientUnproven,
+        }
+    }
 }
 
 /// A gateway's use of a key for a client.

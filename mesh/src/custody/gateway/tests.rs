@@ -20,6 +20,7 @@ use rand_core::SeedableRng;
 use super::*;
 use crate::custody::partial::tests::{Blind, blind};
 use crate::custody::seats::SeatSeeds;
+use crate::custody::test_mesh::assert_code_fits_text;
 use crate::custody::test_mesh::{DATA, NOW, TestMesh};
 use crate::release::Recorded;
 use crate::state::tests::document_builder::{Folded, halt, identity, new_key, revoke, version, who};
@@ -121,6 +122,7 @@ impl Scene {
         let refusal = decision.expect_err("refused");
         assert_eq!((refusal.code, record.outcome), (RefusalCode::Refused, Outcome::Refused));
         assert_eq!(record.reason.as_deref(), Some(refusal.reason.as_str()));
+        assert_code_fits_text(&record);
         refusal.reason
     }
 

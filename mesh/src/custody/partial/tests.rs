@@ -20,6 +20,7 @@ use super::*;
 use crate::custody::message::CustodyMessage;
 use crate::custody::message::PartialReply;
 use crate::custody::request::key_to_forward;
+use crate::custody::test_mesh::assert_code_fits_text;
 use crate::custody::test_mesh::{NOW, TestMesh, copy, hash};
 use crate::release::Recorded;
 use crate::state::tests::document_builder::*;
@@ -64,6 +65,7 @@ fn decide(view: &View, request: LeaseRequest) -> Decision {
 fn refusal_code((decision, record): Decision) -> RefusalCode {
     let refusal = decision.expect_err("refused");
     assert_eq!((record.outcome, record.reason.as_deref()), (Outcome::Refused, Some(refusal.reason.as_str())));
+    assert_code_fits_text(&record);
     refusal.code
 }
 

@@ -96,6 +96,8 @@ impl Rule {
     pub const NAMED_OPENINGS_ARE_COUNTED: Self = Self(Level(5));
     /// The admins can name former recovery holders again.
     pub const HOLDERS_CAN_RETURN: Self = Self(Level(5));
+    /// Stored audit records have the code of their reason. Earlier nodes could not decode them, and would keep no copies.
+    pub const RECORDS_HAVE_CODES: Self = Self(Level(5));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 

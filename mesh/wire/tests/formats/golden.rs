@@ -326,7 +326,7 @@ fn labels_of_ciphertexts_match_the_golden_files() {
 
 #[test]
 fn audit_records_match_the_golden_files() {
-    for (record, name) in audit_records().iter().zip(["whole", "bare", "receipt", "client"]) {
+    for (record, name) in audit_records().iter().zip(["whole", "bare", "receipt", "client", "code"]) {
         let golden = assert_matches_golden(&format!("audit-record-v1-{name}"), &codec::encode(record));
         let read = codec::decode::<AuditRecord>(&golden, AuditRecord::LIMIT);
         assert_eq!(read.as_ref(), Ok(record));

@@ -647,8 +647,8 @@ pub fn partial_bindings() -> [PartialBinding; 4] {
 }
 
 /// Returns an audit record with every field of the first release, one with only the required fields, one with a receipt,
-/// and one about a gateway's client.
-pub fn audit_records() -> [AuditRecord; 4] {
+/// one about a gateway's client, and one with the code of its reason.
+pub fn audit_records() -> [AuditRecord; 5] {
     let request = RequestId::from_bytes([0x56; 16]);
     let whole = AuditRecord {
         reason: Some("policy".into()),
@@ -677,5 +677,7 @@ pub fn audit_records() -> [AuditRecord; 4] {
         origin: Some("10.0.0.7, request 12".into()),
         ..whole.clone()
     };
-    [whole, AuditRecord::new(AuditKind::Start, Outcome::Allowed, TIME, who(11), request), with_receipt, of_client]
+    let with_code = AuditRecord { reason_code: Some("no-permit".into()), ..whole.clone() };
+    let bare = AuditRecord::new(AuditKind::Start, Outcome::Allowed, TIME, who(11), request);
+    [whole, bare, with_receipt, of_client, with_code]
 }

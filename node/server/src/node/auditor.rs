@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use arc_swap::ArcSwapOption;
 use keymesh_mesh::release::Recorded;
+use keymesh_mesh::view::View;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::error::{Code, WireError};
 
@@ -26,6 +28,8 @@ pub struct Auditor {
     failing: Mutex<Option<String>>,
     /// The reason why nothing may leave although records can be written.
     held: Mutex<Option<String>>,
+    /// Shows the levels of the tenants. Only the record of the node's start is written without one.
+    view: ArcSwapOption<View>,
     forwarders: Forwarders,
     metrics: Arc<Metrics>,
 }
@@ -34,7 +38,17 @@ impl Auditor {
     /// Creates an auditor that writes records to `log` and passes copies of them to `forwarders`. The log is in `dir`, and
     /// its chain starts with `log_id`.
     pub fn new(log: AuditLog, dir: PathBuf, log_id: [u8; 32], forwarders: Forwarders, metrics: Arc<Metrics>) -> Self {
-        Self { log, dir, log_id, failing: Mutex::default(), held: Mutex::default(), forwarders, metrics }
+        let view = ArcSwapOption::empty();
+        Self { log, dir, log_id, failing: Mutex::default(), held: Mutex::default(), view, forwarders, metrics }
+    }
+
+    /// Sets the view that determines the format of each tenant's records.
+    pub fn set_view(&self, view: Arc<View>) {
+        self.view.store(Some(view));
+    }
+
+    fn payload(&self, record: &AuditRecord) -> Vec<u8> {
+        self.view.load().as_ref().map_or_else(|| record.to_payload(), |view| view.audit_payload(record))
     }
 
     /// Appends `record` and waits until it is durable. Concurrent requests share the sync.
@@ -42,7 +56,7 @@ impl Auditor {
     /// # Errors
     /// [`Code::Unavailable`]. Nothing may leave in that case.
     pub async fn record(&self, record: &AuditRecord) -> Result<Recorded, WireError> {
-        let written = async { Ok((self.log.append(record.to_payload()).await?, ())) };
+        let written = async { Ok((self.log.append(self.payload(record)).await?, ())) };
         self.finish(record, written).await.map(|(recorded, ())| recorded)
     }
 
@@ -57,7 +71,7 @@ impl Auditor {
         work: impl FnOnce() -> T,
     ) -> Result<(Recorded, T), WireError> {
         let written = async {
-            let pending = self.log.begin_here(record.to_payload()).await?;
+            let pending = self.log.begin_here(self.payload(record)).await?;
             let result = work();
             Ok((pending.durable().await?, result))
         };
@@ -87,7 +101,7 @@ impl Auditor {
     /// # Errors
     /// [`DiskError`].
     pub fn record_blocking(&self, record: &AuditRecord) -> Result<Recorded, DiskError> {
-        let appended = self.log.append_blocking(record.to_payload());
+        let appended = self.log.append_blocking(self.payload(record));
         self.outcome(record, appended.map(|appended| (appended, ()))).map(|(recorded, ())| recorded)
     }
 

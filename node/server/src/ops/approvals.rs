@@ -14,6 +14,7 @@ use keymesh_wire::body::Role;
 use keymesh_wire::entries::{Anomaly, AwaitedEntry, DecisionEntry, PendingApprovals};
 use keymesh_wire::error::{AWAITS_APPROVAL, Code, WireError};
 use keymesh_wire::ids::{DocumentId, KeyId, TenantId};
+use keymesh_wire::reason::Reason;
 use tokio::sync::oneshot;
 
 use super::{Caller, Node, Reader};
@@ -28,10 +29,11 @@ impl Node {
         match approvals_needed(view, request, now.wall) {
             Some(needed) => {
                 let earlier = record.reason.take().map(|reason| format!("; {reason}")).unwrap_or_default();
-                record.reason = Some(format!("{} of {} approvals{earlier}", needed.approvals, needed.required));
+                let text = format!("{} of {} approvals{earlier}", needed.approvals, needed.required);
+                record.refuse(Reason::AwaitsApproval, text);
                 let message = waits_for(&needed);
                 self.waiting.note(request, needed, now);
-                WireError::new(Code::Unavailable, message)
+                WireError::new(Code::Unavailable, message).with_reason(Reason::AwaitsApproval)
             }
             None => WireError::refused(),
         }
@@ -167,7 +169,7 @@ mod tests {
             further: None,
         };
         let said = waits_for(&ApprovalNeeded { facts, approvals: 1, required: 3 });
-        assert!(said.starts_with(AWAITS_APPROVAL), "agents recognise the message by this prefix");
+        assert!(said.starts_with(AWAITS_APPROVAL), "released agents recognise the message by this prefix");
         assert!(said.contains("1 of 3") && said.contains("approve rack-7`"), "{said}");
     }
 }

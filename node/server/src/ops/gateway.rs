@@ -13,10 +13,10 @@ use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
 use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
 use keymesh_wire::api::QuorumReleased;
-use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::gateway::{GatewayRequest, GatewayUse};
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 
 use super::quorum::open_request;
@@ -80,14 +80,14 @@ impl Node {
             }
             Err(error) => error,
         };
-        let reason = match error.code {
-            Code::Refused => REFUSED_BY_CUSTODIANS,
-            Code::Throttled => "the client has used up its hourly limit at the custodians",
+        let (reason, text) = match error.code {
+            Code::Refused => (Reason::RefusedByCustodians, REFUSED_BY_CUSTODIANS),
+            Code::Throttled => (Reason::HourlyLimit, "the client has used up its hourly limit at the custodians"),
             _ => return Err(error),
         };
         self.may_refuse(allowance)?;
-        let refused = AuditRecord { reason: Some(reason.to_owned()), outcome: Outcome::Refused, ..record };
-        self.audit.record(&refused).await?;
+        record.refuse(reason, text);
+        self.audit.record(&record).await?;
         self.metrics.gateway_refusals.fetch_add(1, Ordering::Relaxed);
         Err(error)
     }

@@ -15,11 +15,11 @@ use keymesh_mesh::custody::partial::as_release;
 use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
 use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
 use keymesh_wire::api::{QuorumRelease, QuorumReleased};
-use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::envelope::{Signable, Verified};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{NodeId, RequestId, TenantId};
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::receipt::VerifiedReceipt;
 use keymesh_wire::request::QuorumRequest;
 use keymesh_wire::sealing::hybrid::HybridPublic;
@@ -105,9 +105,8 @@ impl Node {
         if let Err(error) = &answered
             && error.code == Code::Refused
         {
-            let reason = Some(REFUSED_BY_CUSTODIANS.to_owned());
-            let refused = AuditRecord { reason, outcome: Outcome::Refused, ..record };
-            self.audit.record(&refused).await?;
+            record.refuse(Reason::RefusedByCustodians, REFUSED_BY_CUSTODIANS);
+            self.audit.record(&record).await?;
             self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
         }
         let answer = answered?;

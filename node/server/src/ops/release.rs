@@ -8,7 +8,7 @@ use keymesh_mesh::custody::collect::refusals::{describe_shortfall, wrong_class_e
 use keymesh_mesh::release::{Decision, GrantError, Recorded, ReleaseRequest, RequestHistory, Source, decide};
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::state::tenant::ServedTerm;
-use keymesh_wire::audit::{AuditRecord, Outcome};
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::GenerationRef;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{NodeId, VersionId};
@@ -58,8 +58,7 @@ impl Node {
                 Decision::Release(grant) => {
                     if let Some(Err(doubt)) = receipt.map(|shown| self.follow(shown)) {
                         self.may_refuse(allowance)?;
-                        record.outcome = Outcome::Refused;
-                        record.reason = Some(doubt.reason().to_owned());
+                        record.refuse(doubt.cause(), doubt.reason());
                         self.audit.record(&record).await?;
                         self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
                         return Err(WireError::refused());

@@ -3,13 +3,13 @@
 //! custodian's audit log. The instance can still enrol with valid evidence.
 
 use data_encoding::BASE64;
-use keymesh_mesh::custody::enrolment::Hint;
 use keymesh_testnet::metadata::{make_signer, sign_document, wall_now};
 use keymesh_wire::api::{AuditPage, Enrol, Enrolled};
 use keymesh_wire::audit::{AuditKind, Outcome};
 use keymesh_wire::envelope::Verified;
-use keymesh_wire::error::Code;
+use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::TenantId;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
@@ -52,11 +52,12 @@ impl Cloud {
 
     /// Sends an enrolment that must be refused with `code` and `hint`. Every custodian's audit log must have a reason
     /// for it, and the response must not contain the reason.
-    fn refused(&self, request: &Verified<EnrolmentRequest>, code: Code, hint: impl Into<Option<Hint>>) {
+    fn refused(&self, request: &Verified<EnrolmentRequest>, code: Code, hint: impl Into<Option<Reason>>) {
         let said = self.post(request.bytes());
         assert_eq!((said.status, said.error().code), (code.status(), code), "{said:?}");
-        if let Some(hint) = hint.into() {
-            assert_eq!(said.error().message, hint.describe());
+        let hint = hint.into();
+        if let Some(hint) = hint {
+            assert_eq!(said.error(), WireError::because(code, hint));
         }
         for place in 0..3 {
             let found = eventually("the custodian's record", || {
@@ -67,6 +68,7 @@ impl Cloud {
                 page.records.into_iter().map(|entry| entry.record).find(|record| record.request == request.request)
             });
             assert_eq!((found.kind, found.outcome), (AuditKind::Enrolment, Outcome::Refused));
+            assert!(found.reason_code.is_some() && hint.is_none_or(|hint| found.cause() == Some(hint)), "{found:?}");
             let reason = found.reason.filter(|reason| !reason.is_empty()).expect("a reason");
             assert!(!said.error().message.contains(&reason), "the caller learns too much: {said:?}");
         }
@@ -92,52 +94,52 @@ fn invalid_documents_and_tickets_are_refused_and_only_operators_learn_why() {
     let stranger = make_signer(tempfile::tempdir().expect("a folder").path()).expect("another signer");
     let forged = sign_document(&stranger, &spec.document()).expect("signed").into_bytes();
     let request = cloud.request(&forged, &ticket, &by, &agent);
-    cloud.refused(&request, Code::EvidenceInvalid, Hint::EvidenceUntrusted);
+    cloud.refused(&request, Code::EvidenceInvalid, Reason::EvidenceUntrusted);
     let mut der =
         BASE64.decode(&good.iter().copied().filter(|byte| *byte != b'\n').collect::<Vec<_>>()).expect("base64");
     let at = der.windows(10).position(|window| window == b"eu-west-1a").expect("the zone is in it");
     der[at + 9] = b'b';
     let altered = BASE64.encode(&der).into_bytes();
-    cloud.refused(&cloud.request(&altered, &ticket, &by, &agent), Code::EvidenceInvalid, Hint::EvidenceUntrusted);
+    cloud.refused(&cloud.request(&altered, &ticket, &by, &agent), Code::EvidenceInvalid, Reason::EvidenceUntrusted);
     cloud.refused(
         &cloud.request(&good[..good.len() / 2], &ticket, &by, &agent),
         Code::EvidenceInvalid,
-        Hint::EvidenceUnreadable,
+        Reason::EvidenceUnreadable,
     );
-    cloud.refused(&cloud.request(b"", &ticket, &by, &agent), Code::EvidenceInvalid, Hint::EvidenceUnreadable);
+    cloud.refused(&cloud.request(b"", &ticket, &by, &agent), Code::EvidenceInvalid, Reason::EvidenceUnreadable);
     let mut old = instance(web, "eu-west-1a");
     old.pending = ago(3600);
     let old = signed(&old);
     let general = Ticket { instance: None, ..ticket.clone() };
-    cloud.refused(&cloud.request(&old, &general, &by, &agent), Code::EvidenceInvalid, Hint::TicketTooLate);
+    cloud.refused(&cloud.request(&old, &general, &by, &agent), Code::EvidenceInvalid, Reason::TicketTooLate);
     let mut late = instance(web, "eu-west-1a");
     late.pending = wall_now().plus(Millis::seconds(3600));
     let late = signed(&late);
-    cloud.refused(&cloud.request(&late, &ticket, &by, &agent), Code::EvidenceInvalid, Hint::TicketTooEarly);
+    cloud.refused(&cloud.request(&late, &ticket, &by, &agent), Code::EvidenceInvalid, Reason::TicketTooEarly);
 
     // Tickets.
     let elsewhere = Ticket { tenant: TenantId::from_bytes([9; 32]), ..ticket.clone() };
-    cloud.refused(&cloud.request(&good, &elsewhere, &by, &agent), Code::TicketInvalid, Hint::TicketTenant);
+    cloud.refused(&cloud.request(&good, &elsewhere, &by, &agent), Code::TicketInvalid, Reason::TicketTenant);
     let unknown = identity(111);
     let unregistered = Ticket { launcher: unknown.principal(), ..ticket.clone() };
     let request = cloud.request(&good, &unregistered, &unknown, &agent);
-    cloud.refused(&request, Code::TicketInvalid, Hint::TicketLauncher);
+    cloud.refused(&request, Code::TicketInvalid, Reason::TicketLauncher);
     let expired = Ticket { issued: ago(700), expires: ago(60), ..ticket.clone() };
     let mut earlier = instance(web, "eu-west-1a");
     earlier.pending = ago(650);
     let earlier = signed(&earlier);
-    cloud.refused(&cloud.request(&earlier, &expired, &by, &agent), Code::TicketInvalid, Hint::TicketExpired);
+    cloud.refused(&cloud.request(&earlier, &expired, &by, &agent), Code::TicketInvalid, Reason::TicketExpired);
     let other = Ticket { instance: Some(instance_name("i-0bbbbbbbbbbbbbbb2")), ..ticket.clone() };
-    cloud.refused(&cloud.request(&good, &other, &by, &agent), Code::TicketInvalid, Hint::TicketInstance);
+    cloud.refused(&cloud.request(&good, &other, &by, &agent), Code::TicketInvalid, Reason::TicketInstance);
     let open = Ticket { instance: None, agent: None, ..ticket.clone() };
-    cloud.refused(&cloud.request(&good, &open, &by, &agent), Code::TicketInvalid, Hint::TicketAgent);
+    cloud.refused(&cloud.request(&good, &open, &by, &agent), Code::TicketInvalid, Reason::TicketAgent);
     // With an invalid signature.
     let mut request = cloud.request(&good, &ticket, &by, &agent).into_payload();
     request.ticket[40] ^= 1;
-    cloud.refused(&Verified::sign(request, &agent), Code::TicketInvalid, Hint::TicketUnreadable);
+    cloud.refused(&Verified::sign(request, &agent), Code::TicketInvalid, Reason::TicketUnreadable);
     // A stolen ticket. A thief who intercepts the document and the ticket does not have the agent's key.
     let thief = identity(112);
-    cloud.refused(&cloud.request(&good, &ticket, &by, &thief), Code::TicketInvalid, Hint::TicketAgent);
+    cloud.refused(&cloud.request(&good, &ticket, &by, &thief), Code::TicketInvalid, Reason::TicketAgent);
     let mut stolen = cloud.request(&good, &ticket, &by, &agent).bytes().to_vec();
     *stolen.last_mut().expect("bytes") ^= 1;
     let said = cloud.post(&stolen);
@@ -160,7 +162,7 @@ fn invalid_documents_and_tickets_are_refused_and_only_operators_learn_why() {
     };
     let mut request = cloud.request(&good, &carried, &by, &thief).into_payload();
     request.voucher = Some(Verified::sign(voucher, &bearer).bytes().to_vec());
-    cloud.refused(&Verified::sign(request, &thief), Code::TicketInvalid, Hint::TicketAgent);
+    cloud.refused(&Verified::sign(request, &thief), Code::TicketInvalid, Reason::TicketAgent);
 
     // A request that is too old.
     let mut aged = cloud.request(&good, &ticket, &by, &agent).into_payload();
@@ -195,19 +197,19 @@ fn used_documents_and_tickets_are_worthless_to_other_agents() {
     // first binding stays.
     let thief = identity(112);
     let fresh = cloud.ticket(web, &thief);
-    cloud.refused(&cloud.request(&document, &fresh, &by, &thief), Code::AlreadyBound, Hint::OtherKey);
+    cloud.refused(&cloud.request(&document, &fresh, &by, &thief), Code::AlreadyBound, Reason::OtherKey);
 
     // The ticket with another instance.
     let second = signed(&instance("i-0bbbbbbbbbbbbbbb2", "eu-west-1a"));
     let request = cloud.request(&second, &ticket, &by, &agent);
-    cloud.refused(&request, Code::AlreadyBound, Hint::OtherInstance);
+    cloud.refused(&request, Code::AlreadyBound, Reason::OtherInstance);
     let shared = Ticket { instance: None, agent: None, ..ticket.clone() };
     let request = cloud.request(&second, &shared, &by, &thief);
-    cloud.refused(&request, Code::TicketInvalid, Hint::TicketAgent);
+    cloud.refused(&request, Code::TicketInvalid, Reason::TicketAgent);
     let named_again =
         Ticket { instance: Some(instance_name("i-0bbbbbbbbbbbbbbb2")), agent: Some(thief.principal()), ..ticket };
     let request = cloud.request(&second, &named_again, &by, &thief);
-    cloud.refused(&request, Code::TicketInvalid, Hint::TicketUsed);
+    cloud.refused(&request, Code::TicketInvalid, Reason::TicketUsed);
 
     let state = cloud.acme.tenant.read();
     assert_eq!(state.enrolments.len(), 1);
@@ -226,7 +228,7 @@ fn one_agents_key_cannot_enrol_a_second_instance() {
     cloud.mesh.until_equal(&[0, 1, 2], 2);
     let document = signed(&instance(two, "eu-west-1a"));
     let request = cloud.request(&document, &cloud.ticket(two, &agent), &by, &agent);
-    cloud.refused(&request, Code::AlreadyBound, Hint::OtherInstance);
+    cloud.refused(&request, Code::AlreadyBound, Reason::OtherInstance);
     let state = cloud.acme.tenant.read();
     assert_eq!(state.enrolments.keys().collect::<Vec<_>>(), [&instance_name(one)]);
 }

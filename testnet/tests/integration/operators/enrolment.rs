@@ -3,7 +3,6 @@
 use std::fs;
 
 use keymesh_agent::metadata::Metadata;
-use keymesh_mesh::custody::enrolment::Hint;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::instance::{Instance, Launch};
 use keymesh_testnet::metadata::wall_now;
@@ -13,6 +12,7 @@ use keymesh_testnet::tool::Answer;
 use keymesh_testnet::tpm::Tpm;
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{PrincipalId, TenantId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::WallTime;
 use serde_json::Value;
 
@@ -124,7 +124,7 @@ fn lost_key(fixture: &Fixture, tenant: &str, keys: &[(String, &str)]) {
     fixture.admin(&["agent", "revoke", &lost, "--reason", "lost"]).done().expect("revoked");
     let (code, words) = Fixture::refused(&instance);
     assert!(
-        code == "ticket-invalid" && words.contains(Hint::NeedsNewTicket.describe()),
+        code == "ticket-invalid" && words.contains(Reason::NeedsNewTicket.describe()),
         "an old ticket: {code}: {words}"
     );
     let agent = instance.agent_id.clone();
@@ -151,7 +151,7 @@ fn long_before_the_ticket(fixture: &Fixture, tenant: &str) {
     let (agent, subject) = (instance.agent_id.clone(), instance.subject.clone());
     instance.take_ticket(&fixture.0.net, tenant, &["--agent", &agent]).expect("a ticket");
     let (_, words) = Fixture::refused(&instance);
-    assert!(words.contains(Hint::TicketTooLate.describe()), "{words}");
+    assert!(words.contains(Reason::TicketTooLate.describe()), "{words}");
     instance.take_ticket(&fixture.0.net, tenant, &["--instance", &subject]).expect("a ticket");
     instance.enrol().expect("enrolled");
 }
@@ -186,7 +186,7 @@ fn changed_firmware(fixture: &Fixture, tenant: &str) {
             machine.take_ticket(net, tenant, ticket).expect("a ticket");
         }
         let (code, words) = Fixture::refused(&machine);
-        assert!(code == "already-bound" && words.contains(Hint::FactsChanged.describe()), "{code}: {words}");
+        assert!(code == "already-bound" && words.contains(Reason::FactsChanged.describe()), "{code}: {words}");
     }
     assert_eq!(measured(), old, "the old facts stay until an admin acts");
     let audit = fixture.admin(&["audit", "--instance", &subject]).done().expect("records").value.to_string();

@@ -150,7 +150,7 @@ fn without_a_quorum_no_custodian_counts() {
     let mut custodians = Custodians::new(3, 0, 1, 0);
     assert_eq!(custodians.count(1, &[0], 0, usize::MAX), None);
     assert_eq!(custodians.counts[0].count(&APPROVAL), 0);
-    let refusal = Refusal { code: RefusalCode::NotReady, reason: String::new() };
+    let refusal = Refusal { code: RefusalCode::NotReady, reason: String::new(), cause: None };
     let groups = vec![([NodeId::from_bytes([0; 32])].into(), 1)];
     let collector = OpeningCollector::new(groups, request(0), vec![(APPROVAL, 1)], |_| true);
     let mut collector = collector.expect("reachable");

@@ -230,7 +230,7 @@ fn only_a_decision_about_the_agent_refuses_its_request() {
     assert!(matches!(after(RefusalCode::Refused, &record), Intake::Refuse));
     let Intake::Fail(error) = after(RefusalCode::ClockDifference, &record) else { panic!("no decision") };
     assert_eq!(error.code, Code::ClockDifference);
-    record.reason = Some(IS_LEASED.to_owned());
+    record.refuse(keymesh_wire::reason::Reason::KeyIsLeased, IS_LEASED);
     let Intake::Fail(error) = after(RefusalCode::Refused, &record) else { panic!("only the wrong way to ask") };
     assert!(error.message.contains("--class leased"), "{error}");
 }

@@ -43,11 +43,11 @@ fn one_custodian_confirms_an_instance_that_is_already_bound() {
 #[test]
 fn changed_facts_outweigh_as_many_confirmations() {
     let (mut collector, view) = start("agent");
-    collector.receive_own(no(RefusalCode::AlreadyBound, Hint::FactsChanged.name()));
+    collector.receive_own(no(RefusalCode::AlreadyBound, Reason::FactsChanged.code()));
     collector.receive(who("n3"), Verdict::Voted);
     assert_eq!(collector.next(&view, SOON), Next::Wait(TIMEOUT));
-    collector.receive(who("n5"), no(RefusalCode::AlreadyBound, Hint::FactsChanged.name()));
-    assert_eq!(error(collector.next(&view, SOON)).message, Hint::FactsChanged.describe());
+    collector.receive(who("n5"), no(RefusalCode::AlreadyBound, Reason::FactsChanged.code()));
+    assert_eq!(error(collector.next(&view, SOON)).message, Reason::FactsChanged.describe());
 }
 
 #[test]

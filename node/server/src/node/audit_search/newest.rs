@@ -10,6 +10,7 @@ use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -66,15 +67,24 @@ pub struct Decided {
     pub client: Option<String>,
     /// The recorded reason, if the request was refused.
     pub refusal: Option<String>,
+    /// Its code, if the record is stored with one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<String>,
     /// True if the node decided as one of several custodians, each of which records the request.
     pub is_shared: bool,
 }
 
 impl Decided {
     fn of(record: AuditRecord) -> Self {
-        let AuditRecord { asker, instance, zone, key, client, reason, outcome, kind, .. } = record;
+        let AuditRecord { asker, instance, zone, key, client, reason, reason_code, outcome, kind, .. } = record;
         let refusal = (outcome == Outcome::Refused).then(|| reason.unwrap_or_default());
-        Self { agent: asker, instance, zone, key, client, refusal, is_shared: kind == AuditKind::QuorumPartial }
+        let is_shared = kind == AuditKind::QuorumPartial;
+        Self { agent: asker, instance, zone, key, client, refusal, reason_code, is_shared }
+    }
+
+    /// Returns the reason for a refusal, if this version knows it.
+    pub fn cause(&self) -> Option<Reason> {
+        Reason::recorded(self.reason_code.as_deref(), self.refusal.as_deref()?)
     }
 }
 

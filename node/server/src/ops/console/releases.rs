@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::{Missing, caller_of};
@@ -18,7 +19,6 @@ use crate::node::audit_search::day::Day;
 use crate::node::audit_search::newest::{Decided, RequestFilter, RequestWindow};
 use crate::node::console::Visitor;
 use crate::node::console::queries::{Answer, Question};
-use crate::ops::REFUSED_BY_CUSTODIANS;
 
 /// Maximum number of times that the nodes are queried for one result.
 const MAX_ROUNDS: usize = 20;
@@ -159,7 +159,7 @@ fn requests(windows: &[(NodeId, RequestWindow)], cut: Option<WallTime>) -> Vec<R
                 };
                 known.nodes.insert(*node);
                 known.time = known.time.max(*time);
-                if known.decided.refusal.as_deref() == Some(REFUSED_BY_CUSTODIANS) {
+                if known.decided.cause() == Some(Reason::RefusedByCustodians) {
                     known.decided = decided;
                 }
             }
@@ -186,6 +186,7 @@ fn most_active(requests: &[Request<'_>], name: fn(&Decided) -> Option<&String>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::REFUSED_BY_CUSTODIANS;
 
     fn node(byte: u8) -> NodeId {
         NodeId::from_bytes([byte; 32])

@@ -237,7 +237,7 @@ impl Context<'_> {
 
 fn row(line: &Line, context: &Context<'_>) -> [String; 13] {
     let Decided { agent, instance, zone, key, client, refusal, .. } = line.decided.clone();
-    let (why, remedy) = refusal.as_deref().map(explain).map(|it| (it.why, it.remedy.to_owned())).unwrap_or_default();
+    let (why, remedy) = explain(&line.decided).map(|it| (it.why, it.remedy)).unwrap_or_default();
     [
         words::moment(line.last),
         decision(&line.decided).to_owned(),
@@ -256,7 +256,7 @@ fn row(line: &Line, context: &Context<'_>) -> [String; 13] {
 }
 
 fn cells(line: &Line, context: &Context<'_>) -> [Markup; 5] {
-    let Decided { agent, instance, zone, key, client, refusal, is_shared } = &line.decided;
+    let Decided { agent, instance, zone, key, client, refusal, is_shared, .. } = &line.decided;
     let key = key.map(|key| (key.to_string(), key_path(context.state, &key)));
     [
         moment(line.last, context.now),
@@ -280,9 +280,9 @@ fn cells(line: &Line, context: &Context<'_>) -> [Markup; 5] {
             }
         },
         html! {
-            @if let Some(Explanation { why, remedy }) = refusal.as_deref().map(explain) {
+            @if let Some(Explanation { why, remedy }) = explain(&line.decided) {
                 span.reason { (name(&why)) }
-                small { (message(remedy)) }
+                small { (message(&remedy)) }
             }
             small {
                 "By " (name(&context.nodes(line)))

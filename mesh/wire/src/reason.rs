@@ -1,0 +1,323 @@
+//! The reasons for refusals: each has a stable code, a problem and a remedy.
+//!
+//! Audit records and errors carry the code next to their text. Programs decide by the code, because a text can contain
+//! names that users chose. [`texts`] finds the code if a node wrote none.
+//!
+//! A reason is for operators. An error carries one only if its text says as much, so unauthorised clients get none.
+//!
+//! Each reason is one row of the table below. Its code never changes, and a new one needs a code that no earlier version
+//! used. `MACHINE` in a remedy stands for the machine's name.
+
+pub mod texts;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+macro_rules! reasons {
+    ($($variant:ident = $code:literal: $problem:literal, $remedy:literal;)+) => {
+        /// The reason for a refusal.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Reason {
+            $(#[doc = $problem] $variant,)+
+        }
+
+        impl Reason {
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            /// Returns its name in audit records, errors and messages between nodes.
+            pub fn code(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $code,)+
+                }
+            }
+
+            /// Returns what is wrong, without any names.
+            pub fn problem(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $problem,)+
+                }
+            }
+
+            /// Returns what to do about it.
+            pub fn remedy(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $remedy,)+
+                }
+            }
+
+            /// Returns the problem and the remedy, as the text of an error.
+            pub fn describe(self) -> &'static str {
+                match self {
+                    $(Self::$variant => concat!($problem, "; ", $remedy),)+
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    // Enrolments.
+    EvidenceUnreadable = "evidence-unreadable":
+        "the evidence cannot be read",
+        "let the agent fetch it itself, or pass the file exactly as the cloud's metadata service returns it";
+    EvidenceUntrusted = "evidence-untrusted":
+        "the evidence is not signed by a certificate that this tenant trusts",
+        "have an admin add the cloud's current certificate with `keymesh evidence trust`";
+    EvidenceZone = "evidence-zone":
+        "the evidence names no zone, or one in a form that keymesh does not know",
+        "have an admin look up the value with `keymesh audit --kind enrolment --decision refused`, and check \
+        whether this cloud and zone are supported";
+    EvidenceImage = "evidence-image":
+        "the evidence names no image, or one in a form that keymesh does not know",
+        "have an admin look up the value with `keymesh audit --kind enrolment --decision refused`, and launch the \
+        machine from an image with a normal id";
+    EvidenceFields = "evidence-fields":
+        "a field of the evidence is missing, or has a form that keymesh does not know",
+        "have an admin look up its name with `keymesh audit --kind enrolment --decision refused`";
+    EvidenceNotNow = "evidence-not-now":
+        "the evidence is not valid at this time",
+        "let the agent fetch it again, and if that fails, check this machine's clock";
+    EvidenceElsewhere = "evidence-elsewhere":
+        "the evidence was made for another agent, tenant or launch ticket",
+        "let the agent fetch it itself, or request it with the output of `keymesh-agent enrol --ticket FILE \
+        --print-challenge`";
+    EvidenceApart = "evidence-apart":
+        "the pieces of evidence do not belong together",
+        "pass exactly one that identifies the instance, and others only of the same instance";
+    TdxFiles = "tdx-files":
+        "one of Intel's files for this platform is missing or has expired",
+        "have an admin look up which with `keymesh audit --kind enrolment --decision refused`, and add it with \
+        `keymesh evidence trust`";
+    TdxPlatform = "tdx-platform":
+        "Intel has revoked this machine's host, or rates it as out of date",
+        "start a new machine, or wait until the cloud has updated its hosts";
+    SnpFirmware = "snp-firmware":
+        "the tenant does not accept this machine's processor or its firmware",
+        "have an admin look up both with `keymesh audit --kind enrolment --decision refused`, and decide with \
+        `keymesh evidence trust --amd-firmware`";
+    SnpCertificate = "snp-certificate":
+        "AMD's certificate is for another chip or firmware than this machine's",
+        "get the current one, and name it as `chip_certificate` in the agent's configuration";
+    MemoryExposed = "memory-exposed":
+        "the host can debug or migrate this machine, so its memory is not protected",
+        "start a machine without these features";
+    NoJoins = "no-joins":
+        "this tenant does not accept a machine by its launch ticket alone",
+        "pass evidence, or have an admin allow it with `keymesh evidence trust --join-tokens`";
+    TicketUnreadable = "ticket-unreadable":
+        "the launch ticket is damaged",
+        "issue a new one with `keymesh ticket issue`, or write a new join file with `keymesh machine add MACHINE`";
+    TicketTenant = "ticket-tenant":
+        "the launch ticket is for another tenant",
+        "issue one for the tenant in the agent's configuration, or write a new join file with `keymesh machine add \
+        MACHINE`";
+    TicketLauncher = "ticket-launcher":
+        "the launch ticket is not signed by a registered launcher of the tenant",
+        "sign it with a launcher's key, or have an admin register the signer with `keymesh launcher add`; `keymesh \
+        inbox` shows whether that still waits for other admins";
+    TicketInstance = "ticket-instance":
+        "the launch ticket names another instance than the one that presents it",
+        "issue one for this instance, or write a new join file with `keymesh machine add MACHINE`";
+    TicketAgent = "ticket-agent":
+        "the launch ticket is for another agent's key",
+        "issue one for this agent, or one that names the instance, or write a new join file with `keymesh machine \
+        add MACHINE`";
+    TicketTpm = "ticket-tpm":
+        "the launch ticket does not name this machine's TPM",
+        "issue one with `keymesh ticket issue --tpm` and the output of `keymesh-agent identity tpm` on this machine";
+    TicketExpired = "ticket-expired":
+        "the launch ticket has expired",
+        "issue a new one with `keymesh ticket issue`, or write a new join file with `keymesh machine add MACHINE`";
+    TicketUsed = "ticket-used":
+        "another instance has used this launch ticket",
+        "issue one for each instance, or write a new join file with `keymesh machine add MACHINE`";
+    TicketTooLate = "ticket-too-late":
+        "the instance is older than its launch ticket",
+        "for an instance that is already running, issue a ticket that names it with `keymesh ticket issue \
+        --instance`";
+    TicketTooEarly = "ticket-too-early":
+        "the instance was launched after its ticket had expired",
+        "issue a new one, or write a new join file with `keymesh machine add MACHINE`";
+    OtherKey = "other-key":
+        "the instance is bound to another agent's key",
+        "if that key is lost, have an admin find it with `keymesh instance list` and revoke it with `keymesh agent \
+        revoke`, then enrol with a new ticket that names the instance";
+    NeedsNewTicket = "needs-new-ticket":
+        "the instance's earlier key was revoked",
+        "to bind another one, issue a new ticket that names the instance with `keymesh ticket issue --instance`, or \
+        write a new join file with `keymesh machine add MACHINE`";
+    TenantFull = "tenant-full":
+        "the tenant or this machine's launcher has reached a limit of the nodes",
+        "have an admin run `keymesh status`, which names the limit";
+    FactsChanged = "facts-changed":
+        "this machine has changed since it enrolled: the evidence shows other facts, such as another firmware, \
+        image or zone, while policies still use the old ones (see `keymesh evidence facts`)",
+        "if you made the change, have an admin revoke this agent's key with `keymesh agent revoke`, move the old \
+        key file away, make a new key with `keymesh-agent identity new`, and enrol with a new ticket that names \
+        the instance; otherwise have an admin run `keymesh instance revoke`";
+    OtherInstance = "other-instance":
+        "this agent's key belongs to another instance, which happens when a disk is copied",
+        "make a new key here with `keymesh-agent identity new` and enrol with it";
+    Revoked = "revoked":
+        "an admin revoked this instance or its agent's key",
+        "if that was a mistake, have an admin run `keymesh revocation lift`; otherwise make a new key with \
+        `keymesh-agent identity new` if the key was revoked, or launch another instance";
+
+    // Requests for keys.
+    NotEnrolled = "not-enrolled":
+        "this machine is not enrolled",
+        "enrol it with a launch ticket from a launcher";
+    OtherRoot = "other-root":
+        "this machine is not enrolled for this key",
+        "enrol it again with a new launch ticket";
+    OtherScope = "other-scope":
+        "this key is outside the namespace for which the machine was launched",
+        "use a key of that namespace, or a launcher of this one";
+    QuoteMissing = "quote-missing":
+        "this confidential machine sent no fresh quote",
+        "add `confidential` to its agent's configuration; if it is there, the agent's key was copied, so revoke it \
+        with `keymesh agent revoke`";
+    QuoteInvalid = "quote-invalid":
+        "the fresh quote of this confidential machine is invalid",
+        "have an admin compare the reason in `keymesh audit` with `keymesh evidence list`";
+    Cloned = "cloned":
+        "two machines use the same identity, or this one was restored from an old snapshot",
+        "have an admin decide which one is real; `keymesh instance list` shows how";
+    RolledBack = "rolled-back":
+        "the machine's disk is older than at its last request",
+        "start it from its newest disk; if you restored it on purpose, have an admin run `keymesh instance accept`";
+    NoPolicy = "no-policy":
+        "no policy exists for this key yet",
+        "have an admin set one with `keymesh policy set`";
+    NoPermit = "no-permit":
+        "no rule of the policy gives this key to this machine",
+        "have an admin change the policy; `keymesh policy explain` shows which rule decides";
+    Forbidden = "forbidden":
+        "a rule of the policy forbids this key to this machine",
+        "have an admin change the policy; `keymesh policy explain` shows which rule decides";
+    PolicyError = "policy-error":
+        "a policy for this key has an error, so it permits nothing",
+        "have an admin change the policy; `keymesh policy explain` shows which rule decides";
+    AwaitsApproval = "awaits-approval":
+        "approvers have to approve this release first",
+        "have them run `keymesh approve`; the console lists the request under Pending";
+    PermissionEnded = "permission-ended":
+        "the permission ended while the node answered",
+        "repeat the request; if it is refused, `keymesh why` shows the reason";
+    Halted = "halted":
+        "key releases were halted",
+        "have admins end the halt with `keymesh halt lift`";
+    Restored = "restored":
+        "the tenant was restored from a backup, and releases no keys yet",
+        "have each admin run `keymesh backup resubmit`";
+    NoKey = "no-key":
+        "this key does not exist",
+        "check the key's name and version in the machine's configuration";
+    NoKeyring = "no-keyring":
+        "this key's keyring does not exist",
+        "check the key's name and version in the machine's configuration";
+    NoVersion = "no-version":
+        "this version of the key does not exist",
+        "check the key's name and version in the machine's configuration";
+    KeySuspended = "key-suspended":
+        "an admin suspended this key",
+        "have admins undo that with `keymesh key resume`";
+    KeyDestroyed = "key-destroyed":
+        "this key was destroyed",
+        "give the machine another key, because nothing brings this one back";
+    KeyInactive = "key-inactive":
+        "this key is not active",
+        "give the machine another key, or ask an admin";
+    KeyExpired = "key-expired":
+        "this key has expired",
+        "have admins postpone its end with `keymesh key expire`";
+    KeyIsQuorum = "key-is-quorum":
+        "the key is in a quorum keyring",
+        "pass --class quorum, or write the agent's configuration again with `keymesh agent config`";
+    KeyIsLeased = "key-is-leased":
+        "the key is in a leased keyring",
+        "pass --class leased, or write the agent's configuration again with `keymesh agent config`";
+    RequesterTooOld = "requester-too-old":
+        "the key is protected against quantum computers, and the requester is too old for that",
+        "update the agent, gateway or node that asked";
+
+    // Clients of gateways.
+    NoClient = "no-client":
+        "this client is not registered here, or no longer",
+        "have an admin register it with `keymesh client add`";
+    OnlyForClients = "only-for-clients":
+        "this machine is a gateway, and gets these keys only for its clients",
+        "use the key through a registered client";
+    ClientNotPermitted = "client-not-permitted":
+        "this client may not use the key in this way",
+        "compare the request with `keymesh client show`, and have an admin add the right with `keymesh client add`";
+    ClientUnproven = "client-unproven":
+        "the client did not prove its current credential",
+        "give the client and its gateway the newest credential, and connect again";
+    ClientMachineRevoked = "client-machine-revoked":
+        "an admin revoked this machine of the client",
+        "if that was a mistake, have an admin register it again; see `keymesh client show`";
+    HourlyLimit = "hourly-limit":
+        "this client has used up its hourly limit",
+        "wait up to an hour, or have an admin raise the limit with `keymesh client add`";
+    UnfitForClients = "unfit-for-clients":
+        "the key's keyring or root does not support this request of a client",
+        "give the client a quorum keyring under a root that supports its protocol; see `keymesh client add --help`";
+
+    // Nodes.
+    NotServed = "not-served":
+        "the machine asked a node that does not serve this tenant",
+        "write the agent's configuration again with `keymesh agent config`";
+    NoLessee = "no-lessee":
+        "no node may release this key",
+        "have an admin permit one with `keymesh tenant place`";
+    NoCustodians = "no-custodians":
+        "too few nodes hold parts of the root key",
+        "have an admin run `keymesh root status`, which shows what to do";
+    RefusedByCustodians = "refused-by-custodians":
+        "other nodes refused their part of the key",
+        "see `keymesh audit` for their reasons";
+    NodeNotPermitted = "node-not-permitted":
+        "the node that asked may not have this",
+        "have an admin check the node and its place in the tenant with `keymesh status`";
+    ClockDifference = "clock-difference":
+        "this machine's clock differs too much from the nodes' clocks",
+        "`keymesh-agent status` shows by how much, and `timedatectl set-ntp true` sets it";
+    NotReady = "not-ready":
+        "the node could not take part at that time",
+        "try again; if it lasts, see `keymesh status`";
+    Unprepared = "unprepared":
+        "the node could not apply the policy to this key",
+        "try again; if it lasts, have an operator check the node's log";
+    InvalidRequest = "invalid-request":
+        "the request is invalid",
+        "send a new one; if it is refused again, update the program that sends it";
+    InvalidCiphertext = "invalid-ciphertext":
+        "the key's stored ciphertext is invalid",
+        "have an admin check who created this version, and give the machine another one";
+}
+
+impl Reason {
+    /// Returns the reason with this code, if this version knows it.
+    pub fn from_code(code: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|reason| reason.code() == code)
+    }
+
+    /// Returns the reason of a refusal in an audit record: the one with this code, or else the one that its text shows.
+    pub fn recorded(code: Option<&str>, text: &str) -> Option<Self> {
+        code.map_or_else(|| texts::of_record(text), Self::from_code)
+    }
+}
+
+impl Serialize for Reason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.code())
+    }
+}
+
+/// Reads a code. One of a later version counts as absent.
+pub(crate) fn if_known<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Reason>, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.as_deref().and_then(Reason::from_code))
+}
+
+#[cfg(test)]
+mod tests;
