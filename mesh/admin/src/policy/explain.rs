@@ -12,13 +12,13 @@ use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::{Change, Explanation, PolicyAnswer, PolicyExplanation};
 use keymesh_advisor::policy::history::State;
 use keymesh_entries::instances::is_spelt_like;
-use keymesh_mesh::custody::receipts::ReceiptConflict;
 use keymesh_mesh::policy::{Policy, PolicyRequest};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::tenant::{Claim, Enrolment};
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::body::{KeyState, Scope, Verdict};
 use keymesh_wire::ids::{KeyId, NodeId, StatementId};
+use keymesh_wire::reason::Reason;
 use serde::Serialize;
 
 use super::approval_logs;
@@ -242,7 +242,7 @@ fn by_receipt(
     outlook: &Outlook,
     audit_facts: &AuditFacts<'_>,
 ) -> Answer {
-    let is_rolled_back = |last: &AuditRecord| last.reason.as_deref() == Some(ReceiptConflict::Past.reason());
+    let is_rolled_back = |last: &AuditRecord| last.cause() == Some(Reason::RolledBack);
     if audit_facts.audited.as_ref().is_some_and(is_rolled_back) {
         let why = "the machine showed an older state of its volume than before, as after restoring a snapshot. Its next request \
                    is permitted only if it continues from the newest state";

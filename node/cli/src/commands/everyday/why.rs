@@ -18,6 +18,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::Subject;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
@@ -27,16 +28,6 @@ use crate::output::Output;
 
 /// The time for which refusals are searched.
 const PERIOD: Millis = Millis::seconds(86_400);
-
-/// Words in the reason for a refused enrolment, and what helps. The first row that fits counts.
-const REMEDIES: [(&str, &str); 6] = [
-    ("alarm", "if you changed the machine, revoke its old agent and let it join again: keymesh agent revoke --help"),
-    ("launcher", "make the signer a launcher (keymesh inbox, keymesh launcher add), or: keymesh machine add MACHINE"),
-    ("evidence", "check that the tenant trusts its cloud or join tokens: keymesh evidence list; keymesh inbox"),
-    ("clocks", "correct the machine's clock"),
-    ("ticket", "write a new file for it: keymesh machine add MACHINE"),
-    ("", "repeat it on the machine; if that fails, see keymesh status"),
-];
 
 /// Arguments of `keymesh why`.
 #[derive(Debug, Args)]
@@ -97,7 +88,7 @@ pub fn run(env: &mut Env, why: &Why) -> Result<Output, AdminError> {
         // An alarm means that the machine has another key or other facts than when it enrolled.
         let is_alarm = |record: &AuditRecord| {
             let is_newer = last.is_none_or(|last| record.time > last.time) && record.instance.as_ref() == Some(id);
-            is_newer && record.reason.as_ref().is_some_and(|reason| reason.starts_with("alarm"))
+            is_newer && matches!(record.cause(), Some(Reason::FactsChanged | Reason::OtherKey | Reason::OtherInstance))
         };
         let requested = last.filter(|last| last.outcome == Outcome::Allowed).and_then(|last| last.key);
         let key = why.key.clone().or(requested.map(|key| key.to_string()));
@@ -175,8 +166,7 @@ impl Obstacle {
                 |record: &&AuditRecord| record.kind == AuditKind::Enrolment && record.instance.as_deref() == instance;
             let record = refusals.iter().rev().find(is_meant)?;
             let reason = with_names(record.reason.as_deref().unwrap_or_default(), names);
-            let remedy = REMEDIES.iter().find(|(word, _)| reason.contains(word))?.1;
-            Some((format!("refused at {}: {reason}", moment(record.time)), remedy))
+            Some((format!("refused at {}: {reason}", moment(record.time)), remedy(record)))
         };
         // Nodes cannot tell which machine showed invalid evidence.
         let unknown =
@@ -207,6 +197,11 @@ impl Obstacle {
     }
 }
 
+/// Returns what helps against a recorded refusal.
+fn remedy(record: &AuditRecord) -> &'static str {
+    record.cause().map_or("repeat it on the machine; if that fails, see keymesh status", Reason::remedy)
+}
+
 /// Replaces the ids of people in a text by their names.
 fn with_names(text: &str, names: &Names) -> String {
     let named = |word: &str| word.parse().map_or_else(|_| word.to_owned(), |id| names.name(&id));
@@ -224,5 +219,23 @@ impl Render for Obstacle {
 
     fn is_bad(&self) -> bool {
         self.because != "no-refusal"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::ids::{NodeId, RequestId};
+
+    use super::*;
+
+    #[test]
+    fn the_remedy_does_not_depend_on_names_in_the_reason() {
+        let (node, request) = (NodeId::from_bytes([1; 32]), RequestId::from_bytes([2; 16]));
+        let mut record = AuditRecord::new(AuditKind::Enrolment, Outcome::Refused, WallTime(0), node, request);
+        for name in ["web-2", "fire-alarm", "game-launcher", "evidence", "clocks"] {
+            record.refuse(Reason::TicketInstance, format!("the ticket is for instance join:{name}"));
+            let of_old_node = AuditRecord { reason_code: None, ..record.clone() };
+            assert_eq!([remedy(&record), remedy(&of_old_node)], [Reason::TicketInstance.remedy(); 2], "{name}");
+        }
     }
 }
