@@ -46,6 +46,7 @@ pub use keymesh_client::names::Candidate;
 use keymesh_client::names::{self, LOOK_UP, NodeName};
 use keymesh_client::system;
 use keymesh_wire::error::Code;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Millis;
 
 use crate::address_cache::AddressCache;
@@ -228,10 +229,10 @@ impl NodePoolError {
     /// Returns the cause and its remedy if nodes rejected the request because of the time at which it was signed.
     pub fn wrong_clock(&self) -> Option<&'static str> {
         let Self::Exhausted { failures, .. } = self else { return None };
-        failures.iter().any(|failure| failure.code() == Some(Code::ClockDifference)).then_some(
-            "this machine's clock differs too much from the nodes' clocks; `keymesh-agent status` shows by how much, \
-             and `timedatectl set-ntp true` sets it",
-        )
+        failures
+            .iter()
+            .any(|failure| failure.code() == Some(Code::ClockDifference))
+            .then_some(Reason::ClockDifference.describe())
     }
 
     /// Returns true if any node responded, even if only with an error.

@@ -16,6 +16,7 @@ use keymesh_client::keyfile::KeyFileError;
 use keymesh_client::passphrase_input::PassphraseError;
 use keymesh_client::pins::PinsError;
 use keymesh_client::programs::ProgramError;
+use keymesh_wire::reason::Reason;
 
 /// The exit status of the process. The numbers are documented and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,8 @@ pub struct Failure {
     pub status: Status,
     /// The stable code of a node's refusal.
     pub code: Option<keymesh_wire::error::Code>,
+    /// The reason that the node gave, if any.
+    pub reason: Option<Reason>,
     /// What is wrong, where, and what to do.
     pub text: String,
     /// True for an argument that names nothing. As with the parser's errors, `--json` then prints no object.
@@ -52,7 +55,7 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(status: Status, text: impl ToString) -> Self {
-        Self { status, code: None, text: text.to_string(), is_of_argument: false }
+        Self { status, code: None, reason: None, text: text.to_string(), is_of_argument: false }
     }
 
     /// Creates a failure with [`Status::Other`].
@@ -61,7 +64,8 @@ impl Failure {
     }
 
     pub fn json(&self) -> serde_json::Value {
-        serde_json::json!({ "ok": false, "status": self.status as u8, "code": self.code, "error": self.text })
+        let (status, Self { code, reason, text, .. }) = (self.status as u8, self);
+        serde_json::json!({ "ok": false, "status": status, "code": code, "reason_code": reason, "error": text })
     }
 }
 
@@ -96,7 +100,17 @@ impl From<NodePoolError> for Failure {
             .map(str::to_owned)
             .or_else(|| awaits_approval(&error))
             .unwrap_or_else(|| error.to_string());
-        Self { code: error.code(), ..Self::new(status, text) }
+        Self { code: error.code(), reason: reason(&error), ..Self::new(status, text) }
+    }
+}
+
+/// Returns the reason that the text of the failure describes.
+fn reason(error: &NodePoolError) -> Option<Reason> {
+    match error {
+        NodePoolError::NoAddresses | NodePoolError::Unresolved(_) | NodePoolError::Unconfirmed { .. } => None,
+        NodePoolError::Refused { source, .. } => source.cause(),
+        NodePoolError::Exhausted { .. } if error.wrong_clock().is_some() => Some(Reason::ClockDifference),
+        NodePoolError::Exhausted { failures, .. } => failures.iter().rev().find_map(ClientError::cause),
     }
 }
 
@@ -225,6 +239,7 @@ mod tests {
         assert!(failure.text.starts_with(AWAITS_APPROVAL) && failure.text.contains("--wait"), "{}", failure.text);
         assert!(failure.text.ends_with(&closed.to_string()), "{}", failure.text);
         assert_eq!((failure.status, failure.code), (Status::Other, Some(Code::Unavailable)));
+        assert_eq!(failure.json()["reason_code"], "awaits-approval");
         // Nodes of earlier releases send no numbers.
         assert!(waits(format!("{AWAITS_APPROVAL}; ask again")).text.starts_with(AWAITS_APPROVAL));
         let busy = waits("the node is busy".to_owned()).text;

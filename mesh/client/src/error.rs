@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use keymesh_wire::error::{AWAITS_APPROVAL, Code, WireError};
+use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::membership::{MembershipError, RosterError};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sign::SigningError;
 use keymesh_wire::time::Millis;
 use rustls::{CertificateError, OtherError};
@@ -117,10 +118,15 @@ impl ClientError {
         self.answer().map(|error| error.code)
     }
 
+    /// Returns the reason for a refusal, if the node gave one.
+    pub fn cause(&self) -> Option<Reason> {
+        self.answer()?.cause()
+    }
+
     /// Returns the node's message about missing approvals, if the request lacks nothing else.
     pub fn awaits_approval(&self) -> Option<&str> {
-        let message = self.answer()?.message.as_str();
-        message.starts_with(AWAITS_APPROVAL).then_some(message)
+        let error = self.answer()?;
+        (error.cause() == Some(Reason::AwaitsApproval)).then_some(&error.message)
     }
 
     /// Returns the delay before the next request that the node asked for, if any. A hostile node can name any time.

@@ -68,7 +68,7 @@ fn outcome(error: &ServiceError) -> &'static str {
     match error {
         ServiceError::Refused => "refused",
         ServiceError::Throttled => "throttled",
-        ServiceError::Unavailable(_) => "unavailable",
+        ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) => "unavailable",
         ServiceError::OutcomeUnknown(_) => "unknown",
         ServiceError::NotFound => "not-found",
         ServiceError::NameTaken | ServiceError::Conflict => "conflict",
@@ -92,7 +92,10 @@ impl<S: KeyService> MeteredService<S> {
         Box::pin(async move {
             let result = reply.await;
             self.metrics.requests.count(caller.client.protocol, &result);
-            if let Err(error @ (ServiceError::Unavailable(_) | ServiceError::Refused)) = &result {
+            if let Err(
+                error @ (ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::Refused),
+            ) = &result
+            {
                 tracing::debug!(client = caller.client.name, %error, "a request failed");
             }
             result

@@ -59,6 +59,9 @@ pub enum ServiceError {
     /// Too few custodians answered in time. A retry may succeed.
     #[error("too few custodians answered: {0}")]
     Unavailable(String),
+    /// The release needs only approvals, as the node's message says. A retry succeeds after them.
+    #[error("{0}")]
+    AwaitsApproval(String),
     /// A write was sent, but too few custodians confirmed it. It may be visible now, later or never.
     #[error("the change may or may not take effect, because too few custodians confirmed it: {0}")]
     OutcomeUnknown(String),

@@ -48,6 +48,7 @@ impl From<ServiceError> for Failure {
             }
             ServiceError::Throttled
             | ServiceError::Unavailable(_)
+            | ServiceError::AwaitsApproval(_)
             | ServiceError::OutcomeUnknown(_)
             | ServiceError::Conflict => ResultReason::GeneralFailure,
         };

@@ -184,7 +184,9 @@ impl Plugin {
         match error {
             ServiceError::Refused => Status::permission_denied(message),
             ServiceError::Throttled => Status::resource_exhausted(message),
-            ServiceError::Unavailable(_) | ServiceError::OutcomeUnknown(_) => Status::unavailable(message),
+            ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
+                Status::unavailable(message)
+            }
             ServiceError::Invalid(_) | ServiceError::TooLarge { .. } => Status::invalid_argument(message),
             ServiceError::NotFound => {
                 Status::failed_precondition(format!("{message}: its key or this version does not exist"))

@@ -49,6 +49,9 @@ impl From<RequestError> for ServiceError {
     fn from(error: RequestError) -> Self {
         match error.code() {
             _ if error.is_refusal() => Self::Refused,
+            _ if matches!(&error, RequestError::Node(error) if error.awaits_approval().is_some()) => {
+                Self::AwaitsApproval(error.to_string())
+            }
             Some(Code::Throttled) => Self::Throttled,
             // One node alone cannot prove that something does not exist.
             _ => Self::Unavailable(error.to_string()),
@@ -58,13 +61,25 @@ impl From<RequestError> for ServiceError {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::error::WireError;
+    use keymesh_wire::error::{AWAITS_APPROVAL, WireError};
+    use keymesh_wire::reason::Reason;
 
     use super::*;
 
     fn translated(code: Code) -> ServiceError {
         let address = "127.0.0.1:1".parse().expect("an address");
         RequestError::from(ClientError::Wire { address, source: WireError::new(code, "text") }).into()
+    }
+
+    #[test]
+    fn only_the_reason_of_an_error_shows_that_it_awaits_approval() {
+        let address = "127.0.0.1:1".parse().expect("an address");
+        let awaits = |source| {
+            matches!(RequestError::from(ClientError::Wire { address, source }).into(), ServiceError::AwaitsApproval(_))
+        };
+        assert!(awaits(WireError::because(Code::Unavailable, Reason::AwaitsApproval)));
+        assert!(awaits(WireError::new(Code::Unavailable, AWAITS_APPROVAL)), "a released node");
+        assert!(!awaits(WireError::new(Code::QuorumUnavailable, format!("no answer of the term {AWAITS_APPROVAL}"))));
     }
 
     #[test]

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use keymesh_client::client::Session;
 use keymesh_client::system::wall;
 use keymesh_wire::api::NodeInfo;
-use keymesh_wire::error::AWAITS_APPROVAL;
 use keymesh_wire::ids::KeyringId;
 
 use super::MeshService;
@@ -48,7 +47,7 @@ impl Doubts {
 /// Returns the reason if custodians could not answer. A refusal is an answer, and concerns only one client or key.
 fn failure<T>(result: &Result<T, ServiceError>) -> Option<&str> {
     match result {
-        Err(ServiceError::Unavailable(reason)) if !reason.contains(AWAITS_APPROVAL) => Some(reason),
+        Err(ServiceError::Unavailable(reason)) => Some(reason),
         _ => None,
     }
 }
@@ -171,7 +170,7 @@ mod tests {
     #[test]
     fn only_requests_that_custodians_could_not_answer_cause_a_doubt() {
         let (doubts, client) = (Doubts::default(), Arc::new(client("web", ClientProtocol::Vault)));
-        let awaits_approval = ServiceError::Unavailable(format!("127.0.0.1:1: {AWAITS_APPROVAL}"));
+        let awaits_approval = ServiceError::AwaitsApproval(String::new());
         for answered in [Ok(()), Err(ServiceError::Refused), Err(ServiceError::Throttled), Err(awaits_approval)] {
             doubts.note::<()>(&client, &Err(ServiceError::Unavailable("the clocks differ".to_owned())));
             assert_eq!(doubts.lock().len(), 1);

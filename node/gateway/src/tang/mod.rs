@@ -259,7 +259,9 @@ impl From<ServiceError> for Failure {
         let status = match error {
             ServiceError::Refused | ServiceError::NotActive(_) => StatusCode::FORBIDDEN,
             ServiceError::Throttled => StatusCode::TOO_MANY_REQUESTS,
-            ServiceError::Unavailable(_) | ServiceError::OutcomeUnknown(_) => StatusCode::SERVICE_UNAVAILABLE,
+            ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             ServiceError::NotFound => StatusCode::NOT_FOUND,
             ServiceError::Invalid(_) | ServiceError::TooLarge { .. } => StatusCode::BAD_REQUEST,
             ServiceError::NameTaken | ServiceError::Conflict => StatusCode::INTERNAL_SERVER_ERROR,

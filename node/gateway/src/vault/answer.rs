@@ -175,7 +175,7 @@ impl From<ServiceError> for Failure {
             ServiceError::Refused => Self::denied(),
             ServiceError::NotFound => Self::absent(),
             ServiceError::Throttled => Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()),
-            ServiceError::Unavailable(_) | ServiceError::OutcomeUnknown(_) => {
+            ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
                 Self::unavailable(format!("{error}; try again"))
             }
             ServiceError::NameTaken | ServiceError::Conflict => {

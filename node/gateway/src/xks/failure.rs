@@ -72,7 +72,9 @@ impl From<ServiceError> for Failure {
         let name = match &error {
             ServiceError::Refused => ErrorName::AccessDenied,
             ServiceError::Throttled => ErrorName::Throttling,
-            ServiceError::Unavailable(_) | ServiceError::OutcomeUnknown(_) => ErrorName::DependencyTimeout,
+            ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
+                ErrorName::DependencyTimeout
+            }
             ServiceError::NotFound => ErrorName::KeyNotFound,
             ServiceError::NotActive(_) => ErrorName::InvalidState,
             ServiceError::Invalid(_) => ErrorName::InvalidKeyUsage,

@@ -152,7 +152,10 @@ impl Proxy {
         let found = found.filter(|_| authorization.service == SIGNED_SERVICE);
         let (client, secret) = found.ok_or(Unauthenticated::Signature)?;
         let key = self.day_keys.get(&client, secret, authorization.date).await.map_err(|error| {
-            let is_temporary = matches!(error, ServiceError::Unavailable(_) | ServiceError::Throttled);
+            let is_temporary = matches!(
+                error,
+                ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::Throttled
+            );
             let message = format!("the secret of the access key cannot be opened: {error}");
             let name = if is_temporary { Failure::from(error).name } else { ErrorName::InvalidState };
             Failure::new(name, message)
