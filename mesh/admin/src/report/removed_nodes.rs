@@ -29,6 +29,9 @@ pub struct RemovedNode {
     /// The documents on whose changes it votes, or of whose root it has a share.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needed_by: Vec<String>,
+    /// The tenants among them.
+    #[serde(skip)]
+    tenants: BTreeSet<String>,
 }
 
 /// Returns the nodes that were removed lately or that something still needs. `nodes` are the reports of the others.
@@ -43,7 +46,8 @@ pub fn removed_nodes(mesh: &Document, nodes: &[NodeReport], now: WallTime) -> Ve
     let mut all: Vec<RemovedNode> = gone
         .chain(state.former.values())
         .map(|card| {
-            let mut needed_by: BTreeSet<String> = needs.get(&card.node).cloned().unwrap_or_default();
+            let tenants = needs.get(&card.node).cloned().unwrap_or_default();
+            let mut needed_by = tenants.clone();
             if state.former.contains_key(&card.node) {
                 needed_by.insert(format!("mesh {}", state.name));
             }
@@ -52,6 +56,7 @@ pub fn removed_nodes(mesh: &Document, nodes: &[NodeReport], now: WallTime) -> Ve
                 name: card.name.clone(),
                 may_be_erased: is_known && needed_by.is_empty(),
                 needed_by: needed_by.into_iter().collect(),
+                tenants,
             }
         })
         .collect();
@@ -88,8 +93,8 @@ fn is_known(mesh: &Document, nodes: &[NodeReport]) -> bool {
 pub fn needed_by_tenants(removed: &[RemovedNode]) -> Vec<String> {
     let mut by_tenant: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in removed {
-        for document in node.needed_by.iter().filter(|document| document.starts_with("tenant ")) {
-            by_tenant.entry(document).or_default().push(node.name.clone());
+        for tenant in &node.tenants {
+            by_tenant.entry(tenant).or_default().push(node.name.clone());
         }
     }
     by_tenant.into_iter().map(|(tenant, names)| format!("{tenant} needs {}", list_words(&names))).collect()

@@ -12,6 +12,8 @@ pub const NOT_SERVING: &str = "not-serving";
 pub const REPORTED: &str = "reported-problems";
 /// The code of a node that does not catch up with its peers.
 pub const BEHIND: &str = "missing-statements";
+/// The codes of the conditions under which stopping the node would lose data.
+pub const ONLY_IN_MEMORY: [&str; 2] = ["lost-store", "lost-share-files"];
 
 const NEW_BACKUP: &str =
     "`keymesh backup create FILE --to HOLDER --tenant TENANT`, then `keymesh backup verify FILE --holder HOLDER-KEY`";

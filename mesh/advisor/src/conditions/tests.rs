@@ -41,9 +41,12 @@ fn every_row_is_complete_and_the_most_urgent_come_first() {
         assert!(!sentence.is_empty(), "{code} has no sentence");
         assert_eq!(*severity == Severity::Critical, stops.is_some(), "{code}: only critical conditions stop releases");
     }
-    for code in ["lost-store", "lost-share-files"] {
+    for code in list::ONLY_IN_MEMORY {
         let condition = Condition::with_code(code).expect("a row");
-        assert!(condition.remedy.contains(DO_NOT_STOP), "`keymesh node can-restart` looks for this");
+        assert!(
+            condition.remedy.contains(DO_NOT_STOP),
+            "released versions of `keymesh node can-restart` look for this"
+        );
     }
 }
 

@@ -15,11 +15,14 @@ use keymesh_admin::text::Render;
 use keymesh_admin::text::format::list_words;
 use keymesh_admin::text::time::parse_span;
 use keymesh_admin::text::view::{Detail, View};
+use keymesh_advisor::conditions::joined;
+use keymesh_advisor::conditions::list::ONLY_IN_MEMORY;
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_server::config::Config;
-use keymesh_wire::api::{DO_NOT_STOP, Status};
+use keymesh_wire::api::Status;
 use keymesh_wire::ids::MeshId;
+use keymesh_wire::reason::texts;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
@@ -86,8 +89,15 @@ fn status(door: SocketAddr, mesh: MeshId) -> Result<Status, ClientError> {
 
 /// Returns the reason why a node should keep running for now.
 fn obstacle(status: &Status) -> Option<String> {
-    if let Some(warning) = status.warnings.iter().find(|warning| warning.contains(DO_NOT_STOP)) {
-        return Some(warning.clone());
+    let loses_data = match &status.conditions {
+        Some(conditions) => {
+            let found = conditions.iter().find(|found| ONLY_IN_MEMORY.contains(&found.code.as_str()));
+            found.map(|found| joined(&found.what, &found.remedy))
+        }
+        None => status.warnings.iter().find(|warning| texts::forbids_stop(warning)).cloned(),
+    };
+    if loses_data.is_some() {
+        return loses_data;
     }
     let missing = status.peers.iter().filter(|peer| !peer.reachable && !peer.relayed);
     let missing: Vec<String> = missing.map(|peer| peer.name.clone()).collect();
@@ -131,7 +141,7 @@ impl Render for RestartCheck {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::api::PeerStatus;
+    use keymesh_wire::api::{ConditionStatus, DO_NOT_STOP, PeerStatus};
     use keymesh_wire::ids::NodeId;
     use keymesh_wire::suite::LEVEL;
     use keymesh_wire::time::WallTime;
@@ -180,7 +190,12 @@ mod tests {
         assert!(obstacle(&status(vec![peer(1), missing])).is_some_and(|obstacle| obstacle.contains("n3")));
         let mut lost = status(vec![peer(1)]);
         lost.warnings = vec!["its certificate expires".into(), format!("its shares were deleted; {DO_NOT_STOP}")];
-        assert_eq!(obstacle(&lost), Some(lost.warnings[1].clone()));
+        assert_eq!(obstacle(&lost), Some(lost.warnings[1].clone()), "a node without conditions");
+        lost.conditions = Some(Vec::new());
+        assert_eq!(obstacle(&lost), None, "a warning can quote any words, such as the reason for a halt");
+        let found = serde_json::json!({"code": "lost-store", "severity": "warning", "what": "lost", "remedy": "wait"});
+        lost.conditions = Some(vec![serde_json::from_value::<ConditionStatus>(found).expect("a condition")]);
+        assert_eq!(obstacle(&lost).as_deref(), Some("lost; wait"));
     }
 
     #[test]
