@@ -11,6 +11,7 @@
 
 mod counting;
 mod quote;
+mod recorded;
 mod refused;
 
 use std::borrow::Cow;
@@ -38,6 +39,7 @@ use crate::view::{BoundAgent, KeyTarget, Lease, TenantView, View, class_name, re
 
 pub use counting::{CountedApprovals, opening_id};
 pub use quote::{QuoteStatus, ShownQuote, ValidQuote};
+pub use recorded::Recorded;
 pub use refused::{Denied, RefusalReason};
 
 /// The reason why a lessee does not release a key of a quorum keyring to an authorised agent.
@@ -45,24 +47,6 @@ pub const IS_QUORUM: &str = "the keyring is a quorum keyring; send a quorum requ
 
 /// The reason why custodians do not open a key of a leased keyring for an authorised agent.
 pub const IS_LEASED: &str = "the keyring is leased; send the request to a lessee";
-
-/// Proof that an audit record is on stable storage. Only the audit log creates it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Recorded {
-    sequence: u64,
-}
-
-impl Recorded {
-    /// Creates the proof. Only the audit log may call this, once the record with this sequence number is durable.
-    pub fn durable(sequence: u64) -> Self {
-        Self { sequence }
-    }
-
-    /// Returns the record's sequence number.
-    pub fn sequence(&self) -> u64 {
-        self.sequence
-    }
-}
 
 /// An agent's request for a key. The session has proved that the agent holds its private key.
 #[derive(Debug, Clone)]
@@ -202,7 +186,8 @@ impl Grant {
 
 impl Prepared {
     /// Returns the data key after the record is durable, if the current `view` still permits the release.
-    pub fn release(self, _recorded: &Recorded, view: &View, now: Now) -> Result<SecretBytes, GrantError> {
+    pub fn release(self, recorded: &Recorded, view: &View, now: Now) -> Result<SecretBytes, GrantError> {
+        recorded.assert_allows(self.request.request);
         if self.lease.is_over(now) {
             return Err(GrantError::LeaseEnded);
         }

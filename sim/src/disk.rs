@@ -229,8 +229,9 @@ impl Disk {
         if self.full {
             return Err(DiskFault::Full);
         }
+        let recorded = Recorded::durable(&record, self.audit.len() as u64 + 1);
         self.audit.push(record);
-        Ok(Recorded::durable(self.audit.len() as u64))
+        Ok(recorded)
     }
 
     /// Simulates a power failure during the write of a record, which leaves a part of it.

@@ -261,8 +261,9 @@ fn leased(
     for custodian in ["n3", "n1", "n5"] {
         let view = fixture.node(custodian).view().clone();
         let grant = decide_lease(&view, &asked, None, NOW).0.expect("given");
-        let parts =
-            grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng).expect("made");
+        let parts = grant
+            .contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity(custodian), &mut rng)
+            .expect("made");
         for part in parts {
             let verdict = Verdict::Partial(bend(custodian, &asked, part));
             let message = CustodyMessage::Answer(Answer { request: asked.request, verdict });

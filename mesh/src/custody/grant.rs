@@ -190,6 +190,7 @@ impl PartialGrant {
         identity: &Identity,
         rng: &mut impl CryptoRng,
     ) -> Result<Vec<PartialReply>, Refusal> {
+        recorded.assert_allows(self.request);
         if view.fenced.contains(&self.tenant) {
             return Err(refusal(RefusalCode::NotReady, "this custodian was fenced after it wrote the record"));
         }

@@ -310,7 +310,7 @@ mod tests {
             let (next, record) = match self.ask(memory, "n2", opening, number) {
                 Next::Record(recording) => {
                     let record = recording.record().clone();
-                    (recording.written(Some(Recorded::durable(1))), Some(record))
+                    (recording.written(Some(Recorded::danger_unwritten(1))), Some(record))
                 }
                 next => (next, None),
             };

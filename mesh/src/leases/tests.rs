@@ -97,7 +97,9 @@ fn answer(mesh: &TestMesh, now: Now, custodian: &str, asked: &Verified<LeaseRequ
     let view = mesh.node(custodian).view().clone();
     let grant = decide_lease(&view, asked, None, now).0.expect("given");
     let mut rng = ChaCha20Rng::seed_from_u64(6);
-    let parts = grant.contribute(&Recorded::durable(1), &view, now.wall, &identity(custodian), &mut rng).expect("made");
+    let parts = grant
+        .contribute(&Recorded::danger_unwritten(1), &view, now.wall, &identity(custodian), &mut rng)
+        .expect("made");
     parts.into_iter().next().expect("a share")
 }
 

@@ -62,7 +62,7 @@ fn refused(view: &View, request: &ReleaseRequest) -> String {
 }
 
 fn opened(grant: Grant, view: &View) -> Result<SecretBytes, GrantError> {
-    grant.open(&Recorded::durable(1), view, NOW)
+    grant.open(&Recorded::danger_unwritten(1), view, NOW)
 }
 
 #[test]
@@ -81,7 +81,22 @@ fn a_release_under_a_lease_is_recorded_with_agent_and_reason() {
     assert!(!lease.used.load(Ordering::Relaxed), "a decision alone uses nothing");
     assert_eq!(opened(grant, &view).expect("released").expose_secret(), DATA);
     assert!(lease.used.load(Ordering::Relaxed));
-    assert_eq!(Recorded::durable(7).sequence(), 7);
+    assert_eq!(Recorded::danger_unwritten(7).sequence(), 7);
+}
+
+#[test]
+fn only_the_record_that_allows_a_request_opens_its_key() {
+    let fixture = TestMesh::new();
+    let view = leased(&fixture);
+    let opens = |change: fn(&mut AuditRecord)| {
+        let (grant, mut record) = granted(&view, &request(&fixture));
+        change(&mut record);
+        let open = || grant.open(&Recorded::durable(&record, 1), &view, NOW);
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(open)).is_ok_and(|key| key.is_ok())
+    };
+    assert!(opens(|_| {}));
+    assert!(!opens(|record| record.request = RequestId::from_bytes([0xee; 16])));
+    assert!(!opens(|record| record.outcome = Outcome::Refused));
 }
 
 #[test]
@@ -145,7 +160,7 @@ fn an_expired_lease_releases_nothing_and_must_be_replaced() {
     assert!(needs(fixture.node("n2").view(), NOW));
     assert!(needs(&view, end) && !needs(&view, NOW));
     let (grant, _) = granted(&view, &request(&fixture));
-    let late = grant.open(&Recorded::durable(1), &view, end);
+    let late = grant.open(&Recorded::danger_unwritten(1), &view, end);
     assert_eq!(late.err(), Some(GrantError::LeaseEnded));
 }
 
@@ -177,7 +192,7 @@ fn an_approval_that_ends_while_the_record_is_written_stops_the_release() {
     let [in_time, late] = [0; 2].map(|_| granted(&view, &request(&fixture)));
     assert_eq!(in_time.1.approvers, [who("lea")]);
     assert!(opened(in_time.0, &view).is_ok());
-    let late = late.0.open(&Recorded::durable(1), &view, Now { wall: until, ..NOW });
+    let late = late.0.open(&Recorded::danger_unwritten(1), &view, Now { wall: until, ..NOW });
     assert_eq!(late.err(), Some(GrantError::NoLongerPermitted));
 }
 
@@ -192,7 +207,7 @@ fn an_expired_key_is_not_released_but_a_machine_that_has_it_keeps_it() {
     let [in_time, late] = [0; 2].map(|_| granted(&view, &request(&fixture)).0);
     assert!(opened(in_time, &view).is_ok());
     let end = Now { wall: until, ..NOW };
-    assert_eq!(late.open(&Recorded::durable(1), &view, end).err(), Some(GrantError::NoLongerPermitted));
+    assert_eq!(late.open(&Recorded::danger_unwritten(1), &view, end).err(), Some(GrantError::NoLongerPermitted));
     let (decision, record) = decide(&view, &request(&fixture), end);
     assert!(matches!(decision, Decision::Refuse));
     assert_eq!(record.reason, Some(RefusalReason::Expired { since: until }.to_string()));

@@ -186,8 +186,9 @@ fn lease(mesh: &TestMesh, node: &mut Replica) -> Step {
     for custodian in &CUSTODIANS[..2] {
         let view = mesh.node(custodian).view().clone();
         let grant = decide_lease(&view, &request, None, NOW).0.expect("granted");
-        for part in
-            grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng).expect("made")
+        for part in grant
+            .contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity(custodian), &mut rng)
+            .expect("made")
         {
             let answer = Answer { request: request.request, verdict: Verdict::Partial(part) };
             let input = Input::Custody { from: who(custodian), message: CustodyMessage::Answer(answer) };

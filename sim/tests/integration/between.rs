@@ -42,7 +42,7 @@ impl ReadyMesh {
 fn a_decided_release_is_stopped_by_a_revocation_or_the_end_of_the_lease() {
     let mut setup = leased(1);
     let now = setup.fixture.world.node(0).now(setup.fixture.world.at());
-    let recorded = Recorded::durable(1);
+    let recorded = Recorded::danger_unwritten(1);
     // Other changes do not affect it.
     let grant = setup.grant();
     setup.fixture.quorum_keyring(0, "another");
@@ -57,7 +57,7 @@ fn a_decided_release_is_stopped_by_a_revocation_or_the_end_of_the_lease() {
 #[test]
 fn a_custodian_refuses_decided_contributions_after_a_new_denial() {
     let mut setup = leased(2);
-    let recorded = Recorded::durable(1);
+    let recorded = Recorded::danger_unwritten(1);
     let (tenant, at) = (setup.fixture.tenant, setup.fixture.world.at());
     let now = setup.fixture.world.node(0).now(at);
     let question = setup.agent.quorum_request(tenant, setup.quorum.id, at, &mut setup.fixture.world.rng);

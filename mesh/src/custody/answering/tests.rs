@@ -72,7 +72,7 @@ impl Scene {
     fn recorded(&self, number: u8) -> (PartialGrant, Recorded, Answering) {
         let Next::Record(recording) = self.begin(number) else { panic!("nothing leaves before the record") };
         assert_eq!(recording.record().outcome, Outcome::Allowed);
-        let Next::Compute(grant, recorded, answering) = recording.written(Some(Recorded::durable(7))) else {
+        let Next::Compute(grant, recorded, answering) = recording.written(Some(Recorded::danger_unwritten(7))) else {
             panic!("the record is durable")
         };
         (grant, recorded, answering)
@@ -135,6 +135,6 @@ fn a_refusal_is_sent_after_its_record() {
     let uncounted = scene.decide_with(2, RequestHistory::default());
     let Next::Record(recording) = uncounted.begin(NOW.wall) else { panic!("a refusal is recorded") };
     assert_eq!(recording.record().outcome, Outcome::Refused);
-    let next = recording.written(Some(Recorded::durable(8)));
+    let next = recording.written(Some(Recorded::danger_unwritten(8)));
     assert!(matches!(next, Next::Answer(verdicts) if verdicts == [Verdict::No(refusal(RefusalCode::Refused, ""))]));
 }

@@ -61,7 +61,7 @@ impl Scene {
     fn contribute(&self, grant: PartialGrant) -> Vec<PartialReply> {
         let mut rng = ChaCha20Rng::seed_from_u64(9);
         grant
-            .contribute(&Recorded::durable(7), self.custodian.view(), NOW.wall, &identity("n3"), &mut rng)
+            .contribute(&Recorded::danger_unwritten(7), self.custodian.view(), NOW.wall, &identity("n3"), &mut rng)
             .expect("permitted")
     }
 }

@@ -141,7 +141,13 @@ impl Scene {
         let view = self.fixture.node(custodian).view().clone();
         let signed = Verified::sign(request.clone(), &identity("agent"));
         let grant = decide_gateway(&view, &signed, None, RequestHistory::default(), NOW).0.expect("permitted");
-        let made = complete(grant).contribute(&Recorded::durable(7), &view, NOW.wall, &identity(custodian), &mut rng());
+        let made = complete(grant).contribute(
+            &Recorded::danger_unwritten(7),
+            &view,
+            NOW.wall,
+            &identity(custodian),
+            &mut rng(),
+        );
         let part = made.expect("still permitted").remove(0);
         let capsule = match &request.task {
             GatewayTask::Open(_) => self.fixture.tenant.tenant_now().keys[&self.key].versions[0].wrapped.ciphertext,
@@ -421,7 +427,7 @@ fn nothing_is_sent_if_the_client_is_revoked_after_the_decision() {
     scene.fixture.tenant.sign("ann", &Body::RevokeClient(all));
     let after = scene.fixture.node("n3").view().clone();
     let sent = |grant: PartialGrant, view: &View| {
-        let made = grant.contribute(&Recorded::durable(7), view, NOW.wall, &identity("n3"), &mut rng());
+        let made = grant.contribute(&Recorded::danger_unwritten(7), view, NOW.wall, &identity("n3"), &mut rng());
         made.map(|parts| parts.len()).map_err(|refusal| refusal.code)
     };
     assert_eq!((sent(unchanged, &before), sent(revoked, &after)), (Ok(1), Err(RefusalCode::Refused)));

@@ -70,7 +70,7 @@ fn refusal_code((decision, record): Decision) -> RefusalCode {
 }
 
 fn contribute(granted: PartialGrant, view: &View) -> Result<Vec<PartialReply>, RefusalCode> {
-    let parts = granted.contribute(&Recorded::durable(7), view, NOW.wall, &identity("n3"), &mut rng());
+    let parts = granted.contribute(&Recorded::danger_unwritten(7), view, NOW.wall, &identity("n3"), &mut rng());
     parts.map_err(|refusal| refusal.code)
 }
 
@@ -431,7 +431,7 @@ fn a_part_is_not_sent_after_the_end_of_an_approval() {
     let view = fixture.node("n3").view().clone();
     let sent = |now| {
         let granted = decide_blind(&fixture, key, NOW.wall, &view).0.expect("given");
-        let parts = granted.contribute(&Recorded::durable(7), &view, now, &identity("n3"), &mut rng());
+        let parts = granted.contribute(&Recorded::danger_unwritten(7), &view, now, &identity("n3"), &mut rng());
         parts.map(|parts| parts.len()).map_err(|refusal| refusal.code)
     };
     assert_eq!((sent(NOW.wall), sent(until)), (Ok(1), Err(RefusalCode::Refused)));

@@ -25,7 +25,7 @@ fn answer(fixture: &TestMesh, custodian: &str, request: &Verified<SeedRequest>) 
     let (decision, record) = decide_seeds(&view, request, NOW);
     assert_eq!((record.kind, record.asker), (AuditKind::TangSeed, Some(request.custodian)));
     let grant = decision?;
-    let made = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng());
+    let made = grant.contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity(custodian), &mut rng());
     made.map(|mut parts| parts.remove(0))
 }
 

@@ -41,8 +41,9 @@ fn recipient_of(asking: &PendingLeaseRequest) -> SealingPublic {
 fn part(fixture: &TestMesh, custodian: &str, asked: &Verified<LeaseRequest>) -> PartialReply {
     let view = fixture.node(custodian).view().clone();
     let grant = decide_lease(&view, asked, None, NOW).0.expect("given");
-    let parts =
-        grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng()).expect("made");
+    let parts = grant
+        .contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity(custodian), &mut rng())
+        .expect("made");
     parts.into_iter().next().expect("a share")
 }
 
@@ -308,7 +309,7 @@ fn a_lessee_has_a_hybrid_key_once_all_nodes_can_read_it() {
     for custodian in ["n1", "n3"] {
         let view = fixture.node(custodian).view().clone();
         let grant = decide_lease(&view, &asked, asking.hybrid_key(), NOW).0.expect("given");
-        let parts = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity(custodian), &mut rng());
+        let parts = grant.contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity(custodian), &mut rng());
         let part = parts.expect("made").remove(0);
         assert!(part.sealed.len() > hybrid::ENCAPSULATED);
         assert_eq!(named(asking.receive(who(custodian), &part)), []);

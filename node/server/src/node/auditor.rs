@@ -105,6 +105,7 @@ impl Auditor {
         self.outcome(record, appended.map(|appended| (appended, ()))).map(|(recorded, ())| recorded)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the log has reported that the record is durable")]
     fn outcome<T>(
         &self,
         record: &AuditRecord,
@@ -118,7 +119,7 @@ impl Auditor {
             Ok((appended, result)) => {
                 *failing = None;
                 self.metrics.audit_appends.fetch_add(1, Ordering::Relaxed);
-                Ok((Recorded::durable(appended.seq), result))
+                Ok((Recorded::durable(record, appended.seq), result))
             }
             Err(error) => {
                 *failing = Some(error.to_string());

@@ -14,7 +14,7 @@ fn answer(fixture: &TestMesh, token: &SoftwareKey, asked: &Verified<LeaseRequest
     let grant = decide_lease(&view, asked, None, NOW).0.expect("given");
     let value = token.answer(grant.question().expect("a hardware term")).map_err(|error| error.to_string());
     let grant = grant.with_value(value);
-    let mut parts = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity("n4"), &mut rng())?;
+    let mut parts = grant.contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity("n4"), &mut rng())?;
     assert_eq!(parts.len(), 1, "it has no share");
     Ok(parts.remove(0))
 }
@@ -48,7 +48,7 @@ fn a_missing_or_other_token_is_named_and_ends_the_request() {
 
     let view = fixture.node("n4").view().clone();
     let grant = decide_lease(&view, &asked, None, NOW).0.expect("given").with_value(Err("no token".to_owned()));
-    let missing = grant.contribute(&Recorded::durable(1), &view, NOW.wall, &identity("n4"), &mut rng());
+    let missing = grant.contribute(&Recorded::danger_unwritten(1), &view, NOW.wall, &identity("n4"), &mut rng());
     assert_snapshot!("hardware-term", other_key.reason, missing.expect_err("no value").reason);
     assert!(matches!(asking.refuse(who("n4")), Progress::Refused), "no other node has the key");
 }
