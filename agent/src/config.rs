@@ -28,6 +28,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use keymesh_access::node_pool::MAX_ADDRESSES;
 use keymesh_client::names::{self, Candidate, NodeName};
 use keymesh_wire::ids::{IdError, KeyId, MeshId, TenantId};
 use keymesh_wire::name;
@@ -37,7 +38,6 @@ use serde::Deserialize;
 
 use crate::confidential::{Confidential, REPORTS, Technology};
 use crate::metadata;
-use crate::node_pool::MAX_ADDRESSES;
 
 /// Default path of the configuration file.
 pub const PATH: &str = "/etc/keymesh/agent.toml";

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keymesh_access::{NodePool, NodePoolError};
 use keymesh_client::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 
 use crate::confidential::{Confidential, LocalProcessor};
 use crate::metadata::{self, Metadata, MetadataError};
-use crate::node_pool::{NodePool, NodePoolError};
 use crate::prompts::clone_check;
 use crate::prompts::release::Delay;
 
@@ -120,6 +120,7 @@ impl From<CheckError> for Delay {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use keymesh_access::Times;
     use keymesh_client::client::Trust;
     use keymesh_client::names::Candidate;
     use keymesh_wire::error::Code;
@@ -127,7 +128,6 @@ mod tests {
     use super::*;
     use crate::fake::{self, FakeNode, Reply, identity, tenant};
     use crate::metadata::tests::{service, service_if};
-    use crate::node_pool::Times;
 
     #[test]
     fn only_the_enrolled_machine_gets_the_key_for_requests() {

@@ -2,6 +2,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use keymesh_access::Class;
 use keymesh_snapshots::assert_snapshot;
 use keymesh_wire::ids::{NodeId, VersionId};
 use keymesh_wire::right::{AccessStatus, AccessTerms};
@@ -9,7 +10,6 @@ use keymesh_wire::time::WallTime;
 
 use super::super::round::Voter;
 use super::*;
-use crate::keys::Class;
 use crate::volume::{Token, TokenFields};
 
 const OF: (MeshId, TenantId) = (MeshId::from_bytes([1; 32]), TenantId::from_bytes([2; 32]));

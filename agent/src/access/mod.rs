@@ -31,17 +31,17 @@ use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use keymesh_access::node_pool::MAX_ADDRESSES;
+use keymesh_access::{AddressCache, Agent, Known, NodePool, Opening, Times};
 use keymesh_client::client::Trust;
+use keymesh_client::data_key::DataKey;
 use keymesh_client::names::Candidate;
 use keymesh_client::system;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 
-use crate::address_cache::AddressCache;
 use crate::config::Config;
-use crate::keys;
 use crate::luks::Cryptsetup;
 use crate::machine_key::MachineKey;
-use crate::node_pool::{MAX_ADDRESSES, NodePool, Times};
 use crate::volume::machine::{self as devices, Mapping};
 use crate::volume::receipt::History;
 use crate::volume::slots::may_open;
@@ -179,9 +179,9 @@ impl Mesh for RemoteMesh {
         };
         let identity = key.for_requests(&pool, token.tenant).map_err(|error| error.to_string())?;
         let cryptsetup = Cryptsetup::find().map_err(|error| error.to_string())?;
-        let check = (keys::Purpose::Volume(&|key| may_open(&cryptsetup, &volume.on, key)), &keys::Known::default());
-        let checked = keys::get_checked(&pool, &identity, &token.wanted(), Some(token.class), check);
-        let got = checked.map_err(|error| error.to_string())?.got;
-        cryptsetup.resume(&volume.name, &got.key).map_err(|error| error.to_string())
+        let purpose = Opening(|key: &DataKey| may_open(&cryptsetup, &volume.on, key));
+        let got = Agent::new(pool, identity).key(&token.wanted(), Some(token.class), purpose, &Known::default());
+        let got = got.map_err(|error| error.to_string())?;
+        cryptsetup.resume(&volume.name, got.key()).map_err(|error| error.to_string())
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_access::node_pool::MAX_CONCURRENT;
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_client::names::Candidate;
@@ -20,7 +21,6 @@ use keymesh_wire::sign::Identity;
 
 use super::keeper::RenewalReply;
 use super::round::{Peer, Reply, Voter};
-use crate::node_pool::MAX_CONCURRENT;
 #[doc(hidden)]
 pub use KnownNode as Known;
 

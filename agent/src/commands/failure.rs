@@ -3,12 +3,12 @@
 use std::io;
 use std::process::ExitCode;
 
+use keymesh_access::NodePoolError;
 use keymesh_agent::config::ConfigError;
 use keymesh_agent::handover::HandoverError;
 use keymesh_agent::luks::LuksError;
 use keymesh_agent::machine_key::CheckError;
 use keymesh_agent::metadata::MetadataError;
-use keymesh_agent::node_pool::NodePoolError;
 use keymesh_agent::prompts::release::Delay;
 use keymesh_agent::volume::VolumeError;
 use keymesh_client::error::ClientError;
@@ -91,7 +91,7 @@ impl From<NodePoolError> for Failure {
         let status = match &error {
             NodePoolError::NoAddresses => Status::Usage,
             NodePoolError::Refused { .. } => Status::Refused,
-            NodePoolError::Unconfirmed { .. } => Status::Other,
+            NodePoolError::Unconfirmed { .. } | NodePoolError::Unacknowledged { .. } => Status::Other,
             NodePoolError::Exhausted { .. } if error.reached() => Status::Other,
             NodePoolError::Unresolved(_) | NodePoolError::Exhausted { .. } => Status::Unreachable,
         };

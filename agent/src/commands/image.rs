@@ -4,6 +4,7 @@ use std::path::{self, Path, PathBuf};
 
 use clap::Subcommand;
 use keymesh_agent::image;
+use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::Token;
 use serde_json::json;
@@ -83,7 +84,7 @@ fn encrypt(common: &Common, how: Encrypt) -> CommandResult {
     let got = get(&mut settings, key, &wanted)?;
     print_stderr(&format!("encrypting {what} ({} MiB{kind})", size >> 20));
     let token = Token::new(fields(&settings, key, &got)?);
-    image.encrypt(&cryptsetup, &got.key, &token, uuid.as_deref(), &out, |passphrase| {
+    key_use::encrypt_image(image, &cryptsetup, &got, &token, uuid.as_deref(), &out, |passphrase| {
         recovery::hand_over(save.as_deref(), passphrase)
     })?;
     let recovery = match &save {
@@ -97,8 +98,8 @@ fn encrypt(common: &Common, how: Encrypt) -> CommandResult {
     json["partition"] = json!(number);
     json["saved"] = json!(save.as_deref().map(path_json));
     json["uuid"] = json!(uuid);
-    settings.warn(got.warnings);
-    let text = format!("{} is encrypted. {key}, version {}, opens it; {recovery}", out.display(), got.version);
+    settings.warn(got.warnings().to_vec());
+    let text = format!("{} is encrypted. {key}, version {}, opens it; {recovery}", out.display(), got.version());
     Ok(Report::new(text, json, settings.warnings))
 }
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use clap::Args;
+use keymesh_access::RootPin;
 use keymesh_agent::config::{self, Config, KeyName};
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::quorum::RootPin;
 use keymesh_agent::shell;
 use keymesh_agent::volume::read_token;
 use keymesh_client::atomic_file::AtomicFile;

@@ -5,12 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use data_encoding::HEXLOWER;
+use keymesh_access::{Agent, CheckedKey, KeyRequest, NewSlot, Opening, Reading, Times};
 use keymesh_agent::access::loaded::{self, Loaded};
-use keymesh_agent::keys::{self, CheckedKey, Purpose, ReleasedKey};
-use keymesh_agent::node_pool::Times;
-use keymesh_agent::quorum::KeyRequest;
-use keymesh_agent::{access, handover, keyring};
+use keymesh_agent::{access, handover, key_use, keyring};
+use keymesh_client::data_key::DataKey;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::right::MIN_GRACE;
 use keymesh_wire::time::Millis;
@@ -94,22 +92,22 @@ fn hand_over(common: &Common, wanted: &WantedKey, to: &KeyDestination) -> Comman
     to.out_fd.map(handover::check_descriptor).transpose()?;
     let mut settings = Settings::read(common)?;
     let key = settings.config.key(&wanted.key)?;
-    let got = ask(&mut settings, key, wanted, Purpose::Reading)?.got;
+    let got = read(&mut settings, key, wanted)?;
     let mut json = release_json(key, &got);
     let text = if let Some(fd) = to.out_fd {
-        handover::to_descriptor(&got.key, fd)?;
+        key_use::to_descriptor(&got, fd)?;
         json["out_fd"] = fd.into();
         String::new()
     } else if let Some(name) = &to.to_keyring {
-        let serial = handover::to_keyring(&got.key, name)?;
+        let serial = key_use::to_keyring(&got, name)?;
         json["keyring"] = json!({ "description": name, "serial": serial });
         format!("key {serial} `{name}` in the user's keyring")
     } else {
-        let hex = HEXLOWER.encode(got.key.expose_secret());
+        let hex = key_use::reveal(&got);
         json["revealed"] = hex.clone().into();
         hex
     };
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report { needed: to.reveal, ..Report::new(text, json, settings.warnings) })
 }
 
@@ -130,9 +128,9 @@ fn load(common: &Common, wanted: &WantedKey, place: &LoadedKey, limit: Millis) -
     }
     let mut settings = Settings::read(common)?;
     let (mesh, tenant, key) = (settings.mesh()?, settings.tenant()?, settings.config.key(&wanted.key)?);
-    let got = ask(&mut settings, key, wanted, Purpose::Reading)?.got;
+    let got = read(&mut settings, key, wanted)?;
     let LoadedKey { name, user } = place;
-    let serial = keyring::load(&got.key, name, *user, limit).map_err(|error| {
+    let serial = key_use::load(&got, name, *user, limit).map_err(|error| {
         let text = format!("the kernel did not add `{name}` to the keyring of user {user}: {error}");
         Failure::other(text)
     })?;
@@ -155,7 +153,7 @@ fn load(common: &Common, wanted: &WantedKey, place: &LoadedKey, limit: Millis) -
     }
     let mut json = release_json(key, &got);
     json["keyring"] = json!({ "description": name, "serial": serial, "user": user, "limit_ms": limit });
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(format!("key {serial} `{name}` in the keyring of user {user}"), json, settings.warnings))
 }
 
@@ -189,44 +187,51 @@ fn unload(place: &LoadedKey) -> CommandResult {
 }
 
 /// Gets a key that no trusted volume can confirm, such as that for a new key slot.
-pub(super) fn get(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<ReleasedKey, Failure> {
-    ask(settings, key, wanted, Purpose::NewSlot).map(|checked| checked.got)
+pub(super) fn get(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<CheckedKey<NewSlot>, Failure> {
+    let (agent, request) = prepare(settings, key, wanted)?;
+    Ok(agent.key(&request, wanted.class, NewSlot, &settings.known(request.tenant)?)?)
 }
 
-/// Gets a key, with the checks that its purpose needs.
-pub(super) fn ask(
+/// Gets the key of an existing volume. If a node's key is not one that `opens` it, asks the others.
+pub(super) fn get_opening(
     settings: &mut Settings,
     key: KeyId,
     wanted: &WantedKey,
-    purpose: Purpose<'_>,
-) -> Result<CheckedKey, Failure> {
-    let (mesh, tenant, machine_key) = (settings.mesh()?, settings.tenant()?, settings.machine_key()?);
+    opens: impl Fn(&DataKey) -> bool,
+) -> Result<CheckedKey<Opening>, Failure> {
+    let (agent, request) = prepare(settings, key, wanted)?;
     // A volume confirms its own key, so damaged pins must not keep it closed.
-    let known = match (settings.known(tenant), purpose) {
-        (Err(_), Purpose::Volume(_)) => keys::Known::default(),
-        (known, _) => known?,
-    };
-    let pool = settings.pool(mesh, Times::default().total);
-    let identity = machine_key.for_requests(&pool, tenant)?;
-    let wanted_key = KeyRequest {
-        mesh,
-        tenant,
+    let known = settings.known(request.tenant).unwrap_or_default();
+    Ok(agent.key(&request, wanted.class, Opening(opens), &known)?)
+}
+
+/// Gets a key for another program.
+fn read(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<CheckedKey<Reading>, Failure> {
+    let (agent, request) = prepare(settings, key, wanted)?;
+    Ok(agent.key(&request, wanted.class, Reading, &settings.known(request.tenant)?)?)
+}
+
+fn prepare(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<(Agent, KeyRequest), Failure> {
+    let agent = settings.agent(Times::default().total)?;
+    let request = KeyRequest {
+        mesh: settings.mesh()?,
+        tenant: settings.tenant()?,
         key,
         version: wanted.key_version,
         root: wanted.root_public,
         receipt: wanted.receipt.clone(),
     };
-    Ok(keys::get_checked(&pool, &identity, &wanted_key, wanted.class, (purpose, &known))?)
+    Ok((agent, request))
 }
 
-pub(super) fn release_json(key: KeyId, got: &ReleasedKey) -> Value {
+pub(super) fn release_json<P>(key: KeyId, got: &CheckedKey<P>) -> Value {
     json!({
         "key": key,
-        "key_version": got.version,
+        "key_version": got.version(),
         "class": got.class(),
-        "root_public": got.root,
-        "node": got.address,
-        "audit": got.audits,
+        "root_public": got.root(),
+        "node": got.address(),
+        "audit": got.audits(),
     })
 }
 

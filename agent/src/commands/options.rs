@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_access::{Class, RootPin};
 use keymesh_agent::config::{self, KeyName, Node};
-use keymesh_agent::keys::Class;
-use keymesh_agent::quorum::RootPin;
 use keymesh_wire::ids::{MeshId, TenantId, VersionId};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::text::trim_copied;

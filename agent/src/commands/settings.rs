@@ -4,13 +4,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use keymesh_agent::address_cache::AddressCache;
+use keymesh_access::{AddressCache, Agent, Known, NodePool, Times, enrol};
 use keymesh_agent::config::{self, Config, Node};
-use keymesh_agent::keys::Known;
 use keymesh_agent::machine_key::MachineKey;
 use keymesh_agent::metadata::{self, Metadata, MetadataError};
-use keymesh_agent::node_pool::{NodePool, Times};
-use keymesh_agent::{enrol, space};
+use keymesh_agent::space;
 use keymesh_client::client::Trust;
 use keymesh_client::pins::Pins;
 use keymesh_wire::body::EvidenceKind;
@@ -162,6 +160,14 @@ impl Settings {
         let (nodes, failed) = self.config.all_nodes();
         self.config.nodes = nodes;
         self.warn(failed);
+    }
+
+    /// Returns the agent for requests that need its access to keys, and that may take `total`.
+    pub(super) fn agent(&mut self, total: Duration) -> Result<Agent, Failure> {
+        let (mesh, tenant, machine_key) = (self.mesh()?, self.tenant()?, self.machine_key()?);
+        let pool = self.pool(mesh, total);
+        let identity = machine_key.for_requests(&pool, tenant)?;
+        Ok(Agent::new(pool, identity))
     }
 
     /// Returns the configured nodes. A request to them may take `total`, unless the user set another time.

@@ -4,9 +4,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::mpsc;
 
+use keymesh_access::{AddressCache, NodePoolError, Times};
 use keymesh_agent::access::status::{self, Status as Right};
-use keymesh_agent::address_cache::AddressCache;
-use keymesh_agent::node_pool::{NodePoolError, Times};
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::system;
 use keymesh_wire::api::NodeInfo;

@@ -140,6 +140,7 @@ impl Image {
     ///
     /// # Errors
     /// [`VolumeError`], or the error of `hand_over`; `target` then does not exist.
+    #[allow(clippy::disallowed_methods)] // Only `key_use` leads here.
     pub fn encrypt<E: From<VolumeError>>(
         self,
         cryptsetup: &Cryptsetup,

@@ -12,15 +12,14 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use keymesh_access::{Agent, Evidence, NodePool, NodePoolError, enrol};
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::ticket::TicketFile;
 
 use super::delay::Delay;
-use crate::enrol::{self, Evidence};
 use crate::metadata::Metadata;
-use crate::node_pool::{NodePool, NodePoolError};
 #[doc(hidden)]
 pub use record_instance as note;
 
@@ -64,7 +63,7 @@ pub fn report(
         Ok(piece) => Evidence::of(vec![piece]),
         Err(error) => return Some(Delay::Here(error.to_string())),
     };
-    match enrol::enrol(pool, identity, tenant, &evidence, ticket) {
+    match Agent::new(pool.clone(), identity.clone()).enrol(tenant, &evidence, ticket) {
         Ok(_) => None,
         Err(NodePoolError::Refused { source, .. }) => {
             Some(Delay::Refused(format!("this disk is a copy of the disk of {original}: {source}")))
@@ -77,6 +76,7 @@ pub fn report(
 mod tests {
     use std::time::Duration;
 
+    use keymesh_access::Times;
     use keymesh_client::client::Trust;
     use keymesh_client::names::Candidate;
     use keymesh_wire::api::Enrol;
@@ -87,7 +87,6 @@ mod tests {
     use super::*;
     use crate::fake::{self, FakeNode, Reply, tenant};
     use crate::metadata;
-    use crate::node_pool::Times;
 
     #[test]
     fn a_clone_in_google_cloud_sends_a_token_for_its_own_key() {

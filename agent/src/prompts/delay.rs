@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use keymesh_access::NodePoolError;
 use keymesh_client::error::ClientError;
-
-use crate::node_pool::NodePoolError;
 
 /// The reason why a key is delayed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +32,7 @@ impl From<NodePoolError> for Delay {
         }
         match &error {
             NodePoolError::NoAddresses => Self::Here(error.to_string()),
-            NodePoolError::Unconfirmed { .. } => Self::NotYet(error.to_string()),
+            NodePoolError::Unconfirmed { .. } | NodePoolError::Unacknowledged { .. } => Self::NotYet(error.to_string()),
             NodePoolError::Unresolved(_) => Self::Unreachable(error.to_string()),
             // Report only one error, because a console shows one line. The audit log has the responses of other nodes.
             NodePoolError::Refused { source, .. } => Self::Refused(source.to_string()),

@@ -72,12 +72,12 @@ fn advice(error: &HeaderError) -> &'static str {
 pub(crate) mod tests {
     use std::path::PathBuf;
 
+    use keymesh_access::Class;
     use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
     use serde_json::{Value, json};
     use sha2::{Digest as _, Sha256};
 
     use super::*;
-    use crate::keys::Class;
     use crate::volume::TokenFields;
 
     /// Returns a token for the key with this number.

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_access::{AddressCache, Agent, Class, KeyRequest, NodePool, NodePoolError, Times};
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::data_key::DataKey;
 use keymesh_client::error::ClientError;
@@ -18,18 +18,13 @@ use keymesh_client::system;
 use keymesh_wire::api::Release;
 use keymesh_wire::ids::{NodeId, RequestId};
 use keymesh_wire::request::Receipt;
-use keymesh_wire::sign::Identity;
 
-use crate::address_cache::AddressCache;
 use crate::config::{self, Config};
-use crate::keys::{self, Class};
 use crate::machine_key::MachineKey;
 use crate::metadata::{self, Metadata};
-use crate::node_pool::{NodePool, NodePoolError, Times};
 use crate::passphrase::Passphrase;
 pub use crate::prompts::delay::Delay;
 use crate::prompts::header::{MeshVolume, Recovery};
-use crate::quorum::KeyRequest;
 use crate::volume::Token;
 use crate::volume::receipt::History;
 
@@ -194,9 +189,9 @@ impl Source for Mesh {
         let receipts: Vec<Receipt> = requests.iter().map(receipt).collect();
         while let Some(first) = answers.iter().position(Option::is_none) {
             let token = &requests[first].token;
-            let pool = self.pool(&config, &path, token);
+            let agent = Agent::new(self.pool(&config, &path, token), identity.clone());
             if token.class == Class::Quorum {
-                answers[first] = Some(quorum(&pool, &identity, &requests[first], &receipts[first]));
+                answers[first] = Some(quorum(&agent, &requests[first], &receipts[first]));
                 continue;
             }
             let except = self.distrusted.get(&requests[first].id).copied();
@@ -211,7 +206,7 @@ impl Source for Mesh {
                 self.lessees.insert(requests[place].volume.clone(), from);
                 requests[place].passphrase(&key)
             };
-            match leased(&pool, &identity, releases, except) {
+            match leased(&agent, releases, except) {
                 Ok(keys) => {
                     for (at, key) in keys {
                         answers[together[at]] = Some(Ok(accept(together[at], key)));
@@ -224,7 +219,7 @@ impl Source for Mesh {
                 // One refusal may not apply to all keys, so request them one by one.
                 Err(_) => {
                     for place in together {
-                        let got = leased(&pool, &identity, vec![release(&requests[place], &receipts[place])], except);
+                        let got = leased(&agent, vec![release(&requests[place], &receipts[place])], except);
                         let key = got.map(|mut keys| keys.pop().map(|(_, key)| accept(place, key)));
                         answers[place] = Some(match key {
                             Ok(Some(key)) => Ok(key),
@@ -284,22 +279,21 @@ type LeasedKey = (DataKey, (NodeId, SocketAddr));
 /// Requests several keys in one session with any node but `except`. Returns those that were released, at least one, with
 /// their indexes in `releases`.
 fn leased(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
+    agent: &Agent,
     releases: Vec<Release>,
     except: Option<NodeId>,
 ) -> Result<Vec<(usize, LeasedKey)>, NodePoolError> {
-    let identity = identity.clone();
-    let answered = pool.ask(move |client: Client| {
+    let signer = agent.clone();
+    let answered = agent.ask(move |client: Client| {
         let from @ (node, address) = (client.node(), client.address());
         if except == Some(node) {
             return Err(ClientError::Useless { address, what: "its key was wrong".to_owned(), passing: false });
         }
         let Some(first) = releases.first() else { return Ok(Vec::new()) };
-        let (mut session, first) = client.open_session_with(&identity, &keys::with_receipt(first, &identity))?;
+        let (mut session, first) = client.open_session_with(signer.identity(), &signer.with_receipt(first))?;
         let (mut first, mut keys, mut failure) = (Some(first), Vec::new(), None);
         for (place, release) in releases.iter().enumerate() {
-            match first.take().unwrap_or_else(|| session.release_as(&keys::with_receipt(release, &identity))) {
+            match first.take().unwrap_or_else(|| session.release_as(&signer.with_receipt(release))) {
                 Ok((key, _)) => keys.push((place, (key, from))),
                 Err(error @ ClientError::Wire { .. }) => failure = Some(error),
                 // The connection can no longer be used.
@@ -317,14 +311,9 @@ fn leased(
     Ok(answered.value)
 }
 
-fn quorum(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
-    request: &Request,
-    receipt: &Receipt,
-) -> Result<Passphrase, Delay> {
+fn quorum(agent: &Agent, request: &Request, receipt: &Receipt) -> Result<Passphrase, Delay> {
     let wanted = KeyRequest { receipt: receipt.clone(), ..request.token.wanted() };
-    let got = keys::get(pool, identity, &wanted, Class::Quorum)?;
+    let got = agent.unchecked_key(&wanted, Class::Quorum)?;
     Ok(request.passphrase(&got.key))
 }
 

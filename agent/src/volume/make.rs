@@ -118,6 +118,7 @@ impl NewVolume {
     }
 }
 
+#[allow(clippy::disallowed_methods)] // Only `key_use` leads here.
 pub(super) fn write(cryptsetup: &Cryptsetup, at: &Path, key: &DataKey, token: &Token) -> Result<(), VolumeError> {
     cryptsetup.format(at, key)?;
     complete_volume(cryptsetup, at, key, token)?;

@@ -16,6 +16,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use keymesh_access::process_key::ProcessKey;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::system;
 use keymesh_wire::request::Receipt;
@@ -65,7 +66,7 @@ impl History {
             known.as_ref(),
             (&uuid, &boot_id()),
             system::random_bytes(),
-            &crate::process_key::public(),
+            &ProcessKey::current().public(),
         );
         write_receipt(&cryptsetup, volume, &receipt).ok()?;
         // One copy is enough to continue from, so ignore errors at read-only places.

@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::path::Path;
 
+use keymesh_access::Class;
 use keymesh_client::data_key::DataKey;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
 use keymesh_wire::secret::SecretBytes;
 
 use super::TokenFields;
-use crate::keys::Class;
 use crate::luks::Cryptsetup;
 use crate::packages;
 

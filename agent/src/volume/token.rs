@@ -11,17 +11,16 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use keymesh_access::node_pool::MAX_ADDRESSES;
+use keymesh_access::{Class, KeyRequest, RootPin};
 use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
 use keymesh_wire::request::Receipt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::error::VolumeError;
-use crate::keys::Class;
 use crate::luks::header::Header;
 use crate::luks::{Cryptsetup, is_marked_unfinished};
-use crate::node_pool::MAX_ADDRESSES;
-use crate::quorum::{KeyRequest, RootPin};
 
 /// The type of the token.
 pub const TYPE: &str = "keymesh";

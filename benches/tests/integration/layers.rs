@@ -73,11 +73,12 @@ fn dependencies_point_one_way() {
         ("advisor", &["mesh"]),
         ("entries", &["advisor", "client"]),
         ("admin", &["entries"]),
-        ("agent", &["opening", "client", "manual"]),
+        ("access", &["opening", "client"]),
+        ("agent", &["access", "manual"]),
         ("gateway", &["agent", "listener"]),
         ("server", &["entries", "listener"]),
         ("cli", &["admin", "server", "manual"]),
-        ("sim", &["admin"]),
+        ("sim", &["admin", "access"]),
         ("appliance", &["client"]),
     ]);
     for name in direct.keys() {

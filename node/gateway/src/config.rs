@@ -13,9 +13,9 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use keymesh_access::RootPin;
 use keymesh_agent::confidential::{Confidential, Technology};
 use keymesh_agent::config as agent;
-use keymesh_agent::quorum::RootPin;
 use keymesh_client::names::{Candidate, NodeName};
 use keymesh_wire::ids::{MeshId, TenantId};
 use keymesh_wire::text::{self, TextFileError};

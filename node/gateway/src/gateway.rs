@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keymesh_agent::address_cache::AddressCache;
+use keymesh_access::{AddressCache, NodePool, Times};
 use keymesh_agent::machine_key::{CheckError, MachineKey};
-use keymesh_agent::node_pool::{NodePool, Times};
 use keymesh_client::client::Trust;
 use keymesh_client::keyfile::KeyFileError;
 use keymesh_client::system::wall;

@@ -44,8 +44,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use keymesh_agent::node_pool::NodePool;
-use keymesh_agent::quorum::RootPin;
+use keymesh_access::{NodePool, RootPin};
 use keymesh_wire::body::{ClientOperation, ClientProtocol, KeyState};
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, TenantId, VersionId};
 use keymesh_wire::secret::SecretBytes;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::{Cryptsetup, LuksError};
-use keymesh_agent::shell;
 use keymesh_agent::volume::header_copy::HeaderCopy;
 use keymesh_agent::volume::key_slots::{self, KeySlotEditor, Owner};
 use keymesh_agent::volume::{VolumeError, token};
+use keymesh_agent::{key_use, shell};
 use keymesh_client::passphrase_input;
 use keymesh_client::recovery::{Mistyped, Passphrase};
 use keymesh_wire::secret::SecretBytes;
@@ -74,16 +74,16 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
             Err(error) => return Err(error.into()),
         }
     }
-    slots.install(&(&opening).into(), &got.key, fields(&settings, key, &got)?)?;
-    let earlier = tokens.iter().find(|(_, token)| token.key_version != got.version);
+    key_use::install(&slots, &(&opening).into(), &got, fields(&settings, key, &got)?)?;
+    let earlier = tokens.iter().find(|(_, token)| token.key_version != got.version());
     settings.warn(earlier.map(|(_, earlier)| older_backups_warning(file, earlier)));
     let mut json = release_json(key, &got);
     json["file"] = path_json(file);
     json["changed"] = true.into();
     json["header_copy"] = keep_copy(&mut settings, file, key, &got).into();
-    let mut text = format!("{} is opened by {key}, version {}", path(file), got.version);
+    let mut text = format!("{} is opened by {key}, version {}", path(file), got.version());
     if options.remove_old {
-        let removed = slots.remove(&(&opening).into(), &got.key)?;
+        let removed = slots.remove(&(&opening).into(), got.key())?;
         text.push_str("\nthe passphrase no longer opens it");
         json["removed"] = removed.into();
         settings.warn(only_the_mesh_opens(file, &cryptsetup.header(file)?));
@@ -92,7 +92,7 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     } else {
         text.push_str("\nthe passphrase still opens it; --remove-old removes it");
     }
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(text, json, settings.warnings))
 }
 

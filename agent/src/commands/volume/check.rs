@@ -5,10 +5,9 @@
 
 use std::path::Path;
 
+use keymesh_access::{Basis, CheckedKey, NewSlot, RootPin};
 use keymesh_agent::config::KeyName;
-use keymesh_agent::keys::{Basis, CheckedKey, Purpose};
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::quorum::RootPin;
 use keymesh_agent::volume::Token;
 use keymesh_agent::volume::VolumeError;
 use keymesh_agent::volume::slots::Forms;
@@ -17,7 +16,7 @@ use keymesh_wire::ids::VersionId;
 use super::header::{CopyState, check_copy};
 use super::opener::{configure, next_receipt};
 use crate::commands::failure::{Failure, Status};
-use crate::commands::key::ask;
+use crate::commands::key::get;
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::settings::Settings;
 
@@ -85,29 +84,29 @@ pub(super) fn check(
     configure(&mut settings, file, token)?;
     let receipt = next_receipt(&mut settings, file);
     let wanted = WantedKey { key: KeyName::Id(token.key), key_version: None, class: None, root_public, receipt };
-    let newest = ask(&mut settings, token.key, &wanted, Purpose::NewSlot)?;
-    let mut warnings = newest.got.warnings.clone();
-    if newest.got.version == token.key_version {
+    let newest = get(&mut settings, token.key, &wanted)?;
+    let mut warnings = newest.warnings().to_vec();
+    if newest.version() == token.key_version {
         let verdict = verdict(cryptsetup, file, &newest)?;
-        let damaged = Some(Forms::of(&newest.got.key).damaged(cryptsetup, file)?);
-        let copy = (verdict != Verdict::Other).then(|| check_copy(&mut settings, file, token.key, &newest.got));
-        return Ok(Check { newest: newest.got.version, verdict, damaged, copy, warnings });
+        let damaged = Some(Forms::of(newest.key()).damaged(cryptsetup, file)?);
+        let copy = (verdict != Verdict::Other).then(|| check_copy(&mut settings, file, token.key, &newest));
+        return Ok(Check { newest: newest.version(), verdict, damaged, copy, warnings });
     }
-    let wanted = WantedKey { key_version: Some(token.key_version), class: Some(newest.got.class()), ..wanted };
-    let verdict = match ask(&mut settings, token.key, &wanted, Purpose::NewSlot) {
+    let wanted = WantedKey { key_version: Some(token.key_version), class: Some(newest.class()), ..wanted };
+    let verdict = match get(&mut settings, token.key, &wanted) {
         Ok(present) => {
-            warnings.extend(present.got.warnings.iter().cloned());
+            warnings.extend(present.warnings().iter().cloned());
             verdict(cryptsetup, file, &present)?
         }
         Err(failure) if failure.status == Status::Refused => Verdict::UnknownVersion,
         Err(failure) => return Err(failure),
     };
-    Ok(Check { newest: newest.got.version, verdict, damaged: None, copy: None, warnings })
+    Ok(Check { newest: newest.version(), verdict, damaged: None, copy: None, warnings })
 }
 
-fn verdict(cryptsetup: &Cryptsetup, file: &Path, key: &CheckedKey) -> Result<Verdict, Failure> {
-    match Forms::of(&key.got.key).opening(cryptsetup, file) {
-        Ok(_) if key.basis == Basis::OnlyConfigured => Ok(Verdict::Unconfirmed),
+fn verdict(cryptsetup: &Cryptsetup, file: &Path, key: &CheckedKey<NewSlot>) -> Result<Verdict, Failure> {
+    match Forms::of(key.key()).opening(cryptsetup, file) {
+        Ok(_) if *key.basis() == Basis::OnlyConfigured => Ok(Verdict::Unconfirmed),
         Ok(_) => Ok(Verdict::Real),
         Err(VolumeError::WrongKey { .. }) => Ok(Verdict::Other),
         Err(error) => Err(error.into()),

@@ -12,17 +12,16 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_access::{CheckedKey, Class, NewSlot, RootPin};
 use keymesh_agent::config::KeyName;
-use keymesh_agent::keys::{Class, ReleasedKey};
+use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::crypttab;
-use keymesh_agent::quorum::RootPin;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::root::ROOM;
 use keymesh_agent::volume::root::plan::{self, Plan, Sealed, Stage};
 use keymesh_agent::volume::root::survey::{Boot, HeaderSpace, Root};
 use keymesh_agent::volume::{Token, VolumeError};
-use keymesh_client::data_key::DataKey;
 use keymesh_client::recovery::Passphrase;
 use keymesh_client::system;
 use keymesh_wire::ids::KeyId;
@@ -153,7 +152,7 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
             "cannot give /boot its own partition: {why}; the machine starts as before, so run this command again"
         ))
     })?;
-    let (passphrase, plan) = create_plan(&cryptsetup, &root, boot, &got.key, token)?;
+    let (passphrase, plan) = create_plan(&cryptsetup, &root, boot, &got, token)?;
     hand_over(save, &passphrase)?;
     if root.room == HeaderSpace::Behind {
         root.partition.grow(ROOM).map_err(Failure::other)?;
@@ -164,7 +163,7 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
 }
 
 /// Reports that the next restart encrypts the root.
-fn prepared(mut settings: Settings, root: &Root, key: KeyId, got: ReleasedKey, save: Option<&Path>) -> Report {
+fn prepared<P>(mut settings: Settings, root: &Root, key: KeyId, got: CheckedKey<P>, save: Option<&Path>) -> Report {
     let recovery = match save {
         Some(save) => {
             format!("The recovery passphrase is in {}. Copy it off this machine before you restart it", save.display())
@@ -179,7 +178,7 @@ fn prepared(mut settings: Settings, root: &Root, key: KeyId, got: ReleasedKey, s
     json["changed"] = true.into();
     json["root"] = facts(root);
     json["saved"] = json!(save.map(path_json));
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Report::new(format!("{recovery}.\n{RESTART}"), json, settings.warnings)
 }
 
@@ -247,7 +246,7 @@ fn create_plan(
     cryptsetup: &Cryptsetup,
     root: &Root,
     boot: (String, String),
-    key: &DataKey,
+    got: &CheckedKey<NewSlot>,
     token: Token,
 ) -> Result<(Passphrase, Plan), Failure> {
     let passphrase = Passphrase::random(&mut system::randomness());
@@ -272,7 +271,7 @@ fn create_plan(
     copy().map_err(unwritten)?;
     // Test this copy, because it is what the initramfs writes to the start of the root.
     cryptsetup.slot_of(&header, &(&passphrase).into(), None)?;
-    let sealed = Sealed::new(key, &uuid, &passphrase);
+    let sealed = key_use::seal_for_plan(got, &uuid, &passphrase);
     if sealed.open(key, &uuid).is_none_or(|opened| opened.expose_secret() != passphrase.expose_secret()) {
         return Err(VolumeError::Passphrase { volume: header, hint: String::new() }.into());
     }

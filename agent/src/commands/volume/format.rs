@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::space;
 use keymesh_agent::volume::{NewVolume, Token, disk};
+use keymesh_agent::{key_use, space};
 use serde_json::json;
 
 use super::header::keep_copy;
@@ -34,15 +34,15 @@ pub(in crate::commands) fn format(
         Err(failure) => return Err(place.abandon(failure)),
     };
     let token = Token::new(fields(&settings, key, &got)?);
-    place.format(&cryptsetup, &got.key, &token).map_err(advise)?;
+    key_use::format(place, &cryptsetup, &got, &token).map_err(advise)?;
     disk::record_size(&cryptsetup, file);
     let uuid = cryptsetup.header(file)?.uuid;
-    let (shown_file, version, class) = (file.display(), got.version, got.class());
+    let (shown_file, version, class) = (file.display(), got.version(), got.class());
     let mut text = format!("formatted {shown_file}\n  key      {key}\n  version  {version}\n  class    {class}");
     if !file.is_file() {
         let _ = write!(text, "\n  device   /dev/disk/by-uuid/{uuid}");
     }
-    if let (Some(root), None) = (got.root, wanted.root_public) {
+    if let (Some(root), None) = (got.root(), wanted.root_public) {
         let _ = write!(text, "\n  root     {root}");
     }
     let mut json = release_json(key, &got);
@@ -51,6 +51,6 @@ pub(in crate::commands) fn format(
     json["uuid"] = uuid.into();
     json["header_copy"] = keep_copy(&mut settings, file, key, &got).into();
     settings.warn(space::warning(file));
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(text, json, settings.warnings))
 }

@@ -39,10 +39,10 @@ pub(super) fn grow(common: &Common, which: &OpenVolume, size: Option<u64>) -> Co
     machine.adapt_loop_device(&mapping);
     let got = Opener::get(&mut settings, &cryptsetup, &on)?.got;
     let before = size_of(&machine, &mapping)?;
-    cryptsetup.resize(&mapping.name, &got.key)?;
+    cryptsetup.resize(&mapping.name, got.key())?;
     disk::record_size(&cryptsetup, &on);
     let after = size_of(&machine, &mapping)?;
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     let mut json = json!({ "name": mapping.name, "bytes": after, "bytes_before": before });
     let (format, place) = match machine.mounted(&mapping) {
         Some((format, place)) => (Some(format), Some(path(&place))),

@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use keymesh_agent::keys::ReleasedKey;
+use keymesh_access::{CheckedKey, NodePoolError, Times};
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::node_pool::{NodePoolError, Times};
 use keymesh_agent::shell;
 use keymesh_agent::volume::Token;
 use keymesh_agent::volume::header_copy::HeaderCopy;
-use keymesh_agent::volume::header_copy::nodes::CopyStore;
+use keymesh_agent::volume::header_copy::nodes::{Copies, Outcome};
 use keymesh_agent::volume::roles::Roles;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
@@ -55,9 +54,10 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, &file)?;
-    let copy = HeaderCopy::read(&cryptsetup, &file, &got.key)?;
-    let store = copy_store(&mut settings, token.key, Times::default().total)?;
-    let changed = if removes { store.remove(&copy) } else { store.store(&copy, &got) }.map_err(failure)?;
+    let copy = HeaderCopy::read(&cryptsetup, &file, got.key())?;
+    let store = copies(&mut settings, token.key, Times::default().total)?;
+    let Outcome { changed, stored } =
+        if removes { store.remove(&copy) } else { store.store(&copy, &got) }.map_err(failure)?;
     let text = match (removes, changed) {
         (false, true) => format!("the mesh has a copy of the header of {}", path(&file)),
         (false, false) => format!("the mesh already has a copy of the header of {}", path(&file)),
@@ -75,20 +75,20 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
             shell::path(&file)
         )));
     }
-    settings.warn(got.warnings);
-    let json = json!({ "file": path_json(&file), "key": token.key, "header_copy": !removes, "changed": changed });
+    settings.warn(got.warnings().to_vec());
+    let json = json!({ "file": path_json(&file), "key": token.key, "header_copy": !removes, "changed": changed, "stored_by": stored.nodes() });
     Ok(Report::new(text, json, settings.warnings))
 }
 
 /// Stores the copy of a volume that `got` opens, at the end of a command that changed the volume. Returns true if the mesh
 /// has it. The volume works without it, so a failure only becomes a warning.
-pub(super) fn keep_copy(settings: &mut Settings, file: &Path, key: KeyId, got: &ReleasedKey) -> bool {
+pub(super) fn keep_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got: &CheckedKey<P>) -> bool {
     if settings.config.without_header_copies {
         return false;
     }
-    let Err(failure) = with_copy(settings, file, key, got, CopyStore::store) else { return true };
+    let Err(failure) = with_copy(settings, file, key, got, |copies, copy| copies.store(copy, got)) else { return true };
     settings.warn(Some(format!(
-        "the header was not copied to the mesh, so the data is lost if it is destroyed; run `keymesh-agent volume header \
+        "the mesh may have no copy of the header, and the data is lost with the header; run `keymesh-agent volume header \
          store --file {}` later, or keep a backup from `cryptsetup luksHeaderBackup`. The reason: {}",
         shell::path(file),
         failure.text
@@ -122,7 +122,7 @@ pub(super) fn way_back(file: &Path, key: KeyId) -> String {
 pub(super) fn remove_replaced(settings: &mut Settings, copy: &HeaderCopy, replaced: &Token) {
     let is_here = (settings.config.mesh, settings.config.tenant) == (Some(replaced.mesh), Some(replaced.tenant));
     let removed = match is_here {
-        true => copy_store(settings, replaced.key, SIDE_WAIT).and_then(|store| store.remove(copy).map_err(failure)),
+        true => copies(settings, replaced.key, SIDE_WAIT).and_then(|store| store.remove(copy).map_err(failure)),
         false => Err(Failure::other("it belongs to another tenant")),
     };
     // Nodes and tenants that are too old have no copies.
@@ -130,7 +130,7 @@ pub(super) fn remove_replaced(settings: &mut Settings, copy: &HeaderCopy, replac
         removed.err().filter(|failure| !matches!(failure.code, Some(Code::NotFound | Code::UpgradeRequired)))
     {
         settings.warn(Some(format!(
-            "cannot remove the copy of the header under {}: {}. If there is one, that key can decrypt the volume until you \
+            "the copy of the header under {} may still exist: {}. If it does, that key can decrypt the volume until you \
              destroy it",
             replaced.key, failure.text
         )));
@@ -157,8 +157,8 @@ impl CopyState {
 }
 
 /// Returns the state of the copy of a volume that `got` opens.
-pub(super) fn check_copy(settings: &mut Settings, file: &Path, key: KeyId, got: &ReleasedKey) -> CopyState {
-    match with_copy(settings, file, key, got, CopyStore::has) {
+pub(super) fn check_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got: &CheckedKey<P>) -> CopyState {
+    match with_copy(settings, file, key, got, |copies, copy| copies.has(copy, got.key())) {
         Ok(true) => CopyState::Current,
         Ok(false) => CopyState::Missing,
         Err(failure) => CopyState::Unknown(failure.text),
@@ -166,22 +166,20 @@ pub(super) fn check_copy(settings: &mut Settings, file: &Path, key: KeyId, got: 
 }
 
 /// Runs `work` with the copy of a volume that `got` opens.
-fn with_copy(
+fn with_copy<P, T>(
     settings: &mut Settings,
     file: &Path,
     key: KeyId,
-    got: &ReleasedKey,
-    work: impl FnOnce(&CopyStore, &HeaderCopy, &ReleasedKey) -> Result<bool, NodePoolError>,
-) -> Result<bool, Failure> {
-    let copy = HeaderCopy::read(&Cryptsetup::find()?, file, &got.key)?;
-    work(&copy_store(settings, key, SIDE_WAIT)?, &copy, got).map_err(failure)
+    got: &CheckedKey<P>,
+    work: impl FnOnce(&Copies, &HeaderCopy) -> Result<T, NodePoolError>,
+) -> Result<T, Failure> {
+    let copy = HeaderCopy::read(&Cryptsetup::find()?, file, got.key())?;
+    work(&copies(settings, key, SIDE_WAIT)?, &copy).map_err(failure)
 }
 
-fn copy_store(settings: &mut Settings, key: KeyId, wait: Duration) -> Result<CopyStore, Failure> {
-    let (mesh, tenant, machine_key) = (settings.mesh()?, settings.tenant()?, settings.machine_key()?);
-    let pool = settings.pool(mesh, wait);
-    let agent = machine_key.for_requests(&pool, tenant)?;
-    Ok(CopyStore { pool, agent, tenant, key })
+fn copies(settings: &mut Settings, key: KeyId, wait: Duration) -> Result<Copies, Failure> {
+    let (agent, tenant) = (settings.agent(wait)?, settings.tenant()?);
+    Ok(Copies { agent, known: settings.known(tenant)?, tenant, key })
 }
 
 fn failure(error: NodePoolError) -> Failure {

@@ -17,8 +17,8 @@ mod status;
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use keymesh_access::RootPin;
 use keymesh_agent::luks::Activation;
-use keymesh_agent::quorum::RootPin;
 
 use crate::commands::options::{Common, VolumeKey, size};
 use crate::commands::report::CommandResult;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_access::{Class, RootPin};
 use keymesh_agent::confidential;
 use keymesh_agent::config::KeyName;
-use keymesh_agent::keys::Class;
+use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::quorum::RootPin;
 use keymesh_agent::volume::Token;
 use keymesh_agent::volume::checked::{self, CheckedHeader};
 use keymesh_wire::request::Receipt;
@@ -64,7 +64,7 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
         }
         let got = get(&mut settings, key, &wanted)?;
         let token = Token::new(fields(&settings, key, &got)?);
-        (CheckedHeader::create(&cryptsetup, &file, &memory, &got.key, &token).map_err(advise)?, got)
+        (key_use::format_checked(&cryptsetup, &file, &memory, &got, &token).map_err(advise)?, got)
     } else {
         let header = CheckedHeader::read(&cryptsetup, &file, &memory)?;
         // The host can write any token, so it chooses nothing but the version.
@@ -86,13 +86,13 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
             ))
         })?;
     }
-    header.open(&cryptsetup, name.as_deref(), &got.key)?;
+    header.open(&cryptsetup, name.as_deref(), got.key())?;
     let done =
         name.as_ref().map_or_else(|| "opens with its key".to_owned(), |name| format!("is open as /dev/mapper/{name}"));
     let text = format!("{} {} and {done}", path(&file), if is_new { "is formatted" } else { "is checked" });
     let mut json = release_json(key, &got);
     (json["file"], json["name"], json["formatted"]) = (path_json(&file), json!(name), is_new.into());
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(text, json, settings.warnings))
 }
 

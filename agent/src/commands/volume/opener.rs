@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use keymesh_access::{CheckedKey, Opening};
 use keymesh_agent::config::KeyName;
-use keymesh_agent::keys::{Purpose, ReleasedKey};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::receipt::History;
 use keymesh_agent::volume::slots::may_open;
@@ -15,7 +15,7 @@ use keymesh_wire::request::Receipt;
 
 use super::header::way_back;
 use crate::commands::failure::{Failure, Status};
-use crate::commands::key::ask;
+use crate::commands::key::get_opening;
 use crate::commands::options::WantedKey;
 use crate::commands::settings::Settings;
 
@@ -25,7 +25,7 @@ pub struct Opener {
     pub number: String,
     pub token: Token,
     /// The released key.
-    pub got: ReleasedKey,
+    pub got: CheckedKey<Opening>,
 }
 
 impl Opener {
@@ -47,10 +47,10 @@ pub(super) fn present_key(
     file: &Path,
     token: &Token,
     receipt: Receipt,
-) -> Result<ReleasedKey, Failure> {
-    let purpose = Purpose::Volume(&|key| may_open(cryptsetup, file, key));
-    let checked = ask(settings, token.key, &WantedKey { receipt, ..wanted(token) }, purpose);
-    checked.map(|checked| checked.got).map_err(|failure| with_needed_version(failure, file, token))
+) -> Result<CheckedKey<Opening>, Failure> {
+    let wanted = WantedKey { receipt, ..wanted(token) };
+    let got = get_opening(settings, token.key, &wanted, |key| may_open(cryptsetup, file, key));
+    got.map_err(|failure| with_needed_version(failure, file, token))
 }
 
 /// Adds to a refusal which version the volume needs. Nodes do not tell a machine whether that version exists.
@@ -121,14 +121,18 @@ pub(in crate::commands) fn checked_key(settings: &mut Settings, wanted: &WantedK
 }
 
 /// Returns the token for a released key, with the nodes that are configured now.
-pub(in crate::commands) fn fields(settings: &Settings, key: KeyId, got: &ReleasedKey) -> Result<TokenFields, Failure> {
+pub(in crate::commands) fn fields<P>(
+    settings: &Settings,
+    key: KeyId,
+    got: &CheckedKey<P>,
+) -> Result<TokenFields, Failure> {
     Ok(TokenFields {
         mesh: settings.mesh()?,
         tenant: settings.tenant()?,
         key,
-        key_version: got.version,
+        key_version: got.version(),
         class: got.class(),
         addresses: settings.config.nodes.iter().map(|node| node.address).collect(),
-        root_public: got.root,
+        root_public: got.root(),
     })
 }

@@ -131,18 +131,18 @@ fn open_or_test(
     how: Activation,
 ) -> CommandResult {
     let Opener { number, token, got } = Opener::get(&mut settings, cryptsetup, file)?;
-    settings.warn(slots::open(cryptsetup, file, name, &got.key, &number, how)?);
+    settings.warn(slots::open(cryptsetup, file, name, got.key(), &number, how)?);
     let text = match name {
         Some(name) => {
             note_use(&mut settings, cryptsetup, file, how);
             is_open(file, name)
         }
-        None => format!("the key from {} opens {}", got.address, file.display()),
+        None => format!("the key from {} opens {}", got.address(), file.display()),
     };
     let mut json = release_json(token.key, &got);
     json["file"] = path_json(file);
     json["name"] = json!(name);
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(text, json, settings.warnings))
 }
 
@@ -220,11 +220,11 @@ pub(super) fn resume(common: &Common, which: &OpenVolume) -> CommandResult {
     }
     let cryptsetup = Cryptsetup::find()?;
     let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, &on)?;
-    cryptsetup.resume(&mapping.name, &got.key)?;
+    cryptsetup.resume(&mapping.name, got.key())?;
     let mut json = release_json(token.key, &got);
     json["name"] = mapping.name.into();
     json["suspended"] = false.into();
-    settings.warn(got.warnings);
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(text, json, settings.warnings))
 }
 

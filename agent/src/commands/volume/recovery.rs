@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use keymesh_access::{CheckedKey, Opening};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::marks::Purpose;
@@ -11,7 +12,6 @@ use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::roles::Roles;
 use keymesh_agent::volume::slots::Forms;
 use keymesh_client::atomic_file::AtomicFile;
-use keymesh_client::data_key::DataKey;
 use keymesh_client::passphrase_input;
 use keymesh_client::recovery::Passphrase;
 use keymesh_client::system;
@@ -35,7 +35,7 @@ pub(super) struct Options {
 /// An existing secret that opens the volume.
 enum ExistingSecret {
     Passphrase(SecretBytes),
-    Key(DataKey),
+    Key(CheckedKey<Opening>),
 }
 
 /// Adds a key slot for a new recovery passphrase, and shows or saves it.
@@ -70,15 +70,15 @@ pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> Comma
         }
         None => {
             let got = Opener::get(&mut settings, &cryptsetup, file)?.got;
-            settings.warn(got.warnings);
-            ExistingSecret::Key(got.key)
+            settings.warn(got.warnings().to_vec());
+            ExistingSecret::Key(got)
         }
     };
     let forms;
     let by = match &by {
         ExistingSecret::Passphrase(passphrase) => passphrase.into(),
-        ExistingSecret::Key(key) => {
-            forms = Forms::of(key);
+        ExistingSecret::Key(got) => {
+            forms = Forms::of(got.key());
             forms.opening(&cryptsetup, file)?.1
         }
     };

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use keymesh_access::RootPin;
+use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::quorum::RootPin;
 use keymesh_agent::volume::key_slots::{self, KeySlotEditor};
 use keymesh_agent::volume::slots::Forms;
 use keymesh_agent::volume::{read_token, token};
@@ -38,32 +39,32 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     let mut json = release_json(token.key, &got);
     json["file"] = path_json(file);
     json["previous_version"] = serde_json::json!(token.key_version);
-    let complete = key_slots::is_complete(file, &header, got.version) && slots.is_sound(&got.key)?;
+    let complete = key_slots::is_complete(file, &header, got.version()) && slots.is_sound(got.key())?;
     json["changed"] = (!complete).into();
     if complete {
         json["header_copy"] = keep_copy(&mut settings, file, token.key, &got).into();
-        settings.warn(got.warnings);
-        let text = format!("{} already has the newest version of its key, {}", path(file), got.version);
+        settings.warn(got.warnings().to_vec());
+        let text = format!("{} already has the newest version of its key, {}", path(file), got.version());
         return Ok(Report::new(text, json, settings.warnings));
     }
     // After an interrupted change, the new key may already open a slot. Otherwise the old key is needed to add one.
-    let old = match slots.opens_with(&got.key)? {
+    let old = match slots.opens_with(got.key())? {
         true => None,
         false => Some(present_key(&mut settings, &cryptsetup, file, &token, receipt)?),
     };
-    let forms = Forms::of(old.as_ref().map_or(&got.key, |old| &old.key));
+    let forms = Forms::of(old.as_ref().map_or(got.key(), |old| old.key()));
     let (_, by) = forms.opening(&cryptsetup, file)?;
     let mut nodes = fields(&settings, token.key, &got)?;
     if !configured.is_empty() {
         nodes.addresses = configured.iter().map(|node| node.address).collect();
     }
-    slots.install(&by, &got.key, nodes)?;
+    key_use::install(&slots, &by, &got, nodes)?;
     json["header_copy"] = keep_copy(&mut settings, file, token.key, &got).into();
-    let text = format!("{} is opened by {}, version {}", path(file), token.key, got.version);
+    let text = format!("{} is opened by {}, version {}", path(file), token.key, got.version());
     // After an interruption, the header can have tokens for both versions.
-    let earlier = token::in_header(file, &header)?.into_iter().find(|(_, token)| token.key_version != got.version);
+    let earlier = token::in_header(file, &header)?.into_iter().find(|(_, token)| token.key_version != got.version());
     settings.warn(earlier.map(|(_, earlier)| older_backups_warning(file, &earlier)));
-    settings.warn(old.into_iter().flat_map(|old| old.warnings));
-    settings.warn(got.warnings);
+    settings.warn(old.into_iter().flat_map(|old| old.warnings().to_vec()));
+    settings.warn(got.warnings().to_vec());
     Ok(Report::new(text, json, settings.warnings))
 }

@@ -3,11 +3,10 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use keymesh_agent::keys::Class;
+use keymesh_access::{Class, RootPin};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::luks::marks::Purpose;
 use keymesh_agent::prompts::header;
-use keymesh_agent::quorum::RootPin;
 use keymesh_agent::shell;
 use keymesh_agent::volume::key_slots::{self, Owner};
 use keymesh_agent::volume::machine::{Found, Machine};

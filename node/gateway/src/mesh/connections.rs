@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use keymesh_agent::node_pool::{Candidate, NodePool};
+use keymesh_access::NodePool;
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_client::error::ClientError;
+use keymesh_client::names::Candidate;
 use keymesh_wire::ids::{NodeId, TenantId};
 use keymesh_wire::membership::Members;
 use keymesh_wire::sign::Identity;

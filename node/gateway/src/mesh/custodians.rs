@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use keymesh_agent::quorum::{RootPin, decode_committees};
+use keymesh_access::RootPin;
+use keymesh_access::quorum::decode_committees;
 use keymesh_client::client::Session;
 use keymesh_client::committee_proof::EndorsedCommittees;
 use keymesh_client::custodian_answers::{RootQuorums, agreed, agreed_by};
@@ -39,7 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for finding a node that confirms what another one showed.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A root with its custodians.
+/// A root with its custodians. The gateway seals and opens keys only with one, and only their agreement builds it.
 #[derive(Debug)]
 pub struct Root {
     pub id: RootId,
@@ -52,7 +53,12 @@ pub struct Root {
     pub seats: Option<SeatPlan>,
     /// The keys for the masks of new versions, if these get one.
     pub sets: Option<SetKeys>,
+    _agreed: Agreed,
 }
+
+/// Keeps other modules from building a [`Root`].
+#[derive(Debug)]
+struct Agreed;
 
 /// A keyring that this gateway may use.
 #[derive(Debug, Clone)]
@@ -461,6 +467,7 @@ impl RootFacts {
             terms: terms?,
             seats,
             sets: self.sets,
+            _agreed: Agreed,
         })
     }
 }
@@ -486,8 +493,15 @@ mod tests {
             let committee = CommitteeSpec { members: vec![node], threshold: 1, faults: 0 };
             let id = RootId::from_bytes([2; 32]);
             let quorums = RootQuorums::new(vec![committee]).expect("sound");
-            let root =
-                Arc::new(Root { id, quorums, committees: Vec::new(), terms: Vec::new(), seats: None, sets: None });
+            let root = Arc::new(Root {
+                id,
+                quorums,
+                committees: Vec::new(),
+                terms: Vec::new(),
+                seats: None,
+                sets: None,
+                _agreed: Agreed,
+            });
             let keyring = |byte: &u8| {
                 let keyring = Keyring {
                     id: KeyringId::from_bytes([*byte; 32]),

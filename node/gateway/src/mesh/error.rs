@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keymesh_agent::node_pool::NodePoolError;
+use keymesh_access::NodePoolError;
 use keymesh_client::error::ClientError;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::NodeId;

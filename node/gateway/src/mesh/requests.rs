@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use keymesh_agent::quorum::{RootPin, decode_committees};
+use keymesh_access::RootPin;
+use keymesh_access::quorum::decode_committees;
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
 use keymesh_client::system::{randomness, wall};

@@ -22,6 +22,7 @@ mod repair;
 mod replacement;
 mod rights;
 mod rotation;
+mod service_key;
 mod services;
 mod typed;
 mod upkeep;

@@ -18,6 +18,7 @@ const REPLACE: [&str; 4] = ["root", "replace", "--to", "2 of n1 n2 n3"];
 fn rotations_and_replaced_roots_lose_no_data() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let admin = person(&mesh.net, "admin").with(["--tenant", "acme"]);
+    super::service_key::the_example_gets_the_same_keys_as_the_agent(&mesh, &admin);
     keys_keep_their_length_and_their_previous_versions(&mesh, &admin);
     keyrings_whose_readers_were_expelled_accept_new_keys(&mesh, &admin);
     keys_move_to_another_root_during_a_halt_except_those_of_tang(&mesh, &admin);

@@ -44,7 +44,7 @@ pub(super) fn complete(
     let saved = save.map(read_saved).transpose()?.flatten();
     configure(&mut settings, &root.partition.device, &plan.token)?;
     let got = key_of(&mut settings, &plan)?;
-    let passphrase = Passphrase::read(&unseal(&plan, &got.key)?).map_err(refused)?;
+    let passphrase = Passphrase::read(&unseal(&plan, got.key())?).map_err(refused)?;
     match save.zip(saved) {
         Some((_, saved)) if saved.expose_secret() == passphrase.expose_secret() => {}
         Some((save, _)) => return Err(exists(save)),

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use keymesh_agent::keys::ReleasedKey;
+use keymesh_access::{CheckedKey, Opening};
+use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::crypttab;
 use keymesh_agent::volume::TokenFields;
@@ -47,7 +48,7 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     let device = fs::canonicalize(plan.device())
         .map_err(|error| Failure::other(format!("{}: {error}", plan.device().display())))?;
     let got = key(common, &plan, &device);
-    let passphrase = unseal(&plan, &got.key)?;
+    let passphrase = unseal(&plan, got.key())?;
     if !cryptsetup.header(&device)?.requirements.is_empty() {
         print_stderr(&format!("encrypting {} while it is in use", device.display()));
         cryptsetup.resume_encryption(&mapping.name, &(&passphrase).into())?;
@@ -60,13 +61,13 @@ pub(super) fn resume(common: &Common) -> CommandResult {
         mesh: token.mesh,
         tenant: token.tenant,
         key: token.key,
-        key_version: got.version,
+        key_version: got.version(),
         class: token.class,
         addresses: token.addresses,
         root_public: token.root_public,
     };
-    change.install(&(&passphrase).into(), &got.key, fields)?;
-    change.record_recovery(&(&got.key).into(), cryptsetup.slot_of(&device, &(&passphrase).into(), None)?)?;
+    key_use::install_planned(&change, &plan, &got, fields)?;
+    change.record_recovery(&(got.key()).into(), cryptsetup.slot_of(&device, &(&passphrase).into(), None)?)?;
     let mut settings = Settings::read(common)?;
     configure(&mut settings, &device, &plan.token)?;
     let has_copy = keep_copy(&mut settings, &device, plan.token.key, &got);
@@ -79,8 +80,8 @@ pub(super) fn resume(common: &Common) -> CommandResult {
 }
 
 /// Gets the key, however long that takes. The machine is usable in the meantime.
-fn key(common: &Common, plan: &Plan, device: &Path) -> ReleasedKey {
-    let ask = || -> Result<ReleasedKey, Failure> {
+fn key(common: &Common, plan: &Plan, device: &Path) -> CheckedKey<Opening> {
+    let ask = || -> Result<CheckedKey<Opening>, Failure> {
         let mut settings = Settings::read(common)?;
         configure(&mut settings, device, &plan.token)?;
         key_of(&mut settings, plan)

@@ -3,16 +3,16 @@
 use std::fs;
 use std::path::Path;
 
+use keymesh_access::{CheckedKey, Opening};
 use keymesh_agent::volume::root::plan::{self, Plan, Stage};
 use keymesh_agent::volume::root::shrink;
 use keymesh_client::data_key::DataKey;
 use keymesh_wire::secret::SecretBytes;
 
 use crate::commands::failure::Failure;
-use crate::commands::key::ask;
+use crate::commands::key::get_opening;
 use crate::commands::settings::Settings;
 use crate::commands::volume::opener::wanted;
-use keymesh_agent::keys::{Purpose, ReleasedKey};
 
 pub fn folder() -> &'static Path {
     Path::new(plan::FOLDER)
@@ -37,9 +37,8 @@ pub fn delete() -> Result<(), Failure> {
 }
 
 /// Gets the key of a plan. If a node's key does not decrypt the plan's passphrase, asks the others.
-pub fn key_of(settings: &mut Settings, plan: &Plan) -> Result<ReleasedKey, Failure> {
-    let purpose = Purpose::Volume(&|key| unseal(plan, key).is_ok());
-    ask(settings, plan.token.key, &wanted(&plan.token), purpose).map(|checked| checked.got)
+pub fn key_of(settings: &mut Settings, plan: &Plan) -> Result<CheckedKey<Opening>, Failure> {
+    get_opening(settings, plan.token.key, &wanted(&plan.token), |key| unseal(plan, key).is_ok())
 }
 
 /// Returns the recovery passphrase in a plan.

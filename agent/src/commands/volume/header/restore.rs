@@ -4,23 +4,22 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use keymesh_agent::keys::ReleasedKey;
+use keymesh_access::{CheckedKey, NewSlot, Times};
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::node_pool::Times;
 use keymesh_agent::volume::header_copy::HeaderCopy;
 use keymesh_agent::volume::header_copy::matching::{Disk, Match};
 use keymesh_agent::volume::header_copy::nodes::Found;
 use keymesh_agent::volume::receipt::History;
 use keymesh_agent::volume::slots::Forms;
 use keymesh_agent::volume::{Token, VolumeError, disk, read_token};
-use keymesh_agent::{device, shell};
+use keymesh_agent::{device, key_use, shell};
 use keymesh_wire::header_copy::SealedHeader;
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 use serde_json::json;
 
-use super::{copy_store, failure};
+use super::{copies, failure};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, VolumeKey, WantedKey};
@@ -54,7 +53,7 @@ struct Candidate {
     copy: HeaderCopy,
     stored: WallTime,
     evidence: Match,
-    got: Rc<ReleasedKey>,
+    got: Rc<CheckedKey<NewSlot>>,
 }
 
 pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
@@ -73,7 +72,7 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
         return Err(VolumeError::InUse { volume: file, by }.into());
     }
     disk::refuse_raid_member(&file)?;
-    let mut found = copy_store(&mut settings, key, Times::default().total)?.find_all().map_err(failure)?;
+    let mut found = copies(&mut settings, key, Times::default().total)?.find_all().map_err(failure)?;
     let mut candidates = open_copies(&mut settings, key, &wanted, &disk, uuid.as_deref(), &mut found)?;
     // The sort is stable, so the newest of equally good copies stays the first.
     candidates.sort_by_key(|candidate| std::cmp::Reverse(candidate.evidence));
@@ -87,8 +86,8 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
 
     let id = &copy.facts.layout.uuid;
     let works = read_token(&cryptsetup, &file).is_ok_and(|(_, token)| token.key == key)
-        && Forms::of(&got.key).opening(&cryptsetup, &file).is_ok()
-        && !HeaderCopy::read(&cryptsetup, &file, &got.key).is_ok_and(|present| {
+        && Forms::of(got.key()).opening(&cryptsetup, &file).is_ok()
+        && !HeaderCopy::read(&cryptsetup, &file, got.key()).is_ok_and(|present| {
             // The key also opens a header that was created by mistake, and that has another key for the data.
             let is_named = uuid.as_ref().is_some_and(|uuid| !has_uuid(&present, uuid));
             is_named || (*evidence == Match::Data && disk.matches(&present) != Match::Data)
@@ -96,7 +95,7 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
     let mut json = release_json(key, got);
     (json["file"], json["uuid"], json["changed"]) = (path_json(&file), json!(id), json!(!works));
     json["data_confirmed"] = json!(*evidence == Match::Data);
-    settings.warn(got.warnings.clone());
+    settings.warn(got.warnings().to_vec());
     if works {
         let mut text = format!("{key} opens the header of {} already; nothing was changed", path(&file));
         let is_earlier = |other: &&Candidate| other.copy.facts.path == copy.facts.path && !has_uuid(&other.copy, id);
@@ -109,7 +108,7 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
     if !overwrite {
         ensure_nothing_is_lost(&cryptsetup, &file, copy, *evidence)?;
     }
-    copy.rebuild(&cryptsetup, &file, &got.key, &Token::new(fields(&settings, key, got)?))?;
+    key_use::rebuild(copy, &cryptsetup, &file, got, &Token::new(fields(&settings, key, got)?))?;
     if disk.size() >= copy.facts.size {
         disk::record_size(&cryptsetup, &file);
     } else {
@@ -165,7 +164,7 @@ fn open_copies(
             Err(failure) => return Err(failure),
         };
         for (stored, sealed) in of_version {
-            let Some(copy) = HeaderCopy::open(&sealed, &key, &got.key) else { continue };
+            let Some(copy) = HeaderCopy::open(&sealed, &key, got.key()) else { continue };
             let evidence = disk.matches(&copy);
             let is_found = evidence == Match::Data && uuid.is_none_or(|uuid| has_uuid(&copy, uuid));
             candidates.push(Candidate { copy, stored, evidence, got: got.clone() });

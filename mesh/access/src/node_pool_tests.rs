@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use keymesh_wire::api::{Membership, Release};
-use keymesh_wire::ids::{KeyId, MeshId, RequestId};
+use keymesh_wire::ids::{KeyId, RequestId};
 use keymesh_wire::request::Receipt;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests that no single node can make an agent use a leased key of its choice.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keymesh_client::client::Trust;
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::fake::{self, FakeNode, Reply, identity, tenant};
-use crate::node_pool::Times;
+use crate::node_pool::{NodePool, Times};
 
 const KEY: KeyId = KeyId::from_bytes([3; 32]);
 
@@ -77,7 +77,12 @@ impl Scene {
         });
     }
 
-    fn ask(&self, behaviour: &[Does], class: Option<Class>, purpose: Purpose<'_>) -> Result<CheckedKey, NodePoolError> {
+    fn ask<P: Purpose>(
+        &self,
+        behaviour: &[Does],
+        class: Option<Class>,
+        purpose: P,
+    ) -> Result<CheckedKey<P::Mark>, NodePoolError> {
         *self.behaviour.lock().expect("a lock") = behaviour.to_vec();
         let candidates = self.nodes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
         // On a busy machine, the order must not depend on which node is slow. A request without a result takes all its time.
@@ -89,12 +94,12 @@ impl Scene {
         let wanted =
             KeyRequest { mesh, tenant: tenant(), key: KEY, version: None, root: None, receipt: Receipt::default() };
         let known = Known::read(&self.folder.path().join("agent.key"), tenant(), self.pins.clone());
-        get_checked(&pool, &Arc::new(identity(50)), &wanted, class, (purpose, &known))
+        Agent::new(pool, Arc::new(identity(50))).key(&wanted, class, purpose, &known)
     }
 
     /// Returns the first byte of the leased key that the agent accepts, if any.
-    fn accepted(&self, behaviour: &[Does], purpose: Purpose<'_>) -> Option<u8> {
-        self.ask(behaviour, Some(Class::Leased), purpose).ok().map(|checked| checked.got.key.expose_secret()[0])
+    fn accepted(&self, behaviour: &[Does], purpose: impl Purpose) -> Option<u8> {
+        self.ask(behaviour, Some(Class::Leased), purpose).ok().map(|checked| checked.key().expose_secret()[0])
     }
 
     fn releases(&self) -> Vec<usize> {
@@ -105,74 +110,74 @@ impl Scene {
 #[test]
 fn the_nearest_node_cannot_choose_the_key_of_a_new_slot_and_is_reported() {
     let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
-    let got = scene.ask(&[FALSE, REAL, REAL], None, Purpose::NewSlot).expect("a key").got;
-    assert_eq!(got.key.expose_secret(), [7; 32]);
+    let got = scene.ask(&[FALSE, REAL, REAL], None, NewSlot).expect("a key");
+    assert_eq!(got.key().expose_secret(), [7; 32]);
     let liar = scene.nodes[0].address.to_string();
-    assert!(matches!(&got.warnings[..], [only] if only.starts_with(&liar) && only.contains("FALSE")), "{got:?}");
+    assert!(matches!(got.warnings(), [only] if only.starts_with(&liar) && only.contains("FALSE")), "{got:?}");
 }
 
 #[test]
 fn errors_of_other_nodes_do_not_make_one_node_enough() {
     let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
     for others in [[DOWN, DOWN], [REAL, DOWN], [NO_LESSEE, DOWN], [REFUSE, NO_LESSEE], [REAL, NO_LESSEE]] {
-        assert_eq!(scene.accepted(&[FALSE, others[0], others[1]], Purpose::Reading), None, "{others:?}");
+        assert_eq!(scene.accepted(&[FALSE, others[0], others[1]], Reading), None, "{others:?}");
     }
 }
 
 #[test]
 fn the_second_node_is_one_of_another_provider() {
     let scene = Scene::new(&["aws/near", "aws/b", "gcp/a"]);
-    assert_eq!(scene.accepted(&[REAL, REAL, REAL], Purpose::NewSlot), Some(7));
+    assert_eq!(scene.accepted(&[REAL, REAL, REAL], NewSlot), Some(7));
     assert_eq!(scene.releases(), [1, 0, 1]);
-    assert_eq!(scene.accepted(&[FALSE, FALSE, REAL], Purpose::NewSlot), None);
-    assert_eq!(scene.accepted(&[FALSE, FALSE, REFUSE], Purpose::NewSlot), None);
-    assert_eq!(scene.accepted(&[REAL, REAL, DOWN], Purpose::NewSlot), Some(7), "one side of a partition");
+    assert_eq!(scene.accepted(&[FALSE, FALSE, REAL], NewSlot), None);
+    assert_eq!(scene.accepted(&[FALSE, FALSE, REFUSE], NewSlot), None);
+    assert_eq!(scene.accepted(&[REAL, REAL, DOWN], NewSlot), Some(7), "one side of a partition");
 }
 
 #[test]
 fn the_only_lessee_is_enough_if_all_others_or_the_pins_say_so() {
     let mut scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
-    assert_eq!(scene.accepted(&[REAL, NO_LESSEE, NO_LESSEE], Purpose::NewSlot), Some(7));
+    assert_eq!(scene.accepted(&[REAL, NO_LESSEE, NO_LESSEE], NewSlot), Some(7));
     scene.pin(&[0], &[], &[]);
-    assert_eq!(scene.accepted(&[REAL, DOWN, DOWN], Purpose::NewSlot), Some(7));
-    assert_eq!(scene.accepted(&[DOWN, FALSE, NO_LESSEE], Purpose::NewSlot), None);
+    assert_eq!(scene.accepted(&[REAL, DOWN, DOWN], NewSlot), Some(7));
+    assert_eq!(scene.accepted(&[DOWN, FALSE, NO_LESSEE], NewSlot), None);
 }
 
 #[test]
 fn a_lessee_cannot_answer_for_a_quorum_key() {
     let mut scene = Scene::new(&["aws/near", "gcp/a"]);
     scene.pin(&[0], &[], &[]);
-    assert!(scene.ask(&[FALSE, REFUSE], None, Purpose::Reading).is_err());
+    assert!(scene.ask(&[FALSE, REFUSE], None, Reading).is_err());
     scene.pin(&[0], &[], &[KEY]);
-    assert!(scene.ask(&[FALSE, NO_LESSEE], None, Purpose::Reading).is_err());
+    assert!(scene.ask(&[FALSE, NO_LESSEE], None, Reading).is_err());
 }
 
 #[test]
 fn after_an_agreement_one_lessee_is_enough_to_read_but_cannot_change_the_key() {
     let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
-    assert_eq!(scene.accepted(&[REAL, REAL, NO_LESSEE], Purpose::Reading), Some(7));
+    assert_eq!(scene.accepted(&[REAL, REAL, NO_LESSEE], Reading), Some(7));
     let before: usize = scene.releases().iter().sum();
-    assert_eq!(scene.ask(&[REAL; 3], None, Purpose::Reading).expect("a key").basis, Basis::Memory);
+    assert_eq!(scene.ask(&[REAL; 3], None, Reading).expect("a key").basis(), &Basis::Memory);
     assert_eq!(scene.releases().iter().sum::<usize>(), before + 1);
-    assert_eq!(scene.accepted(&[FALSE, DOWN, DOWN], Purpose::Reading), None);
+    assert_eq!(scene.accepted(&[FALSE, DOWN, DOWN], Reading), None);
 
     let rotated = Does::Release(8, 6);
-    let alone = scene.ask(&[rotated, DOWN, DOWN], None, Purpose::Reading).expect("a key");
-    assert_eq!(alone.basis, Basis::OneLessee);
-    assert!(alone.got.warnings.iter().any(|warning| warning.contains("no second node")), "{alone:?}");
-    assert_eq!(scene.accepted(&[DOWN, DOWN, rotated], Purpose::Reading), None, "it is not known as a lessee");
-    assert_eq!(scene.accepted(&[REAL, DOWN, DOWN], Purpose::NewSlot), None);
+    let alone = scene.ask(&[rotated, DOWN, DOWN], None, Reading).expect("a key");
+    assert_eq!(alone.basis(), &Basis::OneLessee);
+    assert!(alone.warnings().iter().any(|warning| warning.contains("no second node")), "{alone:?}");
+    assert_eq!(scene.accepted(&[DOWN, DOWN, rotated], Reading), None, "it is not known as a lessee");
+    assert_eq!(scene.accepted(&[REAL, DOWN, DOWN], NewSlot), None);
 }
 
 #[test]
 fn a_volume_needs_one_node_and_another_after_a_wrong_key() {
     let scene = Scene::new(&["aws/near", "gcp/a", "azure/a"]);
-    let purpose = Purpose::Volume(&|key| key.expose_secret() == [7; 32]);
+    let purpose = Opening(|key: &DataKey| key.expose_secret() == [7; 32]);
     assert_eq!(scene.accepted(&[REAL; 3], purpose), Some(7));
     assert_eq!(scene.releases(), [1, 0, 0]);
-    let got = scene.ask(&[FALSE, REAL, NO_LESSEE], Some(Class::Leased), purpose).expect("a key").got;
-    assert_eq!(got.address, scene.nodes[1].address);
-    assert!(got.warnings.iter().any(|warning| warning.contains("FALSE")), "{got:?}");
+    let got = scene.ask(&[FALSE, REAL, NO_LESSEE], Some(Class::Leased), purpose).expect("a key");
+    assert_eq!(got.address(), scene.nodes[1].address);
+    assert!(got.warnings().iter().any(|warning| warning.contains("FALSE")), "{got:?}");
 }
 
 /// Queries two nodes for at most `total`. The first refuses the quorum release of a key, but releases it as a

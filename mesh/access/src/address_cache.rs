@@ -18,8 +18,7 @@ use keymesh_client::roster_file::RosterFile;
 use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::membership::Members;
 
-#[doc(hidden)]
-pub use AddressCache as Memory;
+pub use crate::released::address_cache::*;
 
 /// Maximum number of cached nodes.
 const MAX_NODES: usize = 16;

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
+use keymesh_client::platform::Platform;
 
 use crate::node_pool::Times;
 
@@ -50,6 +51,7 @@ pub(crate) enum Stage {
 
 /// All pending attempts of one request.
 pub(crate) struct Attempts<T> {
+    pub(crate) platform: Arc<dyn Platform>,
     times: Times,
     events: Sender<Event<T>>,
     mailbox: Receiver<Event<T>>,
@@ -61,13 +63,13 @@ pub(crate) struct Attempts<T> {
 }
 
 impl<T: Send + 'static> Attempts<T> {
-    pub(crate) fn new(times: Times) -> Self {
+    pub(crate) fn new(platform: Arc<dyn Platform>, times: Times) -> Self {
         let (events, mailbox) = channel();
         let (early, pending, timeouts) = (VecDeque::new(), BTreeMap::new(), BTreeMap::new());
-        Self { times, events, mailbox, early, pending, timeouts }
+        Self { platform, times, events, mailbox, early, pending, timeouts }
     }
 
-    /// Starts an attempt on its own thread. `work` gets its time limit, and returns its result.
+    /// Starts an attempt next to the others. `work` gets its time limit, and returns its result.
     pub(crate) fn start(
         &mut self,
         address: SocketAddr,
@@ -76,16 +78,19 @@ impl<T: Send + 'static> Attempts<T> {
     ) {
         let doublings = self.timeouts.get(&address).map_or(0, |count| (*count).min(MAX_DOUBLINGS));
         let (limit, events) = (self.usual(stage) * 2u32.pow(doublings), self.events.clone());
-        self.pending.insert(address, (stage, Instant::now()));
+        self.pending.insert(address, (stage, self.platform.instant()));
         // If the receiver is gone, the caller already has its result. If the system cannot start a thread, the agent
         // cannot do its work.
         let work = move || _ = events.send(work(limit));
-        thread::Builder::new().name("node".into()).spawn(work).expect("a thread");
+        self.platform.spawn(work).expect("a thread");
     }
 
     /// Returns the number of attempts in this stage that are not late.
     pub(crate) fn count(&self, stage: Stage, now: Instant) -> usize {
-        let is_on_time = |(of, since): &&(Stage, Instant)| *of == stage && now < self.late_from(*of, *since);
+        // Without threads, each attempt has ended already, and only seems late because the others ran after it.
+        let has_ended = !self.platform.has_threads();
+        let is_on_time =
+            |(of, since): &&(Stage, Instant)| *of == stage && (has_ended || now < self.late_from(*of, *since));
         self.pending.values().filter(is_on_time).count()
     }
 
@@ -117,7 +122,7 @@ impl<T: Send + 'static> Attempts<T> {
                 Stage::Connecting => "connecting",
                 Stage::Answering => "waiting for a response",
             };
-            ClientError::Timeout { address, doing, within: since.elapsed() }
+            ClientError::Timeout { address, doing, within: self.platform.since(since) }
         });
         self.early.into_iter().filter_map(Event::failure).chain(pending).collect()
     }
@@ -142,7 +147,7 @@ impl<T: Send + 'static> Attempts<T> {
     }
 
     fn next_event(&mut self, until: Instant) -> Result<Event<T>, RecvTimeoutError> {
-        let event = self.mailbox.recv_timeout(until.saturating_duration_since(Instant::now()))?;
+        let event = self.platform.receive(&self.mailbox, until)?;
         let address = event.address();
         self.pending.remove(&address);
         if let Event::Connected(_, Err(ClientError::Timeout { .. }))

@@ -4,23 +4,22 @@
 //! retries as one release (I7), unless they outlast the lifetime of a signed request. No node learns anything about the
 //! key of a quorum keyring ([`crate::quorum`]).
 //!
-//! One node can invent a key, so [`get_checked`] compares the answers of several (`votes`) with what the agent knows
+//! One node can invent a key, so [`Agent::key`] compares the answers of several (`votes`) with what the agent knows
 //! ([`Known`]).
 
+mod checked;
 mod known;
 mod votes;
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use keymesh_client::client::Client;
 use keymesh_client::data_key::DataKey;
 use keymesh_client::error::ClientError;
-use keymesh_client::system;
 use keymesh_custody::CombineError;
 use keymesh_wire::api::{AuditRef, Release};
 use keymesh_wire::envelope::Verified;
@@ -32,14 +31,15 @@ use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 use serde::{Deserialize, Serialize};
 
+use self::checked::Check;
+pub use self::checked::{Basis, CheckedKey, NewSlot, Opening, Purpose, Reading};
 pub use self::known::Known;
 use self::votes::Votes;
-pub use self::votes::{Basis, Purpose};
-use crate::node_pool::{Answered, CachedRequest, NodePool, NodePoolError};
+use crate::agent::Agent;
+use crate::node_pool::{Answered, CachedRequest, NodePoolError};
 use crate::quorum::{BlindReleaseRequest, KeyRequest, QuorumError, QuorumKey, RootPin, Warning, accuse};
+pub use crate::released::keys::*;
 use crate::tally::{First, Tally};
-#[doc(hidden)]
-pub use ReleasedKey as Got;
 
 /// Time after which a request is signed again, well before nodes reject it for its age.
 pub(crate) const SIGNED_LIFE: Duration = Duration::from_millis(limits::REQUEST_LIFE_MS / 2);
@@ -83,7 +83,7 @@ impl FromStr for Class {
     }
 }
 
-/// A released key.
+/// A key as a node released it. Anyone can build one, so it proves nothing.
 #[derive(Debug)]
 pub struct ReleasedKey {
     pub key: DataKey,
@@ -104,60 +104,73 @@ impl ReleasedKey {
     }
 }
 
-/// A key that passed the checks for its purpose.
-#[derive(Debug)]
-pub struct CheckedKey {
-    pub got: ReleasedKey,
-    pub basis: Basis,
-}
+impl Agent {
+    /// Gets a key for this purpose, so that no single node can invent it (I12). If its `class` is neither given nor known,
+    /// tries both. With a root in the request, the key is a quorum key under exactly this root.
+    ///
+    /// # Errors
+    /// [`NodePoolError`]; that of the first class if both are refused.
+    pub fn key<P: Purpose>(
+        &self,
+        wanted: &KeyRequest,
+        class: Option<Class>,
+        purpose: P,
+        known: &Known,
+    ) -> Result<CheckedKey<P::Mark>, NodePoolError> {
+        let request = CheckedRequest { agent: self, wanted, check: purpose.check(), known };
+        let (got, basis) =
+            match (class.or(wanted.root.map(|_| Class::Quorum)).or(known.class(&wanted.key)), request.check) {
+                (Some(class), _) => request.get(class, &mut Vec::new()),
+                (None, Check::Reading) => request.find(Class::Leased),
+                (None, Check::NewSlot | Check::Volume(_)) => request.find(Class::Quorum),
+            }?;
+        Ok(CheckedKey::new(got, basis))
+    }
 
-/// Gets a key for this purpose, so that no single node can invent it (I12). If its `class` is neither given nor known, tries
-/// both. With a root in the request, the key is a quorum key under exactly this root.
-///
-/// # Errors
-/// [`NodePoolError`]; that of the first class if both are refused.
-pub fn get_checked(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
-    wanted: &KeyRequest,
-    class: Option<Class>,
-    (purpose, known): (Purpose<'_>, &Known),
-) -> Result<CheckedKey, NodePoolError> {
-    let request = CheckedRequest { pool, identity, wanted, purpose, known };
-    match (class.or(wanted.root.map(|_| Class::Quorum)).or(known.class(&wanted.key)), purpose) {
-        (Some(class), _) => request.get(class, &mut Vec::new()),
-        (None, Purpose::Reading) => request.find(Class::Leased),
-        (None, Purpose::NewSlot | Purpose::Volume(_)) => request.find(Class::Quorum),
+    /// Like [`Agent::key`], for a new key slot and without any knowledge. Tries the class `first` before the other one.
+    pub(crate) fn find_key(&self, wanted: &KeyRequest, first: Class) -> Result<ReleasedKey, NodePoolError> {
+        let request = CheckedRequest { agent: self, wanted, check: Check::NewSlot, known: &Known::default() };
+        let found =
+            if wanted.root.is_some() { request.get(Class::Quorum, &mut Vec::new()) } else { request.find(first) };
+        found.map(|(got, _)| got)
+    }
+
+    /// Gets a key from the nearest node. Unless the request pins a root, that node can invent the key, so use it only to
+    /// answer the prompt of an existing volume.
+    ///
+    /// # Errors
+    /// [`NodePoolError`].
+    #[doc(hidden)]
+    pub fn unchecked_key(&self, wanted: &KeyRequest, class: Class) -> Result<ReleasedKey, NodePoolError> {
+        ask(self, wanted, class, &mut First)
+    }
+
+    /// Returns the request to a lessee. If it has a receipt, the agent signs that.
+    #[doc(hidden)]
+    pub fn with_receipt(&self, request: &Release) -> Release {
+        let mut request = request.clone();
+        if request.receipt.counter.is_some() {
+            let (suite, agent, receipt) = (Suite::V1, self.identity.principal(), request.receipt.clone());
+            let (tenant, key, issued) = (request.tenant, request.key, self.platform.wall());
+            let signed = SignedReceipt { suite, tenant, agent, issued, key, receipt };
+            request.receipt.signed = Some(Verified::sign(signed, &self.identity).bytes().to_vec());
+            request.receipt.process = Some(self.process.public().to_vec());
+        }
+        request
     }
 }
 
-/// Like [`get_checked`], for a new key slot and without any knowledge. Tries the class `first` before the other one.
-///
-/// # Errors
-/// As [`get_checked`].
-pub fn find(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
-    wanted: &KeyRequest,
-    first: Class,
-) -> Result<ReleasedKey, NodePoolError> {
-    let request = CheckedRequest { pool, identity, wanted, purpose: Purpose::NewSlot, known: &Known::default() };
-    let found = if wanted.root.is_some() { request.get(Class::Quorum, &mut Vec::new()) } else { request.find(first) };
-    found.map(|checked| checked.got)
-}
-
-/// The arguments of [`get_checked`].
+/// The arguments of [`Agent::key`].
 struct CheckedRequest<'r> {
-    pool: &'r NodePool,
-    identity: &'r Arc<Identity>,
+    agent: &'r Agent,
     wanted: &'r KeyRequest,
-    purpose: Purpose<'r>,
+    check: Check<'r>,
     known: &'r Known,
 }
 
 impl CheckedRequest<'_> {
     /// Tries both classes. If an agent may have the key, a refusal of one means that the key has the other.
-    fn find(&self, first: Class) -> Result<CheckedKey, NodePoolError> {
+    fn find(&self, first: Class) -> Result<(ReleasedKey, Basis), NodePoolError> {
         let second = match first {
             Class::Leased => Class::Quorum,
             Class::Quorum => Class::Leased,
@@ -167,24 +180,24 @@ impl CheckedRequest<'_> {
             Err(error) if is_refused_by_all(&error) => error,
             got => return got,
         };
-        let mut checked = self.get(second, &mut Vec::new()).map_err(|other| match other {
+        let (mut got, basis) = self.get(second, &mut Vec::new()).map_err(|other| match other {
             NodePoolError::Refused { .. } => refusal,
             other => other,
         })?;
         let report =
             |answer: &String| format!("{answer}, which is FALSE; tell an operator, who should replace this node");
-        checked.got.warnings.extend(unused.iter().map(report));
-        Ok(checked)
+        got.warnings.extend(unused.iter().map(report));
+        Ok((got, basis))
     }
 
     /// Gets the key as one of this class. After a refusal, `unused` describes the keys that other nodes released.
-    fn get(&self, class: Class, unused: &mut Vec<String>) -> Result<CheckedKey, NodePoolError> {
-        let Self { pool, identity, wanted, purpose, known } = *self;
+    fn get(&self, class: Class, unused: &mut Vec<String>) -> Result<(ReleasedKey, Basis), NodePoolError> {
+        let Self { agent, wanted, check, known } = *self;
         if class == Class::Quorum && wanted.root.is_some() {
-            return get(pool, identity, wanted, class).map(|got| CheckedKey { got, basis: Basis::Proofs });
+            return agent.unchecked_key(wanted, class).map(|got| (got, Basis::Proofs));
         }
-        let mut votes = Votes::new(pool, wanted.key, purpose, known);
-        let got = match ask(pool, identity, wanted, class, &mut votes) {
+        let mut votes = Votes::new(&agent.pool, wanted.key, check, known);
+        let got = match ask(agent, wanted, class, &mut votes) {
             Err(NodePoolError::Exhausted { failures, .. }) if votes.needs_confirmation() => {
                 return Err(NodePoolError::Unconfirmed { answers: votes.doubts(), failures });
             }
@@ -192,9 +205,9 @@ impl CheckedRequest<'_> {
         };
         let basis = votes.basis.expect("votes accept no key without a reason");
         if let Basis::Agreement(nodes) = &basis {
-            known.remember(&wanted.key, &got, nodes.clone());
+            known.remember(wanted, &got, nodes.clone());
         }
-        Ok(CheckedKey { got, basis })
+        Ok((got, basis))
     }
 }
 
@@ -206,30 +219,15 @@ fn is_refused_by_all(error: &NodePoolError) -> bool {
     failures.iter().all(|failure| failure.awaits_approval().is_some() || failure.code().is_none_or(is_final))
 }
 
-/// Gets the key that is `wanted` from the nearest node. Unless the request pins a root, that node can invent the key, so use it
-/// only to open an existing volume, and prefer [`get_checked`].
-///
-/// # Errors
-/// [`NodePoolError`].
-pub fn get(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
-    wanted: &KeyRequest,
-    class: Class,
-) -> Result<ReleasedKey, NodePoolError> {
-    ask(pool, identity, wanted, class, &mut First)
-}
-
 fn ask(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
+    agent: &Agent,
     wanted: &KeyRequest,
     class: Class,
     tally: &mut dyn Tally<ReleasedKey>,
 ) -> Result<ReleasedKey, NodePoolError> {
     let Answered { value: mut got, failures, .. } = match class {
-        Class::Leased => pool.ask_until(leased(identity.clone(), wanted), tally),
-        Class::Quorum => pool.ask_until(quorum(identity.clone(), wanted.clone()), tally),
+        Class::Leased => agent.pool.ask_until(&agent.platform, leased(agent.clone(), wanted), tally),
+        Class::Quorum => agent.pool.ask_until(&agent.platform, quorum(agent.clone(), wanted.clone()), tally),
     }?;
     let failures = failures.iter().filter(|failure| failure.awaits_approval().is_none());
     got.warnings.splice(..0, failures.map(ToString::to_string));
@@ -237,48 +235,37 @@ fn ask(
 }
 
 /// Returns the exchange with one lessee.
-fn leased(identity: Arc<Identity>, wanted: &KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> + use<> {
+fn leased(agent: Agent, wanted: &KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> + use<> {
     let request = Release {
         tenant: wanted.tenant,
         key: wanted.key,
         version: wanted.version,
-        request: RequestId::from_bytes(system::random_bytes()),
+        request: RequestId::from_bytes(agent.platform.random_bytes()),
         receipt: wanted.receipt.clone(),
         trace: None,
     };
     move |client: Client| {
         let address = client.address();
-        let (key, released) = client.open_session_with(&identity, &with_receipt(&request, &identity))?.1?;
+        let (key, released) = client.open_session_with(&agent.identity, &agent.with_receipt(&request))?.1?;
         let (version, audits) = (released.version, vec![released.audit]);
         Ok(ReleasedKey { key, version, root: None, address, audits, warnings: Vec::new() })
     }
 }
 
-/// Returns the request to a lessee. If it has a receipt, the agent signs that.
-pub(crate) fn with_receipt(request: &Release, identity: &Identity) -> Release {
-    let mut request = request.clone();
-    if request.receipt.counter.is_some() {
-        let (suite, agent, receipt) = (Suite::V1, identity.principal(), request.receipt.clone());
-        let (tenant, key, issued) = (request.tenant, request.key, system::wall());
-        let signed = SignedReceipt { suite, tenant, agent, issued, key, receipt };
-        request.receipt.signed = Some(Verified::sign(signed, identity).bytes().to_vec());
-        request.receipt.process = Some(crate::process_key::public().to_vec());
-    }
-    request
-}
-
 /// Returns the exchange with one node that forwards the request to the custodians.
-fn quorum(identity: Arc<Identity>, mut wanted: KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> {
+fn quorum(agent: Agent, mut wanted: KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> {
+    let Agent { platform, identity, process, .. } = agent;
     if wanted.receipt.counter.is_none() {
         // A request that is signed again gets another id, but uses an approval only once.
-        wanted.receipt.boot = Some(HEXLOWER.encode(&system::random_bytes::<16>()));
+        wanted.receipt.boot = Some(HEXLOWER.encode(&platform.random_bytes::<16>()));
     }
-    let question = CachedRequest::new(SIGNED_LIFE);
+    let question = CachedRequest::on(platform.clone(), SIGNED_LIFE);
     move |mut client: Client| {
-        let question =
-            question.get(|| BlindReleaseRequest::new(&wanted, &identity, system::wall(), &mut system::randomness()));
+        let question = question.get(|| {
+            BlindReleaseRequest::of_process(&process, &wanted, &identity, platform.wall(), &mut platform.rng())
+        });
         let address = client.address();
-        let opened = question.ask(&mut client, wanted.root, system::wall);
+        let opened = question.ask(&mut client, wanted.root, || platform.wall());
         let accusations = match &opened {
             Ok(got) => accuse_custodians(client, &identity, wanted.tenant, &got.warnings),
             Err(QuorumError::Combine { warnings, .. } | QuorumError::Useless { warnings, .. }) => {

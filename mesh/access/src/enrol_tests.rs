@@ -1,3 +1,4 @@
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use keymesh_client::client::Trust;
@@ -8,7 +9,7 @@ use keymesh_wire::time::WallTime;
 
 use super::*;
 use crate::fake::{self, Conversation, FakeNode, Reply, identity, tenant};
-use crate::node_pool::Times;
+use crate::node_pool::{NodePool, Times};
 
 fn facts() -> InstanceFacts {
     InstanceFacts {

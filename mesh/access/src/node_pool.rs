@@ -44,34 +44,26 @@ use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 pub use keymesh_client::names::Candidate;
 use keymesh_client::names::{self, LOOK_UP, NodeName};
-use keymesh_client::system;
+use keymesh_client::platform::{Platform, System};
 use keymesh_wire::error::Code;
+use keymesh_wire::ids::MeshId;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Millis;
 
 use crate::address_cache::AddressCache;
 use crate::attempts::{Attempts, Event, Stage};
 use crate::backoff::{Backoff, retry_delay};
+pub use crate::released::node_pool::*;
 use crate::tally::{First, Interest, Tally};
-#[doc(hidden)]
-pub use CachedRequest as Renewed;
-#[doc(hidden)]
-pub use NodePool as Fleet;
-#[doc(hidden)]
-pub use NodePoolError as FleetError;
 
 /// Maximum number of simultaneous connection attempts.
 pub const MAX_CONCURRENT: usize = 8;
-#[doc(hidden)]
-pub use MAX_CONCURRENT as AT_ONCE;
 
 /// Number of connections that are attempted before one is late.
 pub const SPARE: usize = 2;
 
 /// Maximum number of addresses from one configuration or token.
 pub const MAX_ADDRESSES: usize = 32;
-#[doc(hidden)]
-pub use MAX_ADDRESSES as MOST_ADDRESSES;
 
 /// Number of rounds in which nodes that disagree can catch up with each other.
 const ROUNDS_TO_AGREE: u32 = 3;
@@ -132,8 +124,8 @@ struct Addresses {
 
 impl Addresses {
     /// Adds the current addresses of `names`. Returns the errors of names that could not be resolved.
-    fn look_up(&mut self, names: &[NodeName], deadline: Instant) -> Vec<String> {
-        let within = LOOK_UP.min(deadline.saturating_duration_since(Instant::now()));
+    fn look_up(&mut self, platform: &Arc<dyn Platform>, names: &[NodeName], deadline: Instant) -> Vec<String> {
+        let within = LOOK_UP.min(deadline.saturating_duration_since(platform.instant()));
         let (mut found, failed) = names::look_up(names, within);
         found.retain(|new| self.known.iter().all(|known| known.address != new.address));
         self.own += found.len();
@@ -142,10 +134,10 @@ impl Addresses {
     }
 
     /// Postpones requests to a node until the time that it named.
-    fn rest(&mut self, address: SocketAddr, wait: Millis, deadline: Instant) {
-        let now = Instant::now();
+    fn rest(&mut self, platform: &Arc<dyn Platform>, address: SocketAddr, wait: Millis, deadline: Instant) {
+        let now = platform.instant();
         let within = deadline.saturating_duration_since(now);
-        let rest = retry_delay(Duration::from_millis(wait.0), within, system::luck());
+        let rest = retry_delay(Duration::from_millis(wait.0), within, random_fraction(platform));
         self.resting.retain(|(resting, _)| *resting != address);
         self.resting.push((address, now + rest));
     }
@@ -212,13 +204,25 @@ pub enum NodePoolError {
         /// Failures at other addresses.
         failures: Vec<ClientError>,
     },
+    /// Some nodes acknowledged a change, but too few to include an honest one for certain.
+    #[error(
+        "unconfirmed: only {acknowledged} of the {needed} required nodes acknowledged it, so it may not be stored; try again \
+         when more nodes answer{}",
+        Failures(.failures)
+    )]
+    Unacknowledged {
+        acknowledged: usize,
+        needed: usize,
+        /// Failures at other addresses.
+        failures: Vec<ClientError>,
+    },
 }
 
 impl NodePoolError {
     /// Returns the code of a refusal, or the newest code among the failures.
     pub fn code(&self) -> Option<Code> {
         match self {
-            Self::NoAddresses | Self::Unresolved(_) => None,
+            Self::NoAddresses | Self::Unresolved(_) | Self::Unacknowledged { .. } => None,
             Self::Refused { source, .. } => source.code(),
             Self::Exhausted { failures, .. } | Self::Unconfirmed { failures, .. } => {
                 failures.iter().rev().find_map(ClientError::code)
@@ -239,7 +243,7 @@ impl NodePoolError {
     pub fn reached(&self) -> bool {
         match self {
             Self::NoAddresses | Self::Unresolved(_) => false,
-            Self::Refused { .. } | Self::Unconfirmed { .. } => true,
+            Self::Refused { .. } | Self::Unconfirmed { .. } | Self::Unacknowledged { .. } => true,
             Self::Exhausted { failures, .. } => failures.iter().any(|failure| failure.code().is_some()),
         }
     }
@@ -273,22 +277,34 @@ enum Ending {
 }
 
 impl NodePool {
+    /// Returns the nodes of a mesh that are at these addresses, and those that they name, with the usual time limits.
+    pub fn new(mesh: MeshId, addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
+        let candidates = addresses.into_iter().map(|address| Candidate { address, zone: None }).collect();
+        Self { candidates, trust: Trust::Mesh(mesh), zone: None, times: Times::default(), memory: None, is_open: true }
+    }
+
     /// Runs `ask` with the nearest node, and with others until one returns a result. `ask` runs on its own thread,
     /// possibly for several nodes at a time; results after the first are dropped.
     ///
     /// # Errors
     /// [`NodePoolError::Refused`] for an error that another node would return, too; [`NodePoolError::Exhausted`]
     /// otherwise.
+    #[doc(hidden)]
     pub fn ask<T, F>(&self, ask: F) -> Result<Answered<T>, NodePoolError>
     where
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
-        self.ask_until(ask, &mut First)
+        self.ask_until(&System::shared(), ask, &mut First)
     }
 
     /// Like [`NodePool::ask`], but continues until `tally` has a result.
-    pub(crate) fn ask_until<T, F>(&self, ask: F, tally: &mut dyn Tally<T>) -> Result<Answered<T>, NodePoolError>
+    pub(crate) fn ask_until<T, F>(
+        &self,
+        platform: &Arc<dyn Platform>,
+        ask: F,
+        tally: &mut dyn Tally<T>,
+    ) -> Result<Answered<T>, NodePoolError>
     where
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
@@ -298,19 +314,20 @@ impl NodePool {
         if addresses.known.is_empty() && names.is_empty() {
             return Err(NodePoolError::NoAddresses);
         }
-        let started = Instant::now();
+        let started = platform.instant();
         let deadline = started + self.times.total;
         let ask = Arc::new(ask);
         let mut failures = Vec::new();
-        let mut unresolved = if addresses.known.is_empty() { addresses.look_up(names, deadline) } else { Vec::new() };
+        let mut unresolved =
+            if addresses.known.is_empty() { addresses.look_up(platform, names, deadline) } else { Vec::new() };
         let mut pauses = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
-        let mut attempts = Attempts::new(self.times);
+        let mut attempts = Attempts::new(platform.clone(), self.times);
         for rounds in 1.. {
             let mut latest = Vec::new();
             let ended = self.round(&ask, deadline, &mut addresses, &mut attempts, &mut latest, tally);
             let may_still_agree = tally.needs_confirmation() && rounds < ROUNDS_TO_AGREE;
             let ended = match ended.or_else(|ending| tally.settle().ok_or(ending)) {
-                Err(Ending::Refused(source)) if may_still_agree && Instant::now() < deadline => {
+                Err(Ending::Refused(source)) if may_still_agree && platform.instant() < deadline => {
                     record_failure(&mut latest, source);
                     None
                 }
@@ -326,8 +343,8 @@ impl NodePool {
                 failures.retain(|failure| failure.address() != address);
                 return Ok(Answered { value, address, failures });
             }
-            let now = Instant::now();
-            let next = (now + pauses.next(system::luck())).max(addresses.first_back(now).unwrap_or(now));
+            let now = platform.instant();
+            let next = (now + pauses.next(random_fraction(platform))).max(addresses.first_back(now).unwrap_or(now));
             let is_final =
                 names.is_empty() && !attempts.is_any_pending() && !failures.iter().any(ClientError::is_transient);
             if (is_final && !may_still_agree) || next >= deadline {
@@ -340,12 +357,12 @@ impl NodePool {
                 failures.extend(given_up);
                 return Err(match addresses.known.is_empty() {
                     true => NodePoolError::Unresolved(unresolved.join("; ")),
-                    false => NodePoolError::Exhausted { waited: started.elapsed(), rounds, failures },
+                    false => NodePoolError::Exhausted { waited: platform.since(started), rounds, failures },
                 });
             }
             attempts.pause(next);
             // The names may have new addresses by now.
-            unresolved = addresses.look_up(names, deadline);
+            unresolved = addresses.look_up(platform, names, deadline);
         }
         unreachable!("the loop runs until it returns")
     }
@@ -398,12 +415,13 @@ impl NodePool {
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
-        let started = Instant::now();
+        let platform = &attempts.platform.clone();
+        let started = platform.instant();
         let is_free = |index: &usize| {
             let address = addresses.known[*index].address;
             !addresses.rests(address, started) && !attempts.is_busy(address)
         };
-        let mut waiting: VecDeque<usize> = self.order(&addresses.known).into_iter().filter(is_free).collect();
+        let mut waiting: VecDeque<usize> = self.order(platform, &addresses.known).into_iter().filter(is_free).collect();
         let mut ready: Vec<(usize, Client)> = Vec::new();
         let mut first_ready = None;
         let mut last_asked: Option<Instant> = None;
@@ -414,7 +432,7 @@ impl NodePool {
         // Number of connections started, number allowed, and the time of the last increase.
         let (mut started_count, mut allowed, mut since) = (0, if is_blind { MAX_CONCURRENT } else { SPARE }, started);
         loop {
-            let now = Instant::now();
+            let now = platform.instant();
             ready.retain(|(_, client)| tally.interest(client) != Interest::None);
             let is_confirming = tally.needs_confirmation();
             if is_confirming {
@@ -481,7 +499,7 @@ impl NodePool {
                     let Some(index) = found else { continue };
                     match result {
                         Ok(client) => {
-                            first_ready.get_or_insert_with(Instant::now);
+                            first_ready.get_or_insert_with(|| platform.instant());
                             self.learn(&client, addresses);
                             tally.meet(&client);
                             ready.push((index, client));
@@ -506,7 +524,7 @@ impl NodePool {
                     tally.fail(&failure);
                     allowed += 1;
                     if let Some(wait) = failure.retry_after() {
-                        addresses.rest(address, wait, deadline);
+                        addresses.rest(platform, address, wait, deadline);
                     }
                     match &refusal {
                         _ if failure.retryable() => record_failure(failures, failure),
@@ -514,7 +532,9 @@ impl NodePool {
                         Some(_) => return Err(Ending::Refused(failure)),
                     }
                 }
-                Err(RecvTimeoutError::Timeout) if Instant::now() >= deadline => return Err(ending(refusal, failures)),
+                Err(RecvTimeoutError::Timeout) if platform.instant() >= deadline => {
+                    return Err(ending(refusal, failures));
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => unreachable!("`attempts` has a sender"),
             }
@@ -523,10 +543,10 @@ impl NodePool {
 
     /// Returns the indexes of the candidates, those of the own zone first. Otherwise the order is random, so that
     /// machines with the same configuration do not all start with the same node.
-    fn order(&self, candidates: &[Candidate]) -> Vec<usize> {
+    fn order(&self, platform: &Arc<dyn Platform>, candidates: &[Candidate]) -> Vec<usize> {
         let mut order: Vec<usize> = (0..candidates.len()).collect();
         order.sort_by_cached_key(|index| {
-            (self.zone.is_none() || candidates[*index].zone != self.zone, system::random_bytes::<4>())
+            (self.zone.is_none() || candidates[*index].zone != self.zone, platform.random_bytes::<4>())
         });
         order
     }
@@ -567,8 +587,8 @@ impl NodePool {
     }
 
     fn connect<T: Send + 'static>(&self, address: SocketAddr, attempts: &mut Attempts<T>) {
-        let trust = self.trust();
-        let connect = move |limit| Event::Connected(address, Client::connect(address, &trust, limit));
+        let (platform, trust) = (attempts.platform.clone(), self.trust());
+        let connect = move |limit| Event::Connected(address, Client::connect_on(&platform, address, &trust, limit));
         attempts.start(address, Stage::Connecting, connect);
     }
 
@@ -583,6 +603,11 @@ impl NodePool {
             Event::Answered(address, ask(client))
         });
     }
+}
+
+/// Returns a random number from 0 (inclusive) to 1 (exclusive).
+fn random_fraction(platform: &Arc<dyn Platform>) -> f64 {
+    f64::from(u32::from_le_bytes(platform.random_bytes())) / (f64::from(u32::MAX) + 1.0)
 }
 
 /// Drops the nodes that the newest list of members does not contain.
@@ -613,6 +638,7 @@ fn record_failure(failures: &mut Vec<ClientError>, failure: ClientError) {
 /// A signed request for several nodes. It is signed again before nodes would reject it for its age.
 #[derive(Debug)]
 pub struct CachedRequest<T> {
+    platform: Arc<dyn Platform>,
     made: Mutex<Option<(Instant, Arc<T>)>>,
     life: Duration,
 }
@@ -620,15 +646,19 @@ pub struct CachedRequest<T> {
 impl<T> CachedRequest<T> {
     /// Creates an empty cache whose value is used for `life`.
     pub fn new(life: Duration) -> Self {
-        Self { made: Mutex::new(None), life }
+        Self::on(System::shared(), life)
+    }
+
+    pub(crate) fn on(platform: Arc<dyn Platform>, life: Duration) -> Self {
+        Self { platform, made: Mutex::new(None), life }
     }
 
     /// Returns the current value, or a new one from `make`.
     pub fn get(&self, make: impl FnOnce() -> T) -> Arc<T> {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         match &*made {
-            Some((at, current)) if at.elapsed() < self.life => current.clone(),
-            _ => made.insert((Instant::now(), Arc::new(make()))).1.clone(),
+            Some((at, current)) if self.platform.since(*at) < self.life => current.clone(),
+            _ => made.insert((self.platform.instant(), Arc::new(make()))).1.clone(),
         }
     }
 }

@@ -4,11 +4,9 @@
 //! only when the old one would be rejected for its age. It does not interpret the evidence; it shows the facts that
 //! custodians verified.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use keymesh_client::client::Client;
-use keymesh_client::system;
 use keymesh_wire::api::{Enrol, Enrolled};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::evidence::Challenge;
@@ -19,42 +17,45 @@ use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::ticket::{Ticket, TicketFile, Voucher};
 
+use crate::agent::Agent;
 pub use crate::evidence::Evidence;
 use crate::keys::SIGNED_LIFE;
-use crate::node_pool::{Answered, CachedRequest, NodePool, NodePoolError};
+use crate::node_pool::{Answered, CachedRequest, NodePoolError};
+pub use crate::released::enrol::*;
 
-/// Enrols `identity` with `evidence` and a launch `ticket`. If custodians cannot vote yet, retries for as long as
-/// `pool` allows.
-///
-/// # Errors
-/// [`NodePoolError`].
-pub fn enrol(
-    pool: &NodePool,
-    identity: &Arc<Identity>,
-    tenant: TenantId,
-    evidence: &Evidence,
-    ticket: TicketFile,
-) -> Result<Answered<Enrolled>, NodePoolError> {
-    let (identity, evidence) = (identity.clone(), evidence.bytes());
-    let request = CachedRequest::<Enrol>::new(SIGNED_LIFE);
-    let mut pool = pool.clone();
-    pool.times.hedge = pool.times.hedge.max(NEXT_NODE_DELAY);
-    pool.ask(move |mut client: Client| {
-        let enrol = request.get(|| {
-            let request = EnrolmentRequest {
-                suite: Suite::V1,
-                tenant,
-                request: RequestId::from_bytes(system::random_bytes()),
-                agent: identity.principal(),
-                issued: system::wall(),
-                evidence: evidence.clone(),
-                ticket: ticket.ticket.clone(),
-                voucher: vouch(&ticket, tenant, &identity),
-            };
-            Enrol { request: Verified::sign(request, &identity).bytes().to_vec() }
-        });
-        client.post_json("/v1/enrol", &*enrol)
-    })
+impl Agent {
+    /// Enrols the agent's identity with `evidence` and a launch `ticket`. If custodians cannot vote yet, retries for as long
+    /// as the pool allows.
+    ///
+    /// # Errors
+    /// [`NodePoolError`].
+    pub fn enrol(
+        &self,
+        tenant: TenantId,
+        evidence: &Evidence,
+        ticket: TicketFile,
+    ) -> Result<Answered<Enrolled>, NodePoolError> {
+        let (platform, identity, evidence) = (self.platform.clone(), self.identity.clone(), evidence.bytes());
+        let request = CachedRequest::<Enrol>::on(platform.clone(), SIGNED_LIFE);
+        let mut agent = self.clone();
+        agent.pool.times.hedge = agent.pool.times.hedge.max(NEXT_NODE_DELAY);
+        agent.ask(move |mut client: Client| {
+            let enrol = request.get(|| {
+                let request = EnrolmentRequest {
+                    suite: Suite::V1,
+                    tenant,
+                    request: RequestId::from_bytes(platform.random_bytes()),
+                    agent: identity.principal(),
+                    issued: platform.wall(),
+                    evidence: evidence.clone(),
+                    ticket: ticket.ticket.clone(),
+                    voucher: vouch(&ticket, tenant, &identity),
+                };
+                Enrol { request: Verified::sign(request, &identity).bytes().to_vec() }
+            });
+            client.post_json("/v1/enrol", &*enrol)
+        })
+    }
 }
 
 /// Signs, with the ticket's one-time key, that the ticket is for this agent's key. Returns `None` if the ticket has no

@@ -9,7 +9,7 @@
 //! This is the recipient's side of `docs/custody.md`, based on [`keymesh_custody`].
 //!
 //! The responding node supplies the root, so the proofs count only under a root that the agent knows ([`RootPin`]): from a
-//! volume's token, from the user, or as [`crate::keys::get_checked`] determines it.
+//! volume's token, from the user, or as [`crate::Agent::key`] determines it.
 //!
 //! If the root has hardware terms, the agent also needs a value from the token of each. These travel like partials.
 //!
@@ -47,10 +47,8 @@ use rand_core::CryptoRng;
 
 pub use keymesh_opening::Fault;
 
-#[doc(hidden)]
-pub use BlindReleaseRequest as Question;
-#[doc(hidden)]
-pub use KeyRequest as Wanted;
+use crate::process_key::ProcessKey;
+pub use crate::released::quorum::*;
 
 /// A pinned root: SHA-256 over the group keys of its committees, in order.
 ///
@@ -219,13 +217,30 @@ pub struct KeyRequest {
     pub receipt: Receipt,
 }
 
+impl KeyRequest {
+    /// Returns a request for the newest version of a key, without a receipt.
+    pub fn newest(mesh: MeshId, tenant: TenantId, key: KeyId) -> Self {
+        Self { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() }
+    }
+}
+
 impl BlindReleaseRequest {
     /// Signs a request with a new one-time key and a new id, issued at `now`. Nodes accept it for
     /// [`limits::REQUEST_LIFE_MS`].
     pub fn new(wanted: &KeyRequest, identity: &Identity, now: WallTime, rng: &mut impl CryptoRng) -> Self {
+        Self::of_process(ProcessKey::current(), wanted, identity, now, rng)
+    }
+
+    pub(crate) fn of_process(
+        process: &ProcessKey,
+        wanted: &KeyRequest,
+        identity: &Identity,
+        now: WallTime,
+        rng: &mut impl CryptoRng,
+    ) -> Self {
         let recipient = match wanted.receipt.is_from(&[]) {
             true => OneTimeKeys::hybrid(rng),
-            false => OneTimeKeys::with_classical(crate::process_key::secret(), rng),
+            false => OneTimeKeys::with_classical(process.secret(), rng),
         };
         let request = QuorumRequest {
             suite: recipient.suite(),
@@ -474,11 +489,6 @@ pub fn seal_version(
     let capsule = keymesh_custody::seal(&label.bytes(), committees, key.expose_secret(), rng)?.to_bytes();
     let hash = BlobHash::of(&capsule);
     Ok((capsule, hash))
-}
-
-#[doc(hidden)]
-pub fn blob_hash(bytes: &[u8]) -> BlobHash {
-    BlobHash::of(bytes)
 }
 
 #[cfg(test)]

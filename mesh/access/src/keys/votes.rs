@@ -17,75 +17,37 @@
 //!
 //! No rule depends on the version of a node, or on what it says about others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use keymesh_client::client::Client;
-use keymesh_client::data_key::DataKey;
 use keymesh_client::error::ClientError;
-use keymesh_wire::body::NodeCard;
-use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, NodeId};
 
 use super::ReleasedKey;
+use super::checked::{Basis, Check};
 use super::known::Known;
 use crate::node_pool::NodePool;
+use crate::roll::Roll;
 use crate::tally::{Interest, Tally};
-
-/// The use of a key, which determines how the agent can check it.
-#[derive(Clone, Copy)]
-pub enum Purpose<'p> {
-    /// The key will protect a volume from now on.
-    NewSlot,
-    /// The key is passed to another program.
-    Reading,
-    /// The key belongs to an existing volume, which it opens if the function returns true.
-    Volume(&'p dyn Fn(&DataKey) -> bool),
-}
-
-/// The reason why a key was accepted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Basis {
-    /// Custodians proved it under a known root.
-    Proofs,
-    /// It opens the volume.
-    Volume,
-    /// These nodes agree on it.
-    Agreement(BTreeSet<NodeId>),
-    /// Nodes agreed on it earlier.
-    Memory,
-    /// No other node can release it, according to the pins or to all other nodes.
-    OnlyLessee,
-    /// The configuration names no other node, and no other released it.
-    OnlyConfigured,
-    /// A known lessee released it, and no other node did.
-    OneLessee,
-}
 
 /// The answers to one request.
 pub(super) struct Votes<'v> {
     key: KeyId,
-    purpose: Purpose<'v>,
+    purpose: Check<'v>,
     known: &'v Known,
-    configured: Vec<SocketAddr>,
-    /// The nodes that were reached.
-    met: BTreeMap<SocketAddr, NodeId>,
-    /// The members according to any node, because a dishonest one can leave some out.
-    members: BTreeMap<NodeId, NodeCard>,
+    roll: Roll,
     /// The last key from each node, oldest first.
     released: Vec<(NodeId, ReleasedKey)>,
     refusing: BTreeSet<NodeId>,
-    /// The nodes that say that they do not release this key to anyone.
-    not_serving: BTreeSet<NodeId>,
     /// The reason for the result, once there is one.
     pub basis: Option<Basis>,
 }
 
 impl<'v> Votes<'v> {
-    pub fn new(pool: &NodePool, key: KeyId, purpose: Purpose<'v>, known: &'v Known) -> Self {
-        let configured = pool.candidates.iter().map(|candidate| candidate.address).collect();
-        let (met, members, released, refusing, not_serving) = Default::default();
-        Self { key, purpose, known, configured, met, members, released, refusing, not_serving, basis: None }
+    pub fn new(pool: &NodePool, key: KeyId, purpose: Check<'v>, known: &'v Known) -> Self {
+        let (released, refusing) = Default::default();
+        Self { key, purpose, known, roll: Roll::new(pool), released, refusing, basis: None }
     }
 
     /// Describes the keys that were released, if none was accepted.
@@ -97,7 +59,7 @@ impl<'v> Votes<'v> {
                      the root was replaced, copy a new agent.pins from `keymesh agent config` to this machine"
                 ),
                 (Some(root), _) => format!("a key under the root {root}"),
-                (None, Purpose::Volume(_)) => "a key that does not open the volume".to_owned(),
+                (None, Check::Volume(_)) => "a key that does not open the volume".to_owned(),
                 (None, _) if self.is_disputed() => {
                     format!("a key for {} that differs from another node's", got.version)
                 }
@@ -138,8 +100,8 @@ impl<'v> Votes<'v> {
     fn verify(&self, got: &ReleasedKey) -> Option<Basis> {
         match (got.root, self.purpose) {
             (Some(root), _) if self.known.has_root(root) => Some(Basis::Proofs),
-            (_, Purpose::Volume(opens)) if opens(&got.key) => Some(Basis::Volume),
-            (None, Purpose::Reading) if self.known.has_key(&self.key, got) => Some(Basis::Memory),
+            (_, Check::Volume(opens)) if opens(&got.key) => Some(Basis::Volume),
+            (None, Check::Reading) if self.known.has_key(&self.key, got) => Some(Basis::Memory),
             _ => None,
         }
     }
@@ -155,7 +117,7 @@ impl<'v> Votes<'v> {
         if self.needs_custodians(got) {
             return self.known.custodians().flatten().any(|custodians| custodians.can_open(nodes));
         }
-        let possible = self.providers(self.members.keys()).len().min(2);
+        let possible = self.providers(self.roll.members.keys()).len().min(2);
         nodes.len() >= 2 && self.providers(nodes).len() >= possible
     }
 
@@ -174,21 +136,13 @@ impl<'v> Votes<'v> {
         if !dissenting.is_empty() {
             return None;
         }
-        let is_out = |other: &NodeId| other == node || self.not_serving.contains(other);
-        // Operators signed these addresses, unlike those that a node announces.
-        let own_doors = self.members.get(node).map_or(&[][..], |card| card.door.as_slice());
-        let no_other_is_configured = self.configured.iter().all(|address| match self.met.get(address) {
-            Some(other) => is_out(other),
-            None => own_doors.contains(&address.to_string()),
-        });
-        let no_other_serves = self.members.values().all(|card| is_out(&card.node) || !card.is_reachable());
         let is_leased = got.root.is_none();
-        if (is_leased && self.known.is_only_lessee(node)) || (no_other_is_configured && no_other_serves) {
+        if (is_leased && self.known.is_only_lessee(node)) || self.roll.no_other_serves(&nodes) {
             Some(Basis::OnlyLessee)
-        } else if no_other_is_configured && self.known.has_all_lessees() {
+        } else if self.roll.no_other_is_configured(&nodes) && self.known.has_all_lessees() {
             Some(Basis::OnlyConfigured)
         } else {
-            let is_read = matches!(self.purpose, Purpose::Reading);
+            let is_read = matches!(self.purpose, Check::Reading);
             (is_leased && is_read && self.known.is_lessee(&self.key, node)).then_some(Basis::OneLessee)
         }
     }
@@ -207,20 +161,17 @@ impl<'v> Votes<'v> {
     }
 
     fn providers<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> BTreeSet<&str> {
-        nodes.into_iter().filter_map(|node| self.members.get(node)).map(|card| card.provider.as_str()).collect()
+        nodes.into_iter().filter_map(|node| self.roll.members.get(node)).map(|card| card.provider.as_str()).collect()
     }
 
     fn name(&self, node: &NodeId) -> String {
-        self.members.get(node).map_or_else(|| format!("node {node}"), |card| format!("node {}", card.name))
+        self.roll.members.get(node).map_or_else(|| format!("node {node}"), |card| format!("node {}", card.name))
     }
 }
 
 impl Tally<ReleasedKey> for Votes<'_> {
     fn meet(&mut self, client: &Client) {
-        self.met.insert(client.address(), client.node());
-        for card in client.members().into_iter().flat_map(|members| members.nodes()) {
-            self.members.entry(card.node).or_insert_with(|| card.clone());
-        }
+        self.roll.meet(client);
     }
 
     fn interest(&self, client: &Client) -> Interest {
@@ -230,11 +181,15 @@ impl Tally<ReleasedKey> for Votes<'_> {
             return if self.is_disputed() { Interest::Low } else { Interest::None };
         }
         let is_new_provider = !self.providers([&node]).is_subset(&self.providers(asked));
-        if is_new_provider || self.providers(self.members.keys()).len() < 2 { Interest::High } else { Interest::Low }
+        if is_new_provider || self.providers(self.roll.members.keys()).len() < 2 {
+            Interest::High
+        } else {
+            Interest::Low
+        }
     }
 
     fn add(&mut self, got: ReleasedKey, address: SocketAddr) -> Option<(ReleasedKey, SocketAddr)> {
-        let node = *self.met.get(&address)?;
+        let node = *self.roll.met.get(&address)?;
         self.refusing.remove(&node);
         self.released.retain(|(other, _)| *other != node);
         let verified = self.verify(&got);
@@ -249,11 +204,9 @@ impl Tally<ReleasedKey> for Votes<'_> {
     }
 
     fn fail(&mut self, failure: &ClientError) {
-        let Some(node) = self.met.get(&failure.address()) else { return };
+        self.roll.fail(failure);
         if !failure.retryable() {
-            self.refusing.insert(*node);
-        } else if failure.code() == Some(Code::NotServedHere) {
-            self.not_serving.insert(*node);
+            self.refusing.extend(self.roll.met.get(&failure.address()));
         }
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use data_encoding::HEXLOWER;
 use keymesh_client::atomic_file::AtomicFile;
@@ -19,21 +20,21 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{Class, ReleasedKey};
-use crate::quorum::RootPin;
+use crate::quorum::{KeyRequest, RootPin};
 
 /// Maximum number of remembered keys. The oldest agreement is dropped first.
 const MAX_KEYS: usize = 256;
 
 const MAX_BYTES: usize = 512 * 1024;
 
-/// The knowledge about the keys of one tenant. By default, there is none.
-#[derive(Debug, Clone, Default)]
+/// The knowledge about the keys of one tenant: an admin's pins, and what nodes agreed on. By default, there is none yet.
+#[derive(Debug, Default)]
 pub struct Known {
     pins: Option<Pins>,
     /// True if the nodes to query are the tenant's lessees, as an admin configured them.
     has_all_lessees: bool,
-    file: Option<(PathBuf, TenantId)>,
-    agreed: Vec<Agreement>,
+    file: Option<PathBuf>,
+    agreed: Mutex<Vec<Agreement>>,
 }
 
 /// A key as several nodes released it.
@@ -60,11 +61,16 @@ enum Subject {
 }
 
 impl Known {
+    /// Starts with these pins, and keeps agreements only in memory.
+    pub fn new(pins: Option<Pins>) -> Self {
+        Self { pins, ..Self::default() }
+    }
+
     /// Reads the agreements of the agent whose key file is at `identity`. The `pins` must be for this tenant.
     pub fn read(identity: &Path, tenant: TenantId, pins: Option<Pins>) -> Self {
         let file = identity.with_extension("agreed");
         let agreed = read_agreements(&file).into_iter().filter(|agreement| agreement.tenant == tenant).collect();
-        Self { pins, has_all_lessees: false, file: Some((file, tenant)), agreed }
+        Self { pins, has_all_lessees: false, file: Some(file), agreed: Mutex::new(agreed) }
     }
 
     /// Notes that the nodes to query come from a configuration. Without pins, they count as the tenant's lessees, because
@@ -76,7 +82,7 @@ impl Known {
 
     /// Returns the class of a key, which never changes.
     pub(super) fn class(&self, key: &KeyId) -> Option<Class> {
-        match (&self.pins, self.agreement(key).map(|agreement| &agreement.on)) {
+        match (&self.pins, self.agreement(key).map(|agreement| agreement.on)) {
             (Some(pins), _) if pins.quorum_keys.contains(key) => Some(Class::Quorum),
             (Some(pins), _) if pins.leased_keys.contains(key) => Some(Class::Leased),
             (_, Some(Subject::Quorum { .. })) => Some(Class::Quorum),
@@ -90,12 +96,18 @@ impl Known {
         let mut pinned = self.pins.iter().flat_map(|pins| &pins.roots);
         let agreed = Subject::Quorum { root, pins: self.pins_time() };
         pinned.any(|pinned| pinned.public_hash.parse() == Ok(root))
-            || self.agreed.iter().any(|agreement| agreement.on == agreed)
+            || self.agreed().iter().any(|agreement| agreement.on == agreed)
     }
 
     /// Returns the custodians of the pinned roots. If there are any, only they can confirm another root.
     pub(super) fn custodians(&self) -> impl Iterator<Item = Option<RootQuorums>> {
         self.pins.iter().flat_map(|pins| &pins.roots).map(|root| RootQuorums::new(root.committees.clone()))
+    }
+
+    /// Returns the number of nodes that may be dishonest: as many as a pinned committee tolerates, and at least one.
+    pub(crate) fn faults(&self) -> usize {
+        let committees = self.pins.iter().flat_map(|pins| &pins.roots).flat_map(|root| &root.committees);
+        committees.map(|committee| committee.quorum().faults).fold(1, usize::max)
     }
 
     /// Returns true if nodes agreed on exactly this version and these bytes.
@@ -106,7 +118,7 @@ impl Known {
     /// Returns true if nodes agreed on other bytes for this version.
     pub(super) fn contradicts(&self, key: &KeyId, got: &ReleasedKey) -> bool {
         let is_same_version =
-            |agreement: &Agreement| matches!(agreement.on, Subject::Leased { version, .. } if version == got.version);
+            |agreement: Agreement| matches!(agreement.on, Subject::Leased { version, .. } if version == got.version);
         self.agreement(key).is_some_and(is_same_version) && !self.has_key(key, got)
     }
 
@@ -129,20 +141,32 @@ impl Known {
     }
 
     /// Stores that these nodes agreed on a key. Ignores errors, because the file system may be read-only.
-    pub(super) fn remember(&self, key: &KeyId, got: &ReleasedKey, by: BTreeSet<NodeId>) {
-        let Some((file, tenant)) = &self.file else { return };
-        if self.has_key(key, got) {
+    pub(super) fn remember(&self, wanted: &KeyRequest, got: &ReleasedKey, by: BTreeSet<NodeId>) {
+        let KeyRequest { tenant, key, .. } = *wanted;
+        if self.has_key(&key, got) {
             return;
         }
-        // Another process may have added a key in the meantime.
-        let mut all = read_agreements(file);
-        all.retain(|agreement| (agreement.tenant, agreement.key) != (*tenant, *key));
-        all.push(Agreement { tenant: *tenant, key: *key, by, on: self.subject(key, got) });
-        let _ = write_agreements(file, &all[all.len().saturating_sub(MAX_KEYS)..]);
+        let new = Agreement { tenant, key, by, on: self.subject(&key, got) };
+        let add_to = |all: &mut Vec<Agreement>| {
+            all.retain(|agreement| (agreement.tenant, agreement.key) != (tenant, key));
+            all.push(new.clone());
+            all.drain(..all.len().saturating_sub(MAX_KEYS));
+        };
+        add_to(&mut self.agreed());
+        if let Some(file) = &self.file {
+            // Another process may have added a key in the meantime.
+            let mut all = read_agreements(file);
+            add_to(&mut all);
+            let _ = write_agreements(file, &all);
+        }
     }
 
-    fn agreement(&self, key: &KeyId) -> Option<&Agreement> {
-        self.agreed.iter().find(|agreement| agreement.key == *key)
+    fn agreed(&self) -> MutexGuard<'_, Vec<Agreement>> {
+        self.agreed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn agreement(&self, key: &KeyId) -> Option<Agreement> {
+        self.agreed().iter().find(|agreement| agreement.key == *key).cloned()
     }
 
     fn pins_time(&self) -> Option<WallTime> {

@@ -1,0 +1,64 @@
+//! One process of a machine, with all that its requests need.
+
+use std::sync::Arc;
+
+use keymesh_client::client::Client;
+use keymesh_client::error::ClientError;
+use keymesh_client::platform::{Platform, System};
+use keymesh_wire::sign::Identity;
+
+use crate::node_pool::{Answered, NodePool, NodePoolError};
+use crate::process_key::ProcessKey;
+use crate::tally::First;
+
+/// One process of a machine, which sends requests with the machine's identity.
+///
+/// It does not check whether the disk with this identity was copied to another machine; `keymesh-agent` does that first.
+#[derive(Debug, Clone)]
+pub struct Agent {
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) pool: NodePool,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) process: ProcessKey,
+}
+
+impl Agent {
+    /// Returns this process as an agent.
+    pub fn new(pool: NodePool, identity: Arc<Identity>) -> Self {
+        Self { platform: System::shared(), pool, identity, process: ProcessKey::current().clone() }
+    }
+
+    /// Starts a process on another platform. Nodes distinguish it from all other processes with this identity.
+    pub fn on(platform: Arc<dyn Platform>, pool: NodePool, identity: Arc<Identity>) -> Self {
+        Self { process: ProcessKey::random(&*platform), platform, pool, identity }
+    }
+
+    #[doc(hidden)]
+    pub fn pool(&self) -> &NodePool {
+        &self.pool
+    }
+
+    #[doc(hidden)]
+    pub fn identity(&self) -> &Arc<Identity> {
+        &self.identity
+    }
+
+    /// Returns the value that names this process in its receipts.
+    #[doc(hidden)]
+    pub fn receipt_process(&self) -> [u8; 32] {
+        self.process.public()
+    }
+
+    /// Does the same as [`NodePool::ask`] on the agent's platform. Nothing verifies the answer.
+    ///
+    /// # Errors
+    /// [`NodePoolError`].
+    #[doc(hidden)]
+    pub fn ask<T, F>(&self, ask: F) -> Result<Answered<T>, NodePoolError>
+    where
+        T: Send + 'static,
+        F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
+    {
+        self.pool.ask_until(&self.platform, ask, &mut First)
+    }
+}
