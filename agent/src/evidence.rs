@@ -7,7 +7,7 @@ use keymesh_wire::{certificates, text};
 use serde_json::Value;
 
 #[doc(hidden)]
-pub use keymesh_access::Evidence;
+pub use crate::released::evidence::*;
 
 /// Returns the piece that names a machine that no provider identifies.
 pub fn join(name: &str) -> Piece {

@@ -15,10 +15,11 @@ use std::thread;
 use keymesh_client::data_key::DataKey;
 use keymesh_wire::time::Millis;
 
+#[doc(hidden)]
+pub use crate::released::keyring::*;
+
 /// Maximum length of a key's name, in bytes. The kernel allows up to 4,095.
 pub const MAX_NAME: usize = 255;
-#[doc(hidden)]
-pub use MAX_NAME as MOST_NAME;
 
 /// Returns true if this process may load keys, which needs root.
 pub fn is_permitted() -> bool {

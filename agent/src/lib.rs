@@ -38,11 +38,4 @@ pub mod space;
 pub mod volume;
 
 #[doc(hidden)]
-pub use access as right;
-#[doc(hidden)]
-pub use keymesh_access::{address_cache, address_cache as memory, enrol, keys, node_pool, node_pool as fleet, quorum};
-#[doc(hidden)]
-pub use keymesh_client::{
-    atomic_file, atomic_file as draft, client, data_key, error, http, keyfile, passphrase_input,
-    passphrase_input as typed, system,
-};
+pub use released::root::*;

@@ -15,9 +15,7 @@ use keymesh_wire::time::{BootTime, Millis};
 
 use super::round::Finding;
 #[doc(hidden)]
-pub use AccessTracker as Heartbeat;
-#[doc(hidden)]
-pub use KeyAccess as Standing;
+pub use crate::released::access_heartbeat::*;
 
 /// Interval between renewals, plus or minus a quarter.
 pub const INTERVAL: Millis = Millis::seconds(60);
@@ -135,11 +133,6 @@ impl AccessTracker {
     pub fn next_change(&self, now: BootTime) -> BootTime {
         let ends = self.rights.values().filter_map(KeyAccess::lasts_until).filter(|end| *end > now);
         ends.chain([self.next]).min().unwrap_or(self.next)
-    }
-
-    #[doc(hidden)]
-    pub fn wake(&self, now: BootTime) -> BootTime {
-        self.next_change(now)
     }
 
     /// Records the findings of a renewal. `wait` is the shortest delay that a node asked for. It never postpones the

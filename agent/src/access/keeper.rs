@@ -16,9 +16,7 @@ use super::machine::{Machine, Step, Volume, steps};
 use super::round::{Finding, Peer, Reply, Round};
 use super::status::{Contact, Enforcement, Event, Right, Status, VolumeStatus, advice, format_duration};
 #[doc(hidden)]
-pub use AccessEnforcer as Keeper;
-#[doc(hidden)]
-pub use RenewalReply as Heard;
+pub use crate::released::access_keeper::*;
 
 /// Time after which the machine is switched off immediately, if an orderly shutdown has not finished.
 const POWER_OFF_DELAY: Millis = Millis::seconds(120);

@@ -12,13 +12,14 @@ use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::time::Millis;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::released::access_loaded::*;
+
 /// The directory of the files.
 pub const FOLDER: &str = "/run/keymesh/keys";
 
 /// Maximum number of loaded keys on one machine.
 pub const MAX_KEYS: usize = 256;
-#[doc(hidden)]
-pub use MAX_KEYS as MOST;
 
 const MAX_BYTES: u64 = 4096;
 

@@ -22,7 +22,7 @@ use keymesh_wire::sign::Identity;
 use super::keeper::RenewalReply;
 use super::round::{Peer, Reply, Voter};
 #[doc(hidden)]
-pub use KnownNode as Known;
+pub use crate::released::access_nodes::*;
 
 /// Timeout for connecting, and for a response. It grows while no node responds, because all of them may be slow.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,10 +15,11 @@
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
 
+#[doc(hidden)]
+pub use crate::released::access_round::*;
+
 /// Maximum number of nodes queried in one round.
 pub const MAX_ASKED: usize = 6;
-#[doc(hidden)]
-pub use MAX_ASKED as MOST_ASKED;
 
 /// A node, as known before it is queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,11 +100,6 @@ impl Round {
             reply => reply,
         };
         self.replies.push((peer, reply));
-    }
-
-    #[doc(hidden)]
-    pub fn hear(&mut self, peer: usize, reply: Reply) {
-        self.record_reply(peer, reply)
     }
 
     /// Returns the combined result for each key, in order.

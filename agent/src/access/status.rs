@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::heartbeat::KeyAccess;
 use super::loaded::{Loaded, make_open_folder};
 #[doc(hidden)]
-pub use Enforcement as Act;
+pub use crate::released::access_status::*;
 
 /// The path of the state.
 pub const PATH: &str = "/run/keymesh/right.json";

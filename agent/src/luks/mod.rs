@@ -182,11 +182,6 @@ impl Cryptsetup {
         Ok(())
     }
 
-    #[doc(hidden)]
-    pub fn go_on_encrypting(&self, name: &str, by: &Credential<'_>) -> Result<(), LuksError> {
-        self.resume_encryption(name, by)
-    }
-
     fn encryption(&self, file: &Path, uuid: Option<&str>) -> Result<Command, LuksError> {
         let file = std::path::absolute(file).map_err(|source| LuksError::Run { doing: "reencrypt", source })?;
         // The program creates a temporary file in its working directory, and fails if an interrupted run has left it.

@@ -22,13 +22,11 @@ use keymesh_client::http::HttpError;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 
+#[doc(hidden)]
+pub use crate::released::metadata::*;
 pub use azure::{amd_certificate, tdx_quote, with_intermediates};
 pub use cloud::MetadataError;
 use cloud::{Ask, Cloud};
-#[doc(hidden)]
-pub use issues_evidence as gives;
-#[doc(hidden)]
-pub use keymesh_client::tpm;
 pub use outside::NO_DEFAULT_ADDRESSES;
 
 /// Address of the metadata service, which is the same in all of these clouds.

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use crate::luks::header::{Header, HeaderError};
+#[doc(hidden)]
+pub use crate::released::prompts_header::*;
 use crate::volume::disk;
 use crate::volume::roles::Roles;
 use crate::volume::root::plan::{self, Plan, Sealed};
 use crate::volume::token::{self, Token};
-#[doc(hidden)]
-pub use MeshVolume as Ours;
 
 /// The header of a volume that the mesh opens.
 #[derive(Debug, Clone, PartialEq, Eq)]

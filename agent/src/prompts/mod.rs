@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use crate::passphrase::Passphrase;
 #[doc(hidden)]
-pub use clone_check as copied;
+pub use crate::released::prompts::*;
 
 /// A prompt for the passphrase of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,9 +26,9 @@ use crate::luks::header::{Header, HeaderError, slots_of};
 use crate::luks::marks::Purpose;
 use crate::luks::{Credential, Cryptsetup, LuksError};
 use crate::passphrase::Passphrase;
-use crate::shell;
 #[doc(hidden)]
-pub use KeySlotEditor as Change;
+pub use crate::released::volume_key_slots::*;
+use crate::shell;
 
 /// Maximum space in a header for two more tokens and two more key slots, in bytes.
 const ROOM: usize = 3072;
@@ -192,11 +192,6 @@ impl<'a> KeySlotEditor<'a> {
             Err(VolumeError::WrongKey { .. }) => Ok(false),
             Err(error) => Err(error),
         }
-    }
-
-    #[doc(hidden)]
-    pub fn knows(&self, key: &DataKey) -> Result<bool, VolumeError> {
-        self.opens_with(key)
     }
 
     /// Returns true if `key` opens every key slot that the tokens name for it.

@@ -18,14 +18,12 @@ use super::roles::Roles;
 use super::token::{Token, read_token};
 use crate::luks::Cryptsetup;
 use crate::passphrase::Passphrase;
-use crate::{device, space};
 #[doc(hidden)]
-pub use NewVolume as Place;
+pub use crate::released::volume_make::*;
+use crate::{device, space};
 
 /// Minimum size of a volume. Its header takes 16 MiB.
 pub const MIN_BYTES: u64 = 17 * 1024 * 1024;
-#[doc(hidden)]
-pub use MIN_BYTES as LEAST_BYTES;
 
 /// Size of a new volume's header, with the area for key slots.
 pub(super) const HEADER: u64 = 16 * 1024 * 1024;

@@ -35,15 +35,9 @@ pub mod slots;
 pub(crate) mod testing;
 pub mod token;
 
+#[doc(hidden)]
+pub use crate::released::volume::*;
 pub use error::VolumeError;
-#[doc(hidden)]
-pub use key_slots as change;
-#[doc(hidden)]
-pub use keymesh_client::recovery;
-#[doc(hidden)]
-pub use make::MIN_BYTES as LEAST_BYTES;
-#[doc(hidden)]
-pub use make::NewVolume as Place;
 pub(crate) use make::complete_volume;
 pub use make::{MIN_BYTES, NewVolume};
 pub use token::{Token, TokenFields, forget_interruption, read_token};

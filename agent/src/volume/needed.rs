@@ -141,11 +141,6 @@ impl Machine {
         Ok(device.is_some_and(|device| held.iter().any(|on| self.below(on).contains(&device))))
     }
 
-    #[doc(hidden)]
-    pub fn would_hold(&self, device: &Path, path: &Path) -> io::Result<bool> {
-        self.would_store(device, path)
-    }
-
     /// Returns the type and the mount point of the file system on an open volume, if it is mounted.
     pub fn mounted(&self, mapping: &Mapping) -> Option<(String, PathBuf)> {
         let device = Some(&mapping.kernel);

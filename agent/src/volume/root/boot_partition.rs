@@ -28,9 +28,7 @@ use super::file_system::FileSystem;
 use super::fstab;
 use super::partition::{RESERVED, run};
 #[doc(hidden)]
-pub use needs_grub_setup as is_unread;
-#[doc(hidden)]
-pub use set_up_grub as have_it_read;
+pub use crate::released::volume_root_boot_partition::*;
 
 /// Size of the partition, enough for three or four kernels with their initramfs.
 const SIZE: u64 = 512 << 20;
@@ -138,11 +136,6 @@ impl Space {
         let id = FileSystem::read(Path::new(&device)).ok().flatten().ok_or("the new file system cannot be read")?.uuid;
         set_up_grub(&self.disk, &id)?;
         Ok((id, "ext4".to_owned()))
-    }
-
-    #[doc(hidden)]
-    pub fn take(&self) -> Result<(String, String), String> {
-        self.create()
     }
 }
 

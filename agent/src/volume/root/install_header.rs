@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 
 #[doc(hidden)]
-pub use install_header as place;
+pub use crate::released::volume_root_install_header::*;
 
 /// Space that `cryptsetup` needs behind the file system while it moves the data. The header permanently takes the first
 /// half.

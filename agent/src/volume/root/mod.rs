@@ -30,12 +30,11 @@ use std::path::Path;
 use crate::luks::header::Header;
 use crate::volume::machine::Machine;
 use file_system::FileSystem;
-#[doc(hidden)]
-pub use install_header as place;
 pub use install_header::{HEADER, ROOM};
 use plan::{Plan, Stage};
+
 #[doc(hidden)]
-pub use start_encryption as begin;
+pub use crate::released::volume_root::*;
 
 pub mod boot_partition;
 pub mod file_system;

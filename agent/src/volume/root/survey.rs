@@ -12,7 +12,7 @@ use super::partition::{Partition, run};
 use super::{ROOM, shrink};
 use crate::device::unescape;
 #[doc(hidden)]
-pub use HeaderSpace as Room;
+pub use crate::released::volume_root_survey::*;
 
 /// The script that opens volumes in an initramfs.
 const CRYPTROOT: &str = "/usr/share/initramfs-tools/scripts/local-top/cryptroot";
@@ -63,11 +63,6 @@ impl Boot {
             Self::Unread(id, kind) => boot_partition::set_up_grub(&root.disk, id).map(|()| (id.clone(), kind.clone())),
             Self::Inside(space) => space.create(),
         }
-    }
-
-    #[doc(hidden)]
-    pub fn settle(&self, root: &Partition) -> Result<(String, String), String> {
-        self.separate_boot(root)
     }
 }
 
