@@ -19,7 +19,7 @@ use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::crypttab;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::root::ROOM;
-use keymesh_agent::volume::root::plan::{self, Plan, Sealed, Stage};
+use keymesh_agent::volume::root::plan::{self, Plan, Stage};
 use keymesh_agent::volume::root::survey::{Boot, HeaderSpace, Root};
 use keymesh_agent::volume::{Token, VolumeError};
 use keymesh_client::recovery::Passphrase;
@@ -272,7 +272,7 @@ fn create_plan(
     // Test this copy, because it is what the initramfs writes to the start of the root.
     cryptsetup.slot_of(&header, &(&passphrase).into(), None)?;
     let sealed = key_use::seal_for_plan(got, &uuid, &passphrase);
-    if sealed.open(key, &uuid).is_none_or(|opened| opened.expose_secret() != passphrase.expose_secret()) {
+    if sealed.open(got.key(), &uuid).is_none_or(|opened| opened.expose_secret() != passphrase.expose_secret()) {
         return Err(VolumeError::Passphrase { volume: header, hint: String::new() }.into());
     }
     let file = File::options().write(true).open(&header).map_err(unwritten)?;
