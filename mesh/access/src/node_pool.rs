@@ -206,7 +206,7 @@ pub enum NodePoolError {
     },
     /// Some nodes acknowledged a change, but too few to include an honest one for certain.
     #[error(
-        "unconfirmed: only {acknowledged} of the {needed} required nodes acknowledged it, so it may not be stored; try again \
+        "unconfirmed: only {acknowledged} of the {needed} required nodes acknowledged the change, so it may be lost; try again \
          when more nodes answer{}",
         Failures(.failures)
     )]

@@ -15,7 +15,7 @@ use keymesh_agent::volume::header_copy::nodes::{Copies, Outcome};
 use keymesh_agent::volume::roles::Roles;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::opener::Opener;
 use crate::commands::failure::Failure;
@@ -56,17 +56,14 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
     let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, &file)?;
     let copy = HeaderCopy::read(&cryptsetup, &file, got.key())?;
     let store = copies(&mut settings, token.key, Times::default().total)?;
-    let Outcome { changed, stored } =
-        if removes { store.remove(&copy) } else { store.store(&copy, &got) }.map_err(failure)?;
-    let text = match (removes, changed) {
-        (false, true) => format!("the mesh has a copy of the header of {}", path(&file)),
-        (false, false) => format!("the mesh already has a copy of the header of {}", path(&file)),
-        (true, _) => format!(
-            "nodes erase the copy of the header of {} under {} as soon as they learn of this; earlier backups of the mesh \
-             keep it",
-            path(&file),
-            token.key
-        ),
+    let outcome = if removes { store.remove(&copy) } else { store.store(&copy, &got) };
+    let (text, mut json) = match outcome {
+        Ok(outcome) => confirmed(&file, token.key, removes, &outcome),
+        // The status stays 0, because scripts for earlier releases rely on it.
+        Err(error @ NodePoolError::Unacknowledged { .. }) => {
+            (error.to_string(), json!({ "header_copy": null, "changed": null, "unconfirmed": error.to_string() }))
+        }
+        Err(error) => return Err(failure(error)),
     };
     if !removes && Roles::read(&cryptsetup.header(&file)?).text.is_none() {
         settings.warn(Some(format!(
@@ -76,8 +73,22 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
         )));
     }
     settings.warn(got.warnings().to_vec());
-    let json = json!({ "file": path_json(&file), "key": token.key, "header_copy": !removes, "changed": changed, "stored_by": stored.nodes() });
+    (json["file"], json["key"]) = (path_json(&file), json!(token.key));
     Ok(Report::new(text, json, settings.warnings))
+}
+
+/// Describes a copy or a removal that enough nodes have stored, as text and as JSON.
+fn confirmed(file: &Path, key: KeyId, removes: bool, Outcome { changed, stored }: &Outcome) -> (String, Value) {
+    let file = path(file);
+    let text = match (removes, changed) {
+        (false, true) => format!("the mesh has a copy of the header of {file}"),
+        (false, false) => format!("the mesh already has a copy of the header of {file}"),
+        (true, _) => format!(
+            "nodes erase the copy of the header of {file} under {key} as soon as they learn of this; earlier backups of the \
+             mesh keep it"
+        ),
+    };
+    (text, json!({ "header_copy": !removes, "changed": changed, "stored_by": stored.nodes(), "unconfirmed": null }))
 }
 
 /// Stores the copy of a volume that `got` opens, at the end of a command that changed the volume. Returns true if the mesh

@@ -1,8 +1,9 @@
 //! Tests volumes in plain files with the real `cryptsetup`. Tests that need device-mapper are in [`open`], tests of
-//! interruptions in [`cut_off`] and [`root`], and tests of unusable disks in [`bad_disks`].
+//! interruptions in [`cut_off`] and [`root`], of unusable disks in [`bad_disks`], and of dishonest nodes in [`header_copies`].
 
 mod bad_disks;
 mod cut_off;
+mod header_copies;
 mod open;
 mod root;
 mod stand_in;
