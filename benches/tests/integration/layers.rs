@@ -100,6 +100,7 @@ fn pure_crates_have_no_runtime_and_no_sockets() {
         "keymesh-custody",
         "keymesh-opening",
         "keymesh-client",
+        "keymesh-access",
         "keymesh-mesh",
         "keymesh-advisor",
         "keymesh-entries",
@@ -113,7 +114,9 @@ fn pure_crates_have_no_runtime_and_no_sockets() {
             assert!(!found.contains(banned), "{package} must not depend on {banned}");
         }
     }
-    for package in ["keymesh-wire", "keymesh-custody", "keymesh-opening", "keymesh-client", "keymesh-agent"] {
+    for package in
+        ["keymesh-wire", "keymesh-custody", "keymesh-opening", "keymesh-client", "keymesh-access", "keymesh-agent"]
+    {
         let found = metadata.reachable(package);
         for banned in ["automerge", "cedar-policy"] {
             assert!(!found.contains(banned), "{package} must not depend on {banned}");

@@ -43,22 +43,26 @@ impl AddressCache {
     }
 
     /// Returns the file in which the agent remembers the voters of the mesh.
+    #[doc(hidden)]
     pub fn roster_file(&self) -> RosterFile {
         RosterFile::new(self.path.with_extension("roster"), self.mesh)
     }
 
     /// Adds host names of nodes. They are not written to the file.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_names(self, names: Vec<NodeName>) -> Self {
         Self { names, ..self }
     }
 
     /// Returns the host names of nodes.
+    #[doc(hidden)]
     pub fn names(&self) -> &[NodeName] {
         &self.names
     }
 
     /// Returns the cached addresses, or none if there is no usable file.
+    #[doc(hidden)]
     pub fn candidates(&self) -> Vec<Candidate> {
         let nodes = self.read().into_values();
         let candidates = nodes.flat_map(|(zone, doors)| {
@@ -84,6 +88,7 @@ impl AddressCache {
     }
 
     /// Stores the addresses of nodes that have a `configured` address or were cached before.
+    #[doc(hidden)]
     pub fn learn(&self, members: &Members, configured: &[Candidate]) {
         let before = self.read();
         let mut now = Nodes::new();

@@ -9,7 +9,8 @@
 //! answers with each other and with what is [`Known`]. Only this verification builds a [`CheckedKey`].
 //!
 //! All calls block. Connections, time, randomness and threads come from a [`keymesh_client::platform::Platform`], so the
-//! simulator runs the same code as a machine.
+//! simulator runs the same code as a machine. Only the optional files and host names of an [`AddressCache`], and the file
+//! of [`Known::read`], come from the operating system.
 //!
 //! The items on this page are the interface. The modules are public only for the programs of keymesh.
 
