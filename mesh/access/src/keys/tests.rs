@@ -86,8 +86,8 @@ impl Scene {
         *self.behaviour.lock().expect("a lock") = behaviour.to_vec();
         let candidates = self.nodes.iter().map(|node| Candidate { address: node.address, zone: None }).collect();
         // On a busy machine, the order must not depend on which node is slow. A request without a result takes all its time.
-        let (long, total) =
-            (Duration::from_secs(60), Duration::from_secs(if behaviour.contains(&DOWN) { 3 } else { 60 }));
+        let may_wait = behaviour.contains(&DOWN) || (behaviour.contains(&FALSE) && behaviour.contains(&NO_LESSEE));
+        let (long, total) = (Duration::from_secs(60), Duration::from_secs(if may_wait { 3 } else { 60 }));
         let times = Times { hedge: long, grace: long, total, ..Times::default() };
         let (mesh, zone) = (self.mesh, Some("aws/near".to_owned()));
         let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone, times, memory: None, is_open: false };
