@@ -7,14 +7,15 @@
 //! Temporary names are `.keymesh-PID-N.new`. If a process ended without removing its files, they are removed when the
 //! next file is created in the same directory.
 
-#[doc(hidden)]
-pub use AtomicFile as Draft;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+#[doc(hidden)]
+pub use crate::released::atomic_file::*;
 
 /// A file under a temporary name. Dropping it deletes the file.
 #[derive(Debug)]

@@ -203,9 +203,4 @@ impl ClientError {
             | Self::Malformed { .. } => false,
         }
     }
-
-    #[doc(hidden)]
-    pub fn passing(&self) -> bool {
-        self.is_transient()
-    }
 }

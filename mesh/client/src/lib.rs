@@ -34,6 +34,7 @@ pub mod platform;
 pub mod programs;
 pub mod query;
 pub mod recovery;
+mod released;
 pub mod roster_file;
 pub mod system;
 mod tls;

@@ -6,8 +6,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use getrandom::SysRng;
 use keymesh_wire::time::{BootTime, Now, WallTime};
 use rand_core::UnwrapErr;
+
 #[doc(hidden)]
-pub use random_fraction as luck;
+pub use crate::released::system::*;
 
 /// Returns the operating system's random number generator. If it fails, the process ends, because nothing works without
 /// it.

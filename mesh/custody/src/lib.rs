@@ -67,6 +67,7 @@ pub mod mask;
 mod partial;
 mod proof;
 mod public_hash;
+mod released;
 mod rng;
 mod schedule;
 pub mod seats;
@@ -78,23 +79,8 @@ mod threshold;
 #[cfg(test)]
 mod tests;
 
-/// Released versions could contain deliberate bugs for tests. This one never does.
-#[doc(hidden)]
-pub mod mutant {
-    pub const COMPILED_IN: bool = false;
-
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub enum Mistake {}
-
-    pub const fn is(_mistake: Mistake) -> bool {
-        false
-    }
-}
-
 pub use capsule::{Capsule, CapsuleError, CapsuleHead, MAX_COMMITTEES, MAX_LABEL, MAX_PAYLOAD, VerifiedCapsule, seal};
 pub use codec::DecodeError;
-#[doc(hidden)]
-pub use combine::BoundPartial as Offer;
 pub use combine::{BoundPartial, CombineError, Culprit, Opened, combine};
 pub use committee::Committee;
 pub use derive::{Derived, DerivedPartial, combine_derived, derive_partial};
@@ -103,6 +89,8 @@ pub use dkg::{
 };
 pub use partial::{Partial, PartialError, open_partial};
 pub use public_hash::public_hash;
+#[doc(hidden)]
+pub use released::root::*;
 pub use seats::{ExchangeError, ExchangePartial, PublicShare, Seat, SeatPlan, combine_exchange, combine_public};
 pub use share::{KeyShare, RootPublic};
 pub use suite::{Ciphersuite, Element, Ristretto, Scalar, Suite};

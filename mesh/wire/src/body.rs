@@ -25,20 +25,12 @@ use crate::receipt::{Fork, NewHistory};
 use crate::suite::Level;
 use crate::time::{Millis, WallTime};
 
+#[doc(hidden)]
+pub use crate::released::body::*;
 pub use accusation::{AccusationError, Contribution, CustodianAccusation, PartialClaim};
-#[doc(hidden)]
-pub use block::BlockMessage as BlockAct;
-#[doc(hidden)]
-pub use block::BlockStatement as BlockWord;
 pub use block::{BlockMessage, BlockStatement};
 pub use check::BodyError;
 pub use client::{ClientOperation, ClientProtocol, ClientRevocation, Credential, NewAttributes, NewClient};
-#[doc(hidden)]
-pub use epoch::EpochMessage as SharingAct;
-#[doc(hidden)]
-pub use epoch::EpochRef as SharingRef;
-#[doc(hidden)]
-pub use epoch::EpochStatement as SharingWord;
 pub use epoch::{EpochMessage, EpochRef, EpochStatement, Reshare, Transcript};
 pub use instance::{
     EnrolmentVote, EvidenceKind, EvidenceRoot, FurtherFacts, InstanceFacts, InstanceName, Revocation, Subject,

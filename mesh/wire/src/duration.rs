@@ -6,10 +6,10 @@
 
 use std::str::FromStr;
 
+#[doc(hidden)]
+pub use crate::released::duration::*;
 use crate::text::trim_copied;
 use crate::time::Millis;
-#[doc(hidden)]
-pub use DurationError as SpanError;
 
 /// The accepted formats, for messages and help texts.
 pub const FORMS: &str = "write a number of seconds, or units as in 90s, 10 min, 1h30m, 1.5h, 7 d or 2w";

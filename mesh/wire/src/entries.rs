@@ -32,18 +32,10 @@ use crate::codec::{base64, base64_list, base64_option};
 use crate::ids::{BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use crate::masks::Masks;
 use crate::receipt::DetectedFork;
+#[doc(hidden)]
+pub use crate::released::entries::*;
 use crate::suite::Level;
 use crate::time::WallTime;
-#[doc(hidden)]
-pub use Anomaly as Unusual;
-#[doc(hidden)]
-pub use CustodyProof as Custody;
-#[doc(hidden)]
-pub use DenialStatus as DenialStanding;
-#[doc(hidden)]
-pub use PendingApprovals as AwaitedReleases;
-#[doc(hidden)]
-pub use TenantOverview as Frame;
 
 /// The maximum number of entries in a page, and the default.
 pub const PAGE_ENTRIES: usize = 1000;
@@ -687,11 +679,6 @@ impl Anomaly {
             Self::OnlyZone => "no other machine is in its zone",
             Self::OnlyLaunch => "its launcher has started no other machine",
         }
-    }
-
-    #[doc(hidden)]
-    pub fn words(self) -> &'static str {
-        self.describe()
     }
 }
 

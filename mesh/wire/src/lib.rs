@@ -39,6 +39,7 @@ pub mod printable;
 pub mod quorum;
 pub mod reason;
 pub mod receipt;
+mod released;
 pub mod request;
 pub mod rfc3339;
 pub mod right;
@@ -54,14 +55,4 @@ pub mod time;
 pub mod tpm;
 
 #[doc(hidden)]
-pub use duration as span;
-
-/// Released versions could contain a deliberate bug for tests. This one never does.
-#[doc(hidden)]
-pub mod mutant {
-    pub const COMPILED_IN: bool = false;
-
-    pub const fn takes_forgeries() -> bool {
-        false
-    }
-}
+pub use released::root::*;

@@ -19,12 +19,12 @@ use crate::addresses::{self, AddressRecord};
 use crate::body::{Body, MeshGenesis, NodeCard};
 use crate::ids::{MeshId, NodeId, PrincipalId, StatementId};
 use crate::limits;
+#[doc(hidden)]
+pub use crate::released::membership::*;
 use crate::statement::{CheckedStatement, StatementError};
 use crate::text;
 pub use history::MemberHistory;
 pub use operators::{ConfirmedOperators, OperatorList, restore_hash};
-#[doc(hidden)]
-pub use required_statements as telling;
 use roster::confirmations;
 pub use roster::{ConfirmedRoster, Roster, RosterError, RosterPin, select_rosters};
 

@@ -15,15 +15,11 @@ use sha2::{Digest, Sha256};
 use crate::codec;
 use crate::envelope::{EnvelopeError, Signable, Verified};
 use crate::ids::{BlobHash, KeyId, PrincipalId, StatementId, TenantId};
+#[doc(hidden)]
+pub use crate::released::receipt::*;
 use crate::request::{QuorumRequest, Receipt};
 use crate::suite::Suite;
 use crate::time::{Millis, WallTime};
-#[doc(hidden)]
-pub use DetectedFork as Forked;
-#[doc(hidden)]
-pub use ReceiptSummary as Sighting;
-#[doc(hidden)]
-pub use VerifiedReceipt as Shown;
 
 /// The amount by which a lower counter may be signed later than a higher one, because the clocks of the nodes that
 /// checked them may differ by this much.

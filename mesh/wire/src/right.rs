@@ -8,11 +8,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::released::right::*;
 use crate::time::Millis;
-#[doc(hidden)]
-pub use AccessStatus as Right;
-#[doc(hidden)]
-pub use AccessTerms as Demand;
 
 /// The annotation for the action on a volume when access to its key ends.
 pub const WHEN_REVOKED: &str = "when_revoked";
@@ -23,8 +21,6 @@ pub const OFFLINE_GRACE: &str = "offline_grace";
 /// The shortest grace period: five renewals. An agent extends shorter ones to this value, so that no node can have
 /// volumes closed between two renewals.
 pub const MIN_GRACE: Millis = Millis::seconds(5 * 60);
-#[doc(hidden)]
-pub use MIN_GRACE as LEAST_GRACE;
 
 /// The action on a volume when access to its key ends, from the mildest to the strictest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]

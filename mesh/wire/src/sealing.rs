@@ -32,6 +32,9 @@ pub mod recipient;
 use kem::{Dhkem, Private};
 use known::SecretCache;
 
+#[doc(hidden)]
+pub use crate::released::sealing::*;
+
 /// Length of an encapsulated key, in bytes.
 pub const ENCAPSULATED: usize = 32;
 
@@ -40,8 +43,6 @@ pub const TAG: usize = 16;
 
 /// Maximum length of `info`, in bytes. RFC 9180 leaves the limit to the key derivation, which uses a 16-bit length.
 pub const MAX_INFO: usize = 65_000;
-#[doc(hidden)]
-pub use MAX_INFO as MOST_INFO;
 
 /// First byte of the output of [`seal_at_rest`]. It stands for AES-256-GCM with the 96-bit nonce before the ciphertext.
 const AT_REST: u8 = 1;

@@ -13,9 +13,10 @@ use std::fmt;
 
 use rand_core::CryptoRng;
 use subtle::ConstantTimeEq;
-#[doc(hidden)]
-pub use wipe_stack_after as leaving_no_trace;
 use zeroize::{Zeroize, ZeroizeOnDrop};
+
+#[doc(hidden)]
+pub use crate::released::secret::*;
 
 #[allow(unsafe_code)] // Locked pages exist only through system calls; every block says why it is sound.
 pub mod arena;

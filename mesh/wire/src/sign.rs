@@ -14,12 +14,10 @@ use sha2::{Sha256, Sha512};
 use crate::codec;
 use crate::evidence::{Challenge, Processor};
 use crate::ids::PrincipalId;
+#[doc(hidden)]
+pub use crate::released::sign::*;
 use crate::sealing::SealingSecret;
 use crate::secret::Secret32;
-#[doc(hidden)]
-pub use SigningError as NoSignature;
-#[doc(hidden)]
-pub use signature_cache as remembered;
 
 /// A signature's length in bytes.
 pub const SIGNATURE_BYTES: usize = 64;

@@ -14,15 +14,9 @@ use std::path::{Path, PathBuf};
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD};
 use zeroize::Zeroizing;
 
+#[doc(hidden)]
+pub use crate::released::text::*;
 use crate::secret::SecretBytes;
-#[doc(hidden)]
-pub use decode_armour as unarmoured;
-#[doc(hidden)]
-pub use explain_look_alike as look_alike;
-#[doc(hidden)]
-pub use explain_parse_error as explained;
-#[doc(hidden)]
-pub use trim_copied as typed;
 
 /// An error in a text, with its line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
