@@ -14,13 +14,13 @@ use keymesh_wire::ids::KeyId;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::session::change_set::BaseState as _;
-use crate::session::known_admins;
 use crate::error::AdminError;
 use crate::generated;
 use crate::report::roots::hash_of;
+use crate::session::change_set::BaseState as _;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
+use crate::session::known_admins;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::Render;
 use crate::text::format::path_text;

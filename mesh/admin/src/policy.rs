@@ -183,4 +183,3 @@ fn instances<'t>(tenant: &'t TenantState, text: &str) -> Vec<(&'t String, &'t Ar
     let is_called = |id: &str| id.eq_ignore_ascii_case(text) || machine(id).eq_ignore_ascii_case(text);
     tenant.enrolments.iter().filter(|(id, _)| is_called(id)).collect()
 }
-

@@ -1,6 +1,5 @@
 //! Signs launch tickets for instances. Needs no node, so that CI systems can do it anywhere.
 
-
 use keymesh_client::tpm;
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;

@@ -24,4 +24,3 @@ pub fn has_own_key(protocol: ClientProtocol) -> bool {
 pub fn needs_secret(protocol: ClientProtocol) -> bool {
     matches!(protocol, ClientProtocol::Vault | ClientProtocol::Tang | ClientProtocol::Xks)
 }
-

@@ -26,6 +26,7 @@ use crate::report::generations::{self, Readiness};
 use crate::report::keys::DueReport;
 use crate::session::author::with_former;
 use crate::session::change_set::ChangeSet;
+use crate::session::confirmation::Unconfirmed;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::generation::{self, Sealer};
@@ -226,7 +227,7 @@ pub fn rotate(
     changes = generation::await_attested(env, changes, &keyrings, &sealer)?;
     // `None` for keys whose length no node showed.
     let mut lengths: BTreeMap<KeyId, Option<KeyBytes>> = BTreeMap::new();
-    let (mut rotated, mut batches) = (Vec::new(), 0);
+    let (mut rotated, mut batches, mut unconfirmed) = (Vec::new(), 0, None);
     let left = loop {
         let mut selection = Selection::new(changes.held.tenant(), which, &sealer)?;
         let new: Vec<KeyId> =
@@ -260,6 +261,7 @@ pub fn rotate(
         let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
         let sent = changes.send(env, NodeSelection::First)?;
         env.progress(format!("rotated {} of {}", rotated.len(), count(planned.keys(), "key")));
+        unconfirmed = unconfirmed.or(sent.unconfirmed);
         changes = ChangeSet::on(sent.held, doors, signer);
         batches += 1;
         if batches % BATCHES_UNTIL_REREAD == 0 {
@@ -273,6 +275,7 @@ pub fn rotate(
         opened,
         left: left.keys(),
         due_for_others: left.others,
+        unconfirmed,
         waiting: waiting(tenant, &left, &sealer),
         left_out: left.left_out,
     })
@@ -402,6 +405,9 @@ pub struct RotationReport {
     /// The number of keys that are still due.
     left: usize,
     due_for_others: usize,
+    /// Set if too few nodes acknowledged some of the new versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<Unconfirmed>,
     /// The keyrings of the keys that are still due.
     #[serde(serialize_with = "as_ids")]
     waiting: Vec<WaitingKeyring>,
@@ -461,7 +467,7 @@ impl RotationReport {
 
     /// Returns true if no selected key is left.
     pub fn is_complete(&self) -> bool {
-        self.left == 0 && self.due_for_others == 0 && self.left_out.is_empty()
+        self.left == 0 && self.due_for_others == 0 && self.left_out.is_empty() && self.unconfirmed.is_none()
     }
 
     /// Explains how programs get the versions that they used until now.
@@ -598,6 +604,7 @@ mod tests {
             opened: vec![generation(2)],
             left: 2,
             due_for_others: 1,
+            unconfirmed: None,
             waiting: vec![waiting],
             left_out: LeftOut::default(),
         };

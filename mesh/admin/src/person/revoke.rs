@@ -50,7 +50,9 @@ pub fn plan(env: &Env, who: &str) -> Result<Plan<RevokedPerson>, AdminError> {
         report.places = end(env, signed, &report.subject);
         let has_rotated = report.places.iter().filter_map(|place| place.keys.as_ref()).any(RotationReport::has_rotated);
         report.next = next_steps::everywhere(&report.subject.name(), was_operator, has_rotated);
-        report.complete = report.unread.is_empty() && report.places.iter().all(PlaceOutcome::is_complete);
+        report.complete = report.unread.is_empty()
+            && env.unconfirmed().is_none()
+            && report.places.iter().all(PlaceOutcome::is_complete);
         Ok(report)
     }))
 }

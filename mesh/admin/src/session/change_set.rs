@@ -129,7 +129,7 @@ pub struct SubmitReport<G = FetchedDocument> {
     pub statements: Vec<SentStatement>,
     /// The nodes that accepted them.
     pub delivery: Delivery,
-    unconfirmed: Option<Unconfirmed>,
+    pub unconfirmed: Option<Unconfirmed>,
     /// The document, including them.
     pub held: G,
 }
@@ -282,7 +282,7 @@ impl<G: BaseState> ChangeSet<G> {
         }
         confirmation.complete(&mut delivery, &self.doors, send);
         let unconfirmed = confirmation.check(&delivery);
-        unconfirmed.iter().for_each(|unconfirmed| env.progress(format_args!("WARNING: {unconfirmed}")));
+        unconfirmed.into_iter().for_each(|unconfirmed| env.note_unconfirmed(unconfirmed));
         Ok(self.sent(delivery, unconfirmed))
     }
 

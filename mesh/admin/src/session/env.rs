@@ -1,5 +1,6 @@
 //! The environment of operations: the context, the options that override it, the user and the platform.
 
+use super::confirmation::Unconfirmed;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -99,6 +100,7 @@ pub struct Env {
     mesh_document: OnceLock<FetchedDocument>,
     /// The document that this command changes, for questions to the user.
     changed: Mutex<Option<ChangedDocument>>,
+    unconfirmed: OnceLock<Unconfirmed>,
 }
 
 /// The document that a command changes.
@@ -145,6 +147,7 @@ impl Env {
             signer: OnceLock::new(),
             mesh_document: OnceLock::new(),
             changed: Mutex::default(),
+            unconfirmed: OnceLock::new(),
         }
     }
 
@@ -159,6 +162,17 @@ impl Env {
     /// Remembers which document this command changes.
     pub fn note_changed(&self, document: ChangedDocument) {
         *self.changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(document);
+    }
+
+    /// Warns of a change that too few nodes acknowledged, and remembers it.
+    pub(super) fn note_unconfirmed(&self, unconfirmed: Unconfirmed) {
+        self.progress(format_args!("WARNING: {unconfirmed}"));
+        self.unconfirmed.get_or_init(|| unconfirmed);
+    }
+
+    /// Returns what was missing for the first change that too few nodes acknowledged, if there was one.
+    pub fn unconfirmed(&self) -> Option<Unconfirmed> {
+        self.unconfirmed.get().copied()
     }
 
     /// Names the tenant and mesh that this command changes, so that a user notices the wrong ones. Names alone are not

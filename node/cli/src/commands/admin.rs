@@ -1,6 +1,5 @@
 //! `keymesh admin`: manages the admins of a tenant, or with `--mesh` the operators of the mesh.
 
-
 use clap::{Args, Subcommand};
 use keymesh_admin::admins;
 use keymesh_admin::error::AdminError;

@@ -1,6 +1,5 @@
 //! `keymesh halt`: stops key releases in an emergency, shows halts and lifts them.
 
-
 use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::halt;

@@ -42,6 +42,7 @@ use clap::Subcommand;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::right;
+use keymesh_admin::text::format::to_json;
 use keymesh_manual::Shell;
 
 use crate::input::confirm;
@@ -222,10 +223,20 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
     if let Command::Complete { words } = &command {
         return manual::complete(flags, words);
     }
+    with_context(flags, |env| run_in(env, command))
+}
+
+/// Opens the context for a command, and completes its result.
+fn with_context(flags: Flags, run: impl FnOnce(&mut Env) -> Result<Output, AdminError>) -> Result<Output, AdminError> {
     let env = &mut flags.open()?;
-    let done = run_in(env, command);
+    let done = run(env);
     env.save_new_doors();
-    done.map_err(|error| right::explained(env, error))
+    let mut output = done.map_err(|error| right::explained(env, error))?;
+    // A command with several steps may report only some of them.
+    if let (Some(fields), Some(unconfirmed)) = (output.json.as_object_mut(), env.unconfirmed()) {
+        fields.insert("unconfirmed".to_owned(), to_json(&unconfirmed));
+    }
+    Ok(output)
 }
 
 /// Runs a command that needs the context.

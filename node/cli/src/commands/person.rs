@@ -102,8 +102,8 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
                 _ => Err(error),
             },
         },
-        Command::History(history) => with_mesh(flags, |env| history::run(env, &history)),
-        Command::Revoke(revoke) => with_mesh(flags, |env| revoke::run(env, &revoke)),
+        Command::History(history) => super::with_context(flags, |env| history::run(env, &history)),
+        Command::Revoke(revoke) => super::with_context(flags, |env| revoke::run(env, &revoke)),
         Command::Protect { file } => protect(&file),
     }
 }
@@ -120,14 +120,6 @@ pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, Admi
         keyfile::create(out, KeyKind::Person, &identity)?;
     }
     Ok(Output::of(&NewKey { name, principal: identity.principal(), file: path_text(out) }, Detail::Summary))
-}
-
-/// Runs a command that needs the mesh, unlike those for key files.
-fn with_mesh(flags: Flags, run: impl Fn(&Env) -> Result<Output, AdminError>) -> Result<Output, AdminError> {
-    let mut env = flags.open()?;
-    let done = run(&env).map_err(|error| right::explained(&env, error));
-    env.save_new_doors();
-    done
 }
 
 /// Shows the rights of a person named `file`, because no file has this name.

@@ -7,7 +7,6 @@ use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use serde::Serialize;
 
-use crate::text::table::TERMINAL_WIDTH;
 use super::ending::admins_of;
 use super::known_versions::{self, KnownVersion};
 use super::next_steps::NextStep;
@@ -22,6 +21,7 @@ use crate::text::Render;
 use crate::text::format::{count, indent, printable};
 use crate::text::ids::short;
 use crate::text::names::Names;
+use crate::text::table::TERMINAL_WIDTH;
 use crate::text::view::{Detail, View};
 
 /// The result of `keymesh person revoke`.
@@ -167,7 +167,8 @@ impl PlaceOutcome {
 impl RevokedPerson {
     /// Returns the plan, for the confirmation.
     pub fn plan(&self) -> Vec<String> {
-        let (name, view) = (self.subject.name(), View { width: TERMINAL_WIDTH.get().copied(), detail: Detail::Summary });
+        let (name, view) =
+            (self.subject.name(), View { width: TERMINAL_WIDTH.get().copied(), detail: Detail::Summary });
         let title = format!("end all rights of {name} ({}):", self.subject.argument());
         let places = self.places.iter().map(|place| place.text(&name, &view));
         std::iter::once(title).chain(places).flat_map(|text| text.lines().map(printable).collect::<Vec<_>>()).collect()

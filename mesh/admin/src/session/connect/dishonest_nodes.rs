@@ -4,13 +4,13 @@ use std::fs;
 use std::sync::Mutex;
 
 use keymesh_client::keyfile::{self, KeyKind};
+use keymesh_client::platform::System;
 use keymesh_entries::custody::custody_proof;
 use keymesh_entries::overview;
 use keymesh_wire::api::NodeInfo;
 use keymesh_wire::body::{CommitteeSpec, Placement, RootAttestation, RootSpec, TenantGenesis};
 use keymesh_wire::entries::CustodyProof;
 use keymesh_wire::ids::{BlobHash, Nonce, RootId};
-use keymesh_client::platform::System;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::LEVEL;
 use serde_json::json;

@@ -15,8 +15,8 @@ use keymesh_admin::{admins, role};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::name::new_name;
 
-use super::init::OwnKey;
 use super::Steps;
+use super::init::OwnKey;
 use crate::commands::context;
 use crate::commands::context::invitation::{self, Invitee};
 use crate::commands::role::RoleWord;

@@ -1,6 +1,5 @@
 //! `keymesh who`: shows which machine got which key.
 
-
 use clap::Args;
 use keymesh_admin::audit::reports::{self, Topic};
 use keymesh_admin::error::AdminError;

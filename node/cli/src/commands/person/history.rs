@@ -1,6 +1,5 @@
 //! `keymesh person history`: shows everything that a person did.
 
-
 use clap::Args;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::person::history;

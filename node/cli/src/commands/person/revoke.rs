@@ -1,6 +1,5 @@
 //! `keymesh person revoke`: ends all rights of a person, and rotates the keys that the person could have known.
 
-
 use clap::Args;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::person::revoke;
