@@ -107,7 +107,10 @@ impl From<NodePoolError> for Failure {
 /// Returns the reason that the text of the failure describes.
 fn reason(error: &NodePoolError) -> Option<Reason> {
     match error {
-        NodePoolError::NoAddresses | NodePoolError::Unresolved(_) | NodePoolError::Unconfirmed { .. } => None,
+        NodePoolError::NoAddresses
+        | NodePoolError::Unresolved(_)
+        | NodePoolError::Unconfirmed { .. }
+        | NodePoolError::Unacknowledged { .. } => None,
         NodePoolError::Refused { source, .. } => source.cause(),
         NodePoolError::Exhausted { .. } if error.wrong_clock().is_some() => Some(Reason::ClockDifference),
         NodePoolError::Exhausted { failures, .. } => failures.iter().rev().find_map(ClientError::cause),

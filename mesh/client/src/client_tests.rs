@@ -1,4 +1,5 @@
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use keymesh_snapshots::assert_snapshot;
 use keymesh_wire::api::Membership;

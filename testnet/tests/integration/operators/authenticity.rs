@@ -94,7 +94,7 @@ fn another_process_cannot_repeat_an_approved_opening() {
         let receipt = receipt::last(&Header::read(file.as_ref()).expect("a header")).expect("a receipt");
         let repeated = KeyRequest { mesh: id, tenant, key, version: None, root: None, receipt };
         let waits = || {
-            let error = keys::get(&pool, &identity, &repeated, class).err().expect("the copy gets no key").to_string();
+            let error = keys::get(&pool, &identity, &repeated, class).expect_err("the copy gets no key").to_string();
             Ok(if error.contains(AWAITS_APPROVAL) { Ok(()) } else { Err(error) })
         };
         net.wait("the need for a new approval", TIMEOUT, waits).expect("the copy waits, and raises no alarm");
