@@ -4,6 +4,8 @@
 //! Nodes build responses from their published view. The command line uses the same functions on a document that it
 //! folded itself, so that lists look the same either way. It also rebuilds a [`TenantState`] from the nodes' responses.
 //!
+//! [`session`], [`reader`] and [`visible_part`] decide who sees what. Real and simulated nodes both use them.
+//!
 //! Guarantees: a response has at most [`PAGE_ENTRIES`] entries and about [`PAGE_BYTES`] bytes, and building it examines
 //! at most [`MAX_EXAMINED`] entries, however many exist.
 //!
@@ -17,8 +19,12 @@ pub mod document;
 pub mod instances;
 pub mod key_lengths;
 pub mod keys;
+pub mod members;
 pub mod overview;
+pub mod reader;
 pub mod revocations;
+pub mod session;
+pub mod visible_part;
 
 pub use keymesh_advisor::paths;
 use keymesh_wire::entries::{Entry, PAGE_ENTRIES, Page};

@@ -31,6 +31,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use keymesh_entries::members::MemberProof;
 use keymesh_mesh::relay::Relays;
 use keymesh_mesh::replica::{self, Input, LimitStatus, ReplyTo};
 use keymesh_mesh::state::DocumentState;
@@ -40,7 +41,6 @@ use keymesh_wire::api::{DocumentStatus, Submitted};
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId};
-use keymesh_wire::membership::MemberHistory;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::{BootTime, Millis, WallTime};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -132,10 +132,8 @@ pub struct Node {
     pub identity: Arc<Identity>,
     /// True if this node sends false partials on purpose, which requires that faults are allowed.
     pub sends_false_partials: AtomicBool,
-    /// The statements that define the members of the mesh.
-    pub membership: ArcSwap<Vec<Vec<u8>>>,
-    /// How the members changed, as the mesh's voters confirmed it.
-    pub member_history: ArcSwap<MemberHistory>,
+    /// The statements that prove the members of the mesh to clients.
+    pub membership: ArcSwap<MemberProof>,
     /// The state of the mesh's document, if this node has it.
     pub mesh_state: ArcSwapOption<DocumentState>,
     /// Held while the transport gets a new list of peers.
@@ -214,7 +212,6 @@ impl Node {
             identity: parts.identity,
             sends_false_partials: AtomicBool::new(false),
             membership: ArcSwap::default(),
-            member_history: ArcSwap::default(),
             mesh_state: ArcSwapOption::default(),
             view: ArcSwap::new(parts.view),
             published: watch::Sender::new(0),

@@ -96,7 +96,7 @@ fn ensure_access(view: &View, caller: &Caller, tenant: TenantId, key: KeyId) -> 
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant"));
     }
     served(view, &tenant)?;
-    match access_status(view, &caller.request_in_use(key, RequestId::from_bytes(random_bytes())), clock::now()).0 {
+    match access_status(view, &caller.request_for(key, RequestId::from_bytes(random_bytes())), clock::now()).0 {
         AccessStatus::Holds(_) => Ok(()),
         AccessStatus::Ended(_) => Err(WireError::refused()),
     }

@@ -8,7 +8,6 @@
 mod accuse;
 mod approvals;
 mod audit;
-mod client_level;
 pub mod console;
 mod enrol;
 mod entries;
@@ -21,23 +20,20 @@ mod read;
 mod release;
 mod renew;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use keymesh_mesh::release::{QuoteStatus, ReleaseRequest, RequestHistory};
+use keymesh_entries::reader::{Reader, served};
+pub use keymesh_entries::session::Caller;
 use keymesh_mesh::replica::Input;
-use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::api::Submitted;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{KeyId, RequestId, TenantId};
 use keymesh_wire::time::Millis;
 
 use crate::node::allowance::Allowance;
 use crate::node::{Node, unavailable};
 use crate::rate::Bucket;
 
-use read::Reader;
 pub use release::Released;
 
 /// Time that a release waits for a lease.
@@ -45,26 +41,6 @@ pub const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason that a node records if it would have permitted a request, but the custodians did not.
 pub const REFUSED_BY_CUSTODIANS: &str = "custodians refused; their audit logs say why";
-
-/// The identity that a session proved, and the tenant for which it was opened.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
-    /// The principal whose key was proved.
-    pub principal: keymesh_wire::ids::PrincipalId,
-    /// The tenant the proof names.
-    pub tenant: TenantId,
-    /// The quote that came with the proof, which confidential machines need.
-    pub quote: QuoteStatus,
-}
-
-impl Caller {
-    /// Returns the request with which a node evaluates the caller's access to a key that it already has.
-    fn request_in_use(&self, key: KeyId, request: RequestId) -> ReleaseRequest {
-        let (agent, tenant) = (self.principal, self.tenant);
-        let remembered = RequestHistory { quote: self.quote.clone(), ..RequestHistory::default() };
-        ReleaseRequest { agent, tenant, key, version: None, request, trace: None, remembered, client: None }
-    }
-}
 
 impl Node {
     /// Submits statements and ciphertexts, and returns once they are on disk.
@@ -101,10 +77,4 @@ impl Node {
         let _turn = self.entries.turns.acquire().await.map_err(|_| unavailable())?;
         tokio::task::spawn_blocking(search).await.map_err(|_| unavailable())
     }
-}
-
-/// Returns a tenant if this node serves it.
-fn served<'v>(view: &'v View, tenant: &TenantId) -> Result<&'v Arc<TenantView>, WireError> {
-    let missing = || WireError::new(Code::NotServedHere, "this node does not serve the tenant; ask another");
-    view.tenant(tenant).ok_or_else(missing)
 }

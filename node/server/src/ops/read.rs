@@ -1,23 +1,17 @@
 //! Read operations: the node itself, its status, documents and ciphertexts. For audit records, see [`super::audit`].
 //!
-//! The mesh document is public, because its membership must be. A tenant's documents and audit records are only
-//! available to principals that the tenant's own document permits to read them, as far as their roles reach. To all
-//! others, existing and missing tenants look the same.
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
+//! [`keymesh_entries::reader`] decides who may read what.
 
 use keymesh_advisor::conditions::PublicCondition;
 use keymesh_advisor::conditions::list::NOT_SERVING;
-use keymesh_mesh::state::TenantState;
-use keymesh_mesh::view::{TenantView, View};
+use keymesh_entries::reader::{self, Reader};
+use keymesh_mesh::view::View;
 use keymesh_wire::api::{
     Addresses, Blob, ConditionStatus, DocumentStatements, DocumentStatus, LeaseStatus, Membership, NodeInfo,
     PeerStatus, Status,
 };
-use keymesh_wire::body::Scope;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, TenantId};
+use keymesh_wire::ids::{BlobHash, DocumentId, NodeId};
 use keymesh_wire::suite::LEVEL;
 use tokio::sync::oneshot;
 
@@ -25,56 +19,6 @@ use super::{Allowance, Caller};
 use crate::clock;
 use crate::node::peers::Peer;
 use crate::node::{Command, Node, unavailable};
-
-/// The principal of a session, and the tenant that it wants to read.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Reader<'v> {
-    /// The tenant, which this node may not be able to serve.
-    pub(super) tenant: &'v Arc<TenantView>,
-    pub(super) principal: PrincipalId,
-}
-
-impl<'v> Reader<'v> {
-    /// Checks that the session is for this tenant. This alone permits nothing.
-    ///
-    /// # Errors
-    /// [`Code::SessionRequired`] without a session, and otherwise [`WireError::refused`].
-    pub(super) fn new(view: &'v View, caller: Option<&Caller>, tenant: TenantId) -> Result<Self, WireError> {
-        let Caller { principal, tenant: of_session, ref quote } = *caller
-            .ok_or_else(|| WireError::new(Code::SessionRequired, "open a session for the tenant on this connection"))?;
-        let held = view.tenants.get(&tenant).filter(|_| of_session == tenant).ok_or_else(WireError::refused)?;
-        // A node may read a tenant only while it belongs to the mesh, so that a removed node gets no access through a
-        // door.
-        let is_removed = held.tenant().nodes.contains_key(&principal) && !view.members.contains_key(&principal);
-        if is_removed || !quote.is_enough_for(held, &principal) {
-            Err(WireError::refused())
-        } else {
-            Ok(Self { tenant: held, principal })
-        }
-    }
-
-    /// Returns the tenant's state.
-    pub(super) fn state(&self) -> &'v TenantState {
-        self.tenant.tenant()
-    }
-
-    /// Returns the scopes whose audit records the principal may read.
-    ///
-    /// # Errors
-    /// [`WireError::refused`] if there are none.
-    pub(super) fn scopes(&self) -> Result<BTreeSet<Scope>, WireError> {
-        let scopes = self.state().readable_scopes(&self.principal);
-        if scopes.is_empty() { Err(WireError::refused()) } else { Ok(scopes) }
-    }
-
-    /// Checks that the principal may read the whole document, as suspended admins may, too.
-    ///
-    /// # Errors
-    /// [`WireError::refused`].
-    pub(super) fn ensure_document(&self) -> Result<(), WireError> {
-        if self.state().may_read_document(&self.principal) { Ok(()) } else { Err(WireError::refused()) }
-    }
-}
 
 impl Node {
     /// Returns the information that clients get before they prove an identity.
@@ -87,10 +31,7 @@ impl Node {
     pub fn members(&self, since: Option<u32>) -> Membership {
         let view = self.view();
         let addresses = self.addresses.moved(|node| view.members.get(node));
-        let mut membership =
-            Membership { statements: self.membership.load().as_ref().clone(), addresses, ..Membership::default() };
-        self.member_history.load().add_to(&mut membership, since);
-        membership
+        Membership { addresses, ..self.membership.load().membership(since) }
     }
 
     /// Accepts signed address records, and returns all that this node knows.
@@ -172,10 +113,7 @@ impl Node {
         caller: Option<&Caller>,
         document: DocumentId,
     ) -> Result<DocumentStatements, WireError> {
-        if document != DocumentId::from(self.mesh) {
-            let tenant = TenantId::from_bytes(*document.as_bytes());
-            Reader::new(&self.view(), caller, tenant)?.ensure_document()?;
-        }
+        reader::ensure_statements(&self.view(), caller, document)?;
         let (to, statements) = oneshot::channel();
         self.send_query(Command::Statements(document, to)).await?;
         let statements = statements.await.map_err(|_| unavailable())?.ok_or_else(missing)?;
@@ -188,11 +126,7 @@ impl Node {
     /// As [`Node::document`].
     pub async fn blob(&self, caller: Option<&Caller>, document: DocumentId, hash: BlobHash) -> Result<Blob, WireError> {
         if document != DocumentId::from(self.mesh) {
-            let view = self.view();
-            let reader = Reader::new(&view, caller, TenantId::from_bytes(*document.as_bytes()))?;
-            if !reader.state().may_read(&reader.principal) {
-                return Err(WireError::refused());
-            }
+            Reader::new(&self.view(), caller, document.into())?.ensure_ciphertexts()?;
         }
         let (to, bytes) = oneshot::channel();
         self.send_query(Command::Blob(document, hash, to)).await?;

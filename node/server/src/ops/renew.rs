@@ -41,7 +41,7 @@ impl Node {
         let request = RequestId::from_bytes(bytes);
         let (mut statuses, mut ends) = (Vec::with_capacity(keys.len()), Vec::new());
         for key in keys {
-            let (status, record) = access_status(&view, &caller.request_in_use(*key, request), clock::now());
+            let (status, record) = access_status(&view, &caller.request_for(*key, request), clock::now());
             if self.ended.is_news(caller.principal, *key, matches!(status, AccessStatus::Holds(_))) {
                 ends.push((*key, record));
             }

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_client::system::randomness;
+use keymesh_entries::members::MemberProof;
 use keymesh_mesh::archive::Archive;
 use keymesh_mesh::cold_store::ColdStore;
 use keymesh_mesh::custody::message::AuditHead;
@@ -21,9 +22,9 @@ use keymesh_mesh::replica::{Channel, Effect, Input, Replica, Step, Write};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::awaiting_decision;
 use keymesh_wire::body::NodeCard;
-use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, StatementId};
+use keymesh_wire::codec;
+use keymesh_wire::ids::{BlobHash, DocumentId, NodeId};
 use keymesh_wire::time::{Millis, WallTime};
-use keymesh_wire::{codec, membership};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -267,10 +268,7 @@ impl Core {
             tracing::warn!(%error, "cannot update mesh.copy, the backup of the list of nodes");
         }
         let document = self.replica.document(&mesh);
-        let is_valid = |id: &StatementId| document.is_some_and(|document| !document.is_invalid(id));
-        let required = membership::required_from_own_store(self.node.mesh, &statements, is_valid);
-        self.node.member_history.store(Arc::new(self.replica.member_history(&required)));
-        self.node.membership.store(Arc::new(required));
+        self.node.membership.store(Arc::new(MemberProof::of(&self.replica, self.node.mesh, &statements)));
         self.node.mesh_state.store(document.map(|document| document.state().clone()));
         let standing = document.map(|document| document.standing(&self.node.me)).unwrap_or_default();
         self.node.health.standing.store(Arc::new(standing));

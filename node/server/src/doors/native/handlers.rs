@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use keymesh_entries::session::no_session;
 use keymesh_mesh::release::{ReleaseRequest, RequestHistory};
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, ConsoleLink, DocumentStatements,
@@ -27,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use super::Shared;
 use super::answer::{Json, Refused, bytes_of};
 use super::body;
-use super::session::{Connection, no_session};
+use super::session::Connection;
 use crate::node::crash::Plan;
 
 type Answer<T> = Result<Json<T>, Refused>;

@@ -21,6 +21,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Router};
 use hyper::Request;
 use hyper::body::Incoming;
+use keymesh_entries::reader;
 use keymesh_listener::{BindError, Listener, Protocol, http, tls};
 use keymesh_wire::api::LEVEL_HEADER;
 use keymesh_wire::error::WireError;
@@ -104,10 +105,7 @@ impl Api {
         let path = request.uri().path().strip_prefix("/v1/documents/").and_then(|path| path.split('/').next());
         let Some(document) = path.and_then(|document| document.parse().ok()) else { return Ok(()) };
         let level = request.headers().get(LEVEL_HEADER).and_then(|level| level.to_str().ok()?.parse().ok());
-        self.shared.node.ensure_client_knows(
-            connection.caller(&self.shared.node).as_ref(),
-            document,
-            Level(level.unwrap_or(0)),
-        )
+        let node = &self.shared.node;
+        reader::ensure_client_knows(&node.view(), connection.caller(node).as_ref(), document, Level(level.unwrap_or(0)))
     }
 }
