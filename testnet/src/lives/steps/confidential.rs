@@ -22,14 +22,19 @@ fn unsafe_chips() -> [(&'static str, Chip); 3] {
     ]
 }
 
-/// Lets a machine try to enrol on each unsafe chip, and then on a safe one.
 fn run(life: &mut Life) -> Result<(), Fault> {
-    let (machine, amd) = (life.dice.name("confidential"), Amd::new("Genoa"));
-    let (enrol, key) = (machines::launch(life, &machine)?, amd.certify(&Chip::default()));
+    let (machine, amd) = (life.dice.name("confidential"), Arc::new(Amd::new("Genoa")));
     life.write(&format!("{machine}-amd.pem"), &amd.chain())?;
     life.must_agree(&format!("evidence trust --cert {machine}-amd.pem"))?;
     life.must_agree("evidence trust --amd-firmware genoa:23:84")?;
+    // The first machine waits until the trust is final, so that only their flaws can stop the other chips.
+    enrol_after(life, &format!("{machine}a"), amd.clone(), Vec::new())?;
+    enrol_after(life, &format!("{machine}b"), amd, unsafe_chips().into())
+}
 
+/// Lets a new machine try to enrol on each of the `refused` chips, and then on a safe one.
+fn enrol_after(life: &mut Life, machine: &str, amd: Arc<Amd>, refused: Vec<(&str, Chip)>) -> Result<(), Fault> {
+    let (enrol, key) = (machines::launch(life, machine)?, amd.certify(&Chip::default()));
     let (config, reports) = (format!("{machine}.toml"), life.net.dir.join(format!("{machine}-tsm")));
     life.write(&format!("{machine}-chip.pem"), &key.pem())?;
     let settings = format!("confidential = \"snp\"\ntsm = {reports:?}\nchip_certificate = \"{machine}-chip.pem\"\n");
@@ -39,12 +44,12 @@ fn run(life: &mut Life) -> Result<(), Fault> {
     let report = move |data: &[u8; 64]| amd.report(&present.lock().unwrap_or_else(PoisonError::into_inner), &key, data);
     serve_quotes(&reports, "sev_guest", report).map_err(TestnetError::io("make", &reports))?;
 
-    let agent = life.agent_with(&machine, &config);
+    let agent = life.agent_with(machine, &config);
     let enrol_on = |new: Chip| {
         *chip.lock().unwrap_or_else(PoisonError::into_inner) = new;
         agent.run(words(&enrol))
     };
-    for (flaw, unsafe_chip) in unsafe_chips() {
+    for (flaw, unsafe_chip) in refused {
         life.say(format!("{machine}$ keymesh-agent {enrol}, on a chip that {flaw}"));
         Check::Refusal
             .require(!enrol_on(unsafe_chip)?.succeeded(), format!("{machine} enrolled on a chip that {flaw}"))?;
