@@ -347,7 +347,7 @@ fn ids_of_keyrings_and_keys_match_the_golden_file() {
 fn every_golden_file_is_checked_by_a_test() {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let files = std::fs::read_dir(directory).expect("the directory exists").count();
-    assert_eq!(files, KINDS + 89);
+    assert_eq!(files, KINDS + 90);
 }
 
 fn hybrid_secret() -> HybridSecret {
