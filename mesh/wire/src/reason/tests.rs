@@ -31,6 +31,8 @@ const RELEASED: &[(&str, Reason)] = &[
     ("evidence: the signature is made with `NAME`, which is not accepted here", Reason::EvidenceUnreadable),
     ("no such key", Reason::NoKey),
     ("no such keyring here", Reason::NotReady),
+    ("this node does not serve the tenant", Reason::NotServed),
+    ("this node holds no share of the root", Reason::NotReady),
     ("custodians refused; their audit logs say why", Reason::RefusedByCustodians),
     ("the client has used up its hourly limit at the custodians", Reason::HourlyLimit),
 ];

@@ -87,7 +87,7 @@ const RECORDS: Starts = &[
     ]),
     (Reason::ClockDifference, &["the clocks differ by "]),
     (Reason::NotReady, &[
-        "this custodian ", "this node has no ", "this node is not admitted", "hardware term ", "the root is not live",
+        "this custodian ", "this node ", "hardware term ", "the root is not live", "the computation failed",
         "no such keyring here", "no such generation here", "the node knows other denials",
         "the capsule has not arrived", "the envelope has not arrived", "the envelope is for unknown",
         "the envelope cannot be opened", "the request arrived without",
