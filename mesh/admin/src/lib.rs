@@ -41,13 +41,19 @@ pub mod report;
 #[doc(hidden)]
 pub mod role;
 #[doc(hidden)]
+pub mod root;
+#[doc(hidden)]
 pub mod session;
+#[doc(hidden)]
+pub mod tenant;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]
 pub mod text;
 #[doc(hidden)]
 pub mod ticket;
+#[doc(hidden)]
+pub mod upgrade;
 
 // For files that other crates share.
 #[cfg(test)]
@@ -56,7 +62,7 @@ extern crate self as keymesh_admin;
 use keymesh_client::system;
 
 pub use error::{AdminError, ErrorKind};
-pub use plan::{Consequences, Plan, PlannedChange};
+pub use plan::{Consequences, NextStep, Plan, PlannedChange, Procedure};
 pub use report::outcome::ChangeOutcome;
 pub use report::tolerance_change::ToleranceChange;
 pub use session::context::{Context, ContextNode};

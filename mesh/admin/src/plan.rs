@@ -4,6 +4,8 @@
 //! the statements again, so a plan that has become outdated cannot do more than its signer may. After an error, plan the
 //! operation again: it then leaves out what is done.
 
+mod procedure;
+
 use std::fmt;
 
 use keymesh_advisor::planner::LayoutChange;
@@ -11,6 +13,7 @@ use keymesh_advisor::proposal::summary::{describe_body, irreversible};
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
+pub use self::procedure::{NextStep, Procedure};
 use crate::error::AdminError;
 use crate::report::outcome::{ChangeOutcome, StatementStatus};
 use crate::report::tolerance_change::ToleranceChange;

@@ -55,6 +55,9 @@ pub trait User: fmt::Debug + Send + Sync {
     /// Shows progress, or a warning about a node.
     fn progress(&self, _text: &str) {}
 
+    /// Shows what an operation waits for. This is of use only while a person watches.
+    fn waiting(&self, _text: &str) {}
+
     /// Returns the passphrase of a key file, after this number of wrong ones.
     fn passphrase(&self, key_file: &Path, _tries: usize) -> Result<SecretBytes, AdminError> {
         Err(signer::cannot_ask(key_file))
@@ -295,6 +298,11 @@ impl Env {
         if !self.options.json {
             self.user.progress(&what.to_string());
         }
+    }
+
+    /// Shows a person who watches what the command waits for.
+    pub fn waiting(&self, what: &str) {
+        self.user.waiting(what);
     }
 
     pub fn now(&self) -> WallTime {

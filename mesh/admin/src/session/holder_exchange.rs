@@ -1,9 +1,10 @@
-//! The files that admins exchange with recovery holders: requests, and the holders' answers.
+//! The files that admins exchange with recovery holders: cards, requests, and the holders' answers.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_client::holder::HolderCard;
 use keymesh_mesh::recovery::{HolderAnswer, HolderRequest, HolderTask, VerifiedCall};
 use keymesh_wire::codec::base64_list;
 use keymesh_wire::text;
@@ -16,6 +17,8 @@ use crate::error::AdminError;
 pub const REQUEST_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum size of an answer.
 const ANSWER_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum size of a card.
+const CARD_BYTES: usize = 64 * 1024;
 
 /// The file of a drill. Earlier programs ignore the second field.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,6 +28,11 @@ pub struct DrillFile {
     /// The statements from which the present admins follow.
     #[serde(default, with = "base64_list")]
     pub admins: Vec<Vec<u8>>,
+}
+
+/// Reads a holder's card.
+pub fn read_card(path: &Path) -> Result<HolderCard, AdminError> {
+    read(path, CARD_BYTES, "the card of a recovery holder (NAME.holder)")
 }
 
 /// Reads a request, with the admins if it is for a drill.

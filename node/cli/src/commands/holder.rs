@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::{holder_exchange, names};
+use keymesh_admin::session::holder_exchange::{self, read_card};
+use keymesh_admin::session::names;
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::path_text;
 use keymesh_admin::text::view::{Detail, View};
@@ -20,7 +21,7 @@ use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_server::keyfile;
 use serde::Serialize;
 
-use crate::input::holder::{read_card, read_secret};
+use crate::input::holder::read_secret;
 use crate::output::Output;
 
 /// Manage the keys of recovery holders.

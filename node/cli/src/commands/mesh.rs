@@ -19,6 +19,7 @@ use keymesh_admin::text::names::Names;
 use keymesh_admin::text::natural_order::natural_key;
 use keymesh_admin::text::table::Table;
 use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::upgrade;
 use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::document::{Pending, Quarantined};
 use keymesh_mesh::state::tenant::Admin;
@@ -31,7 +32,6 @@ use keymesh_wire::{membership, text};
 use serde::Serialize;
 
 use crate::commands::context::{absolute, kept_context_note};
-use crate::commands::upgrade;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 
@@ -93,7 +93,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         }
         Command::Voters(command) => voters::run(env, &command),
         Command::Lost(command) => voters::declare_lost(env, &command),
-        Command::Upgrade(consent) => upgrade::mesh(env, consent),
+        Command::Upgrade(consent) => consent.apply(env, upgrade::mesh(env)?),
     }
 }
 

@@ -33,7 +33,6 @@ pub mod run;
 pub mod status;
 pub mod tenant;
 pub mod ticket;
-pub mod upgrade;
 pub mod version;
 
 use std::path::PathBuf;

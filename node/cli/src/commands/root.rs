@@ -1,54 +1,25 @@
-//! `keymesh root`: proposes a tenant's root and shows its status. Changes of its shares are in [`change`], its
-//! replacement in [`replace`], and its recovery without custodians in [`holders`], [`drill`] and [`recover`]. [`hardware`]
-//! shows its hardware terms.
+//! `keymesh root`: creates a tenant's roots, changes their custodians, and replaces and recovers them.
 
 mod accept_provider;
-pub mod change;
-pub mod drill;
-pub mod hardware;
-pub mod holders;
-pub mod recover;
-pub mod repair;
-pub mod replace;
-pub mod replace_lost;
-mod suggestion;
-
-use std::collections::BTreeSet;
-use std::thread;
-use std::time::{Duration, Instant};
+mod change;
+mod drill;
+mod hardware;
+mod holders;
+mod recover;
+mod repair;
+mod replace;
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::fault_tolerance::{self, default_faults};
-use keymesh_admin::report::final_rights::Awaited;
-use keymesh_admin::report::layout::{self, Committee};
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
-use keymesh_admin::report::roots::RootStatus;
-use keymesh_admin::report::trust_report::layout::layout_text;
-use keymesh_admin::report::trust_report::root::CommitteeReport;
-use keymesh_admin::report::{hardware_terms, trust_report};
-use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::report::fault_tolerance::default_faults;
+use keymesh_admin::root;
 use keymesh_admin::session::committee::CommitteeText;
-use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_newest_rules;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::session::root_lookup;
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::names::Names;
 use keymesh_admin::text::time::parse_span;
-use keymesh_admin::text::view::{Detail, View};
-use keymesh_mesh::state::tenant::Root;
-use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, CommitteeSpec, RootSpec};
-use keymesh_wire::ids::{NodeId, RootId, StatementId};
-use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
-use serde::Serialize;
 
 use self::hardware::TermFile;
 use crate::input::confirm::Consent;
-use crate::input::layout_change;
 use crate::output::Output;
 
 /// Manage roots.
@@ -201,245 +172,21 @@ impl Create {
     }
 }
 
-pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
+pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
-        Command::Create(create) => propose(env, &create),
+        Command::Create(create) => {
+            let hardware = hardware::read_terms(&create.hardware)?;
+            create.consent.apply(env, root::create(env, create.texts(), hardware)?)
+        }
         Command::AcceptProvider(acceptance) => accept_provider::run(env, &acceptance),
-        Command::Status { wait } => status(env, wait),
-        Command::Refresh(which) => change::refresh(env, &which),
-        Command::Reshare(reshare) => change::reshare(env, &reshare),
-        Command::Replace(command) => replace::run(env, &command),
-        Command::Repair(command) => repair::repair(env, &command),
-        Command::Holders(new) => holders::propose(env, &new),
+        Command::Status { wait } => Ok(Output::summary(&root::status(env, wait)?)),
+        Command::Refresh(which) => change::refresh(env, which),
+        Command::Reshare(reshare) => change::reshare(env, reshare),
+        Command::Replace(command) => replace::run(env, command),
+        Command::Repair(command) => repair::run(env, &command),
+        Command::Holders(new) => holders::run(env, &new),
         Command::Drill(drill) => drill::run(env, &drill),
-        Command::Recover(recover) => recover::run(env, &recover),
-        Command::Hardware(command) => hardware::run(env, &command),
-    }
-}
-
-fn propose(env: &Env, create: &Create) -> Result<Output, AdminError> {
-    let hardware = hardware::read_terms(&create.hardware)?;
-    let mut changes = ChangeSet::on_tenant(env)?;
-    let tenant = changes.held.tenant();
-    if !hardware.is_empty() {
-        ensure_newest_rules(env, tenant)?;
-    }
-    let (names, mut texts) = (principal_names(env, tenant), create.texts());
-    let is_suggested = texts.is_empty();
-    if is_suggested {
-        texts.push(suggestion::committee(tenant, &names)?);
-    }
-    let (specs, committees) = resolved_layout(tenant, &names, &texts)?;
-    let mut warnings = warnings(&committees);
-    let beside = root_lookup::live_roots_note(tenant);
-    let opens_with = hardware_terms::opens_with(&committees, &hardware);
-    let terms = hardware.iter().map(|term| term.name.clone()).collect();
-    let body = Body::ProposeRoot(RootSpec { committees: specs.clone(), hardware });
-    let (root, sent, held) = match equal_root(&changes.held.document, &body) {
-        Some(known) => (known, SentReport::default(), changes.held),
-        None => {
-            if is_suggested {
-                suggestion::ensure_first(&changes.held.document, &body)?;
-                create.consent.ask(env, || suggestion::describe(&committees, &warnings))?;
-            }
-            if let Some(present) = tenant.live_roots().find(|root| root.replaced_by.is_none()) {
-                warnings.extend(layout_change::confirm(env, create.consent, tenant, present, &specs)?);
-            }
-            let id = changes.add(env, &body)?;
-            let sent = changes.send(env, NodeSelection::All)?;
-            (RootId::from(id), sent.report(), sent.held)
-        }
-    };
-    let report = ProposedRoot {
-        root,
-        live: held.tenant().roots.get(&root).is_some_and(|root| root.live),
-        opens_with,
-        committees: trust_report::committees(&committees),
-        hardware: terms,
-        warnings,
-        beside,
-        layout: committees,
-    };
-    Ok(report.outcome(sent, &crate::output::view(Detail::All)).into())
-}
-
-/// Returns the root in use that an equal proposal created, for example because other admins ran the same command.
-fn equal_root(document: &Document, body: &Body) -> Option<RootId> {
-    let is_equal = |root: &&Root| {
-        let proposal = document.graph().get(&StatementId::from(root.id)).and_then(CheckedStatement::body);
-        proposal == Some(body) && root.replaced_by.is_none() && !root.retired
-    };
-    document.tenant()?.roots.values().find(is_equal).map(|root| root.id)
-}
-
-/// Resolves the committees of a new root, and checks them. Without any, returns none.
-fn resolved_layout(
-    tenant: &TenantState,
-    names: &Names,
-    texts: &[CommitteeText],
-) -> Result<(Vec<CommitteeSpec>, Vec<Committee>), AdminError> {
-    let specs = texts.iter().map(|text| text.resolve(tenant, names)).collect::<Result<Vec<_>, _>>()?;
-    let committees: Vec<Committee> =
-        specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
-    if !specs.is_empty() {
-        layout::check(&specs, &committees, &tenant.accepted_providers)?;
-    }
-    Ok((specs, committees))
-}
-
-/// What `keymesh root create` adds to the JSON of its statement.
-#[derive(Debug, Serialize)]
-struct ProposedRoot {
-    root: RootId,
-    /// True if the custodians have created it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    live: bool,
-    opens_with: String,
-    committees: Vec<CommitteeReport>,
-    /// The names of the hardware terms, which are a preview.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    hardware: Vec<String>,
-    warnings: Vec<String>,
-    /// A note about the tenant's other live roots.
-    #[serde(skip)]
-    beside: Option<String>,
-    #[serde(skip)]
-    layout: Vec<Committee>,
-}
-
-impl ProposedRoot {
-    fn outcome(&self, sent: SentReport, view: &View) -> ChangeOutcome {
-        let what = match sent.statements.is_empty() {
-            true => format!("nothing to do: root {}, which {} open, exists already", self.root, self.opens_with),
-            false if self.live => format!("created root {}, which {} open; it is live", self.root, self.opens_with),
-            false => format!("proposed root {}, which {} open", self.root, self.opens_with),
-        };
-        let preview = (!self.hardware.is_empty()).then(|| {
-            format!(
-                "PREVIEW: the root is live once a node can use the key of hardware term {}. Without these keys, nothing \
-                 under it opens, and later versions may not read what is sealed to it. Use it only for tests",
-                list_words(&self.hardware)
-            )
-        });
-        let paragraphs = self.beside.iter().cloned().chain([layout_text(&self.layout, view)]);
-        let awaited = (sent.is_effective() && !self.live)
-            .then_some("The root is not live yet; `keymesh root status` shows which custodians are missing");
-        let outcome = ChangeOutcome::new(sent, what).facts(self).lines(awaited).warnings(&self.warnings).lines(preview);
-        outcome.lines(paragraphs.map(|text| format!("\n{text}")))
-    }
-}
-
-/// Returns warnings about a valid layout that an admin should know before signing it.
-pub fn warnings(committees: &[Committee]) -> Vec<String> {
-    let say = |zones: Vec<String>, what: &str| {
-        (!zones.is_empty()).then(|| format!("the loss of {} alone {what}", list_words(&zones)))
-    };
-    let place = |place: usize| (committees.len() > 1).then_some(place);
-    let irreplaceable =
-        committees.iter().enumerate().filter_map(|(at, committee)| fault_tolerance::advice(committee, place(at)));
-    let shared = layout::custodians_of_several(committees);
-    let shared = (!shared.is_empty()).then(|| {
-        format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
-    });
-    let alone = layout::providers_that_open_alone(committees);
-    [
-        (!alone.is_empty()).then(|| format!("{} could open the root alone", list_words(&alone))),
-        say(layout::zones_that_stop_opening(committees), "stops every release that needs the custodians"),
-        say(layout::zones_that_stop_enrolment(committees), "stops new instances from being bound to their keys"),
-        say(layout::zones_that_delay_revocation(committees), "keeps revocations pending"),
-        shared,
-    ]
-    .into_iter()
-    .flatten()
-    .chain(irreplaceable)
-    .collect()
-}
-
-fn status(env: &Env, wait: Option<Millis>) -> Result<Output, AdminError> {
-    let started = Instant::now();
-    loop {
-        let read = connect::tenant_document(env, None, NodeSelection::All)?;
-        let tenant = read.held.tenant();
-        keymesh_admin::session::known_admins::ensure_undoubted(env, &tenant.tenant)?;
-        let live = tenant.live_root().is_some();
-        if wait.is_some() && !is_root_requested(tenant) {
-            return Err(AdminError::no_root(&tenant.name));
-        }
-        let within = wait.map(|span| Duration::from_millis(span.0));
-        // Many commands need final rights, which follow within seconds after the first root.
-        let settles = || tenant.block == 0 && Awaited::ask(env, tenant).is_imminent(env.now());
-        match within {
-            Some(within) if live && started.elapsed() < within && settles() => {
-                thread::sleep(Duration::from_millis(100))
-            }
-            Some(within) if !live && started.elapsed() < within => thread::sleep(Duration::from_millis(100)),
-            Some(within) if !live => {
-                let what = format!("no root of tenant {} became live", tenant.name);
-                let hint = "`keymesh root status` shows missing attestations, `keymesh pending` missing endorsements";
-                return Err(AdminError::timed_out(what, within).hint(hint));
-            }
-            _ => {
-                let names = principal_names(env, tenant);
-                let silent = silent_nodes(env, &read.held);
-                let mut status = RootStatus::of(&read.held.document, tenant, &names, env.now(), &silent);
-                status.waited_ms = wait.map(|_| u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX));
-                return Ok(Output::of(&status, Detail::Summary));
-            }
-        }
-    }
-}
-
-/// Returns the nodes that accept connections but did not return the document.
-fn silent_nodes(env: &Env, held: &FetchedDocument) -> BTreeSet<NodeId> {
-    let answered: Option<BTreeSet<NodeId>> = held.doors.iter().map(|door| door.node).collect();
-    // With `--node`, only some nodes are asked. A door in the context may not say which node it is.
-    let Some(answered) = answered.filter(|_| !env.has_node_flag()) else { return BTreeSet::new() };
-    let cards = env.mesh_state().into_iter().flat_map(|mesh| mesh.nodes.values());
-    let asked = cards.filter(|card| card.is_reachable()).map(|card| card.node);
-    asked.filter(|node| !answered.contains(node)).collect()
-}
-
-/// Returns true if the tenant has a root, or a proposal of one that waits for endorsements.
-fn is_root_requested(tenant: &TenantState) -> bool {
-    !tenant.roots.is_empty() || tenant.pending.iter().any(|pending| pending.kind == "propose-root")
-}
-
-#[cfg(test)]
-mod tests {
-    use keymesh_admin::report::outcome::StatementStatus;
-    use keymesh_mesh::state::document::Pending;
-
-    use super::*;
-    use crate::testing::document::{TestDocument, key_of};
-    use crate::testing::golden::assert_matches;
-    use crate::testing::reports::{committee, sent};
-
-    #[test]
-    fn a_root_is_awaited_only_once_an_admin_has_proposed_one() {
-        let mut tenant = TestDocument::tenant(2).document.tenant().expect("a tenant").clone();
-        assert!(!is_root_requested(&tenant));
-        let (statement, author) = (StatementId::from_bytes([5; 32]), key_of("ann").principal());
-        tenant.pending.push(Pending { statement, kind: "propose-root", author, persons: vec![author], required: 2 });
-        assert!(is_root_requested(&tenant));
-    }
-
-    #[test]
-    fn a_proposed_root() {
-        let layout = vec![committee(&["aws/a", "gcp/a", "azure/a"], 2, 0)];
-        let mut report = ProposedRoot {
-            root: RootId::from(StatementId::from_bytes([5; 32])),
-            live: false,
-            opens_with: layout::phrase(&layout),
-            committees: trust_report::committees(&layout),
-            hardware: Vec::new(),
-            warnings: vec!["the loss of aws/a alone keeps revocations pending".into()],
-            beside: Some("Another root is live".into()),
-            layout,
-        };
-        let waits = || sent("propose-root", StatementStatus::Waits { have: 1, required: 2 });
-        let view = View { width: Some(80), detail: Detail::Summary };
-        assert_matches("root-create", &report.outcome(waits(), &view));
-        report.hardware = vec!["bank".to_owned()];
-        assert_matches("root-create-hardware", &report.outcome(waits(), &view));
+        Command::Recover(recover) => recover::run(env, recover),
+        Command::Hardware(hardware::Command::Show) => Ok(Output::summary(&root::hardware(env)?)),
     }
 }

@@ -14,16 +14,18 @@ use keymesh_admin::report::lockout::{Admins, Role};
 use keymesh_admin::report::tenant::TenantReport;
 use keymesh_admin::report::tenants::{CreatedTenant, PlacedNode, TenantEntry, TenantList};
 use keymesh_admin::report::trust_report::TrustReport;
-use keymesh_admin::session::change_set::{ChangeSet, SubmitReport};
+use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::{self, NodeSelection};
 use keymesh_admin::session::env::{Door, Env};
 use keymesh_admin::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
 use keymesh_admin::session::names::{self, principal_names};
 use keymesh_admin::session::node_levels::{founders_adoption, founders_choice};
 use keymesh_admin::session::{author, tenant_lookup};
+use keymesh_admin::tenant::placement::{placement, send_placements};
 use keymesh_admin::text::format::count;
 use keymesh_admin::text::natural_order::natural_key;
 use keymesh_admin::text::view::Detail;
+use keymesh_admin::upgrade;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
@@ -32,7 +34,6 @@ use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 use trust_basis::TrustBasisReport;
 
-use crate::commands::upgrade;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 
@@ -217,7 +218,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::List => list(env),
         Command::Describe { fields } => describe(env, &fields),
         Command::Set { endorsements } => set(env, endorsements),
-        Command::Upgrade { name, consent } => upgrade::tenant(env, name.as_deref(), consent),
+        Command::Upgrade { name, consent } => consent.apply(env, upgrade::tenant(env, name.as_deref())?),
         Command::PostQuantum(command) => post_quantum::run(env, &command),
         Command::TrustReport { name, all } => {
             let read = connect::tenant_document(env, name.as_deref(), NodeSelection::All)?;
@@ -250,30 +251,6 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
             Ok(sent.outcome(format!("proposed to place {}", card.name)).facts(placed).line(next).into())
         }
         Command::Displace(command) => displace::run(env, &command),
-    }
-}
-
-/// Sends statements that place nodes. Nodes that hold the tenant's data forward it to the new ones. A node of an
-/// earlier version accepts the data only from a command that runs after its placement took effect.
-pub fn send_placements(env: &Env, mut changes: ChangeSet, cards: &[NodeCard]) -> Result<SubmitReport, AdminError> {
-    let placed: Vec<&NodeCard> =
-        cards.iter().filter(|card| changes.held.tenant().nodes.contains_key(&card.node)).collect();
-    if placed.is_empty() {
-        return changes.send(env, NodeSelection::All);
-    }
-    changes.also_to(placed.into_iter().flat_map(connect::doors_of));
-    changes.send_everything(env)
-}
-
-/// Returns a node's placement, with the facts that the mesh has about the node.
-pub fn placement(card: &NodeCard, lessee: bool) -> Placement {
-    Placement {
-        node: card.node,
-        sealing: card.sealing,
-        zone: card.zone.clone(),
-        provider: card.provider.clone(),
-        lessee,
-        own: false,
     }
 }
 

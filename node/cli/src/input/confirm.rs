@@ -3,13 +3,13 @@
 use std::io::{self, BufRead as _, Read as _, Write as _};
 
 use clap::Args;
-use keymesh_admin::Plan;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::subject::Spelling;
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::to_json;
 use keymesh_admin::text::view::Detail;
+use keymesh_admin::{Consequences, Plan, Procedure};
 use keymesh_client::passphrase_input::is_interactive;
 
 use crate::output::Output;
@@ -69,12 +69,20 @@ impl Consent {
     /// Shows the impact of a plan, asks if it has one, and applies it. The JSON of the result contains the plan.
     pub fn apply<T: Render>(self, env: &Env, mut plan: Plan<T>) -> Result<Output, AdminError> {
         self.agree(env, &mut plan)?;
-        let consequences = to_json(plan.consequences());
-        let mut output = Output::of(&plan.apply(env)?, Detail::Summary);
-        if let Some(fields) = output.json.as_object_mut() {
-            fields.insert("plan".to_owned(), consequences);
-        }
-        Ok(output)
+        let consequences = plan.consequences().clone();
+        Ok(planned_output(&plan.apply(env)?, &consequences))
+    }
+
+    /// Like [`Consent::apply`], for each step of a procedure. The JSON contains the changes of all steps.
+    pub fn follow<T: Render>(self, env: &mut Env, procedure: Procedure<T>) -> Result<Output, AdminError> {
+        let mut all = Consequences::default();
+        let result = procedure.finish(env, |env, step| {
+            let plan = step.plan();
+            all.changes.extend_from_slice(&plan.consequences().changes);
+            all.tolerance = plan.consequences().tolerance.clone().or(all.tolerance.take());
+            self.agree(env, plan)
+        })?;
+        Ok(planned_output(&result, &all))
     }
 
     /// Shows the impact of a plan, and asks if it has one.
@@ -107,6 +115,14 @@ impl Consent {
 /// Applies a plan of a command that never asks.
 pub fn apply<T: Render>(env: &Env, plan: Plan<T>) -> Result<Output, AdminError> {
     Consent::GIVEN.apply(env, plan)
+}
+
+fn planned_output(result: &impl Render, consequences: &Consequences) -> Output {
+    let mut output = Output::of(result, Detail::Summary);
+    if let Some(fields) = output.json.as_object_mut() {
+        fields.insert("plan".to_owned(), to_json(consequences));
+    }
+    output
 }
 
 fn is_yes(answer: &str) -> bool {

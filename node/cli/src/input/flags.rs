@@ -1,6 +1,6 @@
 //! The flags that every command accepts, and the user at the terminal.
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -60,6 +60,12 @@ impl User for Terminal {
     fn progress(&self, text: &str) {
         // Continue even if standard error was closed.
         let _ = writeln!(io::stderr().lock(), "{text}");
+    }
+
+    fn waiting(&self, text: &str) {
+        if io::stderr().is_terminal() {
+            self.progress(&format!("  {text}"));
+        }
     }
 
     fn passphrase(&self, key_file: &Path, tries: usize) -> Result<SecretBytes, AdminError> {

@@ -1,21 +1,12 @@
-//! Recovery holders: their public cards, and the keys that they keep offline.
+//! The keys that recovery holders keep offline.
 
 use std::path::Path;
 
 use keymesh_admin::error::AdminError;
-use keymesh_admin::session::holder_exchange;
-use keymesh_client::holder::{HolderCard, HolderSecret};
+use keymesh_client::holder::HolderSecret;
 use keymesh_client::keyfile::{self, KeyFileError};
 use keymesh_client::passphrase_input::{self, PassphraseError};
 use keymesh_wire::text;
-
-/// Maximum size of a card.
-const CARD_BYTES: usize = 64 * 1024;
-
-/// Reads a holder's card.
-pub fn read_card(path: &Path) -> Result<HolderCard, AdminError> {
-    holder_exchange::read(path, CARD_BYTES, "the card of a recovery holder (NAME.holder)")
-}
 
 /// Reads a holder's key from a file, or from standard input for `-`. Without a file, asks for the written key.
 pub fn read_secret(file: Option<&Path>) -> Result<HolderSecret, AdminError> {

@@ -6,7 +6,6 @@ pub mod grantee;
 pub mod holder;
 pub mod key_bytes;
 pub mod key_material;
-pub mod layout_change;
 pub mod new_passphrase;
 pub mod paging;
 pub mod period;

@@ -17,7 +17,9 @@ use keymesh_admin::session::connect::{self, FetchedDocument, FetchedTenant, Node
 use keymesh_admin::session::env::{Door, Env};
 use keymesh_admin::session::names::principal_names;
 use keymesh_admin::session::node_levels::common_level;
+use keymesh_admin::tenant::placement::placement;
 use keymesh_admin::text::view::Detail;
+use keymesh_admin::upgrade;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
@@ -29,8 +31,6 @@ use keymesh_wire::suite::LEVEL;
 use super::previous_nodes::ensure_lost;
 use crate::commands::context::{forget_voters_and_admins, remember_card};
 use crate::commands::node::{ensure_distinct, read_invite, wait_for_start};
-use crate::commands::tenant::placement;
-use crate::commands::upgrade;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

@@ -11,6 +11,7 @@ use keymesh_admin::backup::snapshot::{Snapshot, Source};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
 use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::holder_exchange::read_card;
 use keymesh_admin::session::tenant_lookup;
 use keymesh_admin::text::format::count;
 use keymesh_admin::text::view::Detail;
@@ -23,7 +24,6 @@ use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
 use crate::commands::node::protect::PassphraseArgs;
-use crate::input::holder;
 use crate::output::Output;
 
 /// A backup to create.
@@ -164,7 +164,7 @@ fn file_time(time: WallTime) -> String {
 fn recipients(create: &Create) -> Result<Vec<Recipient>, AdminError> {
     let mut found: BTreeMap<SealingPublic, Recipient> = BTreeMap::new();
     for path in &create.to {
-        let card = holder::read_card(path)?;
+        let card = read_card(path)?;
         let key = SealingPublic::from_bytes(card.sealing)
             .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
         let hybrid = card.hybrid.or_else(|| found.remove(&key)?.hybrid);

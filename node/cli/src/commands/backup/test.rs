@@ -16,6 +16,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::BackupReport;
 use keymesh_admin::report::recovery_sets::unrecoverable_roots;
 use keymesh_admin::report::restore_test::{HolderTest, NextSigners, RestoreTest, TestRequest};
+use keymesh_admin::root::drill::new_request;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::holder_exchange::{
     REQUEST_BYTES, invalid, other_task, read, read_answered_request, read_answers, write,
@@ -31,7 +32,6 @@ use serde::{Deserialize, Serialize};
 
 use super::prospect::Prospect;
 use super::restore::fill;
-use crate::commands::root::drill::new_request;
 use crate::input::holder;
 use crate::node_error::failed;
 use crate::output::Output;
@@ -106,7 +106,7 @@ fn begin(env: &Env, test: &Test, file: &Path) -> Result<Output, AdminError> {
     let tenants: Vec<&Prospect> = prospects.iter().filter(|prospect| can_be_tested(&prospect.document)).collect();
     let chosen = choose(env, &tenants)?;
     let mut requests = match chosen {
-        Some(tenant) => requests(test, tenant, backup.complete)?.into_iter(),
+        Some(tenant) => requests(env, test, tenant, backup.complete)?.into_iter(),
         None => Vec::new().into_iter(),
     };
     let others = tenants.iter().filter(|other| chosen.is_none_or(|chosen| chosen.document.id() != other.document.id()));
@@ -174,12 +174,12 @@ fn choose<'t>(env: &Env, tenants: &[&'t Prospect]) -> Result<Option<&'t Prospect
 }
 
 /// Writes a request for the newest recovery holders of each needed root, beginning with the roots in use.
-fn requests(test: &Test, prospect: &Prospect, is_intact: bool) -> Result<Vec<TestRequest>, AdminError> {
+fn requests(env: &Env, test: &Test, prospect: &Prospect, is_intact: bool) -> Result<Vec<TestRequest>, AdminError> {
     let tenant = prospect.tenant();
     let mut roots: Vec<_> = tenant.needed_roots().filter(|root| root.live).collect();
     roots.sort_by_key(|root| root.replaced_by.is_some());
     let sets = roots.into_iter().filter_map(|root| tenant.newest_recovery_set(&root.id));
-    let all = sets.map(|(set, _)| new_request(&prospect.document, set, &BTreeSet::new()));
+    let all = sets.map(|(set, _)| new_request(env, &prospect.document, set, &BTreeSet::new()));
     let all: Vec<HolderRequest> = all.collect::<Result<_, _>>()?;
     let is_complete =
         is_intact && tenant.unrecoverable_roots().is_empty() && prospect.report().lost_machines.is_empty();

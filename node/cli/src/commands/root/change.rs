@@ -1,37 +1,14 @@
-//! `keymesh root refresh` and `keymesh root reshare`: propose new shares of a root, and show the progress.
-//!
-//! The commands sign a proposal, and the custodians do the rest among themselves.
-
-use std::io::{IsTerminal, Write as _};
-use std::thread;
-use std::time::{Duration, Instant};
+//! `keymesh root refresh` and `keymesh root reshare`.
 
 use clap::Args;
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use keymesh_admin::report::layout::{self, Committee};
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
-use keymesh_admin::report::post_quantum::loot;
-use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::root::change::{self, Selection};
 use keymesh_admin::session::committee::CommitteeText;
-use keymesh_admin::session::connect::{self, NodeSelection};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::session::root_lookup;
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::names::Names;
 use keymesh_admin::text::time::parse_span;
-use keymesh_mesh::state::tenant::{Root, RootCommittee, Weakening};
-use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
-use keymesh_wire::ids::StatementId;
 use keymesh_wire::time::Millis;
-use serde::Serialize;
-use serde_json::json;
 
-use super::replace_lost;
-use crate::input::confirm::Consent;
-use crate::input::layout_change;
+use crate::input::confirm::{Consent, apply};
 use crate::output::Output;
 
 /// Selects a committee, and how long to wait.
@@ -63,272 +40,17 @@ pub struct ReshareTo {
     consent: Consent,
 }
 
-/// Proposes new shares for the same custodians.
-pub fn refresh(env: &Env, which: &Which) -> Result<Output, AdminError> {
-    let mut changes = ChangeSet::on_tenant(env)?;
-    let tenant = changes.held.tenant();
-    let sharing = next(tenant, which, &principal_names(env, tenant))?;
-    let id = changes.add(env, &Body::RefreshShares(sharing))?;
-    let sent = changes.send(env, NodeSelection::All)?.report();
-    let completed = wait(env, which.wait, sharing, None)?;
-    Ok(outcome(sent, id, sharing, None, completed.as_ref()).into())
-}
-
-/// Proposes new shares for other custodians.
-pub fn reshare(env: &Env, reshare: &ReshareTo) -> Result<Output, AdminError> {
-    let which = &reshare.which;
-    let committee = |tenant: &TenantState, names: &Names| next(tenant, which, names);
-    if !reshare.lost.is_empty()
-        && let Some(output) = replace_lost::prepare(env, committee, &reshare.lost, &reshare.to, reshare.consent)?
-    {
-        return Ok(output);
-    }
-    let changes = ChangeSet::on_tenant(env)?;
-    let tenant = changes.held.tenant();
-    let names = principal_names(env, tenant);
-    let sharing = next(tenant, which, &names)?;
-    let root = &tenant.roots[&sharing.root];
-    let spec = tenant.with_matched_successors(root, sharing.committee, reshare.to.resolve(tenant, &names)?);
-    let specs = specs_after(root, sharing.committee, &spec);
-    let committees: Vec<Committee> =
-        specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
-    layout::check(&specs, &committees, &tenant.accepted_providers)?;
-    let mut warnings = crate::commands::root::warnings(&committees);
-    let phrase = committees[usize::from(sharing.committee)].phrase();
-    let committee = &root.committees[usize::from(sharing.committee)];
-    let is_moving = epochs_in_progress(&changes.held.document, tenant, root.id, &names, env.now())
-        .iter()
-        .any(|change| change.sharing.committee == sharing.committee);
-    if committee.spec == spec && !is_moving {
-        let current = EpochRef { epoch: committee.epoch, ..sharing };
-        wait(env, which.wait, current, None)?;
-        return Ok(unchanged(current, &phrase, &warnings).into());
-    }
-    let proposed = propose(env, changes, Reshare { sharing, spec: spec.clone(), recovery: None }, reshare.consent)?;
-    let completed = wait(env, which.wait, sharing, Some(&spec))?;
-    warnings.extend(proposed.warnings);
-    Ok(outcome(proposed.sent, proposed.change, sharing, Some((&phrase, &warnings)), completed.as_ref()).into())
-}
-
-/// A reshare that was sent.
-#[derive(Debug)]
-pub struct ProposedReshare {
-    pub change: StatementId,
-    pub sent: SentReport,
-    /// The ways in which it weakens the root.
-    pub warnings: Vec<String>,
-}
-
-/// Proposes or endorses a reshare to a valid layout. Asks the user first if it weakens the root.
-pub fn propose(
-    env: &Env,
-    mut changes: ChangeSet,
-    reshare: Reshare,
-    consent: Consent,
-) -> Result<ProposedReshare, AdminError> {
-    let (tenant, Reshare { sharing, spec, .. }) = (changes.held.tenant(), &reshare);
-    let root = &tenant.roots[&sharing.root];
-    let mut warnings = layout_change::confirm(env, consent, tenant, root, &specs_after(root, sharing.committee, spec))?;
-    if let Some(weakening) = weakening(&changes.held.document, root, sharing.committee, spec) {
-        consent.ask(env, || vec![format!("WARNING: {weakening}.")])?;
-        warnings.push(weakening);
-    }
-    let change = changes.add(env, &Body::ReshareRoot(reshare))?;
-    Ok(ProposedReshare { change, sent: changes.send(env, NodeSelection::All)?.report(), warnings })
-}
-
-/// Returns the committees of a root after one of them has changed.
-pub fn specs_after(root: &Root, committee: u8, new: &CommitteeSpec) -> Vec<CommitteeSpec> {
-    let mut specs = root.specs();
-    specs[usize::from(committee)] = new.clone();
-    specs
-}
-
-/// Describes how a new committee would lower the protection of existing keys against quantum computers.
-pub fn weakening(document: &Document, root: &Root, committee: u8, new: &CommitteeSpec) -> Option<String> {
-    let fewer = document.tenant()?.weakening(root, committee, new);
-    let fewer = fewer.map(|Weakening { before, after }| format!("{}, instead of {before}", loot(after)));
-    let providers = document.providers_gaining_set_secrets(root, committee, new);
-    let providers =
-        providers.into_iter().map(|provider| format!("the disks of present and former nodes at {provider}"));
-    let ways: Vec<String> = fewer.into_iter().chain(providers).collect();
-    (!ways.is_empty()).then(|| {
-        format!(
-            "a later quantum computer then opens existing keys with {}, and this cannot be undone",
-            ways.join(", or with ")
-        )
-    })
-}
-
-/// Returns the outcome of `keymesh root reshare` to the present custodians, for example because other admins ran the same
-/// command.
-fn unchanged(current: EpochRef, custodians: &str, warnings: &[String]) -> ChangeOutcome {
-    let EpochRef { root, epoch, .. } = current;
-    let what = format!("nothing to do: since epoch {epoch}, the shares of root {root} are with {custodians}");
-    let facts = json!({"change": null, "sharing": current, "to": custodians});
-    ChangeOutcome::new(SentReport::default(), what)
-        .facts(facts)
-        .warnings(warnings)
-        .line("To give them new shares, run: keymesh root refresh")
-}
-
-/// Returns the outcome of `keymesh root refresh`, or of `keymesh root reshare` to `new` custodians with these warnings.
-fn outcome(
-    sent: SentReport,
-    change: StatementId,
-    sharing: EpochRef,
-    new: Option<(&str, &[String])>,
-    completed: Option<&CompletedEpoch>,
-) -> ChangeOutcome {
-    let EpochRef { root, epoch, .. } = sharing;
-    let what = match new {
-        None => format!("requested epoch {epoch} of root {root}: new shares for the same custodians"),
-        Some((new, _)) => format!("proposed epoch {epoch} of root {root}: shares for {new}"),
-    };
-    let outcome = ChangeOutcome::new(sent, what).facts(json!({"change": change, "sharing": sharing}));
-    let outcome = match new {
-        None => outcome,
-        Some((new, warnings)) => outcome.facts(json!({ "to": new })).warnings(warnings),
-    };
-    let progress = match completed {
-        None => "`keymesh root status` shows its progress and what it waits for".to_owned(),
-        Some(CompletedEpoch { epoch, custodians, .. }) => {
-            format!("epoch {epoch} is complete: all {custodians} custodians have their shares")
-        }
-    };
-    outcome.line(progress).facts(completed)
-}
-
-/// An epoch of which all custodians have their shares.
-#[derive(Debug, Serialize)]
-pub(super) struct CompletedEpoch {
-    epoch: u32,
-    waited_ms: u64,
-    #[serde(skip)]
-    custodians: usize,
-}
-
-/// Returns the next epoch of the selected committee of a live root.
-fn next(tenant: &TenantState, which: &Which, names: &Names) -> Result<EpochRef, AdminError> {
-    let root = match &which.root {
-        Some(root) => root_lookup::by_id(tenant, root, names)?,
-        None => root_lookup::only(tenant, names)?,
-    };
-    let place = which.committee.checked_sub(1).filter(|place| usize::from(*place) < root.committees.len());
-    let place = place.ok_or_else(|| {
-        let (asked, have) = (which.committee, root.committees.len());
-        AdminError::usage(format!("root {} has no committee {asked}; its committees are 1 to {have}", root.id))
-    })?;
-    let committee = &root.committees[usize::from(place)];
-    if committee.frozen {
-        let what = "two certificates exist for its next epoch, so more custodians are dishonest than it tolerates";
-        return Err(AdminError::usage(format!("committee {} of root {} is frozen: {what}", which.committee, root.id)));
-    }
-    Ok(EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 })
-}
-
-/// Waits for the epoch if requested, and reports progress. `wanted` is the committee of a reshare.
-///
-/// # Errors
-/// [`ErrorKind::TimedOut`] with what the epoch waits for; [`ErrorKind::Overtaken`] if another change became this epoch.
-pub(super) fn wait(
-    env: &Env,
-    span: Option<Millis>,
-    sharing: EpochRef,
-    wanted: Option<&CommitteeSpec>,
-) -> Result<Option<CompletedEpoch>, AdminError> {
-    let Some(span) = span else { return Ok(None) };
-    let (started, within) = (Instant::now(), Duration::from_millis(span.0));
-    let mut last_text = String::new();
-    loop {
-        let read = connect::tenant_document(env, None, NodeSelection::All)?;
-        let tenant = read.held.tenant();
-        let committee =
-            tenant.roots.get(&sharing.root).and_then(|root| root.committees.get(usize::from(sharing.committee)));
-        let made = committee.filter(|committee| committee.epoch >= sharing.epoch);
-        let became = |committee: &RootCommittee, wanted: &CommitteeSpec| match committee.epoch == sharing.epoch {
-            true => committee.spec == *wanted,
-            false => committee.specs.contains(wanted),
-        };
-        if let (Some(committee), Some(wanted)) = (made, wanted)
-            && !became(committee, wanted)
-        {
-            let (epoch, root) = (sharing.epoch, sharing.root);
-            let what = format!("another change took epoch {epoch} of root {root}, so this one cannot complete");
-            return Err(AdminError::new(ErrorKind::Overtaken, what)
-                .hint("run the same command again to request the next epoch"));
-        }
-        let complete = made.filter(|c| c.epoch > sharing.epoch || c.holders.len() == c.spec.members.len());
-        let changed = tenant.roots.get(&sharing.root).filter(|_| wanted.is_some());
-        let mut lacking = changed.map(|root| tenant.custodians_without_used_secrets(root)).unwrap_or_default();
-        lacking.retain(|node| wanted.is_some_and(|wanted| wanted.members.contains(node)));
-        if let Some(committee) = complete.filter(|_| lacking.is_empty()) {
-            return Ok(Some(CompletedEpoch {
-                epoch: committee.epoch,
-                waited_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
-                custodians: committee.spec.members.len(),
-            }));
-        }
-        let names = principal_names(env, tenant);
-        let (now, why) = match made {
-            Some(_) if complete.is_some() => {
-                let lacking = list_words(&names.list(&lacking));
-                let why = "The secrets come from the former custodians, which must keep running until then, or from recovery \
-                           holders who have shares of them";
-                (format!("{lacking} cannot open the keys that are protected against quantum computers"), why.to_owned())
-            }
-            Some(committee) => {
-                let members = committee.spec.members.iter();
-                let missing = list_words(&names.list(members.filter(|member| !committee.holders.contains(*member))));
-                let held = format!("{} of {}", committee.holders.len(), committee.spec.members.len());
-                let why = format!(
-                    "It waits for {missing} to take the new share, which happens automatically once {missing} runs. \
-                     Until then, the others also keep their old shares"
-                );
-                (format!("epoch {} is agreed on; {held} custodians have their shares", committee.epoch), why)
-            }
-            None => {
-                let changes = epochs_in_progress(&read.held.document, tenant, sharing.root, &names, env.now());
-                let change = changes.iter().find(|change| change.sharing == sharing);
-                let why = change.and_then(EpochProgress::waits_for).map(|what| format!("It {what}"));
-                let why = why.unwrap_or_else(|| "`keymesh root status` shows its progress".to_owned());
-                (change.map_or_else(|| "no custodian has started yet".to_owned(), EpochProgress::describe), why)
-            }
-        };
-        if now != last_text && std::io::stderr().is_terminal() {
-            // The command succeeds even if progress cannot be printed.
-            let _ = writeln!(std::io::stderr(), "  {now}");
-        }
-        last_text = now;
-        if started.elapsed() >= within {
-            let (epoch, root, seconds) = (sharing.epoch, sharing.root, within.as_secs());
-            let what = format!("epoch {epoch} of root {root} is not complete: {last_text}, after {seconds} s. {why}");
-            return Err(AdminError::new(ErrorKind::TimedOut, what));
-        }
-        thread::sleep(Duration::from_millis(100));
+impl From<Which> for Selection {
+    fn from(Which { root, committee, wait }: Which) -> Self {
+        Self { root, committee, wait }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use keymesh_admin::report::outcome::StatementStatus;
-    use keymesh_wire::ids::RootId;
+pub fn refresh(env: &Env, which: Which) -> Result<Output, AdminError> {
+    apply(env, change::refresh(env, &which.into())?)
+}
 
-    use super::*;
-    use crate::testing::golden::assert_matches;
-    use crate::testing::reports::sent;
-
-    #[test]
-    fn changes_of_shares() {
-        let sharing = EpochRef { root: RootId::from_bytes([2; 32]), committee: 0, epoch: 2 };
-        let change = StatementId::from_bytes([5; 32]);
-        let refreshed = sent("refresh-shares", StatementStatus::Effective);
-        let completed = CompletedEpoch { epoch: 2, waited_ms: 1500, custodians: 5 };
-        assert_matches("root-refresh", &outcome(refreshed, change, sharing, None, Some(&completed)));
-        let warnings = ["the loss of aws/a alone keeps revocations pending".to_owned()];
-        let reshared = sent("reshare-root", StatementStatus::Waits { have: 1, required: 2 });
-        let new = Some(("2 of 3 at aws, azure and gcp", &warnings[..]));
-        assert_matches("root-reshare", &outcome(reshared, change, sharing, new, None));
-        assert_matches("root-reshare-unchanged", &unchanged(sharing, "2 of 3 at aws, azure and gcp", &warnings));
-    }
+pub fn reshare(env: &mut Env, ReshareTo { to, lost, which, consent }: ReshareTo) -> Result<Output, AdminError> {
+    let procedure = change::reshare(env, which.into(), to, &lost)?;
+    consent.follow(env, procedure)
 }

@@ -4,16 +4,9 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::hardware_terms::HardwareTerms;
-use keymesh_admin::session::connect::{self, NodeSelection};
-use keymesh_admin::session::env::Env;
 use keymesh_admin::session::hardware_key;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::text::view::Detail;
 use keymesh_wire::body::HardwareTerm;
 use keymesh_wire::name::new_name;
-
-use crate::output::Output;
 
 /// Show hardware terms.
 #[derive(Debug, Subcommand)]
@@ -51,17 +44,6 @@ pub fn read_terms(files: &[TermFile]) -> Result<Vec<HardwareTerm>, AdminError> {
     let mut terms = files.iter().map(term).collect::<Result<Vec<_>, _>>()?;
     terms.sort();
     Ok(terms)
-}
-
-/// Runs the subcommand.
-pub fn run(env: &Env, command: &Command) -> Result<Output, AdminError> {
-    match command {
-        Command::Show => {
-            let read = connect::tenant_document(env, None, NodeSelection::All)?;
-            let tenant = read.held.tenant();
-            Ok(Output::of(&HardwareTerms::of(tenant, &principal_names(env, tenant)), Detail::Summary))
-        }
-    }
 }
 
 #[cfg(test)]

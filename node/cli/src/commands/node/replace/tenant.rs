@@ -10,12 +10,14 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use keymesh_admin::report::handover::StepState;
 use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::root::change;
 use keymesh_admin::session::change_set::{ChangeSet, name_of, status_of};
 use keymesh_admin::session::committee::text_of;
 use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
 use keymesh_admin::session::env::{ChangedDocument, Env};
 use keymesh_admin::session::equal_proposal;
 use keymesh_admin::session::names::principal_names;
+use keymesh_admin::tenant::placement::{placement, send_placements};
 use keymesh_admin::text::format::{count, list_words};
 use keymesh_admin::text::ids::short;
 use keymesh_admin::text::names::Names;
@@ -28,8 +30,6 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::shell_word;
 
 use super::{Run, names_of, turn};
-use crate::commands::root::change;
-use crate::commands::tenant::{placement, send_placements};
 
 /// A tenant as one round sees it.
 struct Tenant<'t> {
@@ -113,7 +113,9 @@ impl Run<'_> {
             None => {
                 let name = name_of(&held.document);
                 env.progress(format_args!("{name}: {what}"));
-                let proposed = change::propose(env, tenant.changes(env)?, reshare, self.command.consent)?;
+                let mut plan = change::propose(env, tenant.changes(env)?, reshare)?;
+                self.command.consent.agree(env, &mut plan)?;
+                let proposed = plan.apply(env)?;
                 self.report.warnings.extend(proposed.warnings.iter().map(|warning| format!("{name}: {warning}")));
                 turn::confirming()
             }

@@ -4,18 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::report::fault_tolerance::{self, SMALLEST};
-use keymesh_admin::report::layout::{self, Committee, how_to_accept};
-use keymesh_admin::session::committee::CommitteeText;
-use keymesh_admin::text::format::{count, list_words};
-use keymesh_admin::text::ids::short;
-use keymesh_admin::text::names::Names;
-use keymesh_admin::text::natural_order::natural_key;
 use keymesh_advisor::planner::committee_among;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Placement};
 use keymesh_wire::statement::CheckedStatement;
+
+use crate::error::{AdminError, ErrorKind};
+use crate::report::fault_tolerance::{self, SMALLEST};
+use crate::report::layout::{self, Committee, how_to_accept};
+use crate::session::committee::CommitteeText;
+use crate::text::format::{count, list_words};
+use crate::text::ids::short;
+use crate::text::names::Names;
+use crate::text::natural_order::natural_key;
 
 /// Returns the planner's committee for the tenant's nodes.
 pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {

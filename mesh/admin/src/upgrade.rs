@@ -1,21 +1,10 @@
-//! `keymesh tenant upgrade` and `keymesh mesh upgrade`: the admins adopt the rules of this version for a document.
+//! Lets the admins of a tenant or mesh adopt the rules of this version.
 //!
 //! Programs of earlier versions stop working with the document, so this never happens without a decision of its admins.
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::final_rights::AwaitedUpgrade;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport};
-use keymesh_admin::session::change_set::{BaseState as _, ChangeSet, name_of};
-use keymesh_admin::session::connect::{FetchedDocument, NodeSelection};
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::session::node_levels::node_levels;
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
@@ -25,42 +14,46 @@ use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::suite::{LEVEL, Level};
 use serde::Serialize;
 
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::final_rights::AwaitedUpgrade;
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::change_set::{BaseState as _, ChangeSet, name_of};
+use crate::session::connect::{FetchedDocument, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::node_levels::node_levels;
+use crate::text::format::list_words;
+use crate::text::names::Names;
 
 /// Time that the command waits until the nodes apply the rules.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Adopts the rules of this version for a tenant.
-pub fn tenant(env: &Env, named: Option<&str>, consent: Consent) -> Result<Output, AdminError> {
+pub fn tenant(env: &Env, named: Option<&str>) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_named_tenant(env, named)?;
     let names = principal_names(env, changes.held.tenant());
-    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.into())
+    upgrade(env, changes, &names, &BTreeSet::new())
 }
 
 /// Adopts the rules of this version for a tenant whose present ones would lose keys with the `lost` nodes. Until these are
 /// declared lost, the voters may be too few to confirm it.
-pub fn before_loss(
-    env: &Env,
-    changes: ChangeSet,
-    lost: &BTreeSet<NodeId>,
-    consent: Consent,
-) -> Result<Output, AdminError> {
+pub fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
     let names = principal_names(env, changes.held.tenant());
     env.progress(format_args!(
         "WARNING: under the present rules of {}, the loss of these nodes undoes earlier decisions, so that keys do not open. \
          It needs the rules of this version first",
         name_of(&changes.held.document)
     ));
-    let outcome = upgrade(env, changes, &names, lost, consent)?;
-    Ok(outcome.line("Run the same command again once more than half of the admins have agreed").into())
+    let plan = upgrade(env, changes, &names, lost)?;
+    Ok(plan.map(|outcome| outcome.line("Run the same command again once more than half of the admins have agreed")))
 }
 
 /// Adopts the rules of this version for the mesh.
-pub fn mesh(env: &Env, consent: Consent) -> Result<Output, AdminError> {
+pub fn mesh(env: &Env) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_mesh(env)?;
     let names = Names::of_mesh(changes.held.mesh());
-    Ok(upgrade(env, changes, &names, &BTreeSet::new(), consent)?.into())
+    upgrade(env, changes, &names, &BTreeSet::new())
 }
 
 /// What the command adds to the JSON of its statements.
@@ -71,18 +64,12 @@ struct Upgraded {
 }
 
 /// Adopts the rules, once all nodes except the `lost` ones run this version.
-fn upgrade(
-    env: &Env,
-    mut changes: ChangeSet,
-    names: &Names,
-    lost: &BTreeSet<NodeId>,
-    consent: Consent,
-) -> Result<ChangeOutcome, AdminError> {
+fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
     let (document, name) = (&changes.held.document, name_of(&changes.held.document));
     let level = document.blocks().level();
     if level >= LEVEL {
         let text = format!("{name} already uses the rules of this version");
-        return Ok(ChangeOutcome::with_own_status(SentReport::default(), text).facts(Upgraded { level }));
+        return Ok(Plan::done(ChangeOutcome::with_own_status(SentReport::default(), text).facts(Upgraded { level })));
     }
     let nodes = &document.state().serving_nodes() - lost;
     let awaited = AwaitedUpgrade::new(&nodes, LEVEL, &node_levels(env), names);
@@ -91,18 +78,20 @@ fn upgrade(
         return Err(AdminError::usage(what).hint("upgrade and start all of its nodes, and remove those that are gone"));
     }
     let effects = effects(document, names);
-    consent.ask(env, || [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat())?;
+    let impact = [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat();
     changes.add(env, &Body::AdoptLevel(LEVEL))?;
-    let mut sent = match changes.held.document.mesh().is_some() {
-        true => changes.send_everything(env)?,
-        false => changes.send(env, NodeSelection::All)?,
-    };
-    let level = if sent.is_effective() { raised_level(env, &mut sent.held) } else { level };
-    let what = match level >= LEVEL {
-        true => format!("{name} uses the rules of this version now"),
-        false => format!("proposed the rules of this version for {name}"),
-    };
-    Ok(sent.outcome(what).lines(effects).facts(Upgraded { level }))
+    Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
+        let mut sent = match changes.held.document.mesh().is_some() {
+            true => changes.send_everything(env)?,
+            false => changes.send(env, NodeSelection::All)?,
+        };
+        let level = if sent.is_effective() { raised_level(env, &mut sent.held) } else { level };
+        let what = match level >= LEVEL {
+            true => format!("{name} uses the rules of this version now"),
+            false => format!("proposed the rules of this version for {name}"),
+        };
+        Ok(sent.outcome(what).lines(effects).facts(Upgraded { level }))
+    }))
 }
 
 /// Returns the consequences of giving a document the rules of this version.
@@ -160,9 +149,9 @@ fn losses(level: Level) -> String {
 
 /// Waits until the nodes have raised the document, and returns its level.
 fn raised_level(env: &Env, held: &mut FetchedDocument) -> Level {
-    let until = Instant::now() + RAISE_TIMEOUT;
-    while held.document.blocks().level() < LEVEL && Instant::now() < until {
-        thread::sleep(Duration::from_millis(200));
+    let until = env.platform.instant() + RAISE_TIMEOUT;
+    while held.document.blocks().level() < LEVEL && env.platform.instant() < until {
+        env.platform.sleep(Duration::from_millis(200));
         if held.reread(env).is_err() {
             break;
         }

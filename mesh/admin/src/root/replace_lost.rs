@@ -1,20 +1,10 @@
-//! `keymesh root reshare --lost`: replaces custodians whose machines are destroyed.
+//! Prepares the replacement of custodians whose machines are destroyed.
 //!
 //! If the remaining custodians are too few to decide alone, the admins declare which ones are lost, and place the nodes
 //! that take over. Both have to be in effect before new shares can be created.
 
 use std::collections::BTreeSet;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
-use keymesh_admin::session::change_set::{ChangeSet, status_of};
-use keymesh_admin::session::committee::CommitteeText;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_final_rights;
-use keymesh_admin::session::names::{self, principal_names};
-use keymesh_admin::session::{equal_proposal, presence};
-use keymesh_admin::text::format::{count, list_words};
-use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef};
@@ -22,10 +12,19 @@ use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde_json::json;
 
-use crate::commands::tenant::{placement, send_placements};
-use crate::commands::upgrade;
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::plan::{Draft, Procedure};
+use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use crate::session::change_set::{ChangeSet, status_of};
+use crate::session::committee::CommitteeText;
+use crate::session::env::Env;
+use crate::session::final_rights::ensure_final_rights;
+use crate::session::names::{self, principal_names};
+use crate::session::{equal_proposal, presence};
+use crate::tenant::placement::{placement, send_placements};
+use crate::text::format::{count, list_words};
+use crate::text::names::Names;
+use crate::upgrade;
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -50,15 +49,14 @@ fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
 const ANSWERS: &str = "Run the command without --lost, so that the node helps to replace itself; if it must go at once, \
                        stop it permanently first";
 
-/// Ensures that custodians are declared lost and that their successors are placed. Returns the output of these
+/// Ensures that custodians are declared lost and that their successors are placed. The result is the outcome of these
 /// statements if they have to take effect first.
 pub fn prepare(
     env: &Env,
     committee: impl FnOnce(&TenantState, &Names) -> Result<EpochRef, AdminError>,
     lost: &[String],
     to: &CommitteeText,
-    consent: Consent,
-) -> Result<Option<Output>, AdminError> {
+) -> Result<Procedure<Option<ChangeOutcome>>, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
@@ -68,7 +66,7 @@ pub fn prepare(
     if let Ok(EpochRef { root, committee, .. }) = committee(tenant, &names) {
         ensure_enough_remain(&tenant.roots[&root].committees[usize::from(committee)].spec, &(&gone | &tenant.lost))?;
     }
-    declare(env, changes, &gone, &to.nodes, ANSWERS, consent)
+    declare(env, changes, &gone, &to.nodes, ANSWERS)
 }
 
 /// Returns an error if the custodians that are not `lost` have too few shares to deal new ones.
@@ -89,8 +87,7 @@ pub fn declare(
     gone: &BTreeSet<NodeId>,
     successors: &[String],
     if_it_answers: &str,
-    consent: Consent,
-) -> Result<Option<Output>, AdminError> {
+) -> Result<Procedure<Option<ChangeOutcome>>, AdminError> {
     let mesh = env.mesh_document()?;
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
@@ -100,7 +97,7 @@ pub fn declare(
     }
     let authority = changes.held.document.authority();
     if authority.losses_undo_decisions(gone) && !authority.is_adopting(Rule::PAST_DECISIONS_STAY.level()) {
-        return upgrade::before_loss(env, changes, gone, consent).map(Some);
+        return Ok(upgrade::before_loss(env, changes, gone)?.map(Some).into());
     }
     let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
     let (signer, declaration) = (changes.signer.principal(), Body::DeclareLost(unknown.clone()));
@@ -119,19 +116,17 @@ pub fn declare(
         }
     }
     if unknown.is_empty() && new.is_empty() {
-        return Ok(None);
+        return Ok(Procedure::Done(None));
     }
-    let mut done = Vec::new();
+    let (mut done, mut impact) = (Vec::new(), Vec::new());
     if !unknown.is_empty() {
-        consent.ask(env, || {
-            vec![
+        impact = vec![
                 format!("declare {} permanently lost", list_words(&names.list(&unknown))),
                 "Their shares no longer count, also if they return. If one of them still runs, or someone has its disk, it can \
                  help others to decide against you."
                     .to_owned(),
                 "This cannot be undone.".to_owned(),
-            ]
-        })?;
+];
         changes.add(env, &declaration)?;
         done.push(format!("{} declared lost", list_words(&names.list(&unknown))));
     }
@@ -139,13 +134,15 @@ pub fn declare(
         changes.add(env, &Body::PlaceNode(placement(card, true)))?;
         done.push(format!("{} placed", card.name));
     }
-    let sent = send_placements(env, changes, &new)?;
-    if sent.is_effective() {
-        env.progress(done.join("; "));
-        return Ok(None);
-    }
-    let placed: Vec<NodeId> = new.iter().map(|card| card.node).collect();
-    Ok(Some(proposed(sent.report(), &unknown, &placed, &done).into()))
+    Ok(Draft::of(env, changes).warn(impact).step(move |env, changes| {
+        let sent = send_placements(env, changes, &new)?;
+        if sent.is_effective() {
+            env.progress(done.join("; "));
+            return Ok(Procedure::Done(None));
+        }
+        let placed: Vec<NodeId> = new.iter().map(|card| card.node).collect();
+        Ok(Procedure::Done(Some(proposed(sent.report(), &unknown, &placed, &done))))
+    }))
 }
 
 /// Returns the outcome of `keymesh root reshare --lost` if these statements have to take effect first. `done` describes

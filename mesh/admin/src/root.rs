@@ -1,0 +1,307 @@
+//! Proposes a tenant's root and shows its status. Changes of its shares are in [`change`], its replacement in [`replace`], and
+//! its recovery without custodians in [`holders`], [`drill`] and [`recover`].
+
+pub mod accept_provider;
+pub mod change;
+pub mod drill;
+pub mod holders;
+mod layout_change;
+pub mod recover;
+pub mod repair;
+pub mod replace;
+mod replace_lost;
+mod suggestion;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use keymesh_mesh::state::tenant::Root;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, CommitteeSpec, HardwareTerm, RootSpec};
+use keymesh_wire::ids::{NodeId, RootId, StatementId};
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::Millis;
+use serde::Serialize;
+
+use crate::error::AdminError;
+use crate::plan::Plan;
+use crate::report::final_rights::Awaited;
+use crate::report::hardware_terms::{self, HardwareTerms};
+use crate::report::layout::{self, Committee};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::roots::RootStatus;
+use crate::report::trust_report::layout::layout_text;
+use crate::report::trust_report::root::CommitteeReport;
+use crate::report::{fault_tolerance, trust_report};
+use crate::session::change_set::ChangeSet;
+use crate::session::committee::CommitteeText;
+use crate::session::connect::{self, FetchedDocument, NodeSelection};
+use crate::session::env::Env;
+use crate::session::final_rights::ensure_newest_rules;
+use crate::session::names::principal_names;
+use crate::session::root_lookup;
+use crate::text::Render;
+use crate::text::format::list_words;
+use crate::text::names::Names;
+use crate::text::view::View;
+
+/// Proposes a root. Without committees in `texts`, chooses the custodians of the tenant's first root.
+pub fn create(
+    env: &Env,
+    mut texts: Vec<CommitteeText>,
+    hardware: Vec<HardwareTerm>,
+) -> Result<Plan<CreatedRoot>, AdminError> {
+    let mut changes = ChangeSet::on_tenant(env)?;
+    let tenant = changes.held.tenant();
+    if !hardware.is_empty() {
+        ensure_newest_rules(env, tenant)?;
+    }
+    let names = principal_names(env, tenant);
+    let is_suggested = texts.is_empty();
+    if is_suggested {
+        texts.push(suggestion::committee(tenant, &names)?);
+    }
+    let (specs, committees) = resolved_layout(tenant, &names, &texts)?;
+    let mut warnings = warnings(&committees);
+    let beside = root_lookup::live_roots_note(tenant);
+    let opens_with = hardware_terms::opens_with(&committees, &hardware);
+    let terms = hardware.iter().map(|term| term.name.clone()).collect();
+    let body = Body::ProposeRoot(RootSpec { committees: specs.clone(), hardware });
+    let layout = committees.clone();
+    let report = move |root, held: &FetchedDocument, warnings| ProposedRoot {
+        root,
+        live: held.tenant().roots.get(&root).is_some_and(|root| root.live),
+        opens_with,
+        committees: trust_report::committees(&layout),
+        hardware: terms,
+        warnings,
+        beside,
+        layout,
+    };
+    if let Some(known) = equal_root(&changes.held.document, &body) {
+        return Ok(Plan::done(report(known, &changes.held, warnings).outcome(SentReport::default())));
+    }
+    let mut impact = Vec::new();
+    if is_suggested {
+        suggestion::ensure_first(&changes.held.document, &body)?;
+        impact = suggestion::describe(&committees, &warnings);
+    }
+    let present = tenant.live_roots().find(|root| root.replaced_by.is_none());
+    let change = present.map(|present| layout_change::compare(tenant, present, &specs));
+    warnings.extend(layout_change::warnings(change.as_ref()));
+    let root = RootId::from(changes.add(env, &body)?);
+    let draft = layout_change::draft(env, changes, change.as_ref()).warn(impact);
+    Ok(draft.send(NodeSelection::All, move |_, sent| report(root, &sent.held, warnings).outcome(sent.report())))
+}
+
+/// Shows the hardware terms of roots: keys in hardware security modules without which a root opens nothing.
+pub fn hardware(env: &Env) -> Result<HardwareTerms, AdminError> {
+    let read = connect::tenant_document(env, None, NodeSelection::All)?;
+    let tenant = read.held.tenant();
+    Ok(HardwareTerms::of(tenant, &principal_names(env, tenant)))
+}
+
+/// Returns the root in use that an equal proposal created, for example because other admins ran the same command.
+fn equal_root(document: &Document, body: &Body) -> Option<RootId> {
+    let is_equal = |root: &&Root| {
+        let proposal = document.graph().get(&StatementId::from(root.id)).and_then(CheckedStatement::body);
+        proposal == Some(body) && root.replaced_by.is_none() && !root.retired
+    };
+    document.tenant()?.roots.values().find(is_equal).map(|root| root.id)
+}
+
+/// Resolves the committees of a new root, and checks them. Without any, returns none.
+fn resolved_layout(
+    tenant: &TenantState,
+    names: &Names,
+    texts: &[CommitteeText],
+) -> Result<(Vec<CommitteeSpec>, Vec<Committee>), AdminError> {
+    let specs = texts.iter().map(|text| text.resolve(tenant, names)).collect::<Result<Vec<_>, _>>()?;
+    let committees: Vec<Committee> =
+        specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
+    if !specs.is_empty() {
+        layout::check(&specs, &committees, &tenant.accepted_providers)?;
+    }
+    Ok((specs, committees))
+}
+
+/// What `keymesh root create` adds to the JSON of its statement.
+#[derive(Debug, Serialize)]
+struct ProposedRoot {
+    root: RootId,
+    /// True if the custodians have created it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    live: bool,
+    opens_with: String,
+    committees: Vec<CommitteeReport>,
+    /// The names of the hardware terms, which are a preview.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hardware: Vec<String>,
+    warnings: Vec<String>,
+    /// A note about the tenant's other live roots.
+    #[serde(skip)]
+    beside: Option<String>,
+    #[serde(skip)]
+    layout: Vec<Committee>,
+}
+
+impl ProposedRoot {
+    fn outcome(&self, sent: SentReport) -> CreatedRoot {
+        let what = match sent.statements.is_empty() {
+            true => format!("nothing to do: root {}, which {} open, exists already", self.root, self.opens_with),
+            false if self.live => format!("created root {}, which {} open; it is live", self.root, self.opens_with),
+            false => format!("proposed root {}, which {} open", self.root, self.opens_with),
+        };
+        let preview = (!self.hardware.is_empty()).then(|| {
+            format!(
+                "PREVIEW: the root is live once a node can use the key of hardware term {}. Without these keys, nothing \
+                 under it opens, and later versions may not read what is sealed to it. Use it only for tests",
+                list_words(&self.hardware)
+            )
+        });
+        let awaited = (sent.is_effective() && !self.live)
+            .then_some("The root is not live yet; `keymesh root status` shows which custodians are missing");
+        let outcome = ChangeOutcome::new(sent, what).facts(self).lines(awaited).warnings(&self.warnings).lines(preview);
+        let change = outcome.lines(self.beside.iter().map(|text| format!("\n{text}")));
+        CreatedRoot { root: self.root, change, layout: self.layout.clone() }
+    }
+}
+
+/// The result of [`create`].
+#[derive(Debug, Serialize)]
+pub struct CreatedRoot {
+    #[serde(skip)]
+    pub root: RootId,
+    #[serde(flatten)]
+    pub change: ChangeOutcome,
+    #[serde(skip)]
+    layout: Vec<Committee>,
+}
+
+impl Render for CreatedRoot {
+    fn text(&self, view: &View) -> String {
+        format!("{}\n\n{}", self.change.text(view), layout_text(&self.layout, view))
+    }
+
+    fn is_bad(&self) -> bool {
+        self.change.is_bad()
+    }
+}
+
+/// Returns warnings about a valid layout that an admin should know before signing it.
+fn warnings(committees: &[Committee]) -> Vec<String> {
+    let say = |zones: Vec<String>, what: &str| {
+        (!zones.is_empty()).then(|| format!("the loss of {} alone {what}", list_words(&zones)))
+    };
+    let place = |place: usize| (committees.len() > 1).then_some(place);
+    let irreplaceable =
+        committees.iter().enumerate().filter_map(|(at, committee)| fault_tolerance::advice(committee, place(at)));
+    let shared = layout::custodians_of_several(committees);
+    let shared = (!shared.is_empty()).then(|| {
+        format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
+    });
+    let alone = layout::providers_that_open_alone(committees);
+    [
+        (!alone.is_empty()).then(|| format!("{} could open the root alone", list_words(&alone))),
+        say(layout::zones_that_stop_opening(committees), "stops every release that needs the custodians"),
+        say(layout::zones_that_stop_enrolment(committees), "stops new instances from being bound to their keys"),
+        say(layout::zones_that_delay_revocation(committees), "keeps revocations pending"),
+        shared,
+    ]
+    .into_iter()
+    .flatten()
+    .chain(irreplaceable)
+    .collect()
+}
+
+/// Shows the roots. With `wait`, first waits until one is live.
+pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError> {
+    let started = env.platform.instant();
+    loop {
+        let read = connect::tenant_document(env, None, NodeSelection::All)?;
+        let tenant = read.held.tenant();
+        crate::session::known_admins::ensure_undoubted(env, &tenant.tenant)?;
+        let live = tenant.live_root().is_some();
+        if wait.is_some() && !is_root_requested(tenant) {
+            return Err(AdminError::no_root(&tenant.name));
+        }
+        let within = wait.map(|span| Duration::from_millis(span.0));
+        // Many commands need final rights, which follow within seconds after the first root.
+        let settles = || tenant.block == 0 && Awaited::ask(env, tenant).is_imminent(env.now());
+        match within {
+            Some(within) if live && env.platform.since(started) < within && settles() => {
+                env.platform.sleep(Duration::from_millis(100))
+            }
+            Some(within) if !live && env.platform.since(started) < within => {
+                env.platform.sleep(Duration::from_millis(100))
+            }
+            Some(within) if !live => {
+                let what = format!("no root of tenant {} became live", tenant.name);
+                let hint = "`keymesh root status` shows missing attestations, `keymesh pending` missing endorsements";
+                return Err(AdminError::timed_out(what, within).hint(hint));
+            }
+            _ => {
+                let names = principal_names(env, tenant);
+                let silent = silent_nodes(env, &read.held);
+                let mut status = RootStatus::of(&read.held.document, tenant, &names, env.now(), &silent);
+                status.waited_ms =
+                    wait.map(|_| u64::try_from(env.platform.since(started).as_millis()).unwrap_or(u64::MAX));
+                return Ok(status);
+            }
+        }
+    }
+}
+
+/// Returns the nodes that accept connections but did not return the document.
+fn silent_nodes(env: &Env, held: &FetchedDocument) -> BTreeSet<NodeId> {
+    let answered: Option<BTreeSet<NodeId>> = held.doors.iter().map(|door| door.node).collect();
+    // With `--node`, only some nodes are asked. A door in the context may not say which node it is.
+    let Some(answered) = answered.filter(|_| !env.has_node_flag()) else { return BTreeSet::new() };
+    let cards = env.mesh_state().into_iter().flat_map(|mesh| mesh.nodes.values());
+    let asked = cards.filter(|card| card.is_reachable()).map(|card| card.node);
+    asked.filter(|node| !answered.contains(node)).collect()
+}
+
+/// Returns true if the tenant has a root, or a proposal of one that waits for endorsements.
+fn is_root_requested(tenant: &TenantState) -> bool {
+    !tenant.roots.is_empty() || tenant.pending.iter().any(|pending| pending.kind == "propose-root")
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_mesh::state::document::Pending;
+
+    use super::*;
+    use crate::report::outcome::StatementStatus;
+    use crate::testing::document::{TestDocument, key_of};
+    use crate::testing::golden::assert_matches;
+    use crate::testing::reports::{committee, sent};
+
+    #[test]
+    fn a_root_is_awaited_only_once_an_admin_has_proposed_one() {
+        let mut tenant = TestDocument::tenant(2).document.tenant().expect("a tenant").clone();
+        assert!(!is_root_requested(&tenant));
+        let (statement, author) = (StatementId::from_bytes([5; 32]), key_of("ann").principal());
+        tenant.pending.push(Pending { statement, kind: "propose-root", author, persons: vec![author], required: 2 });
+        assert!(is_root_requested(&tenant));
+    }
+
+    #[test]
+    fn a_proposed_root() {
+        let layout = vec![committee(&["aws/a", "gcp/a", "azure/a"], 2, 0)];
+        let mut report = ProposedRoot {
+            root: RootId::from(StatementId::from_bytes([5; 32])),
+            live: false,
+            opens_with: layout::phrase(&layout),
+            committees: trust_report::committees(&layout),
+            hardware: Vec::new(),
+            warnings: vec!["the loss of aws/a alone keeps revocations pending".into()],
+            beside: Some("Another root is live".into()),
+            layout,
+        };
+        let waits = || sent("propose-root", StatementStatus::Waits { have: 1, required: 2 });
+        assert_matches("root-create", &report.outcome(waits()));
+        report.hardware = vec!["bank".to_owned()];
+        assert_matches("root-create-hardware", &report.outcome(waits()));
+    }
+}

@@ -1,0 +1,3 @@
+//! Manages tenants.
+
+pub mod placement;
