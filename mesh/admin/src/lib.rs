@@ -31,6 +31,8 @@ pub mod machine;
 #[doc(hidden)]
 pub mod namespace;
 #[doc(hidden)]
+pub mod node;
+#[doc(hidden)]
 pub mod person;
 #[doc(hidden)]
 pub mod plan;

@@ -49,6 +49,9 @@ pub struct BackupReport {
     /// The documents that do not, and why.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub not_recorded: BTreeMap<String, String>,
+    /// True if the command that created it also checks it, or says how to.
+    #[serde(skip)]
+    pub is_routine: bool,
     /// The age of the backup.
     #[serde(skip)]
     pub now: WallTime,
@@ -179,6 +182,7 @@ impl BackupReport {
             bytes: None,
             recorded: Vec::new(),
             not_recorded: BTreeMap::new(),
+            is_routine: false,
             now,
         }
     }
@@ -260,11 +264,12 @@ impl Render for BackupReport {
                 count(unreadable, "other tenant")
             ));
         }
-        lines.push(match (self.complete, self.bytes) {
-            (true, Some(_)) => format!("Next: keymesh backup verify {file} --holder FILE"),
-            (true, None) => format!("everything in it is intact{}", recorded(self)),
+        lines.extend(match (self.complete, self.bytes) {
+            (true, Some(_)) if self.is_routine => None,
+            (true, Some(_)) => Some(format!("Next: keymesh backup verify {file} --holder FILE")),
+            (true, None) => Some(format!("everything in it is intact{}", recorded(self))),
             (false, _) => {
-                "WARNING: the backup is not complete; keep the last complete one, and create another".to_owned()
+                Some("WARNING: the backup is not complete; keep the last complete one, and create another".to_owned())
             }
         });
         lines.join("\n")

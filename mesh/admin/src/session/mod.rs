@@ -37,6 +37,7 @@ pub mod presence;
 pub mod revoked_rights;
 pub mod right;
 pub mod root_lookup;
+pub mod saved;
 pub mod sealing;
 pub mod signer;
 pub mod spread;

@@ -2,8 +2,6 @@
 
 mod activate;
 mod create;
-mod previous_nodes;
-mod prospect;
 mod restore;
 mod resubmit;
 mod routine;
@@ -96,7 +94,7 @@ pub fn run(env: &mut Env, backup: Backup) -> Result<Output, AdminError> {
         return Err(AdminError::usage("--out, --to and --holder belong after the subcommand"));
     }
     match command {
-        Command::Create(create) => create::run(env, &create),
+        Command::Create(create) => create::run(env, create),
         Command::Verify(verify) => verify::run(env, &verify),
         Command::Test(test) => test::run(env, &test),
         Command::Restore(restore) => restore::run(env, &restore),

@@ -3,20 +3,19 @@
 pub mod invitation;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use invitation::Invitation;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::session::connect;
 use keymesh_admin::session::context::ContextNode;
 use keymesh_admin::session::env::{Door, DoorFlag, Env};
-use keymesh_admin::session::signer;
-use keymesh_admin::session::tenant_lookup;
+use keymesh_admin::session::saved::{
+    absolute, context_text, forget_voters_and_admins, kept_context_note, remember_card,
+};
+use keymesh_admin::session::{connect, signer, tenant_lookup};
 use keymesh_admin::text::Render;
-use keymesh_admin::text::format::to_json;
-use keymesh_admin::text::format::{count, path_text};
+use keymesh_admin::text::format::{path_text, to_json};
 use keymesh_admin::text::table::Table;
 use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::client::{Client, Trust};
@@ -221,13 +220,6 @@ fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>, note
     advice
 }
 
-/// Deletes the records of the mesh's voters and of the tenants' admins. After a restore, the voters can no longer confirm who
-/// follows them, and the backup may be older than the admins.
-pub fn forget_voters_and_admins(env: &Env) {
-    keymesh_admin::session::known_admins::forget(env);
-    let _ = env.context_path().map(|context| fs::remove_file(context.with_extension("roster")));
-}
-
 /// Returns a note for each general flag that is not saved, because other flags set what to save.
 fn unused(env: &Env, set: &Set) -> Vec<String> {
     if set.is_empty() {
@@ -241,23 +233,6 @@ fn unused(env: &Env, set: &Set) -> Vec<String> {
     let used = given.into_iter().filter(|(given, ..)| *given);
     used.map(|(_, flag, instead)| format!("NOTE: {flag} applies to this command only; to save it, use {instead}"))
         .collect()
-}
-
-/// Returns a note that names the context of another mesh, and how to use it.
-pub fn kept_context_note(copy: &Path) -> String {
-    format!("NOTE: the context of the other mesh was kept; use it with --context {}", copy.display())
-}
-
-/// Saves the first door of a node.
-pub fn remember_card(env: &mut Env, card: &keymesh_wire::body::NodeCard) {
-    if let Some(door) = env.addresses.doors(card).first() {
-        env.context.remember(ContextNode { name: card.name.clone(), node: card.node, door: *door });
-    }
-}
-
-/// Makes a path absolute, so that it works from every directory.
-pub fn absolute(path: &Path) -> Result<PathBuf, AdminError> {
-    std::path::absolute(path).map_err(|source| AdminError::file(path, "find", source))
 }
 
 /// Finds out which node is behind a door: by its pinned key, by the mesh's membership, or by an operator's proposal to
@@ -361,15 +336,6 @@ impl Render for ContextReport<'_> {
         lines.extend(self.notes.iter().cloned());
         lines.join("\n")
     }
-}
-
-/// Describes how many nodes the context has.
-pub fn saved_nodes(env: &Env) -> String {
-    format!("{} saved in {}", count(env.context.nodes.len(), "node"), context_text(env))
-}
-
-fn context_text(env: &Env) -> String {
-    env.context_path().map(path_text).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     }
 }
 
-fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, AdminError> {
+pub fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, AdminError> {
     let name = names::new_name(name)?;
     let card_name = format!("{name}.holder");
     let path = out.map_or_else(|| PathBuf::from(&card_name), |out| out.with_file_name(&card_name));

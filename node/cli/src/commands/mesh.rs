@@ -12,6 +12,7 @@ use keymesh_admin::report::lockout::{Admins, Role};
 use keymesh_admin::session::context::Context;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::names;
+use keymesh_admin::session::saved::{absolute, kept_context_note};
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::{count, list_words, path_text};
 use keymesh_admin::text::ids::short;
@@ -31,7 +32,6 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::{membership, text};
 use serde::Serialize;
 
-use crate::commands::context::{absolute, kept_context_note};
 use crate::input::confirm::Consent;
 use crate::output::Output;
 

@@ -1,16 +1,22 @@
 //! `keymesh backup` without a subcommand: writes a backup for the usual holders, and checks it.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keymesh_admin::backup::create::{self, NewBackup};
+use keymesh_admin::backup::snapshot::Source;
+use keymesh_admin::backup::verify::verify;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::report::backup::BackupReport;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::text::Render;
 use keymesh_wire::name::new_name;
 
-use crate::commands::everyday::{Steps, call};
+use crate::commands::everyday::Steps;
+use crate::commands::holder;
 use crate::input::confirm;
+use crate::input::holder::read_secret;
 use crate::output::Output;
 
 /// A backup to write and check.
@@ -33,7 +39,7 @@ impl Routine {
     }
 }
 
-pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, AdminError> {
+pub fn run(env: &Env, routine: &Routine) -> Result<Output, AdminError> {
     // Each mesh has its own holders, although a context can change its mesh.
     let folder = env.context_path()?.with_file_name(format!("holders-{}", env.mesh()?.short()));
     let mut steps = Steps::default();
@@ -42,29 +48,27 @@ pub fn run(env: &mut Env, routine: &Routine) -> Result<Output, AdminError> {
         create_holder(env, &folder, &mut steps)?;
         cards = cards_in(&folder)?;
     }
-    let out = routine.out.clone().unwrap_or_else(|| ".".into());
-    let mut words: Vec<&dyn AsRef<OsStr>> = vec![&"backup", &"create"];
-    words.extend(cards.iter().flat_map(|card| [&"--to" as &dyn AsRef<OsStr>, card]));
-    words.extend([&"--" as &dyn AsRef<OsStr>, &out]);
-    let mut created = call(env, &words).map_err(|error| steps.before(error))?;
-    let file = created.json["file"].as_str().unwrap_or_default().to_owned();
-    created.text = created.text.lines().filter(|line| !line.starts_with("Next:")).collect::<Vec<_>>().join("\n");
-    let is_complete = !created.bad;
-    steps.add("created", created);
+    let backup =
+        NewBackup { file: routine.out.clone().unwrap_or_else(|| ".".into()), to: cards, ..NewBackup::default() };
+    let created = create::write(env, &backup, || Source::all_nodes(env)).map_err(|error| steps.before(error))?;
+    let created = BackupReport { is_routine: true, ..created };
+    steps.add("created", Output::summary(&created));
     // The file does not show that its node was cut off, so a check could record it as a good backup.
-    if !is_complete {
+    if created.is_bad() {
         return Ok(steps.output());
     }
 
-    let online = cards.iter().map(|card| card.with_extension("holder-key")).find(|key| key.is_file());
+    let file = &created.file;
+    let online = backup.to.iter().map(|card| card.with_extension("holder-key")).find(|key| key.is_file());
     match routine.holder.as_ref().or(online.as_ref()) {
         Some(key) => {
-            let verified = call(env, &[&"backup", &"verify", &"--holder", key, &"--", &file]);
-            let mut verified = verified.map_err(|error| steps.before(error))?;
-            if !verified.bad && verified.json.get("not_recorded").is_none() {
-                verified.text = "checked: the holder's key opens the backup, and it is complete".to_owned();
+            let verified = read_secret(Some(key)).and_then(|secret| verify(env, Path::new(file), &secret)?.apply(env));
+            let verified = verified.map_err(|error| steps.before(error))?;
+            let mut output = Output::summary(&verified);
+            if !verified.is_bad() && verified.not_recorded.is_empty() {
+                output.text = "checked: the holder's key opens the backup, and it is complete".to_owned();
             }
-            steps.add("verified", verified);
+            steps.add("verified", output);
         }
         None => {
             steps.say(format!("NOT CHECKED, because no holder's key is here. With one: keymesh backup verify {file}"))
@@ -99,13 +103,13 @@ fn key_name(operator: Option<&str>) -> String {
 }
 
 /// Creates the first key that opens backups.
-fn create_holder(env: &mut Env, folder: &Path, steps: &mut Steps) -> Result<(), AdminError> {
+fn create_holder(env: &Env, folder: &Path, steps: &mut Steps) -> Result<(), AdminError> {
     let me = env.signer()?.principal();
     let name = key_name(env.mesh_document()?.mesh().admins.get(&me).map(|operator| operator.person.name.as_str()));
     let key = folder.join(format!("{name}.holder-key"));
     confirm::ask(env, &format!("A backup opens with a key that you keep offline. Create one in {}?", key.display()))?;
     fs::create_dir_all(folder).map_err(|source| AdminError::file(folder, "create", source))?;
-    steps.record("holder", call(env, &[&"holder", &"new", &"--out", &key, &"--", &name])?.json);
+    steps.record("holder", holder::create(env, &name, Some(&key))?.json);
     steps.say(format!("created {}; for more holders, copy their cards (NAME.holder) next to it", key.display()));
     Ok(())
 }

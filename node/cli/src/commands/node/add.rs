@@ -9,6 +9,7 @@ use std::{fs, process, thread};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::node::invite::{START_TIMEOUT, read_invite};
 use keymesh_admin::report::fault_tolerance::default_faults;
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::committee;
@@ -26,7 +27,7 @@ use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::name::new_name;
 use keymesh_wire::quorum::majority;
 
-use super::{InitArgs, START_TIMEOUT, admit, read_invite, set_up};
+use super::{InitArgs, admit, set_up};
 use crate::commands::context::invitation;
 use crate::commands::everyday::Steps;
 use crate::commands::mesh::read_genesis;

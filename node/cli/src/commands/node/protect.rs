@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use keymesh_admin::backup::snapshot::Source;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::saved::absolute;
 use keymesh_admin::text::view::Detail;
 use keymesh_client::passphrase_input::from_descriptor;
 use keymesh_client::recovery;
@@ -17,7 +18,6 @@ use keymesh_server::keyfile;
 use keymesh_server::node_key::{self, NewProtection, NodeKeyError, Protection, SecretSource, TokenKey};
 use keymesh_wire::secret::SecretBytes;
 
-use crate::commands::context::absolute;
 use crate::commands::node::report::KeyProtection;
 use crate::input::confirm::is_asked;
 use crate::input::new_passphrase::{self, ensure_long};

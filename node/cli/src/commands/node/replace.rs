@@ -27,6 +27,7 @@ use keymesh_admin::session::change_set::{ChangeSet, name_of};
 use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
 use keymesh_admin::session::env::{ChangedDocument, Env};
 use keymesh_admin::session::places::is_hidden;
+use keymesh_admin::session::saved::remember_card;
 use keymesh_admin::session::tenant_lookup;
 use keymesh_admin::text::format::list_words;
 use keymesh_admin::text::names::Names;
@@ -40,7 +41,6 @@ use keymesh_wire::time::{Millis, WallTime};
 
 use self::nodes::Nodes;
 use super::{admit, remove};
-use crate::commands::context::remember_card;
 use crate::commands::status::query_nodes;
 use crate::input::confirm::Consent;
 use crate::output::Output;

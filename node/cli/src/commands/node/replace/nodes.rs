@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use keymesh_admin::error::AdminError;
+use keymesh_admin::node::invite::{ensure_distinct, read_invite};
 use keymesh_admin::session::connect::{self, FetchedDocument};
 use keymesh_admin::session::names;
 use keymesh_admin::text::format::list_words;
@@ -15,7 +16,6 @@ use keymesh_wire::printable::shell_word;
 
 use super::{Replace, names_of};
 use crate::commands::node::remove::named_nodes;
-use crate::commands::node::{ensure_distinct, read_invite};
 
 /// The nodes of a replacement, sorted by name, so that the order on the command line changes no proposal.
 #[derive(Debug)]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_admin::report::restore_test::AfterRestore;
-use keymesh_admin::text::names::key_path;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::KeyState;
 use keymesh_wire::ids::{BlobHash, KeyId};
 use keymesh_wire::time::WallTime;
+
+use crate::report::restore_test::AfterRestore;
+use crate::text::names::key_path;
 
 /// See the [module](self).
 pub struct Prospect {

@@ -8,18 +8,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{iter, slice};
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::session::change_set::name_of;
-use keymesh_admin::session::connect::{self, FetchedDocument, Reader};
-use keymesh_admin::session::env::{Door, Env};
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::names::Names;
 use keymesh_client::error::ClientError;
 use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
 use keymesh_wire::body::{CommitteeSpec, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId};
+
+use crate::error::AdminError;
+use crate::session::change_set::name_of;
+use crate::session::connect::{self, FetchedDocument, Reader};
+use crate::session::env::{Door, Env};
+use crate::text::format::list_words;
+use crate::text::names::Names;
 
 /// Number of nodes that have to report a connection to a node that accepts none itself. One of them may be stolen.
 const WITNESSES: usize = 2;

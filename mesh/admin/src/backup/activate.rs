@@ -1,0 +1,275 @@
+//! Lets the mesh and its tenants continue on restored nodes.
+//!
+//! The new nodes have the same documents and know of nobody else. The statements that name them go directly to them. Nodes
+//! from before the restore learn of it from the new ones, and stop.
+//!
+//! A tenant below level 5 keeps its level if the restore then loses nothing. Otherwise, the restore also upgrades it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use keymesh_advisor::proposal::summary::{describe_body, irreversible};
+use keymesh_mesh::state::Document;
+use keymesh_mesh::state::document::RestoreRules;
+use keymesh_wire::body::{Body, NodeCard};
+use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, TenantId};
+use keymesh_wire::limits;
+use keymesh_wire::quorum::majority;
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::LEVEL;
+
+use super::previous_nodes::ensure_lost;
+use crate::error::AdminError;
+use crate::node::invite::{ensure_distinct, read_invite, wait_for_start};
+use crate::plan::{Draft, PlannedChange, Procedure};
+use crate::report::recovery_sets::{UnrecoverableRoot, unrecoverable_roots};
+use crate::report::restored::{ActivationReport, ContinuedDocument};
+use crate::session::change_set::{ChangeSet, name_of};
+use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection, Reader};
+use crate::session::env::{Door, Env};
+use crate::session::equal_proposal;
+use crate::session::names::principal_names;
+use crate::session::node_levels::common_level;
+use crate::session::saved::{forget_voters_and_admins, remember_card};
+use crate::tenant::placement::placement;
+use crate::text::names::Names;
+use crate::upgrade;
+
+/// The last line before the question whether to continue.
+const NOT_A_TEST: &str = "This is not a test of the backup; for that, use `keymesh backup test`.";
+
+/// Plans the restore on the nodes with these invites. Its step replaces the nodes in the context.
+pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationReport>, AdminError> {
+    let (mesh, signer) = (env.mesh()?, env.signer()?);
+    let invited = invites.iter().map(|path| read_invite(path, mesh)).collect::<Result<Vec<_>, _>>()?;
+    let (cards, doors): (Vec<NodeCard>, Vec<Vec<Door>>) =
+        invited.into_iter().map(|node| (node.card, node.doors)).unzip();
+    let doors = doors.concat();
+    ensure_distinct(&cards)?;
+    if cards.len() > limits::VOTERS {
+        return Err(AdminError::usage(format!("name at most {} nodes", limits::VOTERS))
+            .hint("admit the others afterwards with `keymesh node admit`"));
+    }
+    wait_for_start(env, &doors);
+    let held = connect::read_mesh(env, &doors)?;
+    if !held.failed.is_empty() {
+        let silent: Vec<String> = held.failed.iter().map(ToString::to_string).collect();
+        return Err(AdminError::usage(format!(
+            "all new nodes have to run; start the others first: {}",
+            silent.join("; ")
+        )));
+    }
+    let tenants = tenants(env, &doors, mesh);
+    let Prospects { irreplaceable, unrecoverable, upgraded, unchecked, planned } =
+        prospects(env, &doors, &tenants, &cards)?;
+    if !continues_on(&held.document, &cards) {
+        ensure_lost(env, &held, &irreplaceable, &cards)?;
+    }
+    if let Some(upgrade) = upgraded.values().next().filter(|_| common_level(env, &doors) < LEVEL) {
+        return Err(AdminError::usage(format!(
+            "the new nodes have to run this version; nothing was changed. {upgrade}"
+        )));
+    }
+    let state = held.mesh();
+    let previous = state.nodes.values().filter(|old| cards.iter().all(|card| card.node != old.node));
+    let lost: Vec<String> = previous
+        .map(|old| format!("{} ({}) will never count again, even if it still has data", old.name, old.node))
+        .collect();
+    let is_operator = state.admins.contains_key(&signer.principal());
+    let warnings = unrecoverable.iter().map(|root| format!("WARNING: {}", root.loss()));
+    warnings.for_each(|warning| env.progress(warning));
+    upgraded.values().for_each(|upgrade| env.progress(format_args!("NOTE: {upgrade}")));
+    let is_asked = !lost.is_empty() || !upgraded.is_empty();
+    let impact = if is_asked { [lost, vec![NOT_A_TEST.to_owned()]].concat() } else { Vec::new() };
+    let of_mesh = planned_restore(&held.document, &cards, RestoreRules::Present, &signer.principal());
+    Ok(Draft::with(held).changes(of_mesh).changes(planned).warn(impact).step(move |env, held| {
+        // Later commands must not read the old nodes.
+        env.context.nodes.clear();
+        cards.iter().for_each(|card| remember_card(env, card));
+        env.save()?;
+        forget_voters_and_admins(env);
+        let notes = upgraded.values().cloned().collect();
+        let mut report =
+            ActivationReport { unrecoverable, unchecked, upgraded: notes, ..ActivationReport::new(&cards) };
+        if is_operator {
+            let changes = ChangeSet::on(held, doors.clone(), signer.clone());
+            report
+                .documents
+                .push(continue_on(env, changes, &cards, RestoreRules::Present, |card| Body::AdmitNode(card.clone()))?);
+        }
+        for tenant in tenants.into_keys() {
+            match connect::tenant_document(env, Some(&tenant.to_string()), NodeSelection::All) {
+                Ok(FetchedTenant { held, .. }) if !held.tenant().admins.contains_key(&signer.principal()) => {}
+                Ok(FetchedTenant { held, .. }) => {
+                    let (name, changes) = (name_of(&held.document), ChangeSet::on(held, doors.clone(), signer.clone()));
+                    let rules =
+                        if upgraded.contains_key(&tenant) { RestoreRules::Newest } else { RestoreRules::Present };
+                    match continue_on(env, changes, &cards, rules, |card| Body::PlaceNode(placement(card, true))) {
+                        Ok(document) => report.documents.push(document),
+                        Err(error) => drop(report.failed.insert(name, error.to_string())),
+                    }
+                }
+                // Nodes refuse access to tenants of other users.
+                Err(error) if error.is_denied() => {}
+                Err(error) => drop(report.failed.insert(tenant.to_string(), error.to_string())),
+            }
+        }
+        Ok(Procedure::Done(report))
+    }))
+}
+
+/// Returns the tenants that the new nodes have, with their names.
+fn tenants(env: &Env, doors: &[Door], mesh: MeshId) -> BTreeMap<TenantId, String> {
+    let statuses = connect::statuses(env, doors, mesh).into_iter().filter_map(|(_, status)| status.ok());
+    let documents = statuses.flat_map(|status| status.documents).filter(|held| held.document != mesh.into());
+    documents.map(|held| (held.document.into(), held.name)).collect()
+}
+
+/// The consequences of the restore for the tenants.
+#[derive(Default)]
+struct Prospects {
+    /// The tenants with roots that only the previous nodes can open.
+    irreplaceable: Vec<FetchedDocument>,
+    /// These roots.
+    unrecoverable: Vec<UnrecoverableRoot>,
+    /// The tenants that get the rules of this version, each with an explanation.
+    upgraded: BTreeMap<TenantId, String>,
+    /// The names of the tenants that this key may not check.
+    unchecked: Vec<String>,
+    /// The restores that this key signs.
+    planned: Vec<PlannedChange>,
+}
+
+fn prospects(
+    env: &Env,
+    doors: &[Door],
+    tenants: &BTreeMap<TenantId, String>,
+    cards: &[NodeCard],
+) -> Result<Prospects, AdminError> {
+    let (reader, mut prospects) = (Reader::signed_in(env)?, Prospects::default());
+    for (tenant, name) in tenants {
+        let held = match reader.all(doors, (*tenant).into(), "the tenant") {
+            Ok(held) => held,
+            Err(error) if error.is_denied() => {
+                prospects.unchecked.push(if name.is_empty() { tenant.to_string() } else { name.clone() });
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(door) = doors.iter().find(|door| lacks_keys(&held, door)) {
+            let (node, name) = (&door.name, name_of(&held.document));
+            env.progress(format_args!(
+                "WARNING: {node} lacks keys of {name} that another new node has, so they come from different backups. It gets \
+                 them only after the restore; it is safer to restore all nodes from the newest backup"
+            ));
+        }
+        let mut after = None;
+        if !continues_on(&held.document, cards) {
+            let rules = held.document.rules_for_restore(env.now());
+            if rules == RestoreRules::Newest {
+                let effects = upgrade::effects(&held.document, &principal_names(env, held.tenant())).join(". ");
+                let name = name_of(&held.document);
+                let why = "gets the rules of this version, because its earlier ones would lose a part of the backup";
+                prospects.upgraded.insert(*tenant, format!("{name} {why}. {effects}"));
+            }
+            prospects.planned.extend(planned_restore(&held.document, cards, rules, &env.signer()?.principal()));
+            after = held.document.after_restore(rules, env.now());
+        }
+        let roots = unrecoverable_roots(after.as_ref().and_then(Document::tenant).unwrap_or(held.tenant()));
+        if !roots.is_empty() {
+            prospects.unrecoverable.extend(roots);
+            prospects.irreplaceable.push(held);
+        }
+    }
+    Ok(prospects)
+}
+
+/// Describes the restore of a document, if `me` has to sign it. That happens later, because the document is read again first.
+fn planned_restore(
+    document: &Document,
+    cards: &[NodeCard],
+    rules: RestoreRules,
+    me: &PrincipalId,
+) -> Option<PlannedChange> {
+    let admins = document.mesh().map(|mesh| &mesh.admins).or(document.tenant().map(|tenant| &tenant.admins))?;
+    if !admins.contains_key(me) || continues_on(document, cards) {
+        return None;
+    }
+    let body = Body::Restore(document.restore_on(&cards.iter().map(|card| card.node).collect(), rules)?);
+    let missing_endorsements = match equal_proposal::find(document, me, &body) {
+        Some(equal) if equal.persons.contains(me) => return None,
+        Some(equal) => equal.required.saturating_sub(equal.persons.len() + 1),
+        None => majority(admins.len()) - 1,
+    };
+    let names = cards.iter().fold(Names::of_admins(admins), |names, card| names.with(card.node, card.name.clone()));
+    let summary = describe_body(&body, document.tenant(), Some(document), &names);
+    Some(PlannedChange { kind: body.kind(), summary, missing_endorsements, irreversible: irreversible(&body) })
+}
+
+/// Returns true if a node did not show keys or versions that another one did.
+fn lacks_keys(held: &FetchedDocument, door: &Door) -> bool {
+    let mut lacking = held.lacking(door).into_iter().filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok());
+    held.doors.contains(door) && lacking.any(|one| matches!(one.body(), Some(Body::CreateKey(_) | Body::AddVersion(_))))
+}
+
+/// Returns true if enough admins have agreed before that a document continues on these nodes.
+fn continues_on(document: &Document, cards: &[NodeCard]) -> bool {
+    let nodes: BTreeSet<NodeId> = cards.iter().map(|card| card.node).collect();
+    document.blocks().restores().last().is_some_and(|done| done.nodes.iter().eq(&nodes))
+}
+
+/// Signs that a document continues on these nodes, from its last block, and that they belong to it.
+fn continue_on(
+    env: &Env,
+    changes: ChangeSet,
+    cards: &[NodeCard],
+    rules: RestoreRules,
+    add: impl Fn(&NodeCard) -> Body,
+) -> Result<ContinuedDocument, AdminError> {
+    let (doors, signer, id) = (changes.doors().to_vec(), changes.signer.clone(), changes.document());
+    let restores_of_others = |document: &Document| {
+        let statements = document.graph().entries().iter().map(|entry| &entry.statement);
+        statements
+            .filter(|one| one.author() != signer.principal() && matches!(one.body(), Some(Body::Restore(_))))
+            .count()
+    };
+    let before = restores_of_others(&changes.held.document);
+    let first = sign(env, changes, cards, rules, &add)?;
+    // Two admins who sign at the same time see only their own proposals. The later one sees both now, and endorses.
+    match Reader::signed_in(env)?.all(&doors, id, "the restored document") {
+        Ok(held) if restores_of_others(&held.document) > before => {
+            sign(env, ChangeSet::on(held, doors, signer), cards, rules, &add)
+        }
+        _ => Ok(first),
+    }
+}
+
+fn sign(
+    env: &Env,
+    mut changes: ChangeSet,
+    cards: &[NodeCard],
+    rules: RestoreRules,
+    add: impl Fn(&NodeCard) -> Body,
+) -> Result<ContinuedDocument, AdminError> {
+    let document = &changes.held.document;
+    let name = name_of(document);
+    let Some(restore) = document.restore_on(&cards.iter().map(|card| card.node).collect(), rules) else {
+        return Err(AdminError::usage(format!(
+            "{name} cannot continue on new nodes, because its rights were not final at the time of the backup"
+        )));
+    };
+    let members: BTreeSet<NodeId> = match (document.mesh(), document.tenant()) {
+        (Some(mesh), _) => mesh.nodes.keys().copied().collect(),
+        (_, Some(tenant)) => tenant.nodes.keys().copied().collect(),
+        (None, None) => BTreeSet::new(),
+    };
+    // Another admin may have completed this already.
+    let is_done = continues_on(document, cards);
+    for card in cards.iter().filter(|card| !members.contains(&card.node)) {
+        changes.add(env, &add(card))?;
+    }
+    if !is_done {
+        changes.add(env, &Body::Restore(restore))?;
+    }
+    Ok(ContinuedDocument { name, sent: changes.send_everything(env)?.report() })
+}

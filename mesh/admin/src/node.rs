@@ -1,0 +1,3 @@
+//! Admits, removes and replaces nodes.
+
+pub mod invite;
