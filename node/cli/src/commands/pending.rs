@@ -154,7 +154,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>, consent: Consent) 
     }
     for (changes, mine) in &mut acts {
         for (target, _) in mine {
-            crate::commands::tenant::displace::ensure_endorsable(env, &changes.held.document, target)?;
+            keymesh_admin::tenant::displace::ensure_endorsable(env, &changes.held.document, target)?;
             changes.add(env, &Body::Endorse(*target))?;
         }
     }

@@ -1,15 +1,16 @@
-//! `keymesh tenant check`: finds decisions that the current admins do not support.
+//! Finds decisions that the current admins do not support.
 
-use keymesh_admin::report::proposal::summary::describe;
-use keymesh_admin::session::change_set::name_of;
-use keymesh_admin::text::Render;
-use keymesh_admin::text::format::{count, list_words};
-use keymesh_admin::text::ids::short;
-use keymesh_admin::text::names::Names;
-use keymesh_admin::text::view::View;
 use keymesh_advisor::trust_basis::{TrustBasis, trust_bases};
 use keymesh_mesh::state::Document;
 use serde::Serialize;
+
+use crate::report::proposal::summary::describe;
+use crate::session::change_set::name_of;
+use crate::text::Render;
+use crate::text::format::{count, list_words};
+use crate::text::ids::short;
+use crate::text::names::Names;
+use crate::text::view::View;
 
 /// The result of `keymesh tenant check`.
 #[derive(Debug, Serialize)]

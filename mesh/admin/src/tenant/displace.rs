@@ -1,0 +1,116 @@
+//! Removes a tenant from a node, and says what that means for the node's shares.
+//!
+//! It refuses to displace a running custodian without which a needed root could not be opened.
+
+use std::collections::BTreeSet;
+
+use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{NodeId, StatementId};
+use serde::Serialize;
+
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names::{self, principal_names};
+use crate::session::{equal_proposal, presence};
+use crate::text::ids::short;
+
+/// The fields that the command adds to the JSON of its statement.
+#[derive(Debug, Serialize)]
+pub(super) struct Displaced {
+    pub node: NodeId,
+    /// The number of roots with a share on the node.
+    pub shares: usize,
+}
+
+/// Proposes to displace a node. With `force`, also if keys cannot be opened without its share.
+pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
+    let mut changes = ChangeSet::on_tenant(env)?;
+    let tenant = changes.held.tenant();
+    let names = principal_names(env, tenant);
+    let node = match names::placed_node(tenant, &names, who) {
+        Err(unknown) => displaced_before(env, &changes.held.document, who).ok_or(unknown)?,
+        placed => placed?,
+    };
+    let name = names.name(&node);
+    if !force {
+        ensure_roots_open(env, tenant, &node, &name, "pass --force")?;
+    }
+    let mut warnings: Vec<String> = Vec::new();
+    for root in tenant.kept_roots().filter(|root| root.has_custodian(&node)) {
+        warnings.push(match opens(tenant, root, |member| *member != node) || !tenant.needs_root(root) {
+            true => format!("{name} is a custodian of {}; once this takes effect, its share cannot be used", root.id),
+            false => format!(
+                "without {name}, too few custodians are left to open the keys under {}. Do not erase their disks",
+                root.id
+            ),
+        });
+    }
+    let displaced = Displaced { node, shares: warnings.len() };
+    warnings.extend(tenant.has_last_set_secret(&node).then(|| {
+        "the present custodians have not taken over all its set secrets. Keep its disk until `keymesh tenant \
+         post-quantum` waits for no one, or protected keys can be lost"
+            .to_owned()
+    }));
+    changes.add(env, &Body::DisplaceNode(node))?;
+    Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
+        let outcome = sent.outcome(format!("proposed to displace {name}"));
+        outcome.facts(displaced).lines(warnings.iter().map(|warning| format!("WARNING: {warning}")))
+    }))
+}
+
+/// Returns an error if a proposal displaces a node that the tenant needs. It may not have needed it when that was proposed.
+pub fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), AdminError> {
+    let body = document.graph().get(proposal).and_then(|statement| statement.body());
+    let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
+    let name = principal_names(env, tenant).name(node);
+    ensure_roots_open(env, tenant, node, &name, &format!("run `keymesh tenant displace {name} --force`"))
+}
+
+/// Returns an error if a needed root can be opened now, but not without this node. `to_force` says how to do it anyway.
+fn ensure_roots_open(
+    env: &Env,
+    tenant: &TenantState,
+    node: &NodeId,
+    name: &str,
+    to_force: &str,
+) -> Result<(), AdminError> {
+    for root in tenant.needed_roots().filter(|root| root.live && root.has_custodian(node)) {
+        // A custodian that is only stopped can return, so it counts.
+        if !opens(tenant, root, |_| true) || opens(tenant, root, |member| member != node) {
+            continue;
+        }
+        // Admins have to be able to displace nodes that were destroyed.
+        if presence::running(env, env.mesh_document()?, &BTreeSet::from([*node]))?.is_empty() {
+            return Ok(());
+        }
+        let remedy = match root.replaced_by {
+            Some(_) => "keep it while `keymesh root replace --status` shows keys that need this root",
+            None => "first give its share to another node with `keymesh root reshare`",
+        };
+        let what =
+            format!("without {name}, too few custodians would be left to open the keys under {}", short(&root.id));
+        return Err(AdminError::usage(what).hint(format!("{remedy}; if {name} was stolen, {to_force}")));
+    }
+    Ok(())
+}
+
+/// Returns true if the tenant has enough custodians that `stay` to open a root.
+fn opens(tenant: &TenantState, root: &Root, stay: impl Fn(&NodeId) -> bool) -> bool {
+    let is_able =
+        |member: &&NodeId| tenant.nodes.contains_key(*member) && !tenant.lost.contains(*member) && stay(member);
+    let has_enough = |RootCommittee { spec, .. }: &RootCommittee| {
+        spec.members.iter().filter(is_able).count() >= spec.quorum().to_open()
+    };
+    root.committees.iter().all(has_enough)
+}
+
+/// Returns a member of the mesh that was displaced from the tenant, by its name or id.
+fn displaced_before(env: &Env, tenant: &Document, text: &str) -> Option<NodeId> {
+    let node = names::node(env.mesh_state()?, text).ok()?.node;
+    equal_proposal::done(tenant, &Body::DisplaceNode(node)).map(|_| node)
+}
