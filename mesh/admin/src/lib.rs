@@ -29,6 +29,8 @@ pub mod lift;
 #[doc(hidden)]
 pub mod machine;
 #[doc(hidden)]
+pub mod mesh;
+#[doc(hidden)]
 pub mod namespace;
 #[doc(hidden)]
 pub mod node;

@@ -13,6 +13,7 @@ use keymesh_advisor::proposal::summary::{describe_body, irreversible};
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
+pub(crate) use self::procedure::after_earlier_steps;
 pub use self::procedure::{NextStep, Procedure};
 use crate::error::AdminError;
 use crate::report::outcome::{ChangeOutcome, StatementStatus};

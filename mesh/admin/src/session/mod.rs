@@ -30,6 +30,7 @@ pub mod known_admins;
 pub mod merged_page;
 pub mod names;
 pub mod node_levels;
+pub mod node_reports;
 pub mod partial_change_set;
 pub mod partial_tenant;
 pub mod places;

@@ -1,17 +1,9 @@
 //! `keymesh node`: sets up a node's directory, and admits and removes nodes.
-//!
-//! A new node knows the genesis but no other node, and no node knows it. The statements that admit it are therefore
-//! sent to the nodes of the mesh *and* directly to each invited node, together with the whole mesh document. The first
-//! nodes of a mesh learn of each other this way. Later ones also get a proof of the mesh's first block.
 
 mod add;
 pub mod can_restart;
-mod endorse;
-mod first_block;
 pub mod hardware;
 pub mod protect;
-pub mod reconnect;
-mod remove;
 mod replace;
 mod report;
 pub mod unpack;
@@ -25,20 +17,19 @@ use clap::{Args, Subcommand};
 use data_encoding::BASE64URL_NOPAD;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::generated;
-use keymesh_admin::node::invite::{InviteFile, ensure_distinct, read_invite, wait_for_start};
-use keymesh_admin::report::founders::missing_signatures;
-use keymesh_admin::report::outcome::ChangeOutcome;
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect;
-use keymesh_admin::session::env::{Door, Env};
-use keymesh_admin::session::node_levels::founders_adoption;
-use keymesh_admin::session::saved::{remember_card, saved_nodes};
-use keymesh_admin::text::format::{count, path_text};
+use keymesh_admin::mesh::{read_genesis, write_new};
+use keymesh_admin::node::admit::admit;
+use keymesh_admin::node::endorse::endorse;
+use keymesh_admin::node::invite::InviteFile;
+use keymesh_admin::node::reconnect::reconnect;
+use keymesh_admin::node::remove::{named_nodes, remove};
+use keymesh_admin::session::env::Env;
+use keymesh_admin::text::format::path_text;
 use keymesh_admin::text::view::Detail;
 use keymesh_server::config::{Addresses, Config, Zone, is_hint};
 use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_server::node_key::{self, NewProtection, NodeKey, Protection, SecretSource};
-use keymesh_wire::body::{Body, NO_ADDRESS, NodeCard};
+use keymesh_wire::body::{NO_ADDRESS, NodeCard};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::invite::{Invite, invite_secret};
@@ -49,9 +40,8 @@ use keymesh_wire::suite::Suite;
 use serde_json::json;
 
 use self::protect::{Method, PassphraseArgs, SecretArgs};
-use super::mesh::{read_genesis, write_new};
-use crate::commands::node::report::{AdmittedNodes, NewNode, NodeInvite};
-use crate::input::confirm::{Consent, is_asked};
+use crate::commands::node::report::{NewNode, NodeInvite};
+use crate::input::confirm::{Consent, apply, is_asked};
 use crate::input::new_passphrase;
 use crate::node_error::failed;
 use crate::output::Output;
@@ -267,16 +257,21 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         }
         Command::Join(join) => add::join(env, join),
         Command::Add(add) => add::add(env, &add),
-        Command::Replace(replace) => replace::run(env, &replace),
-        Command::Admit { invites } => Ok(admit(env, &invites)?.into()),
-        Command::Reconnect => reconnect::run(env),
+        Command::Replace(replace) => replace::run(env, replace),
+        Command::Admit { invites } => {
+            let procedure = admit(env, &invites)?;
+            Consent::GIVEN.follow(env, procedure)
+        }
+        Command::Reconnect => Ok(Output::summary(&reconnect(env)?)),
         Command::Invite { config, out, passphrase } => rewrite_invite(&config, &out, &passphrase),
         Command::Protect(protect) => protect::run(env, &protect),
         Command::Hardware(command) => hardware::run(&command),
         Command::Unpack { config, passphrase } => unpack::run(&config, &passphrase),
         Command::CanRestart(command) => can_restart::run(&command),
-        Command::Endorse => endorse::run(env),
-        Command::Remove { nodes, consent } => remove::run(env, &nodes, consent),
+        Command::Endorse => apply(env, endorse(env)?),
+        Command::Remove { nodes, consent } => {
+            consent.apply(env, remove(env, named_nodes(env.mesh_document()?, &nodes)?)?)
+        }
     }
 }
 
@@ -371,76 +366,11 @@ fn card(config: &Config, identity: &Identity) -> NodeCard {
     }
 }
 
-fn admit(env: &mut Env, invites: &[PathBuf]) -> Result<ChangeOutcome, AdminError> {
-    let (mesh, signer) = (env.mesh()?, env.signer()?);
-    let invited = invites.iter().map(|path| read_invite(path, mesh)).collect::<Result<Vec<_>, _>>()?;
-    let cards: Vec<NodeCard> = invited.iter().map(|node| node.card.clone()).collect();
-    ensure_distinct(&cards)?;
-    let new: Vec<Door> = cards.iter().flat_map(connect::doors_of).collect();
-    wait_for_start(env, &new);
-    // Include the invited nodes, because a new mesh has no others.
-    let mut doors = env.doors();
-    doors.extend(new.iter().filter(|door| !env.doors().iter().any(|known| known.address == door.address)).cloned());
-    let held = connect::read_mesh(env, &doors)?;
-    let mut all = connect::all_doors(env, &held.document);
-    all.extend(
-        doors.into_iter().filter(|door| !all.iter().any(|known| known.address == door.address)).collect::<Vec<_>>(),
-    );
-    // A new mesh has no block yet, and its nodes make the first one together.
-    let first = held.document.blocks().first().map(|first| first.proposal);
-    let mut changes = ChangeSet::on(held, all, signer);
-    let statements = changes.held.document.graph().entries();
-    if let Some(genesis) = statements.first().filter(|_| statements.len() == 1)
-        && genesis.statement.author() == changes.signer.principal()
-        && let Some(adoption) = founders_adoption(env, changes.doors())
-    {
-        changes.add(env, &adoption)?;
-    }
-    for card in &cards {
-        let state = changes.held.mesh();
-        if state.replaced.contains_key(&card.node) {
-            return Err(AdminError::usage(format!(
-                "{} cannot return, because the mesh was restored on other nodes, which replaced it permanently",
-                card.name
-            ))
-            .hint("set up a new node in an empty directory: keymesh node init"));
-        }
-        if let Some(other) = state.nodes.values().find(|other| other.name == card.name && other.node != card.node) {
-            return Err(AdminError::usage(format!("the mesh has a node {} already ({})", other.name, other.node))
-                .hint("set this one up with another name"));
-        }
-        if state.nodes.get(&card.node) != Some(card) {
-            changes.add(env, &Body::AdmitNode(card.clone()))?;
-        }
-    }
-    let sent = changes.send_everything(env)?;
-    let unverified = first.map(|block| first_block::prove(env, mesh, block, &invited, &sent.held)).unwrap_or_default();
-    for card in &cards {
-        remember_card(env, card);
-    }
-    env.save()?;
-    let what = if sent.is_effective() { "admitted" } else { "proposed to admit" };
-    let names: Vec<&str> = cards.iter().map(|card| card.name.as_str()).collect();
-    let what = format!("{what} {}: {}; {}", count(cards.len(), "node"), names.join(", "), saved_nodes(env));
-    let is_reachable = |name: &str| cards.iter().any(|card| card.name == name && card.is_reachable());
-    let warning = |(name, why): (&String, &String)| unverified_warning(name, why, is_reachable(name));
-    let warnings: Vec<String> = unverified.iter().map(warning).collect();
-    let unsigned = missing_signatures(&sent.held.document).filter(|_| sent.is_effective());
-    let outcome = sent.outcome(what).facts(AdmittedNodes { nodes: &cards, unverified });
-    Ok(outcome.lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).lines(unsigned))
-}
-
-fn unverified_warning(name: &str, why: &str, is_reachable: bool) -> String {
-    let when = match is_reachable {
-        true => format!("when {name} is reachable"),
-        false => "on its network".to_owned(),
-    };
-    format!("{name} could not verify the history of the mesh: {why}; repeat this command {when}")
-}
-
 #[cfg(test)]
 mod tests {
+    use keymesh_admin::node::invite::read_invite;
     use keymesh_snapshots::assert_snapshot;
+    use keymesh_wire::body::Body;
 
     use super::*;
 

@@ -9,26 +9,23 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::founders::missing_signatures;
 use keymesh_admin::report::recovery_sets::{LastDrill, recovery_sets};
 use keymesh_admin::report::removed_nodes::{needed_by_tenants, removed_nodes};
-use keymesh_admin::report::status::conditions as reports;
 use keymesh_admin::report::status::conditions::{ConditionReport, Places};
 use keymesh_admin::report::status::{
-    self, DigestReport, DocumentReport, MeshStatus, NodeAnswer, NodeReport, PendingRevocation,
+    self, DigestReport, DocumentReport, MeshStatus, NodeReport, PendingRevocation, conditions as reports,
 };
 use keymesh_admin::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
-use keymesh_admin::session::env::{Door, Env};
+use keymesh_admin::session::env::Env;
 use keymesh_admin::session::forgotten_denials;
 use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::node_reports::query_nodes;
 use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::ids::short;
 use keymesh_admin::text::natural_order::natural_key;
 use keymesh_admin::text::view::Detail;
 use keymesh_advisor::conditions::{self, Surroundings, Survey};
-use keymesh_client::error::ClientError;
-use keymesh_mesh::state::{Document, MeshState, TenantState};
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::api::Status;
-use keymesh_wire::body::{Body, NodeCard};
+use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
-use keymesh_wire::time::WallTime;
 
 use super::everyday::waiting::Waiting;
 use crate::output::Output;
@@ -157,75 +154,6 @@ pub fn digest(env: &Env, compare: &Compare) -> Result<Output, AdminError> {
     Ok(Output::of(&report, Detail::Summary))
 }
 
-/// Queries every known node for its status.
-pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), AdminError> {
-    let mesh_id = env.mesh()?;
-    let mesh = env.mesh_document().ok();
-    let doors = mesh.map_or_else(|| env.doors(), |held| connect::all_doors(env, &held.document));
-    let answers = connect::timed_statuses(env, &doors, mesh_id);
-    if answers.iter().all(|(_, answer)| answer.is_err()) {
-        let failed = answers.into_iter().filter_map(|(_, answer)| answer.err()).collect();
-        return Err(AdminError::no_node_succeeded("no node showed its status", failed));
-    }
-    let state = mesh.map(|held| held.mesh());
-    let mut nodes: Vec<NodeReport> = answers.into_iter().map(|(door, answer)| node(door, answer, state)).collect();
-    if let Some(state) = state.filter(|_| !env.has_node_flag()) {
-        let inside = nodes_inside(state, &nodes);
-        nodes.extend(inside);
-    }
-    disambiguate(&mut nodes);
-    nodes.sort_by_cached_key(|node| natural_key(node.name.as_str()));
-    Ok((mesh, nodes))
-}
-
-/// Creates the report on one node from its answer, and this machine's time at the answer.
-fn node(door: Door, answer: Result<(Status, WallTime), ClientError>, mesh: Option<&MeshState>) -> NodeReport {
-    let card = answer.as_ref().ok().and_then(|(status, _)| status.card.as_ref());
-    let name = card.map_or_else(|| door.name.clone(), |card| card.name.clone());
-    let admitted = door.node.and_then(|node| mesh?.nodes.get(&node));
-    let zone = card.or(admitted).map(|card| card.zone.clone());
-    let reachable = answer.is_ok();
-    let answer = match answer {
-        Ok((status, now)) => {
-            let clock_difference_ms = status.time.0.cast_signed().saturating_sub(now.0.cast_signed());
-            NodeAnswer::Status { status, clock_difference_ms }
-        }
-        Err(error) => NodeAnswer::Error { node: door.node, error: error.to_string() },
-    };
-    NodeReport { name, door: Some(door.address), reachable, answer, zone }
-}
-
-/// Reports the nodes that accept no connections, as the others see them. `asked` are the reports of those.
-fn nodes_inside(mesh: &MeshState, asked: &[NodeReport]) -> Vec<NodeReport> {
-    let is_asked = |card: &&NodeCard| asked.iter().any(|node| node.node() == Some(card.node));
-    let inside = mesh.nodes.values().filter(|card| !card.is_reachable() && !is_asked(card));
-    let report = |card: &NodeCard| {
-        let sees = |status: &Status| status.peers.iter().any(|peer| peer.node == card.node && peer.reachable);
-        let connected_to = asked.iter().filter(|node| node.status().is_some_and(sees)).map(|node| node.name.clone());
-        let mut connected_to: Vec<String> = connected_to.collect();
-        connected_to.sort_by_cached_key(|name| natural_key(name.as_str()));
-        NodeReport {
-            name: card.name.clone(),
-            door: None,
-            reachable: false,
-            answer: NodeAnswer::Inside { node: card.node, connected_to },
-            zone: Some(card.zone.clone()),
-        }
-    };
-    inside.map(report).collect()
-}
-
-/// Makes equal node names unique by appending a prefix of the node's key.
-fn disambiguate(nodes: &mut [NodeReport]) {
-    let mut uses: BTreeMap<String, usize> = BTreeMap::new();
-    nodes.iter().for_each(|node| *uses.entry(node.name.clone()).or_default() += 1);
-    for node in nodes.iter_mut().filter(|node| uses.get(&node.name).is_some_and(|uses| *uses > 1)) {
-        let door = || node.door.map(|door| door.to_string()).unwrap_or_default();
-        let key = node.node().map_or_else(door, |id| short(&id));
-        node.name = format!("{} ({key})", node.name);
-    }
-}
-
 /// Records where documents are missing. The placement is part of the tenant's own document, so this needs a key.
 fn record_missing(env: &Env, documents: &mut [DocumentReport], nodes: &[NodeReport]) {
     let tenants = Tenants::read(env, documents).read;
@@ -352,6 +280,8 @@ fn pending_revocations(env: &Env, tenants: &[FetchedTenant]) -> Vec<PendingRevoc
 
 #[cfg(test)]
 mod tests {
+    use keymesh_wire::body::NodeCard;
+
     use super::*;
     use crate::testing::document::{TestDocument, key_of};
     use crate::testing::reports::{answering, silent};
@@ -380,14 +310,5 @@ mod tests {
         let mesh = TestDocument::mesh();
         assert!(former_nodes(&mesh.document, &[answering(1, "aa", vec![])]).is_empty());
         assert_eq!(former_nodes(&mesh.document, &[answering(1, "aa", vec![]), silent(2)]), ["n2"]);
-    }
-
-    #[test]
-    fn nodes_with_equal_names_get_unique_ones() {
-        let mut nodes = [answering(1, "aa", vec![]), answering(2, "bb", vec![])];
-        nodes.iter_mut().for_each(|node| node.name = "n1".into());
-        disambiguate(&mut nodes);
-        assert_eq!([&nodes[0].name, &nodes[1].name], ["n1 (who_01010101)", "n1 (who_02020202)"]);
-        assert_eq!(status::compare(&nodes)[0].nodes.len(), 2);
     }
 }

@@ -75,6 +75,11 @@ impl Consent {
 
     /// Like [`Consent::apply`], for each step of a procedure. The JSON contains the changes of all steps.
     pub fn follow<T: Render>(self, env: &mut Env, procedure: Procedure<T>) -> Result<Output, AdminError> {
+        self.finish(env, procedure).map(|(result, all)| planned_output(&result, &all))
+    }
+
+    /// Like [`Consent::follow`], for a command that continues with the result.
+    pub fn finish<T>(self, env: &mut Env, procedure: Procedure<T>) -> Result<(T, Consequences), AdminError> {
         let mut all = Consequences::default();
         let result = procedure.finish(env, |env, step| {
             let plan = step.plan();
@@ -82,7 +87,7 @@ impl Consent {
             all.tolerance = plan.consequences().tolerance.clone().or(all.tolerance.take());
             self.agree(env, plan)
         })?;
-        Ok(planned_output(&result, &all))
+        Ok((result, all))
     }
 
     /// Shows the impact of a plan, and asks if it has one.
@@ -117,7 +122,8 @@ pub fn apply<T: Render>(env: &Env, plan: Plan<T>) -> Result<Output, AdminError> 
     Consent::GIVEN.apply(env, plan)
 }
 
-fn planned_output(result: &impl Render, consequences: &Consequences) -> Output {
+/// Renders a result, with its plan in the JSON.
+pub fn planned_output(result: &impl Render, consequences: &Consequences) -> Output {
     let mut output = Output::of(result, Detail::Summary);
     if let Some(fields) = output.json.as_object_mut() {
         fields.insert("plan".to_owned(), to_json(consequences));

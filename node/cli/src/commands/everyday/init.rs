@@ -4,13 +4,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::mesh::{self, NewMesh};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::signer;
 use keymesh_admin::text::format::path_text;
 use keymesh_wire::name::new_name;
 
-use super::{Steps, call};
+use super::Steps;
 use crate::commands::person;
+use crate::input::confirm::Consent;
 use crate::output::Output;
 
 /// The file that new nodes need.
@@ -71,10 +73,16 @@ pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
     }
     let mut steps = Steps::default();
     let key = init.key.find_or_create(env, &init.name, &mut steps)?;
-    let founder = format!("--founder={}={}", init.name, signer::whose(&key)?.1);
+    let founder = format!("{}={}", init.name, signer::whose(&key)?.1);
     env.context.key = Some(key);
-    let name = format!("--name={}", init.mesh);
-    let founded = call(env, &[&"mesh", &"found", &name, &founder, &"--endorsements=1", &"--out", &GENESIS]);
+    let new = NewMesh {
+        name: init.mesh.clone(),
+        founders: vec![founder],
+        endorsements: 1,
+        out: GENESIS.into(),
+        allow_same_name: false,
+    };
+    let founded = mesh::found(env, new).and_then(|procedure| Consent::GIVEN.follow(env, procedure));
     let founded = founded.map_err(|error| steps.before(error))?;
     steps.say(format!(
         "mesh {} is {}\n\

@@ -1,6 +1,5 @@
 //! `keymesh node join` and `keymesh node add`: set up and start a node, then admit it and place the tenant on it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{AddrParseError, IpAddr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -9,29 +8,20 @@ use std::{fs, process, thread};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::mesh::read_genesis;
+use keymesh_admin::node::admit::admit;
 use keymesh_admin::node::invite::{START_TIMEOUT, read_invite};
-use keymesh_admin::report::fault_tolerance::default_faults;
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::committee;
+use keymesh_admin::node::place::{Placing, place};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::tenant::placement::{placement, send_placements};
-use keymesh_admin::text::format::list_words;
 use keymesh_admin::text::view::Detail;
-use keymesh_advisor::planner::LayoutChange;
-use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::layout::lone_provider;
 use keymesh_server::config::{Addresses, Config, Zone};
-use keymesh_wire::body::{Body, CommitteeSpec, NodeCard, Placement, RootSpec};
-use keymesh_wire::ids::{MeshId, NodeId};
+use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
-use keymesh_wire::quorum::majority;
 
-use super::{InitArgs, admit, set_up};
+use super::{InitArgs, set_up};
 use crate::commands::context::invitation;
 use crate::commands::everyday::Steps;
-use crate::commands::mesh::read_genesis;
-use crate::input::confirm::Consent;
+use crate::input::confirm::{Consent, planned_output};
 use crate::node_error::failed;
 use crate::output::Output;
 
@@ -150,13 +140,18 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     let (mesh, until) = (env.mesh()?, Instant::now() + START_TIMEOUT);
     let invites: Vec<PathBuf> = add.invites.iter().map(|path| written_invite(path, until)).collect();
     let cards = invites.iter().map(|path| Ok(read_invite(path, mesh)?.card)).collect::<Result<Vec<_>, AdminError>>()?;
-    let (admitted, mut steps) = (admit(env, &invites)?, Steps::default());
+    let (admission, mut steps) = (admit(env, &invites)?, Steps::default());
+    let (admitted, consequences) = add.consent.finish(env, admission)?;
     let is_admitted = admitted.sent.is_effective();
-    steps.add("admission", admitted.into());
+    steps.add("admission", planned_output(&admitted, &consequences));
     if env.context.tenant.is_none() && env.tenant_flag().is_none() {
         steps.say("To create a tenant on the nodes: keymesh tenant create NAME");
     } else if is_admitted {
-        place(env, &cards, add.consent, &mut steps).map_err(|error| steps.before(error))?;
+        let Placing { plan, advice } = place(env, cards).map_err(|error| steps.before(error))?;
+        if let Some(plan) = plan {
+            steps.add("placement", add.consent.apply(env, plan).map_err(|error| steps.before(error))?);
+        }
+        advice.into_iter().for_each(|advice| steps.say(advice));
     } else {
         steps.say("When the admission is in effect, repeat this command to place the tenant there");
     }
@@ -174,97 +169,9 @@ fn written_invite(path: &Path, until: Instant) -> PathBuf {
     }
 }
 
-/// Places the selected tenant on the nodes if the user is its admin.
-fn place(env: &Env, cards: &[NodeCard], consent: Consent, steps: &mut Steps) -> Result<(), AdminError> {
-    let mut changes = match ChangeSet::on_tenant(env) {
-        Ok(changes) if changes.held.tenant().is_admin(&changes.signer.principal()) => changes,
-        Err(error) if !error.is_denied() => return Err(error),
-        Ok(_) | Err(_) => {
-            steps.say("To use a node, an admin of a tenant runs: keymesh tenant place NODE");
-            return Ok(());
-        }
-    };
-    let tenant = changes.held.tenant().clone();
-    let new: Vec<&NodeCard> = cards.iter().filter(|card| !tenant.nodes.contains_key(&card.node)).collect();
-    if !new.is_empty() {
-        let nodes = list_words(&new.iter().map(|card| format!("{} in {}", card.name, card.zone)).collect::<Vec<_>>());
-        let what = format!("place tenant {} on {nodes}", tenant.name);
-        consent.ask(env, || vec![format!("{what}. Root there can then read the keys of leased keyrings.")])?;
-        new.iter().try_for_each(|card| changes.add(env, &Body::PlaceNode(placement(card, true))).map(drop))?;
-        steps.add("placement", send_placements(env, changes, cards)?.outcome(format!("proposed to {what}")).into());
-    }
-    shares_advice(env, &tenant, cards).into_iter().for_each(|advice| steps.say(advice));
-    Ok(())
-}
-
-/// Explains how the nodes become custodians, or why they should not. Returns `None` if they are.
-fn shares_advice(env: &Env, tenant: &TenantState, cards: &[NodeCard]) -> Option<String> {
-    let root = tenant.live_roots().find(|root| root.replaced_by.is_none())?;
-    let new: Vec<&NodeCard> = cards.iter().filter(|card| !root.has_custodian(&card.node)).collect();
-    if new.is_empty() {
-        return None;
-    }
-    let mut placed = tenant.nodes.clone();
-    new.iter().for_each(|card| _ = placed.entry(card.node).or_insert_with(|| placement(card, true)));
-    let names = new.iter().fold(principal_names(env, tenant), |names, card| names.with(card.node, card.name.clone()));
-    let new: Vec<NodeId> = new.iter().map(|card| card.node).collect();
-    let who = list_words(&names.list(&new));
-    let command = match &root.committees[..] {
-        [only] => match larger_committee(&only.spec, &new, &placed, &tenant.accepted_providers) {
-            Ok(spec) => format!("--to \"{}\" --wait", committee::text_of(&spec, &names)),
-            Err(why) => {
-                return Some(format!(
-                    "Keep the shares of the root key where they are until you have nodes elsewhere. A layout with {who} \
-                     would be weaker: {why}"
-                ));
-            }
-        },
-        _ => "--help".to_owned(),
-    };
-    Some(format!("To give {who} a share of the root key, too: keymesh root reshare {command}"))
-}
-
-/// Returns a committee with the `new` nodes that survives as much as the `old` one, or what speaks against the usual one.
-fn larger_committee(
-    old: &CommitteeSpec,
-    new: &[NodeId],
-    placed: &BTreeMap<NodeId, Placement>,
-    accepted: &BTreeSet<String>,
-) -> Result<CommitteeSpec, String> {
-    let members = [&old.members, new].concat();
-    let threshold = u8::try_from(majority(members.len())).unwrap_or(u8::MAX).max(old.threshold);
-    let spec = CommitteeSpec { threshold, faults: default_faults(members.len()).max(old.faults), members };
-    let after = RootSpec::from(vec![spec.clone()]);
-    let weaknesses = LayoutChange::of(std::slice::from_ref(old), &after.committees, placed).weaknesses();
-    let lone = lone_provider(&after, placed, accepted).map(|lone| lone.to_string());
-    lone.or(weaknesses.into_iter().next()).map_or(Ok(spec), Err)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::values::node_card;
-
-    #[test]
-    fn only_a_committee_that_is_not_weaker_is_advised() {
-        let advised = |providers: &[&str]| {
-            let place = |(number, provider): (u8, &&str)| {
-                let (zone, provider) = (format!("{provider}/{number}"), (*provider).to_owned());
-                let card = NodeCard { zone, provider, ..node_card(number) };
-                (card.node, placement(&card, true))
-            };
-            let placed: BTreeMap<NodeId, Placement> =
-                (1..).zip(["aws", "gcp", "azure"].iter().chain(providers)).map(place).collect();
-            let nodes: Vec<NodeId> = placed.keys().copied().collect();
-            let old = CommitteeSpec { members: nodes[..3].to_vec(), threshold: 2, faults: 0 };
-            let spec = larger_committee(&old, &nodes[3..], &placed, &BTreeSet::new());
-            spec.ok().map(|spec| (spec.threshold, spec.members.len()))
-        };
-        assert_eq!(advised(&["ovh"]), Some((3, 4)));
-        assert_eq!(advised(&["ovh", "hetzner"]), Some((3, 5)));
-        assert_eq!(advised(&["azure"]), None, "the root would be lost with azure");
-        assert_eq!(advised(&["azure", "azure"]), None, "azure could open it alone");
-    }
 
     #[test]
     fn an_address_needs_a_host_and_room_for_the_door() {

@@ -1,6 +1,5 @@
-//! Nodes that are set up, admitted or removed.
+//! Nodes that are set up, and the protection of their keys.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use keymesh_admin::report::new_node::NewNode;
@@ -55,24 +54,6 @@ impl KeyProtection {
         };
         Self { node, key: path_text(key), protection, passphrase_from, token, has_recovery, changed }
     }
-}
-
-/// What `keymesh node admit` adds to the JSON of its statements.
-#[derive(Debug, Serialize)]
-pub struct AdmittedNodes<'a> {
-    pub nodes: &'a [NodeCard],
-    /// The names of nodes that could not verify the history of the mesh, and why.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub unverified: BTreeMap<String, String>,
-}
-
-/// What `keymesh node remove` adds to the JSON of its statement.
-#[derive(Debug, Serialize)]
-pub struct RemovedNode<'a> {
-    pub node: NodeId,
-    pub name: &'a str,
-    /// The number of shares that it is known to hold.
-    pub shares: usize,
 }
 
 impl Render for NodeInvite {
@@ -133,12 +114,11 @@ impl Render for KeyProtection {
 #[cfg(test)]
 mod tests {
     use keymesh_snapshots::assert_snapshot;
+    use keymesh_wire::ids::MeshId;
     use serde_json::json;
 
-    use keymesh_wire::ids::MeshId;
-
     use super::*;
-    use crate::testing::golden::{assert_json_matches, assert_matches};
+    use crate::testing::golden::assert_matches;
 
     const N1: NodeId = NodeId::from_bytes([1; 32]);
 
@@ -192,11 +172,5 @@ mod tests {
         assert_snapshot!("encrypted-node-keys", credential.text(&view), token.text(&view));
         let json = serde_json::to_value(&token).expect("JSON");
         assert_eq!((&json["protection"], &json["token"]["key"]), (&json!("pkcs11"), &json!("keymesh-n1")));
-    }
-
-    #[test]
-    fn changes_of_nodes() {
-        assert_json_matches("node-admit", &AdmittedNodes { nodes: &[card()], unverified: BTreeMap::new() });
-        assert_json_matches("node-remove", &RemovedNode { node: N1, name: "n1", shares: 1 });
     }
 }

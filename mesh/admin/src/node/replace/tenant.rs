@@ -4,24 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_admin::backup::contents::needed_ciphertexts;
-use keymesh_admin::backup::snapshot::Source;
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use keymesh_admin::report::handover::StepState;
-use keymesh_admin::report::outcome::StatementStatus;
-use keymesh_admin::root::change;
-use keymesh_admin::session::change_set::{ChangeSet, name_of, status_of};
-use keymesh_admin::session::committee::text_of;
-use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
-use keymesh_admin::session::env::{ChangedDocument, Env};
-use keymesh_admin::session::equal_proposal;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::tenant::placement::{placement, send_placements};
-use keymesh_admin::text::format::{count, list_words};
-use keymesh_admin::text::ids::short;
-use keymesh_admin::text::names::Names;
-use keymesh_admin::text::time::moment;
 use keymesh_advisor::planner::Handover;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
@@ -29,7 +11,25 @@ use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Placement, Reshare};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::shell_word;
 
-use super::{Run, names_of, turn};
+use super::{Run, names_of, sending, turn};
+use crate::backup::contents::needed_ciphertexts;
+use crate::backup::snapshot::Source;
+use crate::error::AdminError;
+use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
+use crate::report::handover::StepState;
+use crate::report::outcome::StatementStatus;
+use crate::root::change;
+use crate::session::change_set::{ChangeSet, name_of, status_of};
+use crate::session::committee::text_of;
+use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::env::{ChangedDocument, Env};
+use crate::session::equal_proposal;
+use crate::session::names::principal_names;
+use crate::tenant::placement::{placement, send_placements};
+use crate::text::format::{count, list_words};
+use crate::text::ids::short;
+use crate::text::names::Names;
+use crate::text::time::moment;
 
 /// A tenant as one round sees it.
 struct Tenant<'t> {
@@ -39,7 +39,7 @@ struct Tenant<'t> {
     leaving: BTreeSet<NodeId>,
 }
 
-impl Run<'_> {
+impl Run {
     /// Takes the next step in a tenant, unless it never was on the nodes that leave.
     pub(super) fn move_tenant(&mut self, env: &Env, read: FetchedTenant) -> Result<(), AdminError> {
         let (document, state) = (&read.held.document, read.held.tenant());
@@ -74,12 +74,13 @@ impl Run<'_> {
             return Ok(Some((what, blocked)));
         }
         let bodies: Vec<Body> = new.into_iter().map(Body::PlaceNode).collect();
-        if let Some(state) = self.claim(env, &tenant.read.held, &bodies)? {
+        if let Some(state) = self.claim(&tenant.read.held, &bodies) {
             return Ok(Some((what, state)));
         }
-        let mut changes = tenant.changes(env)?;
-        bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
-        send_placements(env, changes, &self.nodes.successors)?;
+        let (changes, successors) = (tenant.changes(env)?, self.nodes.successors.clone());
+        self.sign(move |env| {
+            sending(env, changes(env), &bodies, move |env, changes| send_placements(env, changes, &successors))
+        });
         Ok(Some((what, turn::confirming())))
     }
 
@@ -103,7 +104,7 @@ impl Run<'_> {
         };
         let (sharing, held) = (reshare.sharing, &tenant.read.held);
         let what = format!("give {} to \"{}\"", short(&sharing.root), text_of(&reshare.spec, &tenant.names));
-        let state = match self.claim(env, held, &[Body::ReshareRoot(reshare.clone())])? {
+        let state = match self.claim(held, &[Body::ReshareRoot(reshare.clone())]) {
             Some(state @ StepState::Nodes { .. }) => {
                 let epochs = epochs_in_progress(&held.document, tenant.state, sharing.root, &tenant.names, env.now());
                 let why = epochs.iter().filter(|epoch| epoch.sharing == sharing).find_map(EpochProgress::waits_for);
@@ -112,11 +113,13 @@ impl Run<'_> {
             Some(state) => state,
             None => {
                 let name = name_of(&held.document);
-                env.progress(format_args!("{name}: {what}"));
-                let mut plan = change::propose(env, tenant.changes(env)?, reshare)?;
-                self.command.consent.agree(env, &mut plan)?;
-                let proposed = plan.apply(env)?;
-                self.report.warnings.extend(proposed.warnings.iter().map(|warning| format!("{name}: {warning}")));
+                let (changes, shown) = (tenant.changes(env)?, format!("{name}: {what}"));
+                self.sign(move |env| {
+                    env.progress(shown);
+                    let plan = change::propose(env, changes(env), reshare)?;
+                    let named = move |warning: &String| format!("{name}: {warning}");
+                    Ok(plan.map(move |proposed| proposed.warnings.iter().map(named).collect()).into())
+                });
                 turn::confirming()
             }
         };
@@ -214,13 +217,14 @@ impl Run<'_> {
             );
             return blocked(&why);
         }
-        let waits = match self.claim(env, &tenant.read.held, &bodies)? {
+        let waits = match self.claim(&tenant.read.held, &bodies) {
             Some(StepState::Done) if tenant.depends_on_them() => turn::confirming(),
             Some(state) => state,
             None => {
-                let mut changes = tenant.changes(env)?;
-                bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
-                changes.send(env, NodeSelection::All)?;
+                let changes = tenant.changes(env)?;
+                self.sign(move |env| {
+                    sending(env, changes(env), &bodies, |env, changes| changes.send(env, NodeSelection::All))
+                });
                 turn::confirming()
             }
         };
@@ -229,9 +233,14 @@ impl Run<'_> {
 }
 
 impl Tenant<'_> {
-    fn changes(&self, env: &Env) -> Result<ChangeSet, AdminError> {
-        env.note_changed(ChangedDocument::Tenant { id: self.state.tenant, name: self.state.name.clone() });
-        Ok(ChangeSet::on(self.read.held.clone(), self.read.doors.clone(), env.signer()?))
+    /// Returns the function that starts a change set. The first question names the mesh, and later ones this tenant.
+    fn changes(&self, env: &Env) -> Result<impl FnOnce(&Env) -> ChangeSet + use<>, AdminError> {
+        let changed = ChangedDocument::Tenant { id: self.state.tenant, name: self.state.name.clone() };
+        let changes = ChangeSet::on(self.read.held.clone(), self.read.doors.clone(), env.signer()?);
+        Ok(move |env: &Env| {
+            env.note_changed(changed);
+            changes
+        })
     }
 
     /// Returns the committees of the roots whose custodians have to keep their shares. These include needed roots that are

@@ -1,15 +1,15 @@
-//! `keymesh node endorse`: signs the admissions of nodes as a founder, for agents of earlier versions.
+//! Signs the admissions of nodes as a founder, for agents of earlier versions.
 
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::report::founders::{missing_signatures, present_founders, unsigned_admissions};
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::names::Names;
 use keymesh_wire::body::Body;
 use serde::Serialize;
 
-use crate::output::Output;
+use crate::error::{AdminError, ErrorKind};
+use crate::plan::{Draft, Plan};
+use crate::report::founders::{missing_signatures, present_founders, unsigned_admissions};
+use crate::session::change_set::ChangeSet;
+use crate::session::env::Env;
+use crate::text::format::list_words;
+use crate::text::names::Names;
 
 /// What the command adds to the JSON of its statements.
 #[derive(Debug, Serialize)]
@@ -17,7 +17,8 @@ struct EndorsedNodes {
     nodes: Vec<String>,
 }
 
-pub fn run(env: &Env) -> Result<Output, AdminError> {
+/// Signs all admissions that lack this founder's signature.
+pub fn endorse(env: &Env) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let (mesh, me) = (&changes.held.document, changes.signer.principal());
     let founders = present_founders(mesh);
@@ -34,11 +35,13 @@ pub fn run(env: &Env) -> Result<Output, AdminError> {
     for statement in statements {
         changes.add(env, &Body::Endorse(statement))?;
     }
-    let sent = changes.send_everything(env)?;
-    let what = match nodes.is_empty() {
-        true => "no admission needs your signature".to_owned(),
-        false => format!("signed the admission of {} as a founder", list_words(&nodes)),
-    };
-    let missing = missing_signatures(&sent.held.document);
-    Ok(sent.outcome(what).facts(EndorsedNodes { nodes }).lines(missing).into())
+    Ok(Draft::of(env, changes).then(move |env, changes| {
+        let sent = changes.send_everything(env)?;
+        let what = match nodes.is_empty() {
+            true => "no admission needs your signature".to_owned(),
+            false => format!("signed the admission of {} as a founder", list_words(&nodes)),
+        };
+        let missing = missing_signatures(&sent.held.document);
+        Ok(sent.outcome(what).facts(EndorsedNodes { nodes }).lines(missing))
+    }))
 }

@@ -6,10 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_admin::error::without_address;
-use keymesh_admin::node::invite::Invited;
-use keymesh_admin::session::connect::{self, FetchedDocument};
-use keymesh_admin::session::env::{Door, Env};
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
 use keymesh_wire::api::{FirstBlock, Submitted};
@@ -17,6 +13,11 @@ use keymesh_wire::error::Code;
 use keymesh_wire::ids::{MeshId, StatementId};
 use keymesh_wire::invite::prove_first_block;
 use keymesh_wire::secret::Secret32;
+
+use crate::error::without_address;
+use crate::node::invite::Invited;
+use crate::session::connect::{self, FetchedDocument};
+use crate::session::env::{Door, Env};
 
 /// Proves the first block to each invited node. Returns the names of those that it did not reach, with the reason.
 /// Invites of earlier versions contain no secret, so their nodes are left out.

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_admin::report::handover::StepState;
-use keymesh_admin::session::equal_proposal;
-use keymesh_admin::text::names::Names;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
+
+use crate::report::handover::StepState;
+use crate::session::equal_proposal;
+use crate::text::names::Names;
 
 /// Returns the state of the changes that a document does not show yet, or `None` if `me` has to sign one of them.
 pub fn of(document: &Document, me: &PrincipalId, bodies: &[Body]) -> Option<StepState> {

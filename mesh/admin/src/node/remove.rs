@@ -1,59 +1,61 @@
-//! `keymesh node remove`: removes nodes, and says which of them still have votes or shares.
+//! Removes nodes, and says which of them still have votes or shares.
 //!
 //! It refuses a removal after which the mesh or a tenant could decide nothing, because nobody could undo that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::outcome::ChangeOutcome;
-use keymesh_admin::report::removed_nodes::keep_running;
-use keymesh_admin::report::{fault_tolerance, trust_report, waiting_for};
-use keymesh_admin::session::change_set::{ChangeSet, SubmitReport};
-use keymesh_admin::session::connect::{self, FetchedDocument, NodeSelection};
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names::{self, principal_names};
-use keymesh_admin::session::presence;
-use keymesh_admin::text::format::list_words;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
-use crate::commands::node::report::RemovedNode;
-use crate::input::confirm::Consent;
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::removed_nodes::keep_running;
+use crate::report::{fault_tolerance, trust_report, waiting_for};
+use crate::session::change_set::{ChangeSet, SubmitReport};
+use crate::session::connect::{self, FetchedDocument, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names::{self, principal_names};
+use crate::session::presence;
+use crate::text::format::list_words;
 
 /// Time that the command waits until removed nodes have lost their votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the command adds to the JSON of its statements if it removes several nodes.
+/// What `keymesh node remove` adds to the JSON of its statement.
 #[derive(Debug, Serialize)]
-struct RemovedNodes<'a> {
-    removed: Vec<RemovedNode<'a>>,
+struct RemovedNode {
+    node: NodeId,
+    name: String,
+    /// The number of shares that it is known to hold.
+    shares: usize,
 }
 
-pub fn run(env: &Env, nodes: &[String], consent: Consent) -> Result<Output, AdminError> {
-    Ok(remove(env, &named_nodes(env.mesh_document()?, nodes)?, consent)?.into())
+/// What the command adds to the JSON of its statements if it removes several nodes.
+#[derive(Debug, Serialize)]
+struct RemovedNodes {
+    removed: Vec<RemovedNode>,
 }
 
 /// Proposes or endorses the removal of these nodes.
-pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<ChangeOutcome, AdminError> {
+pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let me = changes.signer.principal();
     let names = list_words(&cards.iter().map(|card| card.name.clone()).collect::<Vec<_>>());
     let members: Vec<&NodeCard> =
         cards.iter().filter(|card| changes.held.mesh().nodes.contains_key(&card.node)).collect();
+    let mut impact = Vec::new();
     if !members.is_empty() {
         ensure_others_can_decide(env, &changes.held, &members.iter().map(|card| card.node).collect())?;
-        consent.ask(env, || vec![format!("remove {names}")])?;
+        impact.push(format!("remove {names}"));
     }
     let seated = changes.held.document.seated_nodes();
     let mut removed = Vec::new();
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
-    for card in cards {
+    for card in &cards {
         match seated.iter().find(|seated| seated.card.node == card.node) {
             // Its vote ends once more than half of the operators agree.
             Some(seated) if !seated.removed_by.contains(&me) => drop(changes.add(env, &Body::Endorse(seated.removal))?),
@@ -61,10 +63,11 @@ pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<
             None => drop(changes.add(env, &Body::RemoveNode(card.node))?),
         }
         let (held, unknown) = shares_at(env, card);
-        removed.push(RemovedNode { node: card.node, name: &card.name, shares: held.len() });
+        removed.push(RemovedNode { node: card.node, name: card.name.clone(), shares: held.len() });
         shares.extend(held);
         unread.extend(unknown);
     }
+    Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
     let sent = changes.send_everything(env)?;
     let what = match sent.statements.is_empty() {
         true => "removed before:",
@@ -77,17 +80,18 @@ pub(super) fn remove(env: &Env, cards: &[NodeCard], consent: Consent) -> Result<
              tenant show` lists shares, `keymesh root reshare` moves them"
         )
     });
-    let votes = sent.is_effective().then(|| describe_votes(env, &sent, cards));
+    let votes = sent.is_effective().then(|| describe_votes(env, &sent, &cards));
     let warnings = shares.iter().chain(&unread).map(|warning| format!("WARNING: {warning}"));
     let outcome = sent.outcome(format!("{what} {names}")).lines(warnings).lines(note).lines(votes);
     Ok(match removed.len() {
         1 => outcome.facts(&removed[0]),
         _ => outcome.facts(RemovedNodes { removed }),
     })
+}))
 }
 
 /// Finds nodes by name or id, including removed ones whose names no other node has.
-pub(super) fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, AdminError> {
+pub fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, AdminError> {
     let mut all = held.mesh().with_former_nodes();
     for (card, _) in held.document.removed_nodes() {
         if all.nodes.values().all(|known| known.name != card.name) {
@@ -151,7 +155,7 @@ fn stops(
 
 /// Waits until the removed nodes have lost their votes, unless more operators have to agree, and says which is the case.
 fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String {
-    let until = Instant::now() + VOTE_TIMEOUT;
+    let until = env.platform.instant() + VOTE_TIMEOUT;
     let mut held: Option<FetchedDocument> = None;
     loop {
         let mesh = &held.as_ref().unwrap_or(&sent.held).document;
@@ -163,7 +167,7 @@ fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String 
         let operators = mesh.mesh().map_or(0, |state| state.admins.len());
         let mut seated = mesh.seated_nodes();
         seated.retain(|seated| 2 * seated.removed_by.len() <= operators);
-        if !seated.is_empty() || Instant::now() > until {
+        if !seated.is_empty() || env.platform.instant() > until {
             let missing = keep_running(mesh, &seated).map(|warning| format!("WARNING: {warning}"));
             return missing.unwrap_or_else(|| {
                 "The other voters of the mesh have not confirmed this yet. Keep the removed nodes running until `keymesh \
@@ -171,7 +175,7 @@ fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String 
                     .to_owned()
             });
         }
-        thread::sleep(Duration::from_millis(200));
+        env.platform.sleep(Duration::from_millis(200));
         held = connect::read_mesh(env, &sent.held.doors).ok().or(held);
     }
 }
@@ -223,6 +227,15 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::golden::assert_json_matches;
+
+    #[test]
+    fn a_removed_node() {
+        assert_json_matches(
+            "node-remove",
+            &RemovedNode { node: NodeId::from_bytes([1; 32]), name: "n1".into(), shares: 1 },
+        );
+    }
 
     #[test]
     fn a_removal_must_not_stop_those_that_stay() {

@@ -1,38 +1,39 @@
-//! `keymesh node reconnect`: tells nodes the new addresses of the others.
+//! Tells nodes the new addresses of the others.
 //!
 //! Nodes find each other automatically as long as each reaches one other node. If all addresses changed at once and no
 //! node has a hint, a user who knows some of the new addresses can help: the command copies the address records that
 //! the nodes signed from one node to the other. It signs nothing and needs no key.
 
 use std::collections::BTreeMap;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::status::is_lost;
-use keymesh_admin::session::connect;
-use keymesh_admin::session::env::{Door, Env};
-use keymesh_admin::text::Render;
-use keymesh_admin::text::format::count;
-use keymesh_admin::text::view::{Detail, View};
 use keymesh_client::error::ClientError;
 use keymesh_wire::addresses;
 use keymesh_wire::api::{Addresses, Status};
 use keymesh_wire::ids::NodeId;
 use serde::Serialize;
 
-use crate::output::Output;
+use crate::error::AdminError;
+use crate::report::status::is_lost;
+use crate::session::connect;
+use crate::session::env::{Door, Env};
+use crate::text::Render;
+use crate::text::format::count;
+use crate::text::view::View;
 
 /// Time for nodes to connect once they know each other's addresses.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
 /// Number of records in one request, far below the size limit of a door.
 const BATCH: usize = 200;
+
 /// Number of rounds in which newly discovered nodes are queried.
 const ROUNDS: usize = 3;
 
-/// Runs the subcommand.
-pub fn run(env: &Env) -> Result<Output, AdminError> {
+/// Exchanges the records, and waits until the nodes reach each other.
+pub fn reconnect(env: &Env) -> Result<ReconnectReport, AdminError> {
     let mesh = env.mesh()?;
     let mut newest: BTreeMap<NodeId, (u64, Vec<u8>)> = BTreeMap::new();
     let mut results: Vec<(Door, Result<(), ClientError>)> = Vec::new();
@@ -76,12 +77,12 @@ pub fn run(env: &Env) -> Result<Output, AdminError> {
         silent,
         not_reached: connect::unreached(&failed),
     };
-    Ok(Output::of(&report, Detail::Summary))
+    Ok(report)
 }
 
 /// The result of `keymesh node reconnect`.
 #[derive(Debug, Serialize)]
-struct ReconnectReport {
+pub struct ReconnectReport {
     /// Nodes that have the others' addresses now.
     told: Vec<String>,
     /// Pairs of these nodes without a connection.
@@ -131,7 +132,7 @@ struct Connected {
 /// Waits until these nodes reach each other.
 fn wait_connected(env: &Env, doors: &[Door]) -> Result<Connected, AdminError> {
     let mesh = env.mesh()?;
-    let until = Instant::now() + TIMEOUT;
+    let until = env.platform.instant() + TIMEOUT;
     loop {
         let answers = connect::statuses(env, doors, mesh);
         let up: Vec<&Status> = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
@@ -144,10 +145,10 @@ fn wait_connected(env: &Env, doors: &[Door]) -> Result<Connected, AdminError> {
         }
         let silent: Vec<String> =
             answers.iter().filter(|(_, answer)| answer.is_err()).map(|(door, _)| door.name.clone()).collect();
-        if (apart.is_empty() && silent.is_empty()) || Instant::now() >= until {
+        if (apart.is_empty() && silent.is_empty()) || env.platform.instant() >= until {
             return Ok(Connected { apart, silent });
         }
-        thread::sleep(POLL_INTERVAL);
+        env.platform.sleep(POLL_INTERVAL);
     }
 }
 

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use keymesh_admin::error::AdminError;
-use keymesh_admin::node::invite::{ensure_distinct, read_invite};
-use keymesh_admin::session::connect::{self, FetchedDocument};
-use keymesh_admin::session::names;
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::natural_order::natural_key;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::shell_word;
 
-use super::{Replace, names_of};
-use crate::commands::node::remove::named_nodes;
+use super::{Replacement, names_of};
+use crate::error::AdminError;
+use crate::node::invite::{ensure_distinct, read_invite};
+use crate::node::remove::named_nodes;
+use crate::session::connect::{self, FetchedDocument};
+use crate::session::names;
+use crate::text::format::list_words;
+use crate::text::natural_order::natural_key;
 
 /// The nodes of a replacement, sorted by name, so that the order on the command line changes no proposal.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// Looks up the nodes that the user named.
-    pub fn find(mesh: &FetchedDocument, command: &Replace) -> Result<Self, AdminError> {
+    pub fn find(mesh: &FetchedDocument, command: &Replacement) -> Result<Self, AdminError> {
         let leaving = match &command.provider {
             Some(provider) => at_provider(mesh, provider)?,
             None => named_nodes(mesh, &command.old)?,
@@ -90,7 +90,7 @@ impl Nodes {
     }
 
     /// Returns the command in a form that needs no invites, as long as operators have proposed the successors.
-    pub fn command_line(&self, mesh: &FetchedDocument, command: &Replace) -> String {
+    pub fn command_line(&self, mesh: &FetchedDocument, command: &Replacement) -> String {
         let mut words = vec!["keymesh node replace".to_owned()];
         match &command.provider {
             Some(provider) => words.push(format!("--provider {}", shell_word(provider))),
