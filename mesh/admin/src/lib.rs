@@ -19,6 +19,8 @@ pub mod generated;
 #[doc(hidden)]
 pub mod halt;
 #[doc(hidden)]
+pub mod holder;
+#[doc(hidden)]
 pub mod impact;
 #[doc(hidden)]
 pub mod key;

@@ -1,25 +1,15 @@
-//! `keymesh holder`: the keys of recovery holders, and their answers to requests. None of this needs a node.
+//! `keymesh holder`: the keys of recovery holders, and their answers to requests.
 
-pub mod open;
+mod open;
 
-use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::holder;
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::holder_exchange::{self, read_card};
-use keymesh_admin::session::names;
-use keymesh_admin::text::Render;
-use keymesh_admin::text::format::path_text;
-use keymesh_admin::text::view::{Detail, View};
-use keymesh_client::holder::{HolderCard, HolderSecret};
-use keymesh_client::system::randomness;
-use keymesh_custody::epochs::holder::{MAX_HOLDERS, public_key, public_keys};
-use keymesh_custody::{MemberIndex, Ristretto};
-use keymesh_server::keyfile;
-use serde::Serialize;
+use keymesh_client::holder::HolderSecret;
 
 use crate::input::holder::read_secret;
 use crate::output::Output;
@@ -89,43 +79,23 @@ Take the request to a machine without a network, and only the answer back. The a
 pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::New { name, out } => create(env, &name, out.as_deref()),
-        Command::Show { card, holder, check } => show(&card, holder.as_deref(), check),
-        Command::Upgrade { card, holder } => upgrade(&card, holder.as_deref()),
-        Command::Open(open) => open::run(env, &open),
+        Command::Show { card, holder, check } => {
+            let secret = || (holder.is_some() || check).then(|| read_secret(holder.as_deref())).transpose();
+            Ok(Output::summary(&holder::show(&card, secret)?))
+        }
+        Command::Upgrade { card, holder } => {
+            Ok(Output::summary(&holder::upgrade(&card, || read_secret(holder.as_deref()))?))
+        }
+        Command::Open(open) => open::run(env, open),
     }
 }
 
+/// Creates a holder's key in the file `out`, or shows it.
 pub fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, AdminError> {
-    let name = names::new_name(name)?;
-    let card_name = format!("{name}.holder");
-    let path = out.map_or_else(|| PathBuf::from(&card_name), |out| out.with_file_name(&card_name));
-    if path.exists() {
-        return Err(AdminError::usage(format!("{} exists already", path.display())).hint("choose another name"));
-    }
-    if out.is_none() && env.is_json() {
-        return Err(AdminError::usage("with --json, name a file for the key: --out FILE"));
-    }
-    let secret = HolderSecret::generate(&mut randomness());
-    let card = card_of(name, &secret);
-    save(&path, &card, &secret, out)?;
-    let report = NewHolder {
-        fingerprint: card.fingerprint(),
-        name: card.name,
-        card: path_text(&path),
-        key_file: out.map(path_text),
+    let show = |secret: &HolderSecret| {
+        print(secret).map_err(|source| AdminError::file("standard output", "show the key on", source))
     };
-    Ok(Output::of(&report, Detail::Summary))
-}
-
-/// Writes the card at `path`, and then the key to `out` or the terminal. A card without its key would be useless, and so would
-/// a key that someone wrote down before the card failed.
-fn save(path: &Path, card: &HolderCard, secret: &HolderSecret, out: Option<&Path>) -> Result<(), AdminError> {
-    holder_exchange::write(path, card, false)?;
-    let saved = match out {
-        Some(out) => keyfile::create_with(out, secret.to_text().expose_secret()).map_err(AdminError::from),
-        None => print(secret).map_err(|source| AdminError::file("standard output", "show the key on", source)),
-    };
-    saved.inspect_err(|_| drop(fs::remove_file(path)))
+    Ok(Output::summary(&holder::create(env, name, out, show)?))
 }
 
 /// Shows a key. Writes it directly, because other output is copied in memory.
@@ -134,170 +104,4 @@ fn print(secret: &HolderSecret) -> io::Result<()> {
     stdout.write_all(secret.to_text().expose_secret())?;
     stdout.write_all(b"\n\n")?;
     stdout.flush()
-}
-
-/// Returns the public half of a holder's key.
-fn card_of(name: String, secret: &HolderSecret) -> HolderCard {
-    let sealing = *secret.sealing().public().as_bytes();
-    let hybrid = Some(secret.hybrid().public().clone());
-    HolderCard { name, sealing, hybrid, shares: public_keys::<Ristretto>(secret.share_seed().expose_secret()) }
-}
-
-/// Returns true if a card of this or an earlier version has the public half of this key.
-fn belongs_to(card: &HolderCard, secret: &HolderSecret) -> bool {
-    let full = card_of(card.name.clone(), secret);
-    *card == HolderCard { hybrid: full.hybrid.filter(|_| card.hybrid.is_some()), ..full }
-}
-
-fn upgrade(path: &Path, holder: Option<&Path>) -> Result<Output, AdminError> {
-    let (old, secret) = (read_card(path)?, read_secret(holder)?);
-    if !belongs_to(&old, &secret) {
-        return Err(AdminError::usage(format!("this key does not belong to {}", path.display()))
-            .hint(format!("use the key of {}", old.name)));
-    }
-    let card = card_of(old.name, &secret);
-    holder_exchange::write(path, &card, true)?;
-    let report = UpgradedCard { fingerprint: card.fingerprint(), name: card.name, card: path_text(path) };
-    Ok(Output::of(&report, Detail::Summary))
-}
-
-fn show(path: &Path, holder: Option<&Path>, check: bool) -> Result<Output, AdminError> {
-    let card = read_card(path)?;
-    for index in (1..=MAX_HOLDERS).filter_map(MemberIndex::new) {
-        public_key::<Ristretto>(&card.shares, index)
-            .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
-    }
-    let key = if holder.is_some() || check { Some(read_secret(holder)?) } else { None };
-    let key_belongs_to_it = key.map(|key| belongs_to(&card, &key));
-    let report = HolderReport { fingerprint: card.fingerprint(), name: card.name, key_belongs_to_it };
-    Ok(Output::of(&report, Detail::Summary))
-}
-
-/// The result of `keymesh holder new`.
-#[derive(Debug, Serialize)]
-struct NewHolder {
-    name: String,
-    card: String,
-    fingerprint: String,
-    /// The file with the key. Absent if the key was shown.
-    key_file: Option<String>,
-}
-
-impl Render for NewHolder {
-    fn text(&self, _: &View) -> String {
-        let Self { name, card, fingerprint, key_file } = self;
-        let key = match key_file {
-            Some(file) => format!("The key of {name} is in {file}. Keep it offline, on a medium that you lock away."),
-            None => format!(
-                "This is the key of {name}. Write it down now, because it is not stored; then check it: keymesh holder show \
-                 {card} --check"
-            ),
-        };
-        format!("{key}\nGive {card} to the admins. It is not secret; its fingerprint is {fingerprint}")
-    }
-}
-
-/// The result of `keymesh holder upgrade`.
-#[derive(Debug, Serialize)]
-struct UpgradedCard {
-    name: String,
-    card: String,
-    fingerprint: String,
-}
-
-impl Render for UpgradedCard {
-    fn text(&self, _: &View) -> String {
-        let Self { name, card, fingerprint } = self;
-        format!("The card of {name} has a hybrid key. Give {card} to the admins; its fingerprint is now {fingerprint}")
-    }
-}
-
-/// The result of `keymesh holder show`.
-#[derive(Debug, Serialize)]
-struct HolderReport {
-    name: String,
-    fingerprint: String,
-    /// Absent if no key was given.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_belongs_to_it: Option<bool>,
-}
-
-impl Render for HolderReport {
-    fn text(&self, _: &View) -> String {
-        let Self { name, fingerprint, key_belongs_to_it } = self;
-        match key_belongs_to_it {
-            None => format!("{name}: {fingerprint}"),
-            Some(true) => format!("{name}: {fingerprint}\nThe key belongs to this card."),
-            Some(false) => format!("{name}: {fingerprint}\nWARNING: this is another holder's key."),
-        }
-    }
-
-    fn is_bad(&self) -> bool {
-        self.key_belongs_to_it == Some(false)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::golden::assert_matches;
-
-    #[test]
-    fn a_card_belongs_to_one_key() {
-        let [first, second] = [(); 2].map(|()| HolderSecret::generate(&mut randomness()));
-        let card = card_of("ann".into(), &first);
-        assert_eq!(card_of("ann".into(), &first), card);
-        assert_ne!(card_of("ann".into(), &second), card);
-        let old = HolderCard { hybrid: None, ..card.clone() };
-        assert!(belongs_to(&card, &first) && belongs_to(&old, &first) && !belongs_to(&old, &second));
-        let swapped = HolderCard { hybrid: card_of("ann".into(), &second).hybrid, ..card };
-        assert!(!belongs_to(&swapped, &first));
-    }
-
-    #[test]
-    fn only_its_own_key_upgrades_a_card() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let path = |name: &str| folder.path().join(name);
-        let [ann, _] = ["ann", "bob"].map(|name| {
-            let secret = HolderSecret::generate(&mut randomness());
-            let card = card_of(name.into(), &secret);
-            let old = HolderCard { hybrid: None, ..card.clone() };
-            save(&path(name), &old, &secret, Some(&path(&format!("{name}-key")))).expect("saved");
-            card
-        });
-        assert!(upgrade(&path("ann"), Some(&path("bob-key"))).is_err());
-        assert_eq!(read_card(&path("ann")).expect("a card").hybrid, None);
-        upgrade(&path("ann"), Some(&path("ann-key"))).expect("upgraded");
-        assert_eq!(read_card(&path("ann")).expect("a card"), ann);
-    }
-
-    #[test]
-    fn card_and_key_are_written_together_or_not_at_all() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let path = |name: &str| folder.path().join(name);
-        let secret = HolderSecret::generate(&mut randomness());
-        let card = card_of("ann".into(), &secret);
-        fs::write(path("old.holder-key"), "another key").expect("written");
-        assert!(save(&path("ann.holder"), &card, &secret, Some(&path("old.holder-key"))).is_err());
-        assert!(!path("ann.holder").exists());
-        assert!(save(&path("missing/ann.holder"), &card, &secret, Some(&path("ann.holder-key"))).is_err());
-        assert!(!path("ann.holder-key").exists());
-        save(&path("ann.holder"), &card, &secret, Some(&path("ann.holder-key"))).expect("saved");
-        assert!(path("ann.holder").exists() && path("ann.holder-key").exists());
-    }
-
-    #[test]
-    fn holders() {
-        let fingerprint = || "5f0a 5f0a 5f0a 5f0a 5f0a 5f0a 5f0a 5f0a".to_owned();
-        let new = |key_file: Option<&str>| NewHolder {
-            name: "ann".into(),
-            card: "ann.holder".into(),
-            fingerprint: fingerprint(),
-            key_file: key_file.map(str::to_owned),
-        };
-        assert_matches("holder-new", &new(None));
-        assert_matches("holder-new-file", &new(Some("ann.holder-key")));
-        let report = HolderReport { name: "ann".into(), fingerprint: fingerprint(), key_belongs_to_it: Some(true) };
-        assert_matches("holder-show", &report);
-    }
 }
