@@ -141,7 +141,7 @@ impl<'e> Source<'e> {
     fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {
         let mut reader = self.open(id, door)?;
         let client = reader.client();
-        let status: Status = client.get_json("/v1/status")?;
+        let status = Status { node: client.node(), ..client.get_json("/v1/status")? };
         let malformed = |what: String| ClientError::Malformed { address: door.address, what };
         let held = status.documents.iter().find(|held| held.document == id);
         let held = held.ok_or_else(|| malformed(format!("it no longer has {id}")))?;

@@ -101,6 +101,8 @@ impl Gathered {
 
 /// Reads a node's records that match `asked`, stopping after `most`.
 pub fn read(session: &mut Session, asked: &AuditQuery, most: usize) -> Result<Pages, ClientError> {
+    // Only the connection proves whose log this is. Otherwise, a node could hide the copies of another one's records.
+    let node = session.client().node();
     let (mut next, mut pages) = (asked.clone(), None::<Pages>);
     loop {
         let after = next.after.unwrap_or(0);
@@ -114,7 +116,7 @@ pub fn read(session: &mut Session, asked: &AuditQuery, most: usize) -> Result<Pa
             }
             page => page?,
         };
-        let AuditPage { node, mut records, head, chain, verified, broken, archived } = page;
+        let AuditPage { node: _, mut records, head, chain, verified, broken, archived } = page;
         // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
         records.retain(|entry| entry.sequence > after);
         let last = records.last().map(|entry| entry.sequence);

@@ -27,7 +27,9 @@ pub fn node_levels(env: &Env) -> BTreeMap<NodeId, Level> {
 fn levels_at(env: &Env, doors: &[Door]) -> BTreeMap<NodeId, Level> {
     let Ok(mesh) = env.mesh() else { return BTreeMap::new() };
     let answers = connect::query_all(env, doors, |door| -> Result<NodeInfo, ClientError> {
-        connect::open(env, door, mesh)?.get_json("/v1/node")
+        let mut client = connect::open(env, door, mesh)?;
+        // Otherwise, a node could report the level of another.
+        Ok(NodeInfo { node: client.node(), ..client.get_json("/v1/node")? })
     });
     answers.into_iter().filter_map(|(_, info)| info.ok()).map(|info| (info.node, info.level)).collect()
 }

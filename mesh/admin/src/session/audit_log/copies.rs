@@ -35,15 +35,16 @@ pub(super) struct NodeCopies {
 /// version without copies.
 pub(super) fn read(session: &mut Session, asked: &AuditQuery, most: usize) -> Result<Option<NodeCopies>, ClientError> {
     let mut next = AuditQuery { after: None, ..asked.clone() };
+    let keeper = session.client().node();
     let mut returned: Option<NodeCopies> = None;
     loop {
         let page: Result<AuditCopies, ClientError> = session.get_json(&query("/v1/audit/copies", &next));
-        let AuditCopies { node, mut records, next: more, broken } = match page {
+        let AuditCopies { node: _, mut records, next: more, broken } = match page {
             Err(error) if error.code() == Some(Code::NotFound) => return Ok(None),
             page => page?,
         };
         records.retain(|entry| asked.wants(&entry.record));
-        let all = returned.get_or_insert(NodeCopies { keeper: node, records: Vec::new(), broken: None, is_cut: false });
+        let all = returned.get_or_insert(NodeCopies { keeper, records: Vec::new(), broken: None, is_cut: false });
         all.records.append(&mut records);
         all.broken = all.broken.take().or(broken);
         all.is_cut = all.records.len() > most;

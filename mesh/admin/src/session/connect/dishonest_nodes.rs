@@ -7,7 +7,7 @@ use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_client::platform::System;
 use keymesh_entries::custody::custody_proof;
 use keymesh_entries::overview;
-use keymesh_wire::api::NodeInfo;
+use keymesh_wire::api::{AuditQuery, NodeInfo};
 use keymesh_wire::body::{CommitteeSpec, Placement, RootAttestation, RootSpec, TenantGenesis};
 use keymesh_wire::entries::CustodyProof;
 use keymesh_wire::ids::{BlobHash, Nonce, RootId};
@@ -18,9 +18,11 @@ use tempfile::TempDir;
 
 use self::fake::{Conversation, FakeNode, Reply, identity};
 use super::*;
+use crate::session::audit_log;
 use crate::session::context::{Context, ContextNode};
 use crate::session::custodian_quorum::CustodianQuorum;
 use crate::session::env::{Options, Unattended};
+use crate::session::node_levels::node_levels;
 use crate::testing::document::{TestDocument, key_of, person};
 use crate::testing::reports::answering;
 
@@ -292,15 +294,31 @@ fn a_node_cannot_answer_in_the_name_of_another() {
     let node = identity(1);
     let (mesh, of_mesh) = fake::mesh(&[(&node, "aws/a")]);
     let of_another = answering(2, "aa", vec![]).status().expect("it answers").clone();
+    let other = of_another.node;
     let started = FakeNode::start(&node, move |talk, call, body| match call {
         "GET /v1/status" => Reply::ok(&of_another),
+        "GET /v1/node" => {
+            Reply::ok(&NodeInfo { mesh, node: other, level: LEVEL, time: WallTime(0), version: String::new() })
+        }
+        _ if call.starts_with("GET /v1/audit/copies") => {
+            Reply::ok(&json!({"node": other, "records": [], "broken": "at 1"}))
+        }
+        _ if call.starts_with("GET /v1/audit") => {
+            Reply::ok(&json!({"node": other, "records": [], "head": 0, "chain": "", "verified": true}))
+        }
         _ => talk.honest(call, body, &of_mesh),
     });
     let options = Options { timeout: Millis::seconds(60), ..Options::default() };
-    let env = Env::in_memory(System::shared(), Context::default(), options, Arc::new(key_of("ann")));
-    let door = Door { address: started.address, node: Some(started.node), name: "n1".into() };
-    let (_, status) = statuses(&env, &[door], mesh).remove(0);
+    let nodes = vec![ContextNode { name: "n1".into(), node: started.node, door: started.address }];
+    let context = Context { mesh: Some(mesh), nodes, ..Context::default() };
+    let env = Env::in_memory(System::shared(), context, options, Arc::new(key_of("ann")));
+    let (_, status) = statuses(&env, &env.doors(), mesh).remove(0);
     assert_eq!(status.expect("it answers").node, started.node);
+    assert_eq!(Vec::from_iter(node_levels(&env).into_keys()), [started.node]);
+    let asked = AuditQuery { tenant: Some(TenantId::from_bytes([9; 32])), ..AuditQuery::default() };
+    let logs = audit_log::gather(&env, &env.doors(), &asked).expect("it answers");
+    assert_eq!(logs.nodes[0].node, started.node);
+    assert_eq!(Vec::from_iter(logs.damaged.into_keys()), [started.node]);
 }
 
 #[test]
