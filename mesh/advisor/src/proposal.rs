@@ -27,6 +27,7 @@ use keymesh_wire::time::Millis;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+pub use self::policy::PolicyOrder;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::words::{exact, exact_span, moment, state_word};
@@ -55,7 +56,10 @@ impl GatheredDetails {
         let mut details = Details::default();
         match (document.graph().get(id).and_then(CheckedStatement::body), document.mesh(), document.tenant()) {
             (Some(body), Some(mesh), _) => details.of_mesh(body, mesh, names),
-            (Some(body), _, Some(tenant)) => details.of_tenant(document, id, body, tenant, mesh, names),
+            (Some(body), _, Some(tenant)) => {
+                let past = Past { document: Some(document), order: &PolicyOrder::of(document, id) };
+                details.of_tenant(past, id, body, tenant, mesh, names);
+            }
             _ => {}
         }
         Self(details)
@@ -71,6 +75,53 @@ impl GatheredDetails {
 /// Returns everything that a proposal would change. `mesh` provides the nodes' own facts.
 pub fn details(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Details {
     GatheredDetails::of(document, id, mesh, names).finish()
+}
+
+/// Returns true if a tenant's overview, with the key that a proposal names, is enough to describe the proposal.
+///
+/// Decisions about custodians and roots are never among these, so that admins do not take them on the custodians' word.
+pub fn follows_from_overview(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::AddAdmin(_)
+            | Body::RemoveAdmin(_)
+            | Body::SuspendAdmin(_)
+            | Body::LiftSuspension(_)
+            | Body::SetEndorsements(_)
+            | Body::AdoptLevel(_)
+            | Body::PlaceNode(_)
+            | Body::Grant(_)
+            | Body::Delegate(_)
+            | Body::AssignRoles(_)
+            | Body::RevokeGrant(_)
+            | Body::SetQuota(_)
+            | Body::SetMaxAge(_)
+            | Body::SetPolicy(_)
+            | Body::TrustEvidence(_)
+            | Body::SetKeyState(_)
+            | Body::Resume(_)
+    )
+}
+
+/// Like [`details`], without the tenant's document. Returns `None` unless the proposal [follows from the
+/// overview](follows_from_overview).
+pub fn details_in_overview(
+    (proposal, order): (&CheckedStatement, &PolicyOrder),
+    tenant: &TenantState,
+    mesh: &MeshState,
+    names: &Names,
+) -> Option<Details> {
+    let body = proposal.body().filter(|body| follows_from_overview(body))?;
+    let mut details = Details::default();
+    details.of_tenant(Past { document: None, order }, &proposal.id(), body, tenant, Some(mesh), names);
+    Some(GatheredDetails(details).finish())
+}
+
+/// The known statements around a proposal.
+#[derive(Clone, Copy)]
+struct Past<'p> {
+    document: Option<&'p Document>,
+    order: &'p PolicyOrder,
 }
 
 impl Details {
@@ -125,7 +176,7 @@ impl Details {
 
     fn of_tenant(
         &mut self,
-        document: &Document,
+        Past { document, order }: Past<'_>,
         id: &StatementId,
         body: &Body,
         tenant: &TenantState,
@@ -155,7 +206,11 @@ impl Details {
                 self.custodian_of(tenant, node);
             }
             Body::ProposeRoot(spec) => self.new_root(RootId::from(*id), spec, tenant, names),
-            Body::ReshareRoot(change) => self.reshare(document, change, tenant, names),
+            Body::ReshareRoot(change) => {
+                if let Some(document) = document {
+                    self.reshare(document, change, tenant, names);
+                }
+            }
             Body::AcceptProvider(provider) => self.accepted_provider(provider, tenant, names),
             Body::UseMasks(scope) => self.fact_as("keyrings", scope, summary::mask_scope(*scope)),
             Body::NameHolders(new) => self.recovery_holders(new, tenant),
@@ -222,7 +277,7 @@ impl Details {
             }
             Body::SetPolicy(policy) => {
                 self.scope(tenant, &policy.scope);
-                self.policy(document, id, tenant, &policy.scope, &policy.text);
+                self.policy(order, id, tenant, &policy.scope, &policy.text);
             }
             Body::AddClient(new) => self.client(new, tenant),
             Body::TrustEvidence(root) => self.evidence(root, tenant),
@@ -439,8 +494,14 @@ impl Details {
         self.fact("trusted_of_this_kind", of_kind);
     }
 
-    fn taken_back(&mut self, document: &Document, target: &StatementId, tenant: &TenantState, names: &Names) -> Value {
-        let Some(statement) = document.graph().get(target) else {
+    fn taken_back(
+        &mut self,
+        document: Option<&Document>,
+        target: &StatementId,
+        tenant: &TenantState,
+        names: &Names,
+    ) -> Value {
+        let Some(statement) = document.and_then(|document| document.graph().get(target)) else {
             self.lines.push(format!("reverts {target}, which is unknown here"));
             return json!({"statement": target});
         };

@@ -16,6 +16,7 @@ pub mod ciphertexts;
 pub mod clients;
 pub mod custody;
 pub mod document;
+pub mod excerpts;
 pub mod instances;
 pub mod key_lengths;
 pub mod keys;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_entries::excerpts::inbox::former_and_present;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::authority::Authority;
-use keymesh_wire::body::{Body, Person};
+use keymesh_wire::body::Person;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::text::trim_copied;
 
@@ -49,25 +49,10 @@ pub fn with_former(names: Names, document: &Document) -> Names {
     former_and_present(document).into_iter().fold(names, |names, person| names.with(person.principal, person.name))
 }
 
-/// Returns everyone whom a valid statement made an admin or gave a role. A person appears once for each such statement.
-fn former_and_present(document: &Document) -> Vec<Person> {
-    let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
-    let counts = |index: &&usize| authority.is_valid(**index) || authority.is_quarantined(**index);
-    let bodies = graph.frame().iter().filter(counts).filter_map(|index| graph.entries()[*index].statement.body());
-    let named = |body: &Body| match body {
-        Body::MeshGenesis(genesis) => genesis.founders.clone(),
-        Body::TenantGenesis(genesis) => genesis.admins.clone(),
-        Body::AddAdmin(person) => vec![person.clone()],
-        Body::Grant(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
-        Body::Delegate(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
-        Body::AssignRoles(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
-        _ => Vec::new(),
-    };
-    bodies.flat_map(named).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use keymesh_wire::body::Body;
+
     use super::*;
     use crate::error::ErrorKind;
     use crate::testing::document::{TestDocument, key_of, person};

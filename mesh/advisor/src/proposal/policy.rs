@@ -1,34 +1,59 @@
 //! The difference between a proposed policy and those in force.
 
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::Scope;
+use keymesh_wire::body::{Body, Scope};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::printable::printable;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::Details;
 use crate::words::{exact, short};
 
+/// The order of a proposed policy and the policies in force in its scope. Those in neither list are concurrent with it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyOrder {
+    /// The policies that its author knew.
+    pub earlier: Vec<StatementId>,
+    /// The policies whose authors knew it.
+    pub later: Vec<StatementId>,
+}
+
+impl PolicyOrder {
+    /// Returns the order for a statement, which is empty unless it sets a policy.
+    pub fn of(document: &Document, id: &StatementId) -> Self {
+        let graph = document.graph();
+        let Some(Body::SetPolicy(new)) = graph.get(id).and_then(|statement| statement.body()) else {
+            return Self::default();
+        };
+        let is_before = |earlier: &StatementId, later: &StatementId| match (graph.index(earlier), graph.index(later)) {
+            (Some(earlier), Some(later)) => graph.precedes(earlier, later),
+            _ => false,
+        };
+        let heads = document.tenant().and_then(|tenant| tenant.policies.get(&new.scope));
+        let others = || heads.into_iter().flatten().map(|head| head.statement).filter(|head| head != id);
+        Self {
+            earlier: others().filter(|head| is_before(head, id)).collect(),
+            later: others().filter(|head| is_before(id, head)).collect(),
+        }
+    }
+}
+
 impl Details {
     pub(super) fn policy(
         &mut self,
-        document: &Document,
+        order: &PolicyOrder,
         id: &StatementId,
         tenant: &TenantState,
         scope: &Scope,
         text: &str,
     ) {
         let heads = tenant.policies.get(scope).map(Vec::as_slice).unwrap_or_default();
-        let graph = document.graph();
-        let is_before = |earlier: &StatementId, later: &StatementId| match (graph.index(earlier), graph.index(later)) {
-            (Some(earlier), Some(later)) => graph.precedes(earlier, later),
-            _ => false,
-        };
         for head in heads.iter().filter(|head| head.statement != *id) {
-            let what = if is_before(&head.statement, id) {
+            let what = if order.earlier.contains(&head.statement) {
                 "replaces"
-            } else if is_before(id, &head.statement) {
+            } else if order.later.contains(&head.statement) {
                 "WARNING: this has no effect any more, because a later policy is in force:"
             } else {
                 "WARNING: its author did not know this policy, which stays in force next to it:"

@@ -4,9 +4,13 @@ use keymesh_advisor::names::Names;
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_entries::changes::{self, Change};
 use keymesh_entries::document::{decisions, stage, statements};
+use keymesh_entries::excerpts::inbox::InboxExcerpt;
+use keymesh_entries::excerpts::policies::PolicyExcerpt;
+use keymesh_entries::excerpts::summary::{Presence, PresenceQuery};
 use keymesh_entries::{custody, revocations};
 use keymesh_mesh::replica::Replica;
 use keymesh_wire::entries::{DecisionEntry, Stage, StatementPage};
+use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use tokio::sync::oneshot;
@@ -30,6 +34,12 @@ pub enum DocumentQuery {
     Changes(Names, oneshot::Sender<Vec<Change>>),
     /// What these proposals would change.
     Proposals(Vec<StatementId>, Names, oneshot::Sender<Vec<(Change, GatheredDetails)>>),
+    /// Everything that waits for the admins.
+    Inbox(oneshot::Sender<Result<InboxExcerpt, WireError>>),
+    /// The authors of the policies, and the keys that these name.
+    Policies(oneshot::Sender<PolicyExcerpt>),
+    /// The number of this author's statements that the document lacks.
+    Presence(PrincipalId, PresenceQuery, oneshot::Sender<Result<Presence, WireError>>),
 }
 
 impl DocumentQuery {
@@ -51,6 +61,9 @@ impl DocumentQuery {
                 drop(to.send(since.collect()));
             }
             Self::Decisions(to) => drop(to.send(decisions(document))),
+            Self::Inbox(to) => drop(to.send(InboxExcerpt::limited(document))),
+            Self::Policies(to) => drop(to.send(PolicyExcerpt::of(document))),
+            Self::Presence(author, query, to) => drop(to.send(Presence::of(document, &author, &query))),
             Self::Changes(names, to) => drop(to.send(changes::latest(document, &names))),
             Self::Proposals(ids, names, to) => {
                 let mesh = document.tenant().and_then(|tenant| replica.document(&tenant.mesh.into())?.mesh());

@@ -11,6 +11,7 @@ mod audit;
 pub mod console;
 mod enrol;
 mod entries;
+mod excerpts;
 mod first_block;
 mod gateway;
 mod header_copies;

@@ -22,10 +22,10 @@ use super::routes::Route;
 use super::session::Connection;
 use keymesh_entries::key_lengths::KeyLength;
 
-type Answer<T> = Result<Json<T>, Refused>;
-type Node = State<Arc<Shared>>;
-type Conn = Extension<Arc<Connection>>;
-type Name = Path<String>;
+pub(super) type Answer<T> = Result<Json<T>, Refused>;
+pub(super) type Node = State<Arc<Shared>>;
+pub(super) type Conn = Extension<Arc<Connection>>;
+pub(super) type Name = Path<String>;
 
 /// The routes of this file.
 pub(super) fn routes() -> Vec<Route> {
@@ -133,12 +133,12 @@ async fn ciphertexts(
     Ok(Json(shared.node.ciphertexts(connection.caller(&shared.node).as_ref(), id(&name)?, query.after).await?))
 }
 
-fn id<T: FromStr<Err = IdError>>(text: &str) -> Result<T, WireError> {
+pub(super) fn id<T: FromStr<Err = IdError>>(text: &str) -> Result<T, WireError> {
     text.parse().map_err(|error| WireError::new(Code::Malformed, format!("the path: {error}")))
 }
 
 /// Decodes a query. The extractor needs a whole URI.
-fn parsed<Q: DeserializeOwned>(query: Option<String>) -> Result<Q, WireError> {
+pub(super) fn parsed<Q: DeserializeOwned>(query: Option<String>) -> Result<Q, WireError> {
     let wrong = |what: String| WireError::new(Code::Malformed, format!("the query: {what}"));
     let uri: Uri = format!("/?{}", query.unwrap_or_default()).parse().map_err(|error| wrong(format!("{error}")))?;
     Query::try_from_uri(&uri).map(|Query(query)| query).map_err(|error| wrong(error.to_string()))

@@ -7,6 +7,7 @@
 mod answer;
 mod body;
 mod entries;
+mod excerpts;
 mod handlers;
 mod routes;
 mod session;

@@ -7,7 +7,7 @@ use axum::routing::{MethodRouter, get, post};
 
 use super::Shared;
 use super::answer::{unknown_path, unsupported_method};
-use super::{entries, handlers};
+use super::{entries, excerpts, handlers};
 
 /// Path of releases from leased keyrings.
 pub(super) const RELEASE: &str = "/v1/release";
@@ -42,6 +42,7 @@ fn routes() -> Vec<Route> {
         ("post", "/v1/console", post(handlers::console)),
     ];
     routes.extend(entries::routes());
+    routes.extend(excerpts::routes());
     routes
 }
 

@@ -1,0 +1,97 @@
+//! The proposals and machines that wait for a decision of the admins.
+
+use std::collections::BTreeMap;
+
+use keymesh_advisor::proposal::PolicyOrder;
+use keymesh_mesh::state::authority::Authority;
+use keymesh_mesh::state::document::Pending;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, Person};
+use keymesh_wire::codec::base64;
+use keymesh_wire::error::WireError;
+use keymesh_wire::ids::PrincipalId;
+use serde::{Deserialize, Serialize};
+
+use super::needs_document;
+use crate::PAGE_BYTES;
+
+/// Everything in a tenant that waits for its admins.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InboxExcerpt {
+    pub proposals: Vec<SignedProposal>,
+    /// The instances that may have been copied.
+    pub held: Vec<String>,
+    /// The first name of everyone who ever had a right.
+    pub people: BTreeMap<PrincipalId, String>,
+}
+
+/// A pending proposal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedProposal {
+    /// The statement, from which a client computes the id.
+    #[serde(with = "base64")]
+    pub envelope: Vec<u8>,
+    /// The admins who support it, including its author.
+    pub persons: Vec<PrincipalId>,
+    /// The number of admins that it needs.
+    pub required: usize,
+    pub order: PolicyOrder,
+}
+
+impl InboxExcerpt {
+    /// Returns the excerpt of a tenant's document.
+    pub fn of(document: &Document) -> Self {
+        let Some(tenant) = document.tenant() else { return Self::default() };
+        let signed = |pending: &Pending| {
+            Some(SignedProposal {
+                envelope: document.graph().get(&pending.statement)?.bytes().to_vec(),
+                persons: pending.persons.clone(),
+                required: pending.required,
+                order: PolicyOrder::of(document, &pending.statement),
+            })
+        };
+        let people = former_and_present(document).into_iter().rev().map(|person| (person.principal, person.name));
+        Self {
+            proposals: tenant.pending.iter().filter_map(signed).collect(),
+            held: held(tenant).collect(),
+            people: people.collect(),
+        }
+    }
+
+    /// Returns the excerpt as the response of a node.
+    ///
+    /// # Errors
+    /// [`Code::TooLarge`](keymesh_wire::error::Code::TooLarge).
+    pub fn limited(document: &Document) -> Result<Self, WireError> {
+        let pending = document.tenant().into_iter().flat_map(|tenant| &tenant.pending);
+        let statements = pending.filter_map(|pending| document.graph().get(&pending.statement));
+        if statements.map(|statement| statement.bytes().len()).sum::<usize>() > PAGE_BYTES {
+            return Err(needs_document("too many proposals are pending"));
+        }
+        Ok(Self::of(document))
+    }
+}
+
+/// Returns the machines with alarms about copies.
+pub fn held(tenant: &TenantState) -> impl Iterator<Item = String> {
+    let agents = tenant.histories.iter().filter(|(_, history)| !history.forks.is_empty());
+    let instances = agents.flat_map(|(agent, _)| tenant.enrolments_of(agent).map(move |(id, _)| (agent, id)));
+    instances.filter(|(agent, id)| tenant.denial_of(agent, id).is_none()).map(|(_, id)| id.to_owned())
+}
+
+/// Returns everyone whom a valid statement made an admin or gave a role. A person appears once for each such statement.
+pub fn former_and_present(document: &Document) -> Vec<Person> {
+    let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
+    let counts = |index: &&usize| authority.is_valid(**index) || authority.is_quarantined(**index);
+    let bodies = graph.frame().iter().filter(counts).filter_map(|index| graph.entries()[*index].statement.body());
+    let named = |body: &Body| match body {
+        Body::MeshGenesis(genesis) => genesis.founders.clone(),
+        Body::TenantGenesis(genesis) => genesis.admins.clone(),
+        Body::AddAdmin(person) => vec![person.clone()],
+        Body::Grant(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
+        Body::Delegate(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
+        Body::AssignRoles(new) => vec![Person { principal: new.principal, name: new.name.clone() }],
+        _ => Vec::new(),
+    };
+    bodies.flat_map(named).collect()
+}
