@@ -5,6 +5,8 @@ pub mod admins;
 #[doc(hidden)]
 pub mod agent;
 #[doc(hidden)]
+pub mod approval;
+#[doc(hidden)]
 pub mod audit;
 #[doc(hidden)]
 pub mod backup;
@@ -22,6 +24,8 @@ pub mod halt;
 pub mod holder;
 #[doc(hidden)]
 pub mod impact;
+#[doc(hidden)]
+pub mod inbox;
 #[doc(hidden)]
 pub mod key;
 #[doc(hidden)]
@@ -43,6 +47,8 @@ pub mod plan;
 #[doc(hidden)]
 pub mod policy;
 #[doc(hidden)]
+pub mod proposal;
+#[doc(hidden)]
 pub mod report;
 #[doc(hidden)]
 pub mod role;
@@ -50,6 +56,8 @@ pub mod role;
 pub mod root;
 #[doc(hidden)]
 pub mod session;
+#[doc(hidden)]
+pub mod status;
 #[doc(hidden)]
 pub mod tenant;
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! Adds, lists, revokes and accepts machines.
 
+pub mod add;
 pub mod forget;
 pub mod fork;
+pub mod permits;
 pub mod revoke;
 
 use keymesh_wire::entries::InstanceQuery;

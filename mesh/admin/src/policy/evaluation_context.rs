@@ -7,7 +7,8 @@ use std::sync::Arc;
 use keymesh_advisor::policy::check_annotations;
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::Explainer;
-use keymesh_advisor::policy::history::{Version, history};
+use keymesh_advisor::policy::history::{State, history};
+use keymesh_entries::excerpts::policies::{PolicyExcerpt, PolicyOrigin};
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::policy::{Policy, PolicyError, PolicyRequest, ScopeHeads};
 use keymesh_mesh::state::{DocumentState, TenantState};
@@ -115,8 +116,8 @@ pub fn parsed(path: &Path, text: String) -> Result<(String, Policy), AdminError>
 pub struct EvaluationContext {
     /// The tenant, as used for the decision on a release.
     pub view: Arc<TenantView>,
-    /// The history of the policies.
-    pub versions: Vec<Version>,
+    /// The authors of policies, and the paths of keys that the view lacks.
+    pub policies: PolicyExcerpt,
     /// The names of principals.
     pub names: Names,
     /// The time of the evaluation.
@@ -132,8 +133,12 @@ impl EvaluationContext {
     /// Creates the context of a document with the policies in force.
     pub fn of(env: &Env, held: &FetchedDocument) -> Self {
         let names = principal_names(env, held.tenant());
+        let origins = history(&held.document, None).into_iter().map(|version| {
+            let waits = version.state == State::Agreed;
+            (version.statement, PolicyOrigin { author: version.author, time: version.time, waits })
+        });
         Self {
-            versions: history(&held.document, None),
+            policies: PolicyExcerpt { origins: origins.collect(), keys: BTreeMap::new() },
             names,
             ..Self::of_state(held.document.state(), clock::best(env))
         }
@@ -144,10 +149,15 @@ impl EvaluationContext {
         let Some(view) = TenantView::build(state, None, Ciphertexts::default(), &mut BTreeMap::new()) else {
             unreachable!("fetched as a tenant's document and checked to be one")
         };
+        Self::of_view(Arc::new(view), PolicyExcerpt::default(), now)
+    }
+
+    /// Creates the context of a tenant that may have been read in part.
+    pub fn of_view(view: Arc<TenantView>, policies: PolicyExcerpt, now: WallTime) -> Self {
         Self {
             explainer: explainer(&view),
-            view: Arc::new(view),
-            versions: Vec::new(),
+            view,
+            policies,
             names: Names::default(),
             now,
             client: None,
@@ -169,7 +179,7 @@ impl EvaluationContext {
         Self {
             explainer: explainer(&view),
             view,
-            versions: self.versions.clone(),
+            policies: self.policies.clone(),
             names: self.names.clone(),
             now: self.now,
             client: self.client.clone(),
@@ -194,9 +204,9 @@ impl EvaluationContext {
         Some((path, scope))
     }
 
-    /// Returns a policy's entry in the history.
-    pub fn version(&self, statement: &StatementId) -> Option<&Version> {
-        self.versions.iter().find(|version| version.statement == *statement)
+    /// Returns who signed a policy, and when.
+    pub fn origin(&self, statement: &StatementId) -> Option<&PolicyOrigin> {
+        self.policies.origins.get(statement)
     }
 
     /// Returns a key with the policies that apply to it.

@@ -5,16 +5,15 @@
 //! log, the output explains the refused request, and notes whether policies have changed since.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, outlook_for_client};
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::{Change, Explanation, PolicyAnswer, PolicyExplanation};
-use keymesh_advisor::policy::history::State;
+use keymesh_entries::excerpts::machines::{Holder, MachineExcerpt};
 use keymesh_entries::instances::is_spelt_like;
 use keymesh_mesh::policy::{Policy, PolicyRequest};
 use keymesh_mesh::release::RefusalReason;
-use keymesh_mesh::state::tenant::{Claim, Enrolment};
+use keymesh_mesh::state::TenantState;
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::body::{KeyState, Scope, Verdict};
 use keymesh_wire::ids::{KeyId, NodeId, StatementId};
@@ -26,9 +25,12 @@ use super::evaluation_context::{DraftFile, DraftSource, EvaluationContext};
 use super::render::way;
 use super::requests::Requests;
 use crate::error::AdminError;
-use crate::session::connect::{self, FetchedTenant, NodeSelection};
+use crate::session::clock;
+use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names;
+use crate::session::partial_tenant::PartialTenant;
+use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::text::Render;
 use crate::text::format::{count, list_words, printable};
 use crate::text::ids::short;
@@ -100,34 +102,52 @@ pub fn access(
     client: Option<String>,
     draft: &DraftSource,
 ) -> Result<OneOf<AccessExplanation, NoRefusal>, AdminError> {
-    let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
-    let in_force = EvaluationContext::of(env, &held);
-    let draft: Vec<DraftFile> = draft.read(held.tenant())?.into_iter().collect();
-    let mut context = if draft.is_empty() { in_force } else { in_force.with(&draft) };
-    let (id, enrolment) = instance(&context, machine)?;
+    let mut part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
+    let draft: Vec<DraftFile> = draft.read(part.tenant())?.into_iter().collect();
+    let machine = part.machine(&instance(part.tenant(), machine)?)?;
+    access_of(env, &mut part, &machine, key, client, &draft)
+}
+
+/// Like [`access`], for a machine that was found in a tenant.
+pub fn access_of(
+    env: &Env,
+    part: &mut PartialTenant,
+    machine: &MachineExcerpt,
+    key: Option<&str>,
+    client: Option<String>,
+    draft: &[DraftFile],
+) -> Result<OneOf<AccessExplanation, NoRefusal>, AdminError> {
+    let (id, tenant, doors) = (machine.instance.clone(), part.tenant().tenant, part.doors().to_vec());
     let (key, audited) = match key {
-        Some(key) => (names::key(context.tenant(), key)?, None),
+        Some(key) => (part.find_key(key)?, None),
         None => {
-            let requests = Requests::read(env, &doors, context.tenant().tenant, Some(&id), MAX_SEARCHED)?;
+            let requests = Requests::read(env, &doors, tenant, Some(&id), MAX_SEARCHED)?;
             let last = requests.records.iter().rev().find(|record| record.outcome == Outcome::Refused);
             let Some((record, key)) = last.and_then(|record| Some((record.clone(), record.key?))) else {
                 let report = NoRefusal { instance: id, refusals: 0, note: requests.note() };
                 return Ok(OneOf::Other(report));
             };
+            part.load_ids(&[key].into())?;
             (key, Some(record))
         }
     };
-    let audited_client = audited.as_ref().and_then(|record| record.client.clone());
-    context.client = client.or(audited_client);
+    let client = client.or(audited.as_ref().and_then(|record| record.client.clone()));
+    if client.is_some() {
+        part.load_clients()?;
+    }
+    let (policies, undecided) = (part.policies()?, part.undecided()?);
+    let in_force = EvaluationContext::of_view(part.view(machine), policies, clock::best(env));
+    let mut context = if draft.is_empty() { in_force } else { in_force.with(draft) };
+    (context.names, context.client) = (names::principal_names(env, part.tenant()), client);
     let audit_facts = AuditFacts {
         logs: approval_logs::read(env, &doors, context.tenant(), Some(key)),
         audited: audited.clone(),
         last: &|| {
-            let requests = Requests::read(env, &doors, context.tenant().tenant, Some(&id), MAX_SEARCHED).ok()?;
+            let requests = Requests::read(env, &doors, tenant, Some(&id), MAX_SEARCHED).ok()?;
             requests.records.into_iter().rev().find(|record| record.key == Some(key))
         },
     };
-    let answer = answer(&context, &id, enrolment.as_deref(), key, &audit_facts);
+    let answer = answer(&context, machine, key, &audit_facts, &undecided);
     Ok(OneOf::Usual(AccessExplanation::new(&context, id, key, audited, answer)))
 }
 
@@ -141,12 +161,12 @@ struct AuditFacts<'a> {
     last: &'a dyn Fn() -> Option<AuditRecord>,
 }
 
-/// Finds the instance that the user named, with its enrolment if there is one.
-fn instance(context: &EvaluationContext, text: &str) -> Result<(String, Option<Arc<Enrolment>>), AdminError> {
-    let (text, tenant) = (text.trim(), context.tenant());
+/// Finds the instance that the user named.
+fn instance(tenant: &TenantState, text: &str) -> Result<String, AdminError> {
+    let text = text.trim();
     match super::instances(tenant, text).as_slice() {
-        [(id, enrolment)] => Ok(((*id).clone(), Some((*enrolment).clone()))),
-        [] if text.starts_with("aws:") => Ok((text.to_lowercase(), None)),
+        [(id, _)] => Ok((*id).clone()),
+        [] if text.starts_with("aws:") => Ok(text.to_lowercase()),
         [] => {
             let near = tenant.enrolments.keys().find(|id| is_spelt_like(id, text));
             let near = near.map(|id| format!("did you mean {id}? ")).unwrap_or_default();
@@ -163,29 +183,28 @@ fn instance(context: &EvaluationContext, text: &str) -> Result<(String, Option<A
 /// Evaluates a request like a node, and explains the result.
 fn answer(
     context: &EvaluationContext,
-    id: &str,
-    enrolment: Option<&Enrolment>,
+    machine: &MachineExcerpt,
     key: KeyId,
     audit_facts: &AuditFacts<'_>,
+    undecided: &Undecided,
 ) -> Answer {
-    let tenant = context.tenant();
+    let (tenant, id) = (context.tenant(), machine.instance.as_str());
     let root = tenant.keys.get(&key).and_then(|key| tenant.keyrings.get(&key.keyring)).map(|ring| ring.root);
     let enrol = || {
         format!(
             "keymesh ticket issue --instance {id} --as LAUNCHER-KEY --out launch.ticket; on the machine: keymesh-agent enrol --ticket launch.ticket"
         )
     };
-    let Some(enrolment) = enrolment else {
+    let Some(&votes) = machine.votes.iter().max() else {
         return Answer::new(
             "not-enrolled",
             "the instance has never enrolled".to_owned(),
             [format!("enrol it: {}", enrol())],
         );
     };
-    let holder = root.and_then(|root| enrolment.holders.get(&root)).or_else(|| enrolment.holders.values().next());
+    let holder = machine.holders.iter().find(|holder| Some(holder.root) == root).or(machine.holders.first());
     let Some(claim) = holder else {
-        let votes = enrolment.claims.iter().map(|claim| claim.votes.len()).max().unwrap_or_default();
-        let why = match enrolment.claims.as_slice() {
+        let why = match machine.votes.as_slice() {
             [_, _, ..] => "several agent keys claim to be this instance, and none has enough votes".to_owned(),
             _ => format!("its enrolment is incomplete: {} voted for it, which is too few", count(votes, "custodian")),
         };
@@ -196,7 +215,8 @@ fn answer(
         return Answer::new("not-enrolled", why, next);
     };
     let client = context.client.as_deref();
-    let outlook = outlook_for_client(&context.view, claim.agent, client, key, context.now, &audit_facts.logs);
+    let mut outlook = outlook_for_client(&context.view, claim.agent, client, key, context.now, &audit_facts.logs);
+    claim.add_revocation(&mut outlook);
     let halt = tenant.keys.get(&key).and_then(|key| tenant.halt_of(&key.keyring, context.now));
     let mut answer = match (&outlook.refused, halt) {
         (None, Some(halt)) => Answer::new(
@@ -205,7 +225,7 @@ fn answer(
             ["the end of the halt: keymesh halt status".to_owned()],
         ),
         (None, None) => by_receipt(context, claim, key, &outlook, audit_facts),
-        (Some(RefusalReason::Policy(_)), _) => by_policy(context, claim, key, &outlook, audit_facts),
+        (Some(RefusalReason::Policy(_)), _) => by_policy(context, claim, key, &outlook, audit_facts, undecided),
         (Some(other), _) => by_state(context, id, claim, key, other, &enrol()),
     };
     // An admin who wants to lift a revocation has to know whether the policies also refuse.
@@ -222,7 +242,7 @@ fn answer(
 /// Explains the policies' decision on a request with the valid approvals, and with or without a receipt.
 fn explained(
     context: &EvaluationContext,
-    claim: &Claim,
+    claim: &Holder,
     key: KeyId,
     receipt: bool,
     outlook: &Outlook,
@@ -237,7 +257,7 @@ fn explained(
 /// receipt.
 fn by_receipt(
     context: &EvaluationContext,
-    claim: &Claim,
+    claim: &Holder,
     key: KeyId,
     outlook: &Outlook,
     audit_facts: &AuditFacts<'_>,
@@ -306,7 +326,7 @@ fn by_receipt(
     }
 }
 
-fn permitted(context: &EvaluationContext, claim: &Claim, key: KeyId, outlook: &Outlook) -> Answer {
+fn permitted(context: &EvaluationContext, claim: &Holder, key: KeyId, outlook: &Outlook) -> Answer {
     let explanation = explained(context, claim, key, true, outlook);
     let mut why = explanation.as_ref().map(|explanation| context.long(explanation)).unwrap_or_default();
     why.extend(used_up(context, outlook));
@@ -342,7 +362,7 @@ fn used_up(context: &EvaluationContext, outlook: &Outlook) -> Vec<String> {
 /// Explains the approvers' denials of a release, and the approvals that are missing.
 fn approvals(
     context: &EvaluationContext,
-    claim: &Claim,
+    claim: &Holder,
     key: KeyId,
     missing: MissingApprovals,
 ) -> (Vec<String>, String) {
@@ -363,10 +383,11 @@ fn approvals(
 
 fn by_policy(
     context: &EvaluationContext,
-    claim: &Claim,
+    claim: &Holder,
     key: KeyId,
     outlook: &Outlook,
     audit_facts: &AuditFacts<'_>,
+    undecided: &Undecided,
 ) -> Answer {
     let explanation = explained(context, claim, key, true, outlook);
     let Some(explanation) = explanation else {
@@ -383,7 +404,7 @@ fn by_policy(
         next.push(approve);
     }
     next.extend(ways.iter().map(|changes| format!("a machine with {}", way(changes))));
-    next.extend(proposals(context, claim, key, audit_facts));
+    next.extend(proposals(context, claim, key, audit_facts, undecided));
     let says = |wanted: fn(&PolicyAnswer) -> bool| explanation.policies.iter().find(|policy| wanted(&policy.says));
     let set = |scope: &Scope| {
         let path = scope_path(context.tenant(), scope);
@@ -425,22 +446,30 @@ fn by_policy(
 }
 
 /// Returns pending policies that would permit the release.
-fn proposals(context: &EvaluationContext, claim: &Claim, key: KeyId, audit_facts: &AuditFacts<'_>) -> Vec<String> {
-    let waiting = context.versions.iter().filter(|version| version.state == State::Waits);
-    let helps = waiting.filter(|version| {
-        let Ok(policy) = Policy::parse(&version.text) else { return false };
-        let draft = Draft { scope: version.scope, text: version.text.clone(), policy };
-        let after = with_drafts(&context.view, &[draft]);
+fn proposals(
+    context: &EvaluationContext,
+    claim: &Holder,
+    key: KeyId,
+    audit_facts: &AuditFacts<'_>,
+    undecided: &Undecided,
+) -> Vec<String> {
+    let mut waiting: Vec<_> = undecided.policies().collect();
+    // The others wait only for a block, or a later policy is in force.
+    waiting.retain(|(one, _)| context.origin(&one.pending.statement).is_none() && one.order.later.is_empty());
+    waiting.sort_by_key(|(one, new)| (new.scope, one.statement.time(), one.pending.statement));
+    let helps = waiting.into_iter().filter(|(_, new)| {
+        let Ok(policy) = Policy::parse(&new.text) else { return false };
+        let after = with_drafts(&context.view, &[Draft { scope: new.scope, text: new.text.clone(), policy }]);
         let client = context.client.as_deref();
         outlook_for_client(&after, claim.agent, client, key, context.now, &audit_facts.logs).refused.is_none()
     });
-    let lines = helps.map(|version| {
-        let have = version.endorsements.len() + 1;
+    let lines = helps.map(|(VerifiedProposal { pending, .. }, _)| {
         format!(
-            "the proposed policy {} of {} ({have} of {} agreed): keymesh endorse {0} --as KEYFILE",
-            short(&version.statement),
-            context.names.name(&version.author),
-            version.required
+            "the proposed policy {} of {} ({} of {} agreed): keymesh endorse {0} --as KEYFILE",
+            short(&pending.statement),
+            context.names.name(&pending.author),
+            pending.persons.len(),
+            pending.required
         )
     });
     lines.collect()
@@ -449,7 +478,7 @@ fn proposals(context: &EvaluationContext, claim: &Claim, key: KeyId, audit_facts
 fn by_state(
     context: &EvaluationContext,
     id: &str,
-    claim: &Claim,
+    claim: &Holder,
     key: KeyId,
     refused: &RefusalReason,
     enrol: &str,
@@ -462,7 +491,7 @@ fn by_state(
     };
     match refused {
         RefusalReason::Revoked { statement, reason } => {
-            let denial = context.tenant().denials.get(statement);
+            let denial = claim.revocation.as_ref();
             let by =
                 denial.map(|denial| format!(" by {} at {}", context.names.name(&denial.author), moment(denial.time)));
             let why = format!("it was revoked{} ({}): {}", by.unwrap_or_default(), short(statement), printable(reason));
@@ -586,6 +615,11 @@ fn by_key_state(state: KeyState, path: &str, once_final: &str) -> (&'static str,
 }
 
 impl AccessExplanation {
+    /// Returns the key if the policies refuse it.
+    pub fn refused_by_policy(&self) -> Option<KeyId> {
+        (self.because == "policy").then_some(self.key)
+    }
+
     fn new(context: &EvaluationContext, id: String, key: KeyId, audited: Option<AuditRecord>, answer: Answer) -> Self {
         let Answer { kind, why, next, explanation, ways } = answer;
         Self {

@@ -1,13 +1,10 @@
 //! Evaluates policies for a machine that may not have enrolled yet.
 
-use std::sync::Arc;
-
 use keymesh_advisor::policy::draft::Draft;
 use keymesh_advisor::policy::review::other_facts;
 use keymesh_mesh::evidence::forms::parts;
 use keymesh_mesh::evidence::join;
 use keymesh_mesh::policy::{PolicyRequest, evaluate};
-use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::InstanceFacts;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
@@ -56,9 +53,9 @@ impl Candidate {
     }
 
     /// Evaluates the policies of a key, with a draft instead of the one in its scope.
-    pub fn prospect(&self, state: &Arc<DocumentState>, draft: Option<Draft>, key: &KeyId, now: WallTime) -> Prospect {
+    pub fn prospect(&self, in_force: &EvaluationContext, draft: Option<Draft>, key: &KeyId) -> Prospect {
         let draft = draft.map(|draft| DraftFile { path: "the new policy".into(), draft });
-        let context = EvaluationContext::of_state(state, now).with(draft.as_slice());
+        let context = in_force.with(draft.as_slice());
         let prospect = context.ask(key, &self.facts, |scopes, request| {
             let request = PolicyRequest { approvals: 0, receipt: true, ..*request };
             let approved = PolicyRequest { approvals: APPROVALS, ..request };

@@ -42,11 +42,11 @@ impl EvaluationContext {
 
     /// Returns the name of a policy with its author.
     fn signed(&self, policy: &PolicyExplanation) -> String {
-        let by = self.version(&policy.statement).map(|version| {
+        let by = self.origin(&policy.statement).map(|origin| {
             format!(
                 " (set by {} at {}, {})",
-                self.names.name(&version.author),
-                moment(version.time),
+                self.names.name(&origin.author),
+                moment(origin.time),
                 short(&policy.statement)
             )
         });
@@ -112,7 +112,7 @@ impl EvaluationContext {
                 && policy.says == PolicyAnswer::Nothing
         })?;
         let by = |statement: &StatementId| {
-            let author = self.version(statement).map(|version| format!(" by {}", self.names.name(&version.author)));
+            let author = self.origin(statement).map(|origin| format!(" by {}", self.names.name(&origin.author)));
             format!("{}{}", short(statement), author.unwrap_or_default())
         };
         let waits =
@@ -158,7 +158,7 @@ impl EvaluationContext {
     fn condition(&self, condition: &Condition) -> String {
         let facts: Vec<String> = condition.facts.iter().map(fact).collect();
         let facts = if facts.is_empty() { String::new() } else { format!(", but {}", list_words(&facts)) };
-        format!("{}{facts}", with_paths(self.tenant(), &condition.text))
+        format!("{}{facts}", with_paths(self.tenant(), &self.policies.keys, &condition.text))
     }
 }
 
@@ -185,7 +185,7 @@ pub fn way(changes: &[Change]) -> String {
 }
 
 /// Adds paths to the ids in a condition, because users do not know ids by heart.
-fn with_paths(tenant: &TenantState, text: &str) -> String {
+fn with_paths(tenant: &TenantState, other_keys: &BTreeMap<KeyId, String>, text: &str) -> String {
     let path = |part: &str| {
         let keyring = part.parse::<KeyringId>().ok().filter(|id| tenant.keyrings.contains_key(id));
         let namespace = part.parse::<NamespaceId>().ok().filter(|id| tenant.namespaces.contains_key(id));
@@ -195,6 +195,7 @@ fn with_paths(tenant: &TenantState, text: &str) -> String {
             .map(|id| keyring_path(tenant, &id))
             .or_else(|| namespace.map(|id| namespace_path(tenant, id)))
             .or_else(|| key.map(|id| key_path(tenant, &id)))
+            .or_else(|| other_keys.get(&part.parse().ok()?).cloned())
             .or_else(|| whole.map(|_| tenant.name.clone()))
     };
     let known: BTreeMap<&str, String> = text.split('"').filter_map(|part| Some((part, path(part)?))).collect();

@@ -76,6 +76,11 @@ impl ChangeOutcome {
         self.sent.unconfirmed.is_none()
     }
 
+    /// Returns the text, which is the same for every reader.
+    pub(crate) fn as_text(&self) -> &str {
+        &self.text
+    }
+
     /// Adds a value for programs.
     pub fn with<T>(self, value: T) -> Outcome<T> {
         Outcome { value, change: self }

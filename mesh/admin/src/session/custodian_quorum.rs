@@ -10,6 +10,8 @@
 //!
 //! Not here: what to do without a quorum, because nodes are down or run an earlier version ([`super::partial_tenant`]).
 
+mod unanimity;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +59,8 @@ pub struct CustodianQuorum {
     /// In the order of the doors in the context. Statements go to the first member, too.
     members: Vec<QuorumMember>,
     failed: Vec<ClientError>,
+    /// Sessions with nodes of the tenant that are no custodians; see [`CustodianQuorum::include`].
+    others: Vec<Session>,
     /// Time left to wait for agreement on pages of lists, for all pages together.
     patience: Duration,
     /// Number of list entries on which the members did not agree.
@@ -145,6 +149,7 @@ impl CustodianQuorum {
             document: tenant.into(),
             members,
             failed,
+            others: Vec::new(),
             patience: TIMEOUT,
             disagreements: 0,
             pace: Pace::new(TIMEOUT),

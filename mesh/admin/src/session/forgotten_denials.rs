@@ -3,32 +3,55 @@
 //! If all nodes start from old copies of their directories, none of them can notice that. The [`Journal`] is the only
 //! record that the copies do not replace.
 
+use keymesh_entries::excerpts::summary::resubmitted;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::time::WallTime;
 
-use super::change_set::name_of;
+use super::change_set::{BaseState as _, name_of};
 use super::denial_journal::{Decision, Journal, is_denial};
 use super::env::Env;
+use super::partial_tenant::{PartialTenant, excerpts};
+use crate::error::AdminError;
 
-/// Names the documents that lack denials, each with their number.
-pub fn describe<'d>(env: &Env, documents: impl Iterator<Item = &'d Document>) -> Vec<String> {
-    let Ok(who) = env.signer().map(|signer| signer.principal()) else { return Vec::new() };
-    let journal = env.context_path().ok().and_then(|context| Journal::read(context, &who).ok()).unwrap_or_default();
-    let of_document = |document: &Document| {
-        let number = forgotten(document, &who, &journal, env.now());
+/// The denials that the user signed on this computer.
+#[derive(Debug)]
+pub struct SignedDenials(Option<(PrincipalId, Journal)>);
+
+impl SignedDenials {
+    pub fn read(env: &Env) -> Self {
+        let journal = |who| env.context_path().ok().and_then(|context| Journal::read(context, &who).ok());
+        let who = env.signer().ok().map(|signer| signer.principal());
+        Self(who.and_then(|who| Some((who, journal(who)?))))
+    }
+
+    /// Names a document with the number of denials that it lacks, if there are any.
+    pub fn missing_in(&self, env: &Env, document: &Document) -> Option<String> {
+        let (who, journal) = self.0.as_ref()?;
+        let number = forgotten(document, who, journal, env.now());
         (number > 0).then(|| format!("{number} in {}", name_of(document)))
-    };
-    documents.filter_map(of_document).collect()
+    }
+
+    /// Like [`SignedDenials::missing_in`].
+    ///
+    /// # Errors
+    /// [`excerpts::insufficient`] if nodes lack a signature, because only the document shows whether that matters.
+    pub fn missing_in_tenant(&self, env: &Env, part: &mut PartialTenant) -> Result<Option<String>, AdminError> {
+        if let Some(document) = part.whole_document() {
+            return Ok(self.missing_in(env, document));
+        }
+        let Some((who, journal)) = &self.0 else { return Ok(None) };
+        let is_lasting = |denial: &&Decision| is_denial(&denial.body) && !matches!(denial.body, Body::Approve(_));
+        let denials = journal.in_document(part.id()).filter(is_lasting);
+        let signatures: Vec<_> = denials.map(|denial| (denial.signature.id(), denial.signature.time())).collect();
+        if part.has_all(who, &signatures)? { Ok(None) } else { Err(excerpts::insufficient()) }
+    }
 }
 
 /// Counts the denials that a document lacks, and that `who` could usefully sign again.
 fn forgotten(document: &Document, who: &PrincipalId, journal: &Journal, now: WallTime) -> usize {
-    let graph = document.graph();
-    let own = graph.frame().iter().map(|index| &graph.entries()[*index].statement).filter(|one| one.author() == *who);
-    // After a restore, `keymesh backup resubmit` has decided about all earlier ones.
-    let resubmitted = own.filter(|one| matches!(one.body(), Some(Body::Resubmitted(_)))).map(|one| one.time()).max();
+    let resubmitted = resubmitted(document, who);
     let is_forgotten = |denial: &&Decision| {
         is_denial(&denial.body)
             && resubmitted.is_none_or(|time| denial.signature.time() > time)

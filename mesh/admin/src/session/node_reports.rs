@@ -1,4 +1,4 @@
-//! Queries all nodes for their status.
+//! Queries every known node for its status.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use keymesh_wire::api::Status;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::time::WallTime;
 
+use super::connect::{self, FetchedDocument};
+use super::env::{Door, Env};
 use crate::error::AdminError;
 use crate::report::status::{NodeAnswer, NodeReport};
-use crate::session::connect::{self, FetchedDocument};
-use crate::session::env::{Door, Env};
 use crate::text::ids::short;
 use crate::text::natural_order::natural_key;
 

@@ -45,8 +45,8 @@ impl BaseState for PartialTenant {
             Source::Quorum(quorum) => quorum,
         };
         // A statement builds on the previous one, and so on everything that the previous one had seen.
-        let mut parents = match self.last {
-            Some(last) => vec![last],
+        let mut parents = match self.parents.clone() {
+            Some(parents) => parents,
             None => quorum.parents()?,
         };
         // Unless the list of parents is full, it covers everything, including the namespace that the right depends on.
@@ -60,22 +60,33 @@ impl BaseState for PartialTenant {
             return Err(not_entitled(tenant, who, body));
         }
         let statement = CheckedStatement::sign_by(body, Some(self.id()), parents, time, signer)?;
-        self.last = Some(statement.id());
+        self.parents = Some(vec![statement.id()]);
         if let Body::CreateKeyring(new) = body {
             self.expect_keyring(who, new);
+        }
+        if let Body::Endorse(proposal) = body {
+            self.endorsed.insert(*proposal, who);
         }
         Ok(statement)
     }
 
     fn status(&self, statement: &CheckedStatement) -> StatementStatus {
-        let tenant = match &self.source {
+        let (tenant, overview) = match &self.source {
             Source::Whole(held) => return held.status(statement),
-            Source::Quorum(_) => Self::tenant(self),
+            Source::Quorum(quorum) => (Self::tenant(self), quorum.overview()),
         };
+        let endorser = self.endorsed.get(&statement.id());
+        if let Some(pending) = overview.pending.iter().find(|pending| pending.statement == statement.id()) {
+            let have = pending.persons.len() + usize::from(endorser.is_some_and(|who| !pending.persons.contains(who)));
+            let required = pending.required;
+            return if have < required { StatementStatus::Waits { have, required } } else { StatementStatus::Agreed };
+        }
         let admins = tenant.admins.len().max(1);
         let acts_by_role = statement.body().is_some_and(Body::can_be_proposed_by_role)
             && !tenant.admins.contains_key(&statement.author());
-        let required = match statement.body().map(Body::endorsement_rule).filter(|_| !acts_by_role) {
+        // An endorsed proposal that is no longer pending needs no one else.
+        let rule = statement.body().map(Body::endorsement_rule).filter(|_| !acts_by_role && endorser.is_none());
+        let required = match rule {
             None | Some(EndorsementRule::Single) => 1,
             Some(EndorsementRule::Endorsed) => usize::from(tenant.endorsements).min(admins),
             Some(EndorsementRule::Majority) => majority(admins),
@@ -91,7 +102,13 @@ impl BaseState for PartialTenant {
     fn is_agreed(&self, statement: &CheckedStatement) -> bool {
         match &self.source {
             Source::Whole(held) => held.is_agreed(statement),
-            Source::Quorum(_) => self.status(statement) == StatementStatus::Agreed,
+            Source::Quorum(_) => {
+                let endorsed = match statement.body() {
+                    Some(Body::Endorse(proposal)) => self.find(proposal),
+                    _ => None,
+                };
+                self.status(endorsed.unwrap_or(statement)) == StatementStatus::Agreed
+            }
         }
     }
 
@@ -102,7 +119,7 @@ impl BaseState for PartialTenant {
         }
     }
 
-    /// An overview contains the kinds of pending proposals, but not their contents. If one is of the same kind, or if the
+    /// An overview contains the kinds of pending proposals, but not their contents. If one may be equal, or if the
     /// overview shows the effect of the statement already, the command continues with the whole document.
     fn equal_proposal(
         &mut self,
@@ -113,7 +130,10 @@ impl BaseState for PartialTenant {
     ) -> Option<EqualProposal> {
         if let Source::Quorum(quorum) = &self.source {
             let may_endorse = body.endorsement_rule() != EndorsementRule::Single && Self::tenant(self).is_admin(who);
-            let is_pending = || quorum.overview().pending.iter().any(|proposal| proposal.kind == body.kind());
+            let is_pending = || match &self.proposals {
+                Some(proposals) => proposals.iter().any(|proposal| proposal.body() == Some(body)),
+                None => quorum.overview().pending.iter().any(|proposal| proposal.kind == body.kind()),
+            };
             if !may_endorse || !(is_pending() || Self::tenant(self).shows(body) == Some(true)) {
                 return None;
             }
@@ -137,7 +157,7 @@ impl BaseState for PartialTenant {
     fn find(&self, id: &StatementId) -> Option<&CheckedStatement> {
         match &self.source {
             Source::Whole(held) => held.find(id),
-            Source::Quorum(_) => None,
+            Source::Quorum(_) => self.proposals.iter().flatten().find(|proposal| proposal.id() == *id),
         }
     }
 

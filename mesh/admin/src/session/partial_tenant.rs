@@ -5,6 +5,8 @@
 //! document, and the rest of the command sees no difference. It also reads the signed statements if custodians
 //! disagree. Only for data that is about to be sealed, it stops and names the custodians that differ.
 
+pub mod excerpts;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_client::query::query;
@@ -18,6 +20,7 @@ use keymesh_wire::entries::{
 };
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, RootId, StatementId};
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::text::trim_copied;
 
 use super::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
@@ -52,14 +55,18 @@ pub struct PartialTenant {
     state: Option<TenantState>,
     /// Doors that may hold the document, starting with those that were queried.
     doors: Vec<Door>,
-    /// The last statement that was signed on it.
-    pub(super) last: Option<StatementId>,
+    /// The parents of the next statement, if they are known. After the first one, it builds on the previous one.
+    pub(super) parents: Option<Vec<StatementId>>,
     /// True if the signer's roles show the whole tenant. Otherwise, lists of hidden objects are empty.
     is_reader: bool,
     /// True if they show machines and revocations, at least those of some namespaces.
     sees_machines: bool,
     /// True if the clients of gateways were requested.
     has_clients: bool,
+    /// The pending proposals, if they were requested.
+    pub(super) proposals: Option<Vec<CheckedStatement>>,
+    /// The proposals that were endorsed on it, with the signer.
+    pub(super) endorsed: BTreeMap<StatementId, PrincipalId>,
 }
 
 /// Runs a command that displays or restricts something. If custodians disagree, it runs again on signed statements,
@@ -88,11 +95,15 @@ impl PartialTenant {
     }
 
     pub(super) fn from_quorum(env: &Env) -> Option<Self> {
-        let tenant = tenant_lookup::tenant_id(env, None).ok()?;
+        Self::from_quorum_of(env, None)
+    }
+
+    fn from_quorum_of(env: &Env, named: Option<&str>) -> Option<Self> {
+        let tenant = tenant_lookup::tenant_id(env, named).ok()?;
         let quorum = CustodianQuorum::connect(env, tenant)?;
         let is_another = |name: &&str| !name.starts_with("ten_") && *name != quorum.overview().name;
         // Reading the whole document returns an error that explains the name.
-        if env.tenant_flag().filter(is_another).is_some() {
+        if named.or(env.tenant_flag()).filter(is_another).is_some() {
             return None;
         }
         let mut doors: Vec<Door> = quorum.doors().cloned().collect();
@@ -106,13 +117,37 @@ impl PartialTenant {
         let is_reader = state.may_read_document(&signer);
         let sees_machines = is_reader || !state.readable_scopes(&signer).is_empty();
         let source = Source::Quorum(Box::new(quorum));
-        Some(Self { source, state: Some(state), doors, last: None, is_reader, sees_machines, has_clients: false })
+        Some(Self {
+            source,
+            state: Some(state),
+            doors,
+            parents: None,
+            is_reader,
+            sees_machines,
+            has_clients: false,
+            proposals: None,
+            endorsed: BTreeMap::new(),
+        })
     }
 
     fn whole(env: &Env, targets: NodeSelection) -> Result<Self, AdminError> {
-        let FetchedTenant { held, doors } = settled_document(env, None, targets)?;
+        settled_document(env, None, targets).map(Self::of_document)
+    }
+
+    /// Returns a tenant whose whole document was read.
+    pub fn of_document(FetchedTenant { held, doors }: FetchedTenant) -> Self {
         let source = Source::Whole(Box::new(held));
-        Ok(Self { source, state: None, doors, last: None, is_reader: true, sees_machines: true, has_clients: true })
+        Self {
+            source,
+            state: None,
+            doors,
+            parents: None,
+            is_reader: true,
+            sees_machines: true,
+            has_clients: true,
+            proposals: None,
+            endorsed: BTreeMap::new(),
+        }
     }
 
     /// Returns an error unless the signer's roles show the whole tenant.
@@ -174,7 +209,7 @@ impl PartialTenant {
 
     /// Reads the tenant again, to see what has changed since. Keys that were loaded stay as they were.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        self.last = None;
+        self.parents = None;
         match &mut self.source {
             Source::Quorum(quorum) => {
                 quorum.refresh()?;
@@ -261,6 +296,19 @@ impl PartialTenant {
     /// Like [`names::key`]; [`ErrorKind::Disagree`].
     pub fn find_key(&mut self, text: &str) -> Result<KeyId, AdminError> {
         let Source::Quorum(_) = &self.source else { return names::key(self.tenant(), text) };
+        let keyring = self.load_meant(text)?;
+        match names::key(self.tenant(), text) {
+            // Look for similar names among the first keys of the same keyring.
+            Err(AdminError { kind: ErrorKind::NotFound, .. }) => {
+                self.load_page(&KeyQuery { keyring, ..KeyQuery::default() })?;
+                names::key(self.tenant(), text)
+            }
+            found => found,
+        }
+    }
+
+    /// Loads the keys that a path or id can stand for. Returns the keyring in the path.
+    pub fn load_meant(&mut self, text: &str) -> Result<Option<KeyringId>, AdminError> {
         if let Some(id) = names::id_prefix(text, KeyId::PREFIX) {
             self.load(&KeyQuery { id: Some(id), ..KeyQuery::default() })?;
         }
@@ -272,15 +320,7 @@ impl PartialTenant {
         } else if keymesh_wire::name::is_valid(&path) && names::id_prefix(text, KeyId::PREFIX).is_none() {
             self.load_called(&path)?;
         }
-        match names::key(self.tenant(), text) {
-            // Look for similar names among the first keys of the same keyring.
-            Err(AdminError { kind: ErrorKind::NotFound, .. }) => {
-                let keyring = place.map(|(keyring, _)| keyring);
-                self.load_page(&KeyQuery { keyring, ..KeyQuery::default() })?;
-                names::key(self.tenant(), text)
-            }
-            found => found,
-        }
+        Ok(place.map(|(keyring, _)| keyring))
     }
 
     /// Loads the keys with this name in all keyrings.

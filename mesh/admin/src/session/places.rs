@@ -74,7 +74,12 @@ impl Places {
     /// # Errors
     /// Like [`Places::read_all`]; also if the tenant cannot be read.
     pub fn read(env: &Env) -> Result<Self, AdminError> {
-        Self::read_some(env, env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?)
+        Self::read_unless(env, |_| false)
+    }
+
+    /// Like [`Places::read`], without the tenants for which `is_read` returns true, because it has read them in another way.
+    pub fn read_unless(env: &Env, is_read: impl FnMut(&TenantId) -> bool) -> Result<Self, AdminError> {
+        Self::read_some(env, env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?, is_read)
     }
 
     /// Reads the documents of the mesh and of all tenants in the context and on the nodes.
@@ -82,10 +87,14 @@ impl Places {
     /// # Errors
     /// If the key has no rights in any document that could be read.
     pub fn read_all(env: &Env) -> Result<Self, AdminError> {
-        Self::read_some(env, None)
+        Self::read_some(env, None, |_| false)
     }
 
-    fn read_some(env: &Env, named: Option<TenantId>) -> Result<Self, AdminError> {
+    fn read_some(
+        env: &Env,
+        named: Option<TenantId>,
+        mut is_read: impl FnMut(&TenantId) -> bool,
+    ) -> Result<Self, AdminError> {
         let signer = env.signer();
         let mesh = env.mesh_document()?.clone();
         let doors = connect::all_doors(env, &mesh.document);
@@ -110,8 +119,12 @@ impl Places {
                 return Ok(places);
             }
         };
-        let mut refused = None;
+        let (mut refused, mut has_others) = (None, false);
         for (tenant, name) in &tenants {
+            if is_read(tenant) {
+                has_others = true;
+                continue;
+            }
             let what = format!("tenant {name} ({tenant})").replace("  ", " ");
             match connect::tenant_document(env, Some(&tenant.to_string()), NodeSelection::All) {
                 Ok(FetchedTenant { held, doors }) => {
@@ -130,7 +143,7 @@ impl Places {
             }
         }
         let is_operator = places.mesh().admins.contains_key(&signer.principal());
-        if places.read.len() == 1 && !is_operator && !tenants.is_empty() {
+        if places.read.len() == 1 && !has_others && !is_operator && !tenants.is_empty() {
             return Err(refused.unwrap_or_else(|| {
                 AdminError::usage(format!(
                     "{} may read no tenant and is not an operator of the mesh",

@@ -99,8 +99,7 @@ pub fn among(
     text: &str,
     spelling: Spelling,
 ) -> Result<Option<String>, AdminError> {
-    let lower = trim_copied(text).trim_end_matches('…').to_lowercase();
-    let text = instance_of_link(&lower).unwrap_or(lower);
+    let text = normalised(text);
     let ids: BTreeSet<String> = ids.into_iter().collect();
     let mut fits: Vec<String> = ids.iter().filter(|id| **id == text || machine(id) == text).cloned().collect();
     // A name that someone chose, such as `db-1`, is not the start of `db-10`.
@@ -198,6 +197,12 @@ pub fn agent(part: &mut PartialTenant, names: &Names, text: &str) -> Result<Name
 /// Returns the instances that were claimed by agents with this id or prefix.
 fn claimed_by(part: &mut PartialTenant, agent: String) -> Result<Vec<InstanceEntry>, AdminError> {
     Ok(part.instances(&InstanceQuery { agent: Some(agent), ..InstanceQuery::default() })?.0)
+}
+
+/// Returns the name of a machine as ids spell it.
+pub fn normalised(text: &str) -> String {
+    let lower = trim_copied(text).trim_end_matches('…').to_lowercase();
+    instance_of_link(&lower).unwrap_or(lower)
 }
 
 #[cfg(test)]

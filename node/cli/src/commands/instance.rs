@@ -2,7 +2,6 @@
 
 mod add;
 mod forget;
-pub mod permits;
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;

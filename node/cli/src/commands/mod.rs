@@ -39,6 +39,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::inbox::Inbox;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::right;
 use keymesh_admin::text::format::to_json;
@@ -249,7 +250,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         | Command::Man { .. }
         | Command::Person(_) => unreachable!("these need no context"),
         Command::Init(init) => everyday::init::run(env, &init),
-        Command::Inbox => everyday::inbox::run(env),
+        Command::Inbox => Ok(Output::summary(&Inbox::read(env)?)),
         Command::Approve(approve) => everyday::approve::run(env, &approve),
         Command::Why(why) => everyday::why::run(env, &why),
         Command::Who(who) => everyday::who::run(env, &who),

@@ -5,33 +5,30 @@ mod withdraw;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
+use keymesh_admin::approval;
 use keymesh_admin::error::{AdminError, ErrorKind};
 use keymesh_admin::impact;
-use keymesh_admin::report::outcome::{SentReport, StatementStatus};
-use keymesh_admin::report::pending::{PendingList, PendingProposal, lost_right_words};
+use keymesh_admin::proposal::{self, Endorsed, EndorsementReport, PlaceEndorsements};
+use keymesh_admin::report::outcome::StatementStatus;
+use keymesh_admin::report::pending::{PendingList, lost_right_words};
 use keymesh_admin::report::proposal::details;
 use keymesh_admin::report::proposal::summary::describe;
-use keymesh_admin::session::change_set::{ChangeSet, SubmitReport, name_of, status_of};
+use keymesh_admin::session::change_set::{ChangeSet, name_of, status_of};
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::names::{self, is_called};
-use keymesh_admin::session::places::{Place, Places};
+use keymesh_admin::session::places::Places;
 use keymesh_admin::text::Render;
 use keymesh_admin::text::ids::short;
 use keymesh_admin::text::names::Names;
-use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::text::view::Detail;
 use keymesh_advisor::trust_basis::trust_bases;
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_mesh::state::{Document, MeshState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
-use keymesh_wire::statement::CheckedStatement;
-use serde::ser::SerializeMap as _;
-use serde::{Serialize, Serializer};
-use serde_json::{Map, Value};
 
-use crate::commands::approval;
 use crate::input::confirm::Consent;
 use crate::output::Output;
 
@@ -71,7 +68,7 @@ fn list(env: &Env) -> Result<Output, AdminError> {
     let mut places = Places::read(env)?;
     let mut proposals = Vec::new();
     for place in &places.read {
-        proposals.extend(place.pending().iter().map(|pending| proposal(place, pending, places.mesh())));
+        proposals.extend(place.pending().iter().map(|pending| proposal::in_place(place, pending, places.mesh())));
     }
     // Without a key, only the mesh's document was read, so an empty list would be misleading.
     if let Some(error) = places.no_key.take_if(|_| proposals.is_empty()) {
@@ -82,33 +79,6 @@ fn list(env: &Env) -> Result<Output, AdminError> {
         output.text.push_str("\nmachines that wait for approval are not proposals; see `keymesh inbox`");
     }
     Ok(output)
-}
-
-pub fn proposal(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingProposal {
-    let (document, names, id) = (place.document(), &place.names, pending.statement);
-    let details = details(document, &id, Some(mesh), names);
-    let agreed = pending.persons.iter().map(|person| match *person == pending.author {
-        true => names.name(person),
-        false => names.with_id(person),
-    });
-    PendingProposal {
-        statement: id,
-        document: document.id(),
-        place: name_of(document),
-        kind: pending.kind,
-        what: describe(document, &id, names),
-        author: pending.author,
-        persons: pending.persons.clone(),
-        have: pending.persons.len(),
-        required: pending.required,
-        missing_endorsements: pending.required.saturating_sub(pending.persons.len()),
-        time: document.graph().get(&id).map(CheckedStatement::time),
-        author_lost_right: pending.lost_right(place.admins()),
-        details: details.json,
-        lines: details.lines,
-        by: names.with_id(&pending.author),
-        agreed: agreed.collect(),
-    }
 }
 
 /// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses those whose
@@ -135,9 +105,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>, consent: Consent) 
         let document = &place.held.document;
         let show = |id: &StatementId| {
             let details = details(document, id, Some(&mesh), &place.names);
-            let lines = details.lines.iter().map(|line| format!("\n    {line}")).collect::<String>();
-            let what = describe(document, id, &place.names);
-            env.progress(format_args!("{id}\n  {}: {what}{lines}", name_of(document)));
+            proposal::announce(env, id, &name_of(document), &describe(document, id, &place.names), &details.lines);
             (*id, details.json)
         };
         let mine: Vec<Endorsed> = mine.iter().map(show).collect();
@@ -162,7 +130,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>, consent: Consent) 
         // The first nodes of a new mesh learn of each other only from this command.
         let is_mesh = changes.held.document.mesh().is_some();
         let sent = if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
-        report.places.push(PlaceEndorsements::of(&sent, mine));
+        report.places.push(PlaceEndorsements::of(name_of(&sent.held.document), &sent, mine));
     }
     Ok(Output::of(&report, Detail::Summary))
 }
@@ -184,9 +152,6 @@ fn ensure_intended(
     Err(AdminError::usage(format!("{id} was not endorsed: {why}"))
         .hint(format!("to endorse it in spite of this: keymesh endorse {id} --by {}", short(&author))))
 }
-
-/// A proposal to endorse, with the details that were shown.
-type Endorsed = (StatementId, Map<String, Value>);
 
 /// Finds the proposals that the user named.
 fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, AdminError> {
@@ -221,82 +186,6 @@ fn is_settled(document: &Document, id: &StatementId) -> bool {
     document.graph().contains(id) && status_of(document, id) == StatementStatus::Effective
 }
 
-/// The result of `keymesh endorse`.
-#[derive(Debug, Default)]
-struct EndorsementReport {
-    places: Vec<PlaceEndorsements>,
-}
-
-/// The endorsements in one mesh or tenant.
-#[derive(Debug)]
-struct PlaceEndorsements {
-    /// The name of the mesh or tenant.
-    place: String,
-    endorsed: Vec<EndorsedProposal>,
-    sent: SentReport,
-}
-
-/// A proposal that was endorsed.
-#[derive(Debug, Serialize)]
-struct EndorsedProposal {
-    statement: StatementId,
-    kind: &'static str,
-    effective: bool,
-    missing_endorsements: usize,
-    /// The facts that it would change, by name.
-    details: Map<String, Value>,
-    #[serde(skip)]
-    status: StatementStatus,
-}
-
-impl PlaceEndorsements {
-    fn of(sent: &SubmitReport, targets: Vec<Endorsed>) -> Self {
-        let document = &sent.held.document;
-        let endorsed = targets.into_iter().map(|(id, details)| {
-            let status = status_of(document, &id);
-            EndorsedProposal {
-                statement: id,
-                kind: document.graph().get(&id).and_then(CheckedStatement::body).map_or("unknown", Body::kind),
-                effective: status == StatementStatus::Effective,
-                missing_endorsements: status.missing_endorsements(),
-                details,
-                status,
-            }
-        });
-        Self { place: name_of(document), endorsed: endorsed.collect(), sent: sent.report() }
-    }
-
-    fn lines(&self) -> impl Iterator<Item = String> {
-        let endorsed = self.endorsed.iter().map(|EndorsedProposal { statement, kind, status, .. }| {
-            format!("endorsed {kind} {} in {}: {}", short(statement), self.place, status.describe(statement))
-        });
-        endorsed.chain(self.sent.unreached())
-    }
-}
-
-/// Serialises the lists of all places as one. `accepted_by` is absent if there was nothing to endorse.
-impl Serialize for EndorsementReport {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (places, sent) = (&self.places, self.places.iter().map(|place| &place.sent));
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("endorsed", &places.iter().flat_map(|place| &place.endorsed).collect::<Vec<_>>())?;
-        map.serialize_entry("statements", &sent.clone().flat_map(|sent| &sent.statements).collect::<Vec<_>>())?;
-        if !places.is_empty() {
-            map.serialize_entry("accepted_by", &sent.flat_map(|sent| &sent.accepted_by).collect::<Vec<_>>())?;
-        }
-        map.end()
-    }
-}
-
-impl Render for EndorsementReport {
-    fn text(&self, _: &View) -> String {
-        if self.places.is_empty() {
-            return "nothing to do; you have endorsed all of these already, or they are in effect".to_owned();
-        }
-        self.places.iter().flat_map(PlaceEndorsements::lines).collect::<Vec<_>>().join("\n")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use keymesh_snapshots::assert_snapshot;
@@ -304,8 +193,6 @@ mod tests {
 
     use super::*;
     use crate::testing::document::person;
-    use crate::testing::golden::assert_matches;
-    use crate::testing::reports::sent;
 
     #[test]
     fn proposals_of_former_admins_are_endorsed_only_on_purpose() {
@@ -328,26 +215,5 @@ mod tests {
         assert_eq!(check(&without, None, &bob), Ok(()), "bob is suspended, too");
         let [removed, suspended] = [&without, &suspended].map(|admins| check(admins, None, &ann).expect_err("refused"));
         assert_snapshot!("proposals-of-former-admins", removed, suspended);
-    }
-
-    #[test]
-    fn endorsements() {
-        let place = |place: &str, status: StatementStatus| {
-            let details = serde_json::json!({"person": "who_0b", "name": "bob"});
-            let endorsed = EndorsedProposal {
-                statement: StatementId::from_bytes([6; 32]),
-                kind: "add-admin",
-                effective: status == StatementStatus::Effective,
-                missing_endorsements: status.missing_endorsements(),
-                details: details.as_object().expect("an object").clone(),
-                status,
-            };
-            let sent = sent("endorse", StatementStatus::Effective);
-            PlaceEndorsements { place: place.to_owned(), endorsed: vec![endorsed], sent }
-        };
-        let waits = StatementStatus::Waits { have: 2, required: 3 };
-        let places = vec![place("mesh demo", StatementStatus::Effective), place("tenant acme", waits)];
-        assert_matches("endorse", &EndorsementReport { places });
-        assert_matches("endorse-nothing", &EndorsementReport::default());
     }
 }

@@ -3,12 +3,21 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
+use std::sync::Arc;
 
+use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::session::partial_tenant::{PartialTenant, excerpts};
+use keymesh_admin::{AdminError, Env, Options, Unattended};
+use keymesh_entries::excerpts::machines::NameQuery;
+use keymesh_entries::excerpts::summary::SummaryQuery;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::packages;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{RESPONSE_TIME, TIMEOUT};
 use keymesh_testnet::tool::{Answer, Tool};
+use keymesh_wire::error::Code;
+use keymesh_wire::ids::DocumentId;
+use keymesh_wire::time::Millis;
 use serde_json::{Value, json};
 
 const NEEDS_APPROVAL: &str = "permit (principal, action, resource) when { context.approvals >= 1 };\n";
@@ -62,6 +71,40 @@ impl Fixture {
             "--context",
             &context,
         ])
+    }
+
+    /// Opens the library with the context in this file.
+    fn library(&self, context: &str) -> Env {
+        let options =
+            Options { context: Some(self.path(context).into()), timeout: Millis::seconds(60), ..Options::default() };
+        Env::open(options, Arc::new(Unattended)).expect("a context")
+    }
+
+    /// Checks that the nodes agree on every excerpt, and that these give the results of the whole document. `line` is a command
+    /// that reads them.
+    fn compare_with_document(&self, line: &str) {
+        let env = self.library("context.toml");
+        let read = |mut part: PartialTenant| -> Result<_, AdminError> {
+            let names = part.machine_names(&NameQuery { named: "db-".into(), revoked: true })?;
+            let machines =
+                [part.machine("join:db-1")?, part.machine("join:db-2")?, part.machine(&self.0.instance.subject)?];
+            let pending: Vec<_> = part.undecided()?.proposals.into_iter().map(|one| one.pending).collect();
+            part.fix_parents(&env.signer()?.principal())?;
+            Ok((names, machines, pending, part.policies()?, part.summary(&SummaryQuery::default())?))
+        };
+        let compared = self.0.net.wait("equal excerpts", TIMEOUT, || {
+            let whole = connect::tenant_document(&env, None, NodeSelection::All).expect("the document");
+            let whole = read(PartialTenant::of_document(whole)).expect("its excerpts");
+            let shown = excerpts::attempt(&env, None, read).transpose().expect("no error");
+            Ok(if shown.as_ref() == Some(&whole) { Ok(()) } else { Err(format!("{shown:?} is not {whole:?}")) })
+        });
+        compared.expect("no command needs the whole document");
+        // One node is no quorum, so the command reads its whole document.
+        let [shown, whole] = [self.0.net.all(), vec![0]].map(|nodes| {
+            let answer = self.0.net.cli_at("admin", &nodes).run(line.split(' ')).expect("it runs");
+            (answer.status, answer.printed().value)
+        });
+        assert!(!shown.1.is_null() && shown == whole, "{line}: {shown:?} is not {whole:?}");
     }
 
     /// Invites a colleague, who joins. Returns the command that the colleague sends back, without the program.
@@ -124,6 +167,7 @@ fn a_new_machine_weakens_no_rule_unasked(fixture: &Fixture) {
     fixture.run(&agent, 1, &format!("key get {} --class quorum --reveal", fixture.0.quorum));
     assert_eq!(fixture.admin(1, "why")["because"], "policy", "the permit is for one key");
     assert_eq!(fixture.admin(0, "why db-1 db-1")["permitted"], true);
+    fixture.compare_with_document("why db-1 vault/web");
     let received = fixture.admin(0, "who db-1");
     assert_eq!(received["instances"].as_array().map(Vec::len), Some(1), "{received}");
     assert_eq!(received["instances"][0]["instance"], "join:db-1");
@@ -194,6 +238,7 @@ fn a_revocation_is_explained_and_lifted(fixture: &Fixture) {
     fixture.run(&agent, 1, unlock);
     let why = fixture.admin(1, "why db-1");
     assert!(why["because"] == "revoked" && why["why"].to_string().contains("disk stolen"), "{why}");
+    fixture.compare_with_document("why db-1 db-1");
     fixture.admin(0, "key suspend db-1");
     assert_eq!(fixture.admin(1, "lift db-1")["kind"], "ambiguous");
     fixture.admin(0, "lift vault/db-1");
@@ -220,8 +265,26 @@ fn an_invited_approver_approves_a_machine(fixture: &Fixture) {
     assert_eq!(fixture.admin(1, &approve)["kind"], "not-entitled", "admins are no approvers");
     assert_eq!(fixture.run(&lea, 0, "inbox")["machines"][0]["path"], "payments/vault/web");
     fixture.run(&lea, 0, &approve);
+    fixture.compare_with_document(&format!("why {} vault/web", instance.subject));
+    an_approver_gets_no_excerpts(fixture);
     assert!(request(120).succeeded());
     assert_eq!(fixture.admin(0, "inbox")["machines"], json!([]));
+}
+
+fn an_approver_gets_no_excerpts(fixture: &Fixture) {
+    let env = fixture.library("lea/context.toml");
+    let (tenant, signer) = (env.context.tenant.expect("a tenant"), env.signer().expect("a key"));
+    let client = fixture.0.net.nodes[0].client().expect("a connection");
+    let (mut session, path) = (client.open_session_by(&*signer, tenant).expect("a session"), DocumentId::from(tenant));
+    let path = |route: &str| format!("/v1/documents/{path}/{route}");
+    let mut answers: Vec<Result<Value, _>> = ["inbox", "policies", "machines?named=db", "machine?instance=join:db-1"]
+        .map(|route| session.get_json(&path(route)))
+        .into();
+    answers.push(session.post_json(&path("summary"), &SummaryQuery::default()));
+    answers.push(session.post_json(&path("presence"), &json!({"statements": []})));
+    for answer in answers {
+        assert_eq!(answer.expect_err("hidden").code(), Some(Code::Refused));
+    }
 }
 
 fn changes_of_rights_are_confirmed_by_name(fixture: &Fixture) {
@@ -234,6 +297,7 @@ fn changes_of_rights_are_confirmed_by_name(fixture: &Fixture) {
     for name in ["carol", &id[..12]] {
         assert_eq!(fixture.admin(2, &format!("approve {name}"))["kind"], "usage");
     }
+    fixture.compare_with_document("inbox");
     let carol = answer.rsplit('=').next().expect("an id");
     assert!(fixture.typed(1, "approve", "1\nyes\n").contains(carol));
     fixture.run(&fixture.colleague("carol"), 1, "key list");

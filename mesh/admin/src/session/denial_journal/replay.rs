@@ -46,6 +46,11 @@ fn ended_by<'d>(document: &'d Document, lift: &'d CheckedStatement) -> impl Iter
     statements(document).filter(move |denial| ends(document, lift, denial))
 }
 
+/// Returns true if a decision can have a [`background`].
+pub fn has_background(body: &Body) -> bool {
+    is_lift(body) || matches!(body, Body::RemoveAdmin(_))
+}
+
 /// Returns the statements that the journal needs in addition to a decision: the denials that it lifts, or the newest ones of the
 /// admin that it removes.
 pub fn background<'d>(document: &'d Document, decision: &'d CheckedStatement) -> Vec<&'d CheckedStatement> {

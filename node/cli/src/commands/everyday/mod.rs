@@ -2,12 +2,10 @@
 //! rights and leaves the same records. `machine add`, `node add` and `backup` are with their nouns.
 
 pub mod approve;
-pub mod inbox;
 pub mod init;
 pub mod invite;
 pub mod lift;
 pub mod revoke;
-pub mod waiting;
 pub mod who;
 pub mod why;
 

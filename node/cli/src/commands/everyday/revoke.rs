@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::machine::permits;
 use keymesh_admin::machine::revoke::Revoked;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
@@ -11,7 +12,6 @@ use keymesh_admin::session::subject::{self, Spelling};
 use keymesh_admin::{Plan, machine};
 use keymesh_wire::text::trim_copied;
 
-use crate::commands::instance::permits;
 use crate::commands::person;
 use crate::input::confirm::{self, Consent};
 use crate::output::Output;

@@ -2,28 +2,27 @@
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::machine::permits;
+use keymesh_admin::policy::explain::{self, AccessExplanation, NoRefusal};
 use keymesh_admin::policy::requests::Requests;
 use keymesh_admin::session::audit_log::{gather, placed_doors};
-use keymesh_admin::session::author::with_former;
-use keymesh_admin::session::connect::{self, FetchedTenant, NodeSelection};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::names::principal_names;
+use keymesh_admin::session::partial_tenant::{PartialTenant, excerpts};
 use keymesh_admin::session::subject::{self, Spelling};
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::printable;
 use keymesh_admin::text::names::{Names, key_path};
+use keymesh_admin::text::one_of::OneOf;
 use keymesh_admin::text::time::moment;
 use keymesh_admin::text::view::{Detail, View};
-use keymesh_mesh::state::TenantState;
+use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery, RevocationExcerpt};
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::body::Subject;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::call;
-use crate::commands::instance::permits;
 use crate::output::Output;
 
 /// The time for which refusals are searched.
@@ -60,30 +59,35 @@ struct Obstacle {
 }
 
 /// Runs the command.
-pub fn run(env: &mut Env, why: &Why) -> Result<Output, AdminError> {
-    let FetchedTenant { held, doors } = connect::tenant_document(env, None, NodeSelection::All)?;
-    let (tenant, names) = (held.tenant(), with_former(principal_names(env, held.tenant()), &held.document));
+pub fn run(env: &Env, why: &Why) -> Result<Output, AdminError> {
+    excerpts::read(env, None, |mut part| answer(env, &mut part, why))
+}
+
+fn answer(env: &Env, part: &mut PartialTenant, why: &Why) -> Result<Output, AdminError> {
+    let (tenant, names) = (part.tenant().tenant, part.undecided()?.with_former(principal_names(env, part.tenant())));
     let query = AuditQuery {
-        tenant: Some(tenant.tenant),
+        tenant: Some(tenant),
         since: Some(WallTime(env.now().0.saturating_sub(PERIOD.0))),
         outcome: Some(Outcome::Refused),
         kind: why.machine.is_some().then_some(AuditKind::Enrolment),
         ..AuditQuery::default()
     };
-    let doors = placed_doors(env, tenant, &doors);
+    let doors = placed_doors(env, part.tenant(), part.doors());
     let gathered = gather(env, &doors, &query)?;
     let gaps: Vec<String> = gathered.silent.keys().map(|node| format!("the log of {node} is missing")).collect();
     let mut refusals: Vec<AuditRecord> = gathered.into_records().collect();
     refusals.retain(|record| record.instance.is_some() || record.kind == AuditKind::Enrolment);
     refusals.sort_by_key(|record| record.time);
     let instance = match &why.machine {
-        Some(text) => Some(find(tenant, &refusals, text)?),
+        Some(text) => Some(find(part, &refusals, text)?),
         None => refusals.last().and_then(|record| record.instance.clone()),
     };
-    let is_bound = |id: &&String| tenant.enrolments.get(*id).is_some_and(|known| !known.holders.is_empty());
-    let mut obstacle = Obstacle::of(tenant, &names, instance.as_deref(), &refusals);
-    if let Some(id) = instance.as_ref().filter(is_bound) {
-        let requests = Requests::read(env, &doors, tenant.tenant, Some(id), 1)?;
+    let machine = instance.as_ref().map(|id| part.machine(id)).transpose()?;
+    let revocation = machine.as_ref().and_then(MachineExcerpt::first_revocation);
+    let mut obstacle = Obstacle::of(revocation, &names, instance.as_deref(), &refusals);
+    if let Some(machine) = machine.as_ref().filter(|machine| !machine.holders.is_empty()) {
+        let id = &machine.instance;
+        let requests = Requests::read(env, &doors, tenant, Some(id), 1)?;
         let last = requests.records.last();
         // An alarm means that the machine has another key or other facts than when it enrolled.
         let is_alarm = |record: &AuditRecord| {
@@ -94,7 +98,7 @@ pub fn run(env: &mut Env, why: &Why) -> Result<Output, AdminError> {
         let key = why.key.clone().or(requested.map(|key| key.to_string()));
         if why.key.is_some() || obstacle.because != "enrolment-refused" || !refusals.iter().any(is_alarm) {
             if key.is_some() || last.is_some() {
-                return explained(env, tenant, id, key.as_deref());
+                return explained(env, part, machine, key.as_deref());
             }
             if obstacle.because != "revoked" {
                 obstacle = Obstacle::without_request(id);
@@ -105,33 +109,58 @@ pub fn run(env: &mut Env, why: &Why) -> Result<Output, AdminError> {
     Ok(Output::of(&obstacle, Detail::Summary))
 }
 
-/// Explains the request of an enrolled machine for a key, or else its last refusal.
-fn explained(env: &mut Env, tenant: &TenantState, instance: &str, key: Option<&str>) -> Result<Output, AdminError> {
-    let mut output = match key {
-        Some(key) => call(env, &[&"policy", &"explain", &"--", &instance, &key])?,
-        None => call(env, &[&"policy", &"explain", &"--", &instance])?,
-    };
-    let key =
-        output.json["key"].as_str().and_then(|key| key.parse().ok()).filter(|_| output.json["because"] == "policy");
-    if let Some(key) = key.filter(|key| permits::scopes_with_other_rules(tenant, key).is_empty()) {
-        let command = format!("keymesh machine add {instance} --key {}", key_path(tenant, &key));
-        output.text.push_str(&format!("\n  - if it should have this key: {command}"));
+/// The decision of the nodes about a request, and the command that would permit it.
+#[derive(Debug, Serialize)]
+struct Explained {
+    #[serde(flatten)]
+    decision: OneOf<AccessExplanation, NoRefusal>,
+    #[serde(skip)]
+    command: Option<String>,
+}
+
+impl Render for Explained {
+    fn text(&self, view: &View) -> String {
+        let advice = self.command.iter().map(|command| format!("\n  - if it should have this key: {command}"));
+        self.decision.text(view) + &advice.collect::<String>()
     }
-    Ok(output)
+
+    fn is_bad(&self) -> bool {
+        self.decision.is_bad()
+    }
+}
+
+/// Explains the request of an enrolled machine for a key, or else its last refusal.
+fn explained(
+    env: &Env,
+    part: &mut PartialTenant,
+    machine: &MachineExcerpt,
+    key: Option<&str>,
+) -> Result<Output, AdminError> {
+    let decision = explain::access_of(env, part, machine, key, None, &[])?;
+    let (tenant, key) = match &decision {
+        OneOf::Usual(explanation) => (part.tenant(), explanation.refused_by_policy()),
+        OneOf::Other(_) => (part.tenant(), None),
+    };
+    let key = key.filter(|key| permits::scopes_with_other_rules(tenant, key).is_empty());
+    let command = key.map(|key| format!("keymesh machine add {} --key {}", machine.instance, key_path(tenant, &key)));
+    Ok(Output::summary(&Explained { decision, command }))
 }
 
 /// Finds a machine that enrolled, tried to, was added or was revoked.
-fn find(tenant: &TenantState, refusals: &[AuditRecord], text: &str) -> Result<String, AdminError> {
-    let revoked = tenant.denials.values().filter_map(|denial| match &denial.subject {
-        Subject::Instance(id) => Some(id.clone()),
-        Subject::Agent(_) => None,
-    });
+fn find(part: &mut PartialTenant, refusals: &[AuditRecord], text: &str) -> Result<String, AdminError> {
+    let named = subject::normalised(text);
+    let MachineNames { enrolled, revoked, .. } =
+        part.machine_names(&NameQuery { named: named.clone(), revoked: false })?;
     let refused = refusals.iter().filter_map(|record| record.instance.clone());
-    let known = tenant.enrolments.keys().cloned().chain(refused).chain(revoked).chain(permits::machines(tenant));
-    if let Some(id) = subject::among(known, text, Spelling::Start)? {
-        return Ok(id);
+    let known = enrolled.into_iter().chain(refused).chain(revoked).chain(permits::machines(part.tenant()));
+    let mut found = subject::among(known, text, Spelling::Start)?;
+    let full = keymesh_admin::session::names::instance(text);
+    if found.is_none() && full.is_err() {
+        found =
+            subject::among(part.machine_names(&NameQuery { named, revoked: true })?.revoked, text, Spelling::Start)?;
     }
-    keymesh_admin::session::names::instance(text).map_err(|_| {
+    let tenant = part.tenant();
+    found.or(full.ok()).ok_or_else(|| {
         AdminError::not_found("machine", text, format!("tenant {}", tenant.name)).hint(
             "the start of an id needs six characters; see `keymesh machine list`. `keymesh why` alone shows the last \
              refusal, also of an unknown machine",
@@ -146,12 +175,13 @@ impl Obstacle {
         Self { instance: instance.map(str::to_owned), permitted: false, because, why: vec![why], next }
     }
 
-    fn of(tenant: &TenantState, names: &Names, instance: Option<&str>, refusals: &[AuditRecord]) -> Self {
-        let claims =
-            instance.and_then(|id| tenant.enrolments.get(id)).into_iter().flat_map(|known| known.holders.values());
-        let agents = claims.map(|claim| Subject::Agent(claim.agent));
-        let subjects: Vec<Subject> = agents.chain(instance.map(|id| Subject::Instance(id.to_owned()))).collect();
-        if let Some(denial) = tenant.denials.values().find(|denial| subjects.contains(&denial.subject)) {
+    fn of(
+        revocation: Option<&RevocationExcerpt>,
+        names: &Names,
+        instance: Option<&str>,
+        refusals: &[AuditRecord],
+    ) -> Self {
+        if let Some(denial) = revocation {
             let (by, time) = (names.name(&denial.author), moment(denial.time));
             let next = format!("if that was a mistake: keymesh revocation lift {}", denial.statement);
             return Self::new(

@@ -1,35 +1,25 @@
-//! `keymesh machine add`: prepares everything that a new machine needs to get the key of its disk.
-//!
-//! Each step keeps what exists, so the command can be repeated. It never weakens rules that admins wrote:
-//! it adds a permit to them only with `--permit`.
+//! `keymesh machine add`: prepares everything that a new machine needs to get the key of its disk, and writes its file.
 
-mod join_file;
-mod rights;
-
-use std::path::PathBuf;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::{self, NodeSelection};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::machine::add::{self, AddedMachine, Addition, JOIN_FILE_BYTES, KeyChoice, NewMachine};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::subject::{self, Spelling};
-use keymesh_admin::session::{names, signer};
+use keymesh_admin::session::signer;
+use keymesh_admin::text::Render;
 use keymesh_admin::text::format::path_text;
-use keymesh_admin::text::names::key_path;
 use keymesh_admin::text::time::{moment, parse_span};
+use keymesh_admin::text::view::View;
 use keymesh_admin::text::words::machine;
-use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::Subject;
-use keymesh_wire::ids::KeyId;
-use keymesh_wire::name;
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::printable::shell_word;
+use keymesh_wire::text;
 use keymesh_wire::time::Millis;
+use serde::Serialize;
 
-use self::rights::Needs;
-use super::permits;
-use crate::commands::everyday::{Steps, call};
-use crate::input::confirm::Consent;
+use crate::input::confirm::{self, Consent};
 use crate::input::flags::Terminal;
 use crate::output::Output;
 
@@ -73,102 +63,75 @@ pub struct Add {
     consent: Consent,
 }
 
+/// A machine whose file was written.
+#[derive(Debug, Serialize)]
+struct Written {
+    #[serde(flatten)]
+    added: AddedMachine,
+    file: String,
+    #[serde(skip)]
+    file_name: String,
+}
+
 /// Runs the command.
-pub fn run(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
-    if add.valid.0 == 0 {
-        return Err(AdminError::usage("with --valid 0, the ticket would expire at once").hint("pass a time such as 1h"));
-    }
-    let mut changes = ChangeSet::on_tenant(env)?;
-    let launcher = add.launcher_key.as_deref().map_or_else(|| env.signer(), |path| signer::load(path, &Terminal))?;
-    let instance = instance(changes.held.tenant(), &add.name)?;
-    let out = add.out.clone().unwrap_or_else(|| format!("{}.join", machine(&instance)).into());
-    join_file::ensure_replaceable(&out)?;
-    let needs = Needs::of(&changes, &instance, &launcher.principal())?;
-    let mut key = if add.no_key { None } else { known_key(&changes, add, &instance)? };
-    needs.confirm(env, add.consent)?;
-
-    let mut steps = Steps::default();
-    let is_new = key.is_none() && !add.no_key;
-    if is_new {
-        key = Some(create_key(env, add, &instance, &mut steps)?);
-        // The node that is read first may not have the key yet.
-        let read = connect::tenant_document(env, None, NodeSelection::All)?;
-        changes = ChangeSet::on(read.held, read.doors, env.signer()?);
-    }
-    let tenant = changes.held.tenant().clone();
-    let path = key.map(|key| key_path(&tenant, &key));
-    let done = needs.grant(env, changes, key, add.permit, &mut steps).and_then(|is_effective| {
-        Ok((is_effective, join_file::write(env, &out, &tenant, (&instance, key), &*launcher, add.valid)?))
-    });
-    let (is_effective, expires) =
-        done.map_err(|error| match path.as_ref().filter(|_| is_new && add.key.is_none()) {
-            Some(path) => steps.before(error.hint(format!("when you repeat this, pass --key {path}"))),
-            None => steps.before(error),
-        })?;
-
-    let (file, when) = (path_text(&out), if is_effective { "Copy" } else { "Once the changes are in effect, copy" });
-    let name = shell_word(&out.file_name().unwrap_or_default().to_string_lossy());
-    steps.say(format!("{when} {file} to the machine. It is secret, and works until {}. Run there:", moment(expires)));
-    steps.say(format!("  keymesh-agent join {name}{}", if add.no_key { "" } else { " --disk DEVICE" }));
-    steps.record("instance", instance);
-    steps.record("key", key.map(|key| key.to_string()));
-    steps.record("path", path);
-    steps.record("file", file);
-    steps.record("expires", expires.0);
-    steps.record("effective", is_effective);
-    Ok(steps.output())
-}
-
-fn create_key(env: &mut Env, add: &Add, instance: &str, steps: &mut Steps) -> Result<KeyId, AdminError> {
-    let created = call(env, &[&"key", &"create", &"--", &add.key.as_deref().unwrap_or(machine(instance))]);
-    let created = created.map_err(|error| match error.kind {
-        ErrorKind::Usage if add.key.is_none() => error.hint("pass it with --key"),
-        _ => error,
-    })?;
-    let key = created.json["key"].as_str().unwrap_or_default().parse().map_err(AdminError::usage)?;
-    steps.add("created", created);
-    Ok(key)
-}
-
-/// Returns the full id of the machine: a known one with this name, or a new one.
-fn instance(tenant: &TenantState, text: &str) -> Result<String, AdminError> {
-    let known = tenant.enrolments.keys().cloned().chain(permits::machines(tenant));
-    // A ticket is valid only in the account that it names, so the usual one can be assumed.
-    let in_account = format!("{}:{text}", subject::aws_account(tenant.enrolments.keys().map(String::as_str)));
-    let full = names::instance(text)
-        .or_else(|problem| names::instance(&in_account).ok().filter(|id| subject::is_full_id(id)).ok_or(problem));
-    let id = match (subject::among(known, text, Spelling::Whole)?, full) {
-        (Some(id), _) | (None, Ok(id)) => id,
-        (None, Err(_)) if !text.contains([':', '/']) && !text.starts_with("i-") => {
-            format!("join:{}", name::new_name(text)?)
-        }
-        (None, Err(problem)) => {
-            return Err(AdminError::usage(format!("`{text}` is not the id of a machine: {problem}")));
-        }
+pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
+    add.out.as_deref().map(ensure_replaceable).transpose()?;
+    let new = NewMachine {
+        name: add.name.clone(),
+        key: if add.no_key { KeyChoice::None } else { add.key.clone().map_or(KeyChoice::Own, KeyChoice::Named) },
+        permit: add.permit,
+        launcher: add.launcher_key.as_deref().map(|path| signer::load(path, &Terminal)).transpose()?,
+        valid: add.valid,
     };
-    if tenant.denials.values().any(|denial| matches!(&denial.subject, Subject::Instance(revoked) if *revoked == id)) {
-        return Err(AdminError::new(ErrorKind::Refused, format!("{id} is revoked"))
-            .hint(format!("give a new machine another name; if the revocation was a mistake: keymesh lift {id}")));
+    let Addition { instance, mut plan } = add::add(env, &new)?;
+    let out = add.out.clone().unwrap_or_else(|| format!("{}.join", machine(&instance)).into());
+    ensure_replaceable(&out)?;
+    let lasting = plan.impact(env);
+    if !lasting.is_empty() && add.consent.is_asked(env) {
+        let place = env.changed_place().unwrap_or_default();
+        confirm::ask(env, &format!("In {place}, this also:\n  {}\nContinue?", lasting.join("\n  ")))?;
     }
-    Ok(id)
+    confirm::apply(env, plan.and_then(move |_, added| write(&out, added)))
 }
 
-/// Returns the key for the machine if it exists. Without `--key`, a key that only has the machine's name may belong to
-/// another machine.
-fn known_key(changes: &ChangeSet, add: &Add, instance: &str) -> Result<Option<KeyId>, AdminError> {
-    let tenant = changes.held.tenant();
-    let proposed = rights::proposed_policies(changes).flat_map(|(_, policy)| permits::in_text(&policy.text));
-    let mut own = permits::all(tenant).chain(proposed).filter(|permit| permit.instance == instance);
-    let is_id = add.key.as_deref().is_some_and(|text| names::id_prefix(text, KeyId::PREFIX).is_some());
-    match names::key(tenant, add.key.as_deref().unwrap_or(machine(instance))) {
-        Ok(key) if add.key.is_some() || own.any(|permit| permit.key == key) => Ok(Some(key)),
-        Ok(key) => {
-            let path = key_path(tenant, &key);
-            Err(AdminError::usage(format!("a key with this name exists already: {path}"))
-                .hint(format!("to give it to the machine, pass --key {path}; for a new key, another name")))
-        }
-        Err(error) if error.kind == ErrorKind::Ambiguous => Err(error.hint("name the key with --key")),
-        Err(error) if is_id => Err(error),
-        Err(_) => Ok(own.next().filter(|_| add.key.is_none()).map(|permit| permit.key)),
+/// Returns an error if a file of another kind has this path, or if its directory is missing.
+fn ensure_replaceable(out: &Path) -> Result<(), AdminError> {
+    let is_one =
+        || out.is_file() && text::read(out, JOIN_FILE_BYTES).is_ok_and(|text| text.contains("\"keymesh_join\""));
+    if out.exists() && !is_one() {
+        return Err(AdminError::usage(format!("{} exists already", out.display())).hint("name another file with --out"));
+    }
+    AtomicFile::create(out).map(drop).map_err(|source| AdminError::file(out, "write", source))
+}
+
+/// Writes the machine's file, readable only by its owner.
+fn write(out: &Path, added: AddedMachine) -> Result<Written, AdminError> {
+    let written = AtomicFile::create(out).and_then(|(draft, mut new)| {
+        new.write_all(added.join_file.expose_secret())?;
+        draft.replace()
+    });
+    written.map_err(|source| added.steps.before(AdminError::file(out, "write", source)))?;
+    Ok(Written {
+        added,
+        file: path_text(out),
+        file_name: out.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+    })
+}
+
+impl Render for Written {
+    fn text(&self, _: &View) -> String {
+        let Self { added, file, file_name } = self;
+        let when = if added.effective { "Copy" } else { "Once the changes are in effect, copy" };
+        let copy = format!(
+            "{when} {file} to the machine. It is secret, and works until {}. Run there:",
+            moment(added.expires)
+        );
+        let disk = if added.key.is_some() { " --disk DEVICE" } else { "" };
+        let join = format!("  keymesh-agent join {}{disk}", shell_word(file_name));
+        [added.steps.lines(), vec![&copy, &join]].concat().join("\n")
+    }
+
+    fn is_bad(&self) -> bool {
+        self.added.steps.is_bad()
     }
 }

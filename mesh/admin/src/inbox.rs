@@ -1,27 +1,33 @@
-//! `keymesh inbox`: everything that waits for a decision.
+//! Lists everything that waits for a decision.
 
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::report::approvals::WaitingRelease;
-use keymesh_admin::report::pending::{Gap, PendingProposal};
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::names::principal_names;
-use keymesh_admin::session::partial_tenant::{self, PartialTenant};
-use keymesh_admin::session::places::{Place, Places};
-use keymesh_admin::text::Render;
-use keymesh_admin::text::format::printable;
-use keymesh_admin::text::ids::short;
-use keymesh_admin::text::names::{key_path, scope_path};
-use keymesh_admin::text::view::{Detail, View};
-use keymesh_admin::text::words::machine;
+pub mod approve;
+
+use std::collections::BTreeMap;
+
+use keymesh_entries::excerpts::inbox::held;
+use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, Role, Scope};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry};
-use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::ids::{DocumentId, PrincipalId, TenantId};
 use serde::Serialize;
 
-use crate::commands::{approval, pending};
-use crate::output::Output;
+use crate::error::{AdminError, ErrorKind};
+use crate::report::approvals::WaitingRelease;
+use crate::report::pending::{Gap, PendingProposal};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::partial_tenant::{self, PartialTenant, excerpts};
+use crate::session::places::{Place, Places};
+use crate::text::Render;
+use crate::text::format::printable;
+use crate::text::ids::short;
+use crate::text::names::{Names, key_path, scope_path};
+use crate::text::view::View;
+use crate::text::words::machine;
+use crate::{approval, proposal};
 
 /// The result of `keymesh inbox`.
 #[derive(Debug, Default, Serialize)]
@@ -66,11 +72,6 @@ pub struct HeldMachine {
     instance: String,
 }
 
-/// Runs the command.
-pub fn run(env: &Env) -> Result<Output, AdminError> {
-    Ok(Output::of(&Inbox::read(env)?, Detail::Summary))
-}
-
 impl Inbox {
     /// Reads as much as the user's rights show.
     ///
@@ -79,14 +80,21 @@ impl Inbox {
     pub fn read(env: &Env) -> Result<Self, AdminError> {
         let (me, mut inbox) = (env.signer()?.principal(), Self::default());
         let machines = partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me));
-        let places = match (machines, Places::read(env)) {
+        let mut tenants: BTreeMap<DocumentId, Self> = BTreeMap::new();
+        let places = Places::read_unless(env, |tenant: &TenantId| {
+            let read = excerpts::attempt(env, Some(&tenant.to_string()), |part| Self::of_part(env, part, &me));
+            let Some(Ok(read)) = read else { return false };
+            tenants.insert((*tenant).into(), read);
+            true
+        });
+        let places = match (machines, places) {
             (Err(error), Err(_)) => return Err(error),
             (Ok(machines), places) => {
                 inbox = machines;
                 places
             }
             (Err(error), places) => {
-                let is_alone = places.as_ref().is_ok_and(|places| places.read.len() == 1);
+                let is_alone = tenants.is_empty() && places.as_ref().is_ok_and(|places| places.read.len() == 1);
                 if !(is_alone && error.kind == ErrorKind::Unset) {
                     inbox.unread.push(Gap { what: "the machines that wait".to_owned(), reason: error.to_string() });
                 }
@@ -95,7 +103,13 @@ impl Inbox {
         };
         match places {
             Ok(places) => {
-                places.read.iter().for_each(|place| inbox.add(place, &places, &me));
+                let of_place = |place| Self::of_place(place, places.mesh(), &me);
+                tenants.extend(places.read[1..].iter().map(|place| (place.document().id(), of_place(place))));
+                for read in [of_place(&places.read[0])].into_iter().chain(tenants.into_values()) {
+                    inbox.proposals.extend(read.proposals);
+                    inbox.for_others.extend(read.for_others);
+                    inbox.held.extend(read.held);
+                }
                 inbox.unread.extend(places.gaps());
             }
             // Approvers and teams neither see nor endorse proposals.
@@ -128,43 +142,60 @@ impl Inbox {
         Ok(Self { machines, missing_role, unread, ..Self::default() })
     }
 
-    fn add(&mut self, place: &Place, places: &Places, me: &PrincipalId) {
+    /// Returns what waits for the admins of a whole document.
+    fn of_place(place: &Place, mesh: &MeshState, me: &PrincipalId) -> Self {
+        let (mut inbox, tenant) = (Self::default(), place.document().tenant());
         for waiting in place.pending().iter().filter(|waiting| waiting.persons.len() < waiting.required) {
             let body = place.document().graph().get(&waiting.statement).and_then(|statement| statement.body());
-            let name = body.and_then(|body| name_in(body, place)).unwrap_or_else(|| waiting.kind.to_owned());
-            let proposal = Proposal { pending: pending::proposal(place, waiting, places.mesh()), name };
-            let may_endorse = place
-                .admins()
-                .get(me)
-                .is_some_and(|admin| !admin.suspended || matches!(body, Some(Body::RemoveAdmin(_))));
-            let is_mine = may_endorse && !waiting.persons.contains(me);
-            if is_mine { &mut self.proposals } else { &mut self.for_others }.push(proposal);
+            let name = body.and_then(|body| name_in(body, tenant, &place.names));
+            inbox.add(proposal::in_place(place, waiting, mesh), (body, name), place.admins(), me);
         }
-        if let Some(tenant) = place.document().tenant() {
-            self.held.extend(held(tenant).map(|instance| HeldMachine { tenant: tenant.name.clone(), instance }));
+        if let Some(tenant) = tenant {
+            inbox.held.extend(held(tenant).map(|instance| HeldMachine { tenant: tenant.name.clone(), instance }));
         }
+        inbox
+    }
+
+    /// Returns what waits for the admins of a tenant, from its excerpts.
+    fn of_part(env: &Env, mut part: PartialTenant, me: &PrincipalId) -> Result<Self, AdminError> {
+        let (mut inbox, undecided) = (Self::default(), part.undecided()?);
+        let names = undecided.with_former(principal_names(env, part.tenant()));
+        for waiting in undecided.lacking() {
+            let (pending, body) = (proposal::in_part(env, &mut part, waiting, &names)?, waiting.statement.body());
+            let name = body.and_then(|body| name_in(body, Some(part.tenant()), &names));
+            inbox.add(pending, (body, name), &part.tenant().admins, me);
+        }
+        let tenant = &part.tenant().name;
+        inbox.held.extend(undecided.held.into_iter().map(|instance| HeldMachine { tenant: tenant.clone(), instance }));
+        Ok(inbox)
+    }
+
+    fn add(
+        &mut self,
+        pending: PendingProposal,
+        (body, name): (Option<&Body>, Option<String>),
+        admins: &BTreeMap<PrincipalId, Admin>,
+        me: &PrincipalId,
+    ) {
+        let may_endorse =
+            admins.get(me).is_some_and(|admin| !admin.suspended || matches!(body, Some(Body::RemoveAdmin(_))));
+        let is_mine = may_endorse && !pending.persons.contains(me);
+        let name = name.unwrap_or_else(|| pending.kind.to_owned());
+        if is_mine { &mut self.proposals } else { &mut self.for_others }.push(Proposal { pending, name });
     }
 }
 
-/// Returns the machines with alarms about copies.
-pub fn held(tenant: &TenantState) -> impl Iterator<Item = String> {
-    let agents = tenant.histories.iter().filter(|(_, history)| !history.forks.is_empty());
-    let instances = agents.flat_map(|(agent, _)| tenant.enrolments_of(agent).map(move |(id, _)| (agent, id)));
-    instances.filter(|(agent, id)| tenant.denial_of(agent, id).is_none()).map(|(_, id)| id.to_owned())
-}
-
 /// Returns the name of the person, node or place that a proposal is about.
-fn name_in(body: &Body, place: &Place) -> Option<String> {
-    let tenant = place.document().tenant();
+fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Option<String> {
     Some(match body {
         Body::AddAdmin(person) => person.name.clone(),
         Body::Grant(new) => new.name.clone(),
         Body::Delegate(new) => new.name.clone(),
         Body::AssignRoles(new) => new.name.clone(),
         Body::AdmitNode(card) => card.name.clone(),
-        Body::PlaceNode(placed) => place.names.name(&placed.node),
+        Body::PlaceNode(placed) => names.name(&placed.node),
         Body::RemoveAdmin(who) | Body::LiftSuspension(who) | Body::RemoveNode(who) | Body::DisplaceNode(who) => {
-            place.names.name(who)
+            names.name(who)
         }
         Body::SetPolicy(policy) if policy.scope == Scope::Tenant => tenant?.name.clone(),
         Body::SetPolicy(policy) => scope_path(tenant?, &policy.scope),

@@ -1,26 +1,28 @@
 //! The changes of rights and policies that a new machine needs.
 
-use keymesh_admin::error::{AdminError, ErrorKind};
-use keymesh_admin::policy::prospect::{Candidate, Prospect};
-use keymesh_admin::role;
-use keymesh_admin::session::change_set::ChangeSet;
-use keymesh_admin::session::connect::NodeSelection;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::session::final_rights::ensure_final_rights;
-use keymesh_admin::text::format::list_words;
-use keymesh_admin::text::ids::short;
-use keymesh_admin::text::names::{key_path, scope_path};
-use keymesh_admin::text::words::state_word;
 use keymesh_advisor::policy::draft::Draft;
+use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::evidence::join;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, KeyState, NewPolicy, NewRoles, Role, Scope};
-use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
+use keymesh_wire::ids::{KeyId, PrincipalId};
 
-use crate::commands::everyday::Steps;
-use crate::commands::instance::permits::{self, Permit};
-use crate::input::confirm::{self, Consent};
+use crate::error::{AdminError, ErrorKind};
+use crate::machine::permits::{self, Permit};
+use crate::plan::PlannedChange;
+use crate::policy::evaluation_context::EvaluationContext;
+use crate::policy::prospect::{Candidate, Prospect};
+use crate::role;
+use crate::session::change_set::ChangeSet;
+use crate::session::env::Env;
+use crate::session::final_rights::ensure_final_rights;
+use crate::session::partial_tenant::PartialTenant;
+use crate::session::partial_tenant::excerpts::Undecided;
+use crate::text::format::list_words;
+use crate::text::ids::short;
+use crate::text::names::{key_path, scope_path};
+use crate::text::words::state_word;
 
 /// A machine, and what the tenant lacks to enrol it.
 #[derive(Debug)]
@@ -36,16 +38,30 @@ pub struct Needs {
     join_tokens: bool,
 }
 
+/// The statements that a machine needs. They are signed, and not sent yet.
+#[derive(Debug)]
+pub struct Rights {
+    pub changes: ChangeSet<PartialTenant>,
+    /// Describes each statement, as the predicate of a sentence.
+    pub words: Vec<String>,
+    /// Describes what the policies in force do, if they need no change.
+    pub verdict: Option<String>,
+}
+
 impl Needs {
     /// Finds out what is missing.
     ///
     /// # Errors
     /// If admins should decide about it with a command of its own.
-    pub fn of(changes: &ChangeSet, instance: &str, launcher: &PrincipalId) -> Result<Self, AdminError> {
-        let tenant = changes.held.tenant();
+    pub fn of(
+        tenant: &TenantState,
+        instance: &str,
+        launcher: &PrincipalId,
+        signer: &PrincipalId,
+    ) -> Result<Self, AdminError> {
         let others =
             || tenant.grants.iter().filter(|grant| grant.role == Role::Launcher && grant.principal != *launcher);
-        let admin = tenant.admins.get(launcher).filter(|_| *launcher == changes.signer.principal());
+        let admin = tenant.admins.get(launcher).filter(|_| launcher == signer);
         let (name, scope, role) = match (tenant.launcher(launcher), admin) {
             (Some(role), _) => (role.name.clone(), role.scope, false),
             // Policies trust launchers by name.
@@ -74,63 +90,68 @@ impl Needs {
         Ok(Self { instance: instance.to_owned(), launcher: name, scope, role, join_tokens: !is_trusted })
     }
 
-    /// Asks before changes that outlast this machine.
-    pub fn confirm(&self, env: &Env, consent: Consent) -> Result<(), AdminError> {
-        let changes = self.lasting_changes();
-        if changes.is_empty() || !consent.is_asked(env) {
-            return Ok(());
-        }
-        let place = env.changed_place().unwrap_or_default();
-        confirm::ask(env, &format!("In {place}, this also:\n  {}\nContinue?", changes.join("\n  ")))
+    /// Describes the changes that outlast this machine.
+    pub fn lasting_changes(&self) -> Vec<String> {
+        self.lasting().map(|(_, words)| words).collect()
     }
 
-    fn lasting_changes(&self) -> Vec<String> {
-        let role = self.role.then(|| format!("makes {} a launcher, whose tickets let machines enrol", self.launcher));
-        let tokens = self.join_tokens.then(|| "accepts machines without a cloud, which only a ticket names".to_owned());
-        role.into_iter().chain(tokens).collect()
+    /// Lists the same for a plan that can sign them only later.
+    pub fn planned(&self, tenant: &TenantState) -> Vec<PlannedChange> {
+        let others = usize::from(tenant.endorsements).min(tenant.admins.len()).saturating_sub(1);
+        self.lasting().map(|(kind, words)| PlannedChange::later(kind, words, others)).collect()
     }
 
-    /// Signs the changes, and a permit if one is needed or `is_wanted`. Returns true if all are in effect.
-    pub fn grant(
+    fn lasting(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let role = ("assign-roles", format!("makes {} a launcher, whose tickets let machines enrol", self.launcher));
+        let tokens = ("trust-evidence", "accepts machines without a cloud, which only a ticket names".to_owned());
+        self.role.then_some(role).into_iter().chain(self.join_tokens.then_some(tokens))
+    }
+
+    /// Signs the changes, and a permit if one is needed or `is_wanted`.
+    pub fn sign(
         &self,
         env: &Env,
-        mut changes: ChangeSet,
+        mut part: PartialTenant,
         key: Option<KeyId>,
         is_wanted: bool,
-        steps: &mut Steps,
-    ) -> Result<bool, AdminError> {
-        let tenant = changes.held.tenant();
-        let (mut bodies, mut words) = (Vec::new(), self.lasting_changes());
+    ) -> Result<Rights, AdminError> {
+        part.load_ids(&key.into_iter().collect())?;
+        let (undecided, signer) = (part.undecided()?, env.signer()?.principal());
+        let (mut bodies, mut words, mut unchanged) = (Vec::new(), self.lasting_changes(), None);
         if self.role {
-            let (principal, name) = (changes.signer.principal(), self.launcher.clone());
-            let new = NewRoles { principal, name, scope: self.scope, roles: vec![Role::Launcher], until: None };
-            bodies.push(role::statement(env, tenant, principal, new)?);
+            let name = self.launcher.clone();
+            let new = NewRoles { principal: signer, name, scope: self.scope, roles: vec![Role::Launcher], until: None };
+            bodies.push(role::statement(env, part.tenant(), signer, new)?);
         }
         if self.join_tokens {
-            ensure_final_rights(env, tenant)?;
+            ensure_final_rights(env, part.tenant())?;
             let root = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
             bodies.push(Body::TrustEvidence(root));
         }
         if let Some(key) = key {
-            self.ensure_available(tenant, &key)?;
-            let (policy, prospect) = self.policy(env, &changes, key, is_wanted)?;
-            let verdict = format!("{} get {}{}", self.instance, key_path(tenant, &key), self.condition(&prospect));
+            self.ensure_available(part.tenant(), &key)?;
+            let (machine, mut policies) = (part.machine(&self.instance)?, part.policies()?);
+            // The reason for a refusal has one line, without authors.
+            policies.origins.clear();
+            let context = EvaluationContext::of_view(part.view(&machine), policies, env.now());
+            let (policy, prospect) = self.policy(&context, &machine, &undecided, key, is_wanted)?;
+            let verdict =
+                format!("{} get {}{}", self.instance, key_path(part.tenant(), &key), self.condition(&prospect));
             match policy {
                 Some(policy) => {
-                    let scope = scope_path(tenant, &policy.scope);
+                    let scope = scope_path(part.tenant(), &policy.scope);
                     words.push(format!("adds a permit to the policy of {scope}, to let {verdict}"));
                     bodies.push(Body::SetPolicy(policy));
                 }
-                None => steps.say(format!("the policies let {verdict}")),
+                None => unchanged = Some(format!("the policies let {verdict}")),
             }
         }
-        if bodies.is_empty() {
-            return Ok(true);
+        if !bodies.is_empty() {
+            part.fix_parents(&signer)?;
         }
+        let mut changes = ChangeSet::on_part(env, part)?;
         bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
-        let sent = changes.send(env, NodeSelection::All)?;
-        steps.add("changes", sent.outcome(format!("this {}", words.join("\nthis "))).into());
-        Ok(sent.is_effective())
+        Ok(Rights { changes, words, verdict: unchanged })
     }
 
     /// Describes what a release still depends on.
@@ -161,17 +182,17 @@ impl Needs {
     /// Returns the new policy of the key's keyring if it needs one, and what the machine can expect then.
     fn policy(
         &self,
-        env: &Env,
-        changes: &ChangeSet,
+        context: &EvaluationContext,
+        known: &MachineExcerpt,
+        undecided: &Undecided,
         key: KeyId,
         is_wanted: bool,
     ) -> Result<(Option<NewPolicy>, Prospect), AdminError> {
-        let (tenant, state, now) = (changes.held.tenant(), changes.held.document.state(), env.now());
+        let tenant = context.tenant();
         // A machine keeps the facts of its enrolment, and so its launcher, until its agent is revoked.
-        let mut bound = tenant.enrolments.get(&self.instance).into_iter().flat_map(|known| known.holders.values());
-        let machine = match bound.find(|claim| tenant.denial_of(&claim.agent, &self.instance).is_none()) {
+        let machine = match known.holders.iter().find(|holder| holder.revocation.is_none()) {
             Some(claim) => Candidate::enrolled(claim.facts.clone()),
-            None => Candidate::new(&self.instance, &self.launcher, now),
+            None => Candidate::new(&self.instance, &self.launcher, context.now),
         };
         let refused = |reason: &str| {
             AdminError::new(
@@ -180,7 +201,7 @@ impl Needs {
             )
         };
         let others = permits::scopes_with_other_rules(tenant, &key);
-        match machine.prospect(state, None, &key, now) {
+        match machine.prospect(context, None, &key) {
             Prospect::Permitted => return Ok((None, Prospect::Permitted)),
             _ if is_wanted || others.is_empty() => {}
             Prospect::Refused(reason) => {
@@ -201,12 +222,12 @@ impl Needs {
             );
         }
         let permit = Permit { key, instance: self.instance.clone(), launcher: machine.facts.launched_by.clone() };
-        let new = extended(changes, tenant.place_of_key(&key), &permit)?;
+        let new = extended(tenant, undecided, tenant.place_of_key(&key), &permit)?;
         let policy = Policy::parse(&new.text).map_err(|error| {
             refused(&format!("the policy cannot take another permit: {error}"))
                 .hint("remove the permits of old machines (keymesh policy show), or use another keyring")
         })?;
-        match machine.prospect(state, Some(Draft { scope: new.scope, text: new.text.clone(), policy }), &key, now) {
+        match machine.prospect(context, Some(Draft { scope: new.scope, text: new.text.clone(), policy }), &key) {
             Prospect::Refused(reason) => {
                 Err(refused(&reason).hint("a permit does not change that; see `keymesh policy show`"))
             }
@@ -219,8 +240,12 @@ impl Needs {
 ///
 /// # Errors
 /// If it would replace a text that it does not contain.
-fn extended(changes: &ChangeSet, scope: Scope, permit: &Permit) -> Result<NewPolicy, AdminError> {
-    let tenant = changes.held.tenant();
+fn extended(
+    tenant: &TenantState,
+    undecided: &Undecided,
+    scope: Scope,
+    permit: &Permit,
+) -> Result<NewPolicy, AdminError> {
     let path = scope_path(tenant, &scope);
     let text = match tenant.policies.get(&scope).map(Vec::as_slice).unwrap_or_default() {
         [] => format!("{}\n", permit.text()),
@@ -231,21 +256,12 @@ fn extended(changes: &ChangeSet, scope: Scope, permit: &Permit) -> Result<NewPol
                 .hint(format!("set one that replaces them; see `keymesh policy show {path}`")));
         }
     };
-    if let Some((id, _)) = proposed_policies(changes).find(|(_, other)| other.scope == scope && other.text != text) {
+    if let Some((proposal, _)) = undecided.policies().find(|(_, other)| other.scope == scope && other.text != text) {
         return Err(AdminError::new(ErrorKind::Policy, format!("another policy for {path} waits for endorsements"))
             .hint(format!(
                 "one would replace the other, so approve or withdraw {} first; see `keymesh inbox`",
-                short(&id)
+                short(&proposal.pending.statement)
             )));
     }
     Ok(NewPolicy { scope, text })
-}
-
-/// Returns the policies that wait for endorsements.
-pub fn proposed_policies(changes: &ChangeSet) -> impl Iterator<Item = (StatementId, &NewPolicy)> {
-    let graph = changes.held.document.graph();
-    changes.held.tenant().pending.iter().filter_map(|pending| match graph.get(&pending.statement)?.body()? {
-        Body::SetPolicy(policy) => Some((pending.statement, policy)),
-        _ => None,
-    })
 }

@@ -1,28 +1,25 @@
 //! The file that `keymesh-agent join` reads: the agent's configuration, the key, and a launch ticket.
 
-use std::io::Write as _;
-use std::path::Path;
-
 use data_encoding::BASE64;
-use keymesh_admin::error::AdminError;
-use keymesh_admin::report::roots::hash_of;
-use keymesh_admin::session::env::Env;
-use keymesh_admin::text::names::key_path;
-use keymesh_admin::{agent, ticket};
-use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::pins::Pins;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::sign::Signer;
-use keymesh_wire::text;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
+use crate::error::AdminError;
+use crate::report::roots::hash_of;
+use crate::session::env::Env;
+use crate::text::names::key_path;
+use crate::{agent, ticket};
+
 /// The version of the file format.
 const VERSION: u32 = 1;
-const MAX_BYTES: usize = 128 * 1024;
+/// Maximum size of the file, in bytes.
+pub const MAX_BYTES: usize = 128 * 1024;
 
 #[derive(Serialize)]
 struct JoinFile<'f> {
@@ -59,24 +56,14 @@ impl DiskKey {
     }
 }
 
-/// Returns an error if a file of another kind has this path, or if its directory is missing.
-pub fn ensure_replaceable(out: &Path) -> Result<(), AdminError> {
-    let is_one = || out.is_file() && text::read(out, MAX_BYTES).is_ok_and(|text| text.contains("\"keymesh_join\""));
-    if out.exists() && !is_one() {
-        return Err(AdminError::usage(format!("{} exists already", out.display())).hint("name another file with --out"));
-    }
-    AtomicFile::create(out).map(drop).map_err(|source| AdminError::file(out, "write", source))
-}
-
-/// Writes the file, readable only by its owner. Returns the time at which its ticket expires.
-pub fn write(
+/// Returns the content of the file, and the time at which its ticket expires.
+pub fn content(
     env: &Env,
-    out: &Path,
     tenant: &TenantState,
     (instance, key): (&str, Option<KeyId>),
     launcher: &dyn Signer,
     valid: Millis,
-) -> Result<WallTime, AdminError> {
+) -> Result<(Zeroizing<Vec<u8>>, WallTime), AdminError> {
     let (ticket, expires) = ticket::for_instance(env, tenant.tenant, instance, launcher, valid)?;
     let ticket = Zeroizing::new(BASE64.encode(&ticket));
     let file = JoinFile {
@@ -89,10 +76,9 @@ pub fn write(
         pins: agent::pins(env, tenant, key.as_slice())?,
         ticket: &ticket,
     };
-    let written = AtomicFile::create(out).and_then(|(draft, mut new)| {
-        serde_json::to_writer_pretty(&mut new, &file)?;
-        writeln!(new)?;
-        draft.replace()
-    });
-    written.map(|()| expires).map_err(|source| AdminError::file(out, "write", source))
+    // A buffer that grows would leave copies of the ticket in memory.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_BYTES));
+    serde_json::to_writer_pretty(&mut *bytes, &file).map_err(AdminError::usage)?;
+    bytes.push(b'\n');
+    Ok((bytes, expires))
 }

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_admin::text::format::{count, list_words};
-use keymesh_admin::text::names::{Names, key_path, scope_path};
-use keymesh_admin::text::time::moment;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Role, Scope, Verdict};
 use keymesh_wire::entries::{AwaitedEntry, DecisionEntry};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::time::WallTime;
+
+use crate::text::format::{count, list_words};
+use crate::text::names::{Names, key_path, scope_path};
+use crate::text::time::moment;
 
 /// The decisions of other approvers about one machine.
 pub struct Colleagues<'a> {

@@ -1,0 +1,324 @@
+//! Compares the state that every node reports, and finds what needs attention.
+//!
+//! The list of expected nodes and documents comes from the mesh's signed document.
+
+mod waiting;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_advisor::conditions::{self, Finding, Surroundings, Survey};
+use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::api::Status;
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
+use serde::Serialize;
+
+use self::waiting::Waiting;
+use crate::approval;
+use crate::error::AdminError;
+use crate::report::founders::missing_signatures;
+use crate::report::recovery_sets::{LastDrill, PassedDrill};
+use crate::report::removed_nodes::{needed_by_tenants, removed_nodes};
+use crate::report::status::conditions as reports;
+use crate::report::status::conditions::{ConditionReport, Places};
+use crate::report::status::{self, DigestReport, DocumentReport, MeshStatus, NodeReport, PendingRevocation};
+use crate::session::connect::{self, FetchedDocument};
+use crate::session::env::Env;
+use crate::session::forgotten_denials::SignedDenials;
+use crate::session::names::principal_names;
+use crate::session::node_reports::query_nodes;
+use crate::session::partial_tenant::{PartialTenant, excerpts};
+use crate::text::Render;
+use crate::text::format::list_words;
+use crate::text::natural_order::natural_key;
+use crate::text::view::View;
+use crate::text::words::holder_name;
+
+/// The state of the mesh and of the tenants that the user may read, and what waits for a decision there.
+#[derive(Debug, Serialize)]
+pub struct StatusReport {
+    #[serde(flatten)]
+    pub mesh: MeshStatus,
+    waiting: Waiting,
+}
+
+impl Render for StatusReport {
+    fn text(&self, view: &View) -> String {
+        let text = self.mesh.text(view);
+        let (first, others) = text.split_at(text.find('\n').unwrap_or(text.len()));
+        format!("{first}{}{others}", self.waiting.lines().map(|line| format!("\n{line}")).collect::<String>())
+    }
+
+    fn is_bad(&self) -> bool {
+        self.mesh.is_bad()
+    }
+}
+
+/// Queries all nodes, and checks the mesh and every tenant that the user may read.
+pub fn read(env: &Env) -> Result<StatusReport, AdminError> {
+    let (held, nodes) = query_nodes(env)?;
+    let documents = status::compare(&nodes);
+    let around = reports::surroundings(&nodes, node_names(env, held), env.now());
+    let denials = SignedDenials::read(env);
+    let tenants = Tenants::read(env, &documents, |part| CheckedTenant::read(env, part, &around, &denials));
+    let places = places(env, held, &documents)?;
+    let read = tenants.read.iter().map(|read| read.state.tenant).collect();
+    let mut survey = survey(env, held, &nodes, &documents, &tenants, &around);
+    survey.forgotten.extend(held.and_then(|held| denials.missing_in(env, &held.document)));
+    survey.forgotten.extend(tenants.read.iter().filter_map(|read| read.forgotten.clone()));
+    survey.unchecked.extend(reports::unknown_tenants(&nodes, &places, &read).map(|tenant| {
+        format!("tenant {tenant}, which your key may not read and its nodes of earlier versions do not check")
+    }));
+    let removed_nodes = held.map(|held| removed_nodes(&held.document, &nodes, env.now())).unwrap_or_default();
+    survey.needed = needed_by_tenants(&removed_nodes);
+    let mut found = conditions::of_survey(&survey);
+    found.extend(held.iter().flat_map(|held| conditions::of_mesh(held.mesh(), &around)));
+    found.extend(tenants.read.iter().flat_map(|read| read.findings.iter().cloned()));
+    let conditions = reports::reports(&nodes, &places, &read, &found);
+    let releases = reports::releases(&nodes, &places, &read, &found);
+    let waiting = Waiting::read(env, held, &tenants.read);
+    let report = MeshStatus {
+        mesh: env.mesh()?,
+        warnings: conditions.iter().map(ConditionReport::line).collect(),
+        conditions,
+        machines_get_keys: releases.iter().map(|(tenant, releases)| (tenant.clone(), releases.name())).collect(),
+        answer: conditions::answer(&releases),
+        nodes,
+        documents,
+        pending_revocations: tenants.read.iter().flat_map(|read| read.pending_revocations(env)).collect(),
+        drills: tenants.read.iter().flat_map(|read| read.drills(env)).collect(),
+        unread: tenants.unread,
+        removed_nodes,
+        notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().collect(),
+        name: held.map(|held| held.mesh().name.clone()),
+    };
+    Ok(StatusReport { mesh: report, waiting })
+}
+
+/// Returns the names of the nodes in the mesh and in the user's context.
+fn node_names(env: &Env, mesh: Option<&FetchedDocument>) -> BTreeMap<NodeId, String> {
+    let remembered = env.context.nodes.iter().map(|node| (node.node, node.name.clone()));
+    let cards = mesh.into_iter().flat_map(|held| held.mesh().nodes.values().chain(held.mesh().former.values()));
+    remembered.chain(cards.map(|card| (card.node, card.name.clone()))).collect()
+}
+
+fn places(env: &Env, mesh: Option<&FetchedDocument>, documents: &[DocumentReport]) -> Result<Places, AdminError> {
+    let id = DocumentId::from(env.mesh()?);
+    let tenants = documents.iter().filter(|held| held.document != id);
+    Ok(Places {
+        mesh: mesh.map_or_else(|| id.to_string(), |held| held.mesh().name.clone()),
+        tenants: tenants.map(|held| (held.document.into(), held.name.clone())).collect(),
+    })
+}
+
+/// Compares the nodes' reports with each other and with the documents.
+fn survey(
+    env: &Env,
+    mesh: Option<&FetchedDocument>,
+    nodes: &[NodeReport],
+    documents: &[DocumentReport],
+    tenants: &Tenants<CheckedTenant>,
+    around: &Surroundings,
+) -> Survey {
+    let mut survey = reports::survey(nodes, documents, &around.up);
+    survey.unchecked.extend(tenants.unread.iter().map(|(what, why)| format!("{what}, which could not be read: {why}")));
+    if mesh.is_none() {
+        survey
+            .unchecked
+            .push("the mesh's operators, voters and backups, because no node showed its document".to_owned());
+    }
+    survey.without_data = tenants.read.iter().filter_map(|read| without_data(&read.state, nodes, around)).collect();
+    survey.awaited = mesh.map(|held| awaited_nodes(&held.document)).unwrap_or_default();
+    if !env.has_node_flag() {
+        survey.former = mesh.map(|held| former_nodes(&held.document, nodes)).unwrap_or_default();
+    }
+    survey
+}
+
+/// Compares the documents of all nodes.
+pub fn digest(env: &Env) -> Result<DigestReport, AdminError> {
+    let (_, nodes) = query_nodes(env)?;
+    let mut documents = status::compare(&nodes);
+    record_missing(env, &mut documents, &nodes);
+    Ok(DigestReport {
+        equal: documents.iter().all(|document| document.equal && document.missing.is_empty()),
+        unreachable: nodes.iter().filter(|node| !node.is_up()).map(|node| node.name.clone()).collect(),
+        documents,
+        check: false,
+    })
+}
+
+/// Records where documents are missing. The placement is part of the tenant's own document, so this needs a key.
+fn record_missing(env: &Env, documents: &mut [DocumentReport], nodes: &[NodeReport]) {
+    let tenants = Tenants::read(env, documents, |part| Ok(part.tenant().clone())).read;
+    let placed = |document: &DocumentId, node: &NodeId| match env.mesh() {
+        Ok(mesh) if *document == mesh.into() => true,
+        _ => {
+            tenants.iter().any(|tenant| DocumentId::from(tenant.tenant) == *document && tenant.nodes.contains_key(node))
+        }
+    };
+    for document in documents {
+        let lacks = |node: &NodeReport| {
+            let status = node.status()?;
+            let is_here = status.documents.iter().any(|held| held.document == document.document);
+            (!is_here && placed(&document.document, &status.node)).then(|| node.name.clone())
+        };
+        document.missing = nodes.iter().filter_map(lacks).collect();
+    }
+}
+
+/// The tenants that the user's key may read.
+#[derive(Debug)]
+struct Tenants<T> {
+    read: Vec<T>,
+    /// Tenants that could not be read although the key may have access, with the reason.
+    unread: BTreeMap<String, String>,
+}
+
+impl<T> Tenants<T> {
+    /// Reads something of all tenants; of none without a key.
+    fn read(env: &Env, documents: &[DocumentReport], read: impl Fn(PartialTenant) -> Result<T, AdminError>) -> Self {
+        let mut tenants = Self { read: Vec::new(), unread: BTreeMap::new() };
+        let (Ok(mesh), true) = (env.mesh(), env.key_file().is_ok()) else { return tenants };
+        if let Err(error) = env.signer() {
+            tenants.unread.insert("the tenants".to_owned(), error.to_string());
+            return tenants;
+        }
+        for document in documents.iter().filter(|document| document.document != mesh.into()) {
+            let id = TenantId::from(document.document).to_string();
+            match excerpts::read(env, Some(&id), &read) {
+                Ok(read) => tenants.read.push(read),
+                // Nodes refuse access to tenants of other users.
+                Err(error) if error.is_denied() => {}
+                Err(error) => drop(tenants.unread.insert(format!("tenant {}", document.name), error.to_string())),
+            }
+        }
+        tenants
+    }
+}
+
+/// A tenant, and everything in it that needs attention.
+#[derive(Debug)]
+struct CheckedTenant {
+    /// At least its overview.
+    state: TenantState,
+    summary: Summary,
+    findings: Vec<Finding>,
+    /// Describes the user's denials that it lacks.
+    forgotten: Option<String>,
+}
+
+impl CheckedTenant {
+    fn read(
+        env: &Env,
+        mut part: PartialTenant,
+        around: &Surroundings,
+        denials: &SignedDenials,
+    ) -> Result<Self, AdminError> {
+        let state = part.tenant().clone();
+        // Other lines name the nodes that do not answer.
+        let waiting = approval::is_required(&state).then(|| approval::reported(env, &part).ok()).flatten();
+        let summary = part.summary(&SummaryQuery::new(around, waiting.unwrap_or_default()))?;
+        let findings = summary.findings(state.tenant).ok_or_else(excerpts::insufficient)?;
+        Ok(Self { forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
+    }
+
+    /// Returns the last drill of the newest recovery holders of each needed root.
+    fn drills(&self, env: &Env) -> Vec<LastDrill> {
+        let report = |DrillEntry { set, time, by, holders }: &DrillEntry| {
+            let holders = holders.iter().map(|index| holder_name(set, *index)).collect();
+            let last_drill = PassedDrill { time: *time, by: principal_names(env, &self.state).name(by), holders };
+            LastDrill { tenant: self.state.name.clone(), root: set.root, last_drill }
+        };
+        self.summary.drills.iter().map(report).collect()
+    }
+
+    fn pending_revocations(&self, env: &Env) -> Vec<PendingRevocation> {
+        let names = principal_names(env, &self.state);
+        let report =
+            |UnconfirmedRevocation { statement, subject, time, missing }: &UnconfirmedRevocation| PendingRevocation {
+                tenant: self.state.tenant,
+                name: self.state.name.clone(),
+                statement: *statement,
+                subject: subject.clone(),
+                missing: names.sorted(missing),
+                time: *time,
+            };
+        self.summary.revocations.iter().map(report).collect()
+    }
+}
+
+/// Names the nodes on which a tenant is placed, but that have none of its data.
+fn without_data(tenant: &TenantState, nodes: &[NodeReport], around: &Surroundings) -> Option<String> {
+    let id = DocumentId::from(tenant.tenant);
+    // A node that waits for disk space may not report its documents.
+    let answers = nodes.iter().filter_map(NodeReport::status).filter(|status| !status.documents.is_empty());
+    let lacks = |status: &&Status| {
+        tenant.nodes.contains_key(&status.node) && !status.documents.iter().any(|held| held.document == id)
+    };
+    let lacking: Vec<String> =
+        answers.filter(lacks).filter_map(|status| around.names.get(&status.node).cloned()).collect();
+    (!lacking.is_empty()).then(|| format!("tenant {} on {}", tenant.name, list_words(&lacking)))
+}
+
+/// Returns the names of the nodes that are not in the mesh yet, because other operators have to agree to their
+/// admission. The nodes themselves only report that they are not admitted.
+fn awaited_nodes(mesh: &Document) -> Vec<String> {
+    let Some(state) = mesh.mesh() else { return Vec::new() };
+    // An admission with enough operators only waits for the next block.
+    let lacking = state.pending.iter().filter(|proposal| proposal.persons.len() < proposal.required);
+    let cards = lacking.filter_map(|proposal| match mesh.graph().get(&proposal.statement)?.body()? {
+        Body::AdmitNode(card) => Some(card),
+        _ => None,
+    });
+    let awaited = cards.filter(|card| !state.nodes.contains_key(&card.node));
+    let mut names: Vec<String> = awaited.map(|card| card.name.clone()).collect();
+    names.sort_by_cached_key(|name| natural_key(name.as_str()));
+    names.dedup();
+    names
+}
+
+/// Returns the names of silent nodes that the context still contains although they are not in the mesh. Without this
+/// hint, a removed node looks like one that should be started.
+fn former_nodes(mesh: &Document, nodes: &[NodeReport]) -> Vec<String> {
+    let expected: BTreeSet<NodeId> = connect::expected_nodes(mesh).into_iter().map(|card| card.node).collect();
+    let silent = nodes.iter().filter(|node| !node.is_up());
+    let former = silent.filter(|node| node.node().is_some_and(|id| !expected.contains(&id)));
+    former.map(|node| node.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::body::NodeCard;
+
+    use super::*;
+    use crate::testing::document::{TestDocument, key_of};
+    use crate::testing::reports::{answering, silent};
+
+    #[test]
+    fn nodes_whose_admission_needs_other_operators_are_named() {
+        let mut mesh = TestDocument::mesh();
+        assert!(awaited_nodes(&mesh.document).is_empty());
+        for name in ["two", "one"] {
+            let card = NodeCard {
+                node: key_of(name).principal(),
+                sealing: [1; 32],
+                name: name.into(),
+                zone: "aws/a".into(),
+                provider: "aws".into(),
+                mesh: vec!["127.0.0.1:1".into()],
+                door: vec!["127.0.0.1:2".into()],
+            };
+            mesh.sign("ann", &Body::AdmitNode(card));
+        }
+        assert_eq!(awaited_nodes(&mesh.document), ["one", "two"]);
+    }
+
+    #[test]
+    fn silent_nodes_that_are_not_in_the_mesh_are_named() {
+        let mesh = TestDocument::mesh();
+        assert!(former_nodes(&mesh.document, &[answering(1, "aa", vec![])]).is_empty());
+        assert_eq!(former_nodes(&mesh.document, &[answering(1, "aa", vec![]), silent(2)]), ["n2"]);
+    }
+}
