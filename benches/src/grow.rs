@@ -65,7 +65,7 @@ pub fn measure(
     many: usize,
 ) -> Result<GrowFigures, BenchError> {
     let document = tenant.draft.id();
-    let patience = TIMEOUT * u32::try_from(1 + many / 10_000).unwrap_or(u32::MAX);
+    let patience = patience(many);
     let (before, cpu) = (most_statements(mesh, document)?, mesh.cpu_time());
     let mut maker = KeyMaker::new(&mesh.people, tenant, keys);
     let ids = maker.create_keys(mesh, DOOR, many)?;
@@ -86,14 +86,24 @@ pub fn measure(
     })
 }
 
+/// Returns the maximum time until all nodes have this many new keys.
+pub(crate) fn patience(keys: usize) -> Duration {
+    TIMEOUT * u32::try_from(1 + keys / 10_000).unwrap_or(u32::MAX)
+}
+
 /// Returns the highest number of statements of a document on any node.
-fn most_statements(mesh: &Mesh, document: DocumentId) -> Result<usize, BenchError> {
+pub(crate) fn most_statements(mesh: &Mesh, document: DocumentId) -> Result<usize, BenchError> {
     Ok(mesh.watch()?.held(document)?.into_iter().max().unwrap_or_default())
 }
 
 /// Waits until every node has this many statements. Uses new connections for each check, because waiting may exceed
 /// their idle timeout.
-fn wait_for_all(mesh: &Mesh, document: DocumentId, statements: usize, patience: Duration) -> Result<(), BenchError> {
+pub(crate) fn wait_for_all(
+    mesh: &Mesh,
+    document: DocumentId,
+    statements: usize,
+    patience: Duration,
+) -> Result<(), BenchError> {
     let started = Instant::now();
     while mesh.watch()?.held(document)?.into_iter().any(|held| held < statements) {
         if started.elapsed() > patience {

@@ -9,6 +9,7 @@
 //! [`keymesh_testnet`] starts and stops the processes, and [`keymesh_agent`] provides the agent's part.
 
 pub mod bulk;
+pub mod commands;
 pub mod disk;
 pub mod dkg;
 pub mod draft;

@@ -37,8 +37,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks of a node that is not up to date yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-const ACCOUNT: &str = "123456789012";
-const INSTANCE: &str = "i-0123456789abcdef0";
+pub(crate) const ACCOUNT: &str = "123456789012";
+pub(crate) const INSTANCE: &str = "i-0123456789abcdef0";
 
 /// A mesh of connected nodes, with the identities that sign its statements.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use keymesh_benches::live::Mesh;
 use keymesh_benches::people::Committee;
 use keymesh_benches::people::{Keys, Tenant};
 use keymesh_benches::{
-    dkg, enrol, epochs, gateways, grow, join, many, peers, plot, quorum, refresh, release, spread, start, storm,
-    tenants, volumes, wan,
+    commands, dkg, enrol, epochs, gateways, grow, join, many, peers, plot, quorum, refresh, release, spread, start,
+    storm, tenants, volumes, wan,
 };
 use keymesh_testnet::process::forbid_default_addresses;
 use keymesh_testnet::topology::THREE_CLOUDS;
@@ -103,6 +103,12 @@ enum Command {
         /// Create this many keys
         #[arg(long, default_value_t = 10_000, value_parser = at_least_one())]
         keys: usize,
+    },
+    /// Compare status, inbox, approve, why and machine add in a tenant with 1,000 statements and with many
+    Commands {
+        /// Grow the tenant to this many statements
+        #[arg(long, default_value_t = 300_000, value_parser = at_least_one())]
+        statements: usize,
     },
     /// Measure the cost of many tenants on the same nodes
     Tenants {
@@ -295,6 +301,10 @@ fn run(cli: Cli) -> Result<(), BenchError> {
         Command::Grow { keys: many } => {
             let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
             show(&grow::measure(&mesh, &tenant, &keys, &agent, many)?, json)
+        }
+        Command::Commands { statements } => {
+            let Prepared { mesh, tenant, keys, .. } = Prepared::on(five()?)?;
+            show(&commands::measure(&mesh, &tenant, &keys, statements)?, json)
         }
         Command::Tenants { tenants } => show(&tenants::measure(&five()?, tenants)?, json),
         Command::Enrol { agents } => {
