@@ -31,14 +31,6 @@ const MAX_LISTED: usize = 8;
 pub const REVOKED: &str = "It gets no more keys, so its volumes do not open after its next restart. Open volumes \
                            stay open, unless the policy of their key says otherwise (@when_revoked).";
 
-/// Returns true if nothing undoes a proposal once it has taken effect, or if it takes data away.
-pub fn is_permanent(proposal: &Body) -> bool {
-    match proposal {
-        Body::SetKeyState(change) => change.state == KeyState::Destroyed,
-        Body::AcceptProvider(_) => true,
-        other => permanent_effect(other).is_some(),
-    }
-}
 
 /// Describes what is lost with a proposal that nothing undoes.
 pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<String> {
@@ -58,8 +50,15 @@ pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<Stri
     }
 }
 
-fn permanent_effect(proposal: &Body) -> Option<&'static str> {
-    match proposal {
+/// Returns the effect of a change that nothing undoes, or that takes data away.
+pub fn permanent_effect(change: &Body) -> Option<&'static str> {
+    match change {
+        Body::SetKeyState(change) => match change.state {
+            KeyState::Active | KeyState::Suspended => None,
+            KeyState::Deactivated | KeyState::Compromised => Some("The key will never be released again."),
+            KeyState::Destroyed => Some("After a day, nodes erase the key, and data encrypted with it is lost."),
+        },
+        Body::AcceptProvider(_) => Some("The provider can keep what it has read. This cannot be undone."),
         Body::DeclareLost(_) => Some(
             "The named nodes will be permanently lost: others decide without them, also if they return. This cannot be undone.",
         ),

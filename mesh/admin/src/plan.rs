@@ -9,12 +9,13 @@ mod procedure;
 use std::fmt;
 
 use keymesh_advisor::planner::LayoutChange;
-use keymesh_advisor::proposal::summary::{describe_body, irreversible};
+use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
 pub(crate) use self::procedure::after_earlier_steps;
 pub use self::procedure::{NextStep, Procedure};
+use crate::impact::permanent_effect;
 use crate::error::AdminError;
 use crate::report::outcome::{ChangeOutcome, StatementStatus};
 use crate::report::tolerance_change::ToleranceChange;
@@ -184,7 +185,7 @@ impl PlannedChange {
                 kind: body.kind(),
                 summary: describe_body(body, tenant, document, &names),
                 missing_endorsements: status.missing_endorsements(),
-                irreversible: irreversible(body),
+                irreversible: permanent_effect(body),
             })
         };
         changes.unsent().filter_map(planned).collect()

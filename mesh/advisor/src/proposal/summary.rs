@@ -14,23 +14,6 @@ use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short};
 
-/// Returns the effect of a statement that no later statement can undo.
-pub fn irreversible(body: &Body) -> Option<&'static str> {
-    match body {
-        Body::SetKeyState(change) => match change.state {
-            KeyState::Active | KeyState::Suspended => None,
-            KeyState::Deactivated | KeyState::Compromised => Some("the key is never released again"),
-            KeyState::Destroyed => Some("after a day, nodes erase the key, and data encrypted with it is lost"),
-        },
-        Body::RetireRoot(_) => Some("the custodians erase their shares of the root"),
-        Body::NameHolders(_) => Some("the recovery holders keep their shares"),
-        Body::AcceptProvider(_) => Some("the provider can keep what it has read"),
-        Body::UseMasks(_) => Some("masks cannot be turned off"),
-        Body::AdoptLevel(_) => Some("the level cannot be lowered"),
-        Body::Restore(_) => Some("all previous nodes count as lost"),
-        _ => None,
-    }
-}
 
 /// Summarises what a proposal would do in one line. For the full content, see [`details`](super::details).
 pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String {

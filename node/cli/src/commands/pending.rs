@@ -114,7 +114,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>, consent: Consent) 
     let bodies = |(changes, mine): &(ChangeSet, Vec<Endorsed>)| -> Vec<Body> {
         mine.iter().filter_map(|(id, _)| changes.held.document.graph().get(id)?.body().cloned()).collect()
     };
-    if acts.iter().flat_map(bodies).any(|body| impact::is_permanent(&body)) {
+    if acts.iter().flat_map(bodies).any(|body| impact::permanent_effect(&body).is_some()) {
         let lost = |act: &(ChangeSet, Vec<Endorsed>)| -> Vec<String> {
             bodies(act).iter().flat_map(|body| impact::of_permanent(env, &act.0, body)).collect()
         };

@@ -7,7 +7,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::subject::Spelling;
 use keymesh_admin::text::Render;
-use keymesh_admin::text::format::to_json;
+use keymesh_admin::text::format::{count, to_json};
 use keymesh_admin::text::view::Detail;
 use keymesh_admin::{Consequences, Plan, Procedure};
 use keymesh_client::passphrase_input::is_interactive;
@@ -100,7 +100,14 @@ impl Consent {
         if self.is_asked(env) {
             lines.extend(plan.impact(env));
         }
-        if lines.is_empty() { Ok(()) } else { self.ask(env, || lines) }
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let waiting = plan.consequences().changes.iter().filter(|change| change.missing_endorsements > 0);
+        lines.extend(waiting.map(|change| {
+            format!("Waits for {}: {}", count(change.missing_endorsements, "more endorsement"), change.summary)
+        }));
+        self.ask(env, || lines)
     }
 
     /// Shows where and what will be lost, and asks whether to continue. Calls `losses` only if there is a user to ask.
