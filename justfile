@@ -20,7 +20,7 @@ lint:
 
 # Check the direction, bans and licences of dependencies, and known security advisories
 deps:
-    cargo test -p keymesh-benches --test integration layers
+    cargo test -p keymesh-tests layers
     @if command -v cargo-deny >/dev/null; then cargo deny check bans licenses sources; fi
     .ci/advisories
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The directories that paths in the manual start with, seen from the root of the repository.
-const DIRECTORIES: [&str; 11] = [
+const DIRECTORIES: [&str; 12] = [
     ".ci/",
     "agent/",
     "appliance/",
@@ -17,6 +17,7 @@ const DIRECTORIES: [&str; 11] = [
     "node/",
     "sim/",
     "testnet/",
+    "tests/",
 ];
 
 fn root() -> PathBuf {

@@ -1,5 +1,5 @@
 //! Checks that tests of one crate compile dependencies with the same features as tests of the whole workspace. Otherwise,
-//! cargo would compile them again. `benches/features` adds the features that a crate lacks, only in tests.
+//! cargo would compile them again. `tests/features` adds the features that a crate lacks, only in tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -49,7 +49,7 @@ fn tests_of_one_crate_compile_no_dependency_again() {
             }
         }
         let missing: Vec<String> = missing.into_iter().collect();
-        assert!(missing.is_empty(), "add to [{section}] in benches/features/Cargo.toml:\n{}", missing.join("\n"));
+        assert!(missing.is_empty(), "add to [{section}] in tests/features/Cargo.toml:\n{}", missing.join("\n"));
     }
 }
 
@@ -60,7 +60,7 @@ fn programs_compile_no_dependency_again_after_the_tests() {
         assert!(
             features.is_subset(&shared[&name]),
             "only tests use some features of {name}: {:?} instead of {features:?}; remove them from \
-             benches/features/Cargo.toml, or add them to testnet/Cargo.toml",
+             tests/features/Cargo.toml, or add them to testnet/Cargo.toml",
             shared[&name]
         );
     }
