@@ -12,7 +12,7 @@
 //!    `mesh/src/state/tenant.rs`. Skip a new field in JSON while it is empty, because nodes compare this JSON.
 //! 4. By hand, in the same directory: list a new map of single objects in `archiving.rs`. If `keymesh tenant check`
 //!    examines the kind, add it to `decisions.rs`; a test finds missing kinds.
-//! 5. Describe it for `keymesh pending` in `mesh/advisor/src/proposal.rs` and `node/cli/src/report/proposal.rs`. By
+//! 5. Describe it for `keymesh pending` in `mesh/advisor/src/proposal.rs` and `mesh/admin/src/report/proposal.rs`. By
 //!    hand, write the command that signs it.
 //! 6. For tests, add a sample to `mesh/wire/tests/formats/samples.rs`, a generator to `sim/src/workload/` with its line
 //!    in `sim/src/kinds.rs`, and the rules to the oracle in `sim/src/model/`.

@@ -9,7 +9,7 @@
 //!
 //! To add a protocol, write its directory, add its table to the configuration, and start it in `Listeners::open`. For
 //! `keymesh client add`, add it to `ClientProtocol` in `keymesh-wire` and to
-//! `node/cli/src/commands/client/protocols.rs`. The compiler then names the other places.
+//! `node/cli/src/commands/client/add.rs`. The compiler then names the other places.
 
 pub mod authority;
 pub mod cipher;
