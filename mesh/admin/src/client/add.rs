@@ -5,7 +5,6 @@
 //! client are removed if no node accepted the change.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use keymesh_mesh::state::TenantState;

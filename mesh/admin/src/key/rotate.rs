@@ -26,7 +26,7 @@ use crate::report::generations::{self, Readiness};
 use crate::report::keys::DueReport;
 use crate::session::author::with_former;
 use crate::session::change_set::ChangeSet;
-use crate::session::confirmation::Unconfirmed;
+use crate::report::outcome::Unconfirmed;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::generation::{self, Sealer};

@@ -1,13 +1,12 @@
 //! The outcome of commands that sign something: the statements with their status, and what the command did.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::session::confirmation::Unconfirmed;
 use crate::text::Render;
 use crate::text::format::{count, to_json};
 use crate::text::ids::short;
@@ -133,6 +132,24 @@ pub struct SentReport {
     /// Set if too few nodes acknowledged them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed: Option<Unconfirmed>,
+}
+
+/// Too few nodes have acknowledged a change. If they are dishonest or fail, it is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Unconfirmed {
+    pub acknowledged: usize,
+    pub needed: usize,
+}
+
+impl Display for Unconfirmed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { acknowledged, needed } = self;
+        write!(
+            f,
+            "this change is unconfirmed: {acknowledged} of the {needed} necessary nodes acknowledged it. When more nodes answer, \
+             check that it is in effect"
+        )
+    }
 }
 
 /// A sent statement.

@@ -27,7 +27,7 @@ use keymesh_wire::sign::Signer;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
-use super::confirmation::{Confirmation, Unconfirmed};
+use super::confirmation::Confirmation;
 use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection};
 use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
@@ -38,7 +38,7 @@ use super::partial_tenant::PartialTenant;
 use super::right::Right;
 use super::spread::AwaitedChange;
 use crate::error::{AdminError, ErrorKind};
-use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal};
+use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal, Unconfirmed};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 

@@ -4,21 +4,14 @@
 //! both from the client. One of them is honest, and sends them to the others.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use keymesh_wire::ids::NodeId;
-use serde::Serialize;
 
+use crate::report::outcome::Unconfirmed;
 use super::connect::Delivery;
 use super::env::{Door, Env};
 use super::vouching::nodes_to_vouch;
 
-/// Too few nodes have acknowledged a change. If they are dishonest or fail, it is lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Unconfirmed {
-    pub acknowledged: usize,
-    pub needed: usize,
-}
 
 /// The nodes whose acknowledgements count, and the number of them that a change needs.
 #[derive(Debug)]
@@ -58,16 +51,6 @@ impl Confirmation {
     }
 }
 
-impl fmt::Display for Unconfirmed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { acknowledged, needed } = self;
-        write!(
-            f,
-            "this change is unconfirmed: {acknowledged} of the {needed} necessary nodes acknowledged it. When more nodes answer, \
-             check that it is in effect"
-        )
-    }
-}
 
 #[cfg(test)]
 mod tests {

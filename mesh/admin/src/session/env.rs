@@ -1,6 +1,6 @@
 //! The environment of operations: the context, the options that override it, the user and the platform.
 
-use super::confirmation::Unconfirmed;
+use crate::report::outcome::Unconfirmed;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! The commands for everyday jobs. Each one finds out what the user means and then calls other commands, so it needs the same
-//! rights and leaves the same records. `machine add`, `node add` and `backup` are with their nouns.
+//! The commands for everyday jobs. Each one finds out what the user means and then uses the operations of other commands, so it
+//! needs the same rights and leaves the same records. `machine add`, `node add` and `backup` are with their nouns.
 
 pub mod approve;
 pub mod init;
@@ -9,26 +9,13 @@ pub mod revoke;
 pub mod who;
 pub mod why;
 
-use std::ffi::OsStr;
-
-use clap::Parser as _;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::session::env::Env;
 use serde_json::{Map, Value};
 
-use crate::Cli;
 use crate::output::Output;
 
-/// Runs another command, written as a user would type it. Put `--` before words that others chose.
-pub fn call(env: &mut Env, words: &[&dyn AsRef<OsStr>]) -> Result<Output, AdminError> {
-    let words = std::iter::once("keymesh".as_ref()).chain(words.iter().map(|word| word.as_ref()));
-    let parsed = Cli::try_parse_from(words).map_err(|error| {
-        AdminError::usage(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
-    })?;
-    super::run_in(env, parsed.command)
-}
 
-/// The results of several commands as one.
+/// The results of several operations as one.
 #[derive(Debug, Default)]
 pub struct Steps {
     lines: Vec<String>,
