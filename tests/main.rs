@@ -1,6 +1,6 @@
 //! Tests of the workspace as a whole: its documentation, its dependencies and its public interfaces.
 
 mod docs;
-mod same_features;
 mod layers;
 mod released_api;
+mod same_features;

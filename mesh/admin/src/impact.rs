@@ -31,7 +31,6 @@ const MAX_LISTED: usize = 8;
 pub const REVOKED: &str = "It gets no more keys, so its volumes do not open after its next restart. Open volumes \
                            stay open, unless the policy of their key says otherwise (@when_revoked).";
 
-
 /// Describes what is lost with a proposal that nothing undoes.
 pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<String> {
     match proposal {

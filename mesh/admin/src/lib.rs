@@ -1,4 +1,14 @@
 //! Manages tenants and meshes. The command line `keymesh` is a thin layer over this library.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/add_and_revoke.rs")]
+//! ```
+//!
+//! An [`Env`] selects the mesh, the tenant and the key that signs. An operation reads, checks and signs, and returns a [`Plan`]
+//! with its [`Consequences`]. Only [`Plan::apply`] sends it. All calls block, and none touches the terminal.
+//!
+//! The items on this page are the interface. The modules have the other operations, and are public only for the programs of
+//! keymesh.
 
 #[doc(hidden)]
 pub mod admins;
@@ -76,7 +86,11 @@ extern crate self as keymesh_admin;
 use keymesh_client::system;
 
 pub use error::{AdminError, ErrorKind};
-pub use plan::{Consequences, NextStep, Plan, PlannedChange, Procedure};
+pub use machine::add::{AddedMachine, Addition, JoinFile, KeyChoice, NewMachine, add as add_machine};
+pub use machine::revoke::{Revoked, instance as revoke_machine};
+pub use plan::{Consequences, Plan, PlannedChange};
+#[doc(hidden)]
+pub use plan::{NextStep, Procedure};
 pub use report::outcome::ChangeOutcome;
 pub use report::tolerance_change::ToleranceChange;
 pub use session::context::{Context, ContextNode};

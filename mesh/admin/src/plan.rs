@@ -15,8 +15,8 @@ use serde::Serialize;
 
 pub(crate) use self::procedure::after_earlier_steps;
 pub use self::procedure::{NextStep, Procedure};
-use crate::impact::permanent_effect;
 use crate::error::AdminError;
+use crate::impact::permanent_effect;
 use crate::report::outcome::{ChangeOutcome, StatementStatus};
 use crate::report::tolerance_change::ToleranceChange;
 use crate::session::change_set::{BaseState, ChangeSet, SubmitReport};

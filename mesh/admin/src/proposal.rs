@@ -122,7 +122,9 @@ pub fn endorse_routine(env: &Env, listed: &PendingProposal) -> Result<Option<Pla
     let plan = excerpts::attempt(env, Some(&TenantId::from(listed.document).to_string()), |mut part| {
         let undecided = part.undecided()?;
         let is_routine = |one: &&VerifiedProposal| {
-            one.statement.body().is_some_and(|body| impact::permanent_effect(body).is_none() && !replay::has_background(body))
+            one.statement
+                .body()
+                .is_some_and(|body| impact::permanent_effect(body).is_none() && !replay::has_background(body))
                 && one.pending.lost_right(&part.tenant().admins).is_none()
                 && !one.pending.persons.contains(&me)
         };

@@ -48,6 +48,13 @@ pub struct NewMachine {
     pub valid: Millis,
 }
 
+impl NewMachine {
+    /// Returns a machine with a key of its own, whose ticket the user signs for an hour.
+    pub fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), key: KeyChoice::Own, permit: false, launcher: None, valid: Millis::seconds(3600) }
+    }
+}
+
 /// The key that a new machine gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyChoice {
@@ -78,6 +85,7 @@ pub struct AddedMachine {
     pub expires: WallTime,
     /// True if all changes are in effect.
     pub effective: bool,
+    #[doc(hidden)]
     #[serde(flatten)]
     pub steps: Steps,
     #[serde(skip)]

@@ -38,7 +38,9 @@ use super::partial_tenant::PartialTenant;
 use super::right::Right;
 use super::spread::AwaitedChange;
 use crate::error::{AdminError, ErrorKind};
-use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal, Unconfirmed};
+use crate::report::outcome::{
+    ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal, Unconfirmed,
+};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 

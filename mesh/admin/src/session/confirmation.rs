@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 
 use keymesh_wire::ids::NodeId;
 
-use crate::report::outcome::Unconfirmed;
 use super::connect::Delivery;
 use super::env::{Door, Env};
 use super::vouching::nodes_to_vouch;
-
+use crate::report::outcome::Unconfirmed;
 
 /// The nodes whose acknowledgements count, and the number of them that a change needs.
 #[derive(Debug)]
@@ -50,7 +49,6 @@ impl Confirmation {
         (acknowledged < self.needed).then_some(Unconfirmed { acknowledged, needed: self.needed })
     }
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,6 @@ use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short};
 
-
 /// Summarises what a proposal would do in one line. For the full content, see [`details`](super::details).
 pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String {
     let Some(body) = document.graph().get(id).and_then(|statement| statement.body()) else {

@@ -1,5 +1,9 @@
 //! The everyday commands, on a tenant that already has a launcher and a policy. The quickstart covers a new one.
 
+#[allow(dead_code, reason = "`main` only reads the arguments")]
+#[path = "../../../../mesh/admin/examples/add_and_revoke.rs"]
+mod example;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -128,6 +132,7 @@ fn everyday_jobs_keep_the_rules_of_the_commands_that_they_call() {
     short_names_have_to_be_unambiguous(&fixture);
     a_refused_enrolment_is_explained(&fixture);
     a_revocation_is_explained_and_lifted(&fixture);
+    the_example_of_the_library_adds_and_revokes_a_machine(&fixture);
     an_invited_approver_approves_a_machine(&fixture);
     changes_of_rights_are_confirmed_by_name(&fixture);
     a_backup_says_whether_it_was_checked(&fixture);
@@ -244,6 +249,12 @@ fn a_revocation_is_explained_and_lifted(fixture: &Fixture) {
     fixture.admin(0, "lift vault/db-1");
     fixture.admin(0, "lift db-1");
     fixture.run(&agent, 0, unlock);
+}
+
+fn the_example_of_the_library_adds_and_revokes_a_machine(fixture: &Fixture) {
+    example::add_and_revoke(fixture.path("context.toml").as_ref(), "example-1").expect("the example runs");
+    fixture.admin(0, "key show example-1");
+    assert!(fixture.admin(0, "revocation status").to_string().contains("join:example-1"));
 }
 
 fn an_invited_approver_approves_a_machine(fixture: &Fixture) {

@@ -14,7 +14,6 @@ use serde_json::{Map, Value};
 
 use crate::output::Output;
 
-
 /// The results of several operations as one.
 #[derive(Debug, Default)]
 pub struct Steps {
