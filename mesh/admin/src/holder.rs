@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use keymesh_client::holder::{HolderCard, HolderSecret};
+use keymesh_client::keyfile;
 use keymesh_custody::epochs::holder::{MAX_HOLDERS, public_key, public_keys};
 use keymesh_custody::{MemberIndex, Ristretto};
 use serde::Serialize;

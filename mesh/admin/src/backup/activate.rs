@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use keymesh_advisor::proposal::summary::{describe_body, irreversible};
+use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
@@ -20,6 +20,7 @@ use keymesh_wire::suite::LEVEL;
 
 use super::previous_nodes::ensure_lost;
 use crate::error::AdminError;
+use crate::impact::permanent_effect;
 use crate::node::invite::{ensure_distinct, read_invite, wait_for_start};
 use crate::plan::{Draft, PlannedChange, Procedure};
 use crate::report::recovery_sets::{UnrecoverableRoot, unrecoverable_roots};
@@ -203,7 +204,7 @@ fn planned_restore(
     };
     let names = cards.iter().fold(Names::of_admins(admins), |names, card| names.with(card.node, card.name.clone()));
     let summary = describe_body(&body, document.tenant(), Some(document), &names);
-    Some(PlannedChange { kind: body.kind(), summary, missing_endorsements, irreversible: irreversible(&body) })
+    Some(PlannedChange { kind: body.kind(), summary, missing_endorsements, irreversible: permanent_effect(&body) })
 }
 
 /// Returns true if a node did not show keys or versions that another one did.

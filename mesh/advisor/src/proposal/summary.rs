@@ -2,9 +2,7 @@
 
 use keymesh_mesh::evidence;
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{
-    Body, CommitteeSpec, EditOp, Forgetting, KeyState, MaskScope, Named, Scope, Subject, Verdict,
-};
+use keymesh_wire::body::{Body, CommitteeSpec, EditOp, Forgetting, MaskScope, Named, Scope, Subject, Verdict};
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::statement::CheckedStatement;
