@@ -56,7 +56,7 @@ pub struct KnownAdmins {
     /// The proposals and endorsements that led to them.
     changes: BTreeSet<StatementId>,
     /// The signatures under changes of admins that were too few when they were made. They may have been withdrawn or have
-    /// expired, so fewer admins alone do not complete such a change.
+    /// expired, and nodes of earlier versions still return them.
     #[serde(default)]
     waiting: BTreeSet<StatementId>,
     /// The roots and reshares on which the admins agreed. They keep counting after their signers have left.
@@ -202,11 +202,13 @@ impl EndorsedCommittees {
         }
         if changes_admins {
             self.admins.changes.extend(proposals.into_iter().chain(voices.into_values()));
-            // With fewer admins, the signatures under a root or reshare can be enough.
-            let is_due =
-                |proposal: &Proposal<'_>| !proposal.changes_admins() && self.admins.have_majority(&proposal.voices);
-            let due: Vec<_> = waiting.iter().filter(|(_, proposal)| is_due(proposal)).map(|(id, _)| *id).collect();
-            due.into_iter().for_each(|id| self.count(waiting, id, signature));
+            // With fewer admins, the signatures under a root, a reshare or another removal can be enough.
+            while let Some((due, _)) = waiting.iter().find(|(_, proposal)| {
+                !matches!(proposal.body, Body::AddAdmin(_)) && self.admins.have_majority(&proposal.voices)
+            }) {
+                let due = *due;
+                self.count(waiting, due, signature);
+            }
         } else if self.admins.committees.insert(id) {
             self.add_committees(id, body);
         }

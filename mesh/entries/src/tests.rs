@@ -339,6 +339,11 @@ fn equal_changes_of_admins_at_the_same_time_count_together() {
     assert!(endorsed.expect("a proof").leads_to(&staying, &[]));
 }
 
+/// Returns all statements, as a node of an earlier version does, including changes of admins that took no effect.
+fn unfiltered(document: &Document) -> Vec<Vec<u8>> {
+    document.graph().entries().iter().map(|entry| entry.statement.bytes().to_vec()).collect()
+}
+
 #[test]
 fn a_known_proposal_does_not_count_merely_because_admins_left() {
     let mut document = begin();
@@ -349,7 +354,7 @@ fn a_known_proposal_does_not_count_merely_because_admins_left() {
         let removal = say(&mut document, 1, &Body::RemoveAdmin(person(gone).principal()));
         say(&mut document, 2, &Body::Endorse(removal));
     }
-    let proof = custody_proof(&document);
+    let proof = unfiltered(&document);
     let known = EndorsedCommittees::verify(tenant, &proof).expect("a proof").admins().clone();
     assert_eq!(known.admins.len(), 1);
     assert_eq!(*EndorsedCommittees::verify_after(tenant, &proof, Some(&known)).expect("a proof").admins(), known);
@@ -362,7 +367,7 @@ fn a_proposal_that_waited_during_a_removal_needs_only_the_remaining_admins() {
     let four = Person { principal: person(4).principal(), name: "a4".into() };
     let addition = say(&mut document, 1, &Body::AddAdmin(four));
     say(&mut document, 2, &Body::Endorse(addition));
-    let known = EndorsedCommittees::verify(tenant, &custody_proof(&document)).expect("a proof").admins().clone();
+    let known = EndorsedCommittees::verify(tenant, &unfiltered(&document)).expect("a proof").admins().clone();
 
     // Two of four are too few for all of these.
     let spec = committee([1, 2, 3]);
@@ -373,7 +378,7 @@ fn a_proposal_that_waited_during_a_removal_needs_only_the_remaining_admins() {
         say(&mut document, admin, &Body::Endorse(removal));
     }
     for known in [None, Some(&known)] {
-        let endorsed = EndorsedCommittees::verify_after(tenant, &custody_proof(&document), known).expect("a proof");
+        let endorsed = EndorsedCommittees::verify_after(tenant, &unfiltered(&document), known).expect("a proof");
         assert!(endorsed.knows(root.into(), 0, &spec));
         assert!(endorsed.leads_to(&[1, 2].map(|admin| person(admin).principal()), &[]));
     }

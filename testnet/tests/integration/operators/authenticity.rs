@@ -10,12 +10,15 @@ use keymesh_agent::luks::header::Header;
 use keymesh_agent::node_pool::{Candidate, NodePool, Times};
 use keymesh_agent::quorum::KeyRequest;
 use keymesh_agent::volume::receipt;
+use keymesh_client::committee_proof::EndorsedCommittees;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::tool::Tool;
 use keymesh_testnet::topology::Place;
+use keymesh_wire::entries::{CustodyProof, TenantOverview};
 use keymesh_wire::error::AWAITS_APPROVAL;
+use keymesh_wire::ids::{DocumentId, TenantId};
 use serde_json::json;
 
 use super::people::{json, person, refused, run};
@@ -59,6 +62,47 @@ fn a_revocation_is_not_undone_and_names_what_is_left() {
 
     assert!(run(&ci, &grant, 1).contains("only admins undo that"));
     assert!(run(&admin, &grant, 0).contains("undoes the revocation"));
+}
+
+#[test]
+fn clients_count_the_same_admins_as_the_nodes() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let [bob, cleo, dan, eve] =
+        ["bob", "cleo", "dan", "eve"].map(|name| format!("{name}={}", mesh.net.new_person(name).expect("a person")));
+    let change = |signers: &[&str], verb: &str, who: &str| {
+        signers.iter().for_each(|signer| _ = run(&in_tenant(&mesh, signer), &["admin", verb, who], 0));
+    };
+    let identity = keyfile::load(&mesh.net.key_of("admin"), KeyKind::Person).expect("a key");
+    let tenant: TenantId = mesh.tenant.id.parse().expect("an id");
+    let path = format!("/v1/documents/{}", DocumentId::from(tenant));
+    let expect_admins = |number: usize| {
+        let counted = mesh.net.wait("the admins", TIMEOUT, || {
+            let client = mesh.net.nodes[0].client().expect("a connection");
+            let mut session = client.open_session(&identity, tenant).expect("a session");
+            let shown: TenantOverview = session.get_json(&format!("{path}/frame")).expect("an overview");
+            let proof: CustodyProof = session.get_json(&format!("{path}/custody")).expect("a proof");
+            let counted = EndorsedCommittees::verify(tenant, &proof.statements).expect("a valid proof");
+            let is_same = counted.leads_to(shown.admins.iter().map(|admin| &admin.person.principal), &shown.roots);
+            Ok(if shown.admins.len() == number && is_same { Ok(()) } else { Err(format!("{:?}", counted.admins())) })
+        });
+        counted.expect("the proof leads to the admins of the nodes");
+    };
+    change(&["admin"], "add", &bob);
+    change(&["admin", "bob"], "add", &cleo);
+    // Two signatures were enough when Eve was proposed, but Dan comes first.
+    for (signer, who) in [("admin", &dan), ("admin", &eve), ("bob", &dan), ("bob", &eve)] {
+        change(&[signer], "add", who);
+    }
+    expect_admins(4);
+    // Without Cleo, they are enough again.
+    change(&["admin", "bob", "dan"], "remove", "cleo");
+    settle(&mesh);
+    expect_admins(4);
+    run(&in_tenant(&mesh, "eve"), &["key", "create", "payments/vault/by-eve"], 0);
+    // Eve's removal completes Dan's in the same block.
+    change(&["admin", "bob"], "remove", "dan");
+    change(&["admin", "bob", "dan"], "remove", "eve");
+    expect_admins(2);
 }
 
 #[test]

@@ -122,6 +122,11 @@ impl Authority<'_> {
             && self.support_at(index, Viewpoint::End).suffices()
     }
 
+    /// Returns the number of the block in which a proposal took effect.
+    pub fn block_of_effect(&self, index: Index) -> Option<u32> {
+        self.blocks.took_effect_in(index)
+    }
+
     /// Returns the time of the block in which a proposal took effect.
     pub fn took_effect(&self, index: Index) -> Option<WallTime> {
         self.blocks.chain.block(self.blocks.took_effect_in(index)?).map(|block| block.time)
