@@ -105,11 +105,12 @@ fn a_lost_mesh_is_restored_as_written() {
             "back_up; sleep 1; back_up; [ $(ls backups | wc -l) = 2 ]".to_owned(),
             "crash n1 n2 n3; rm -r n1 n2 n3".to_owned(),
             new.map(restore_as).join("\n"),
-            activate,
+            format!("{{\n{activate}\n}} 2> >(tee activate.log >&2)"),
             case("Recover a root").join("\n"),
             inform_machines,
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),
             "keymesh-agent --config agent.toml volume unlock --file data.img --test".to_owned(),
+            "if grep unconfirmed activate.log; then exit 1; fi".to_owned(),
         ]
         .join("\n"),
     );

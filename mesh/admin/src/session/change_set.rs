@@ -271,7 +271,7 @@ impl<G: BaseState> ChangeSet<G> {
         let (mesh, blobs) = (env.mesh()?, std::mem::take(&mut self.blobs));
         let mut delivery = connect::deliver(env, &self.doors, |door| needed[&door.address].clone(), &blobs, targets)?;
         let is_new = self.changes.iter().any(|change| change.signed.is_some());
-        let confirmation = Confirmation::of(env, if is_new { self.serving_nodes() } else { BTreeSet::new() });
+        let confirmation = Confirmation::of(env, if is_new { self.storing_nodes() } else { BTreeSet::new() });
         let send = |door: &Door| connect::deliver_to(env, door, mesh, &needed[&door.address], &blobs).ok();
         // The first node cannot delay the change, because the others get it before the wait. A node that lacked its parents
         // accepts it after the wait.
@@ -288,7 +288,16 @@ impl<G: BaseState> ChangeSet<G> {
         Ok(self.sent(delivery, unconfirmed))
     }
 
-    /// Returns the nodes that store the document.
+    /// Returns the nodes whose acknowledgements count. The previous nodes of a restore are gone.
+    fn storing_nodes(&self) -> BTreeSet<NodeId> {
+        let restored = self.proposals().find_map(|proposal| match proposal.body()? {
+            Body::Restore(restore) => Some(restore.nodes.iter().copied().collect()),
+            _ => None,
+        });
+        restored.unwrap_or_else(|| self.serving_nodes())
+    }
+
+    /// Returns the nodes that serve the document.
     fn serving_nodes(&self) -> BTreeSet<NodeId> {
         match self.held.whole_document() {
             Some(document) => document.state().serving_nodes(),
