@@ -18,7 +18,6 @@ use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::names::{self, is_called};
 use keymesh_admin::session::places::Places;
-use keymesh_admin::text::Render;
 use keymesh_admin::text::ids::short;
 use keymesh_admin::text::names::Names;
 use keymesh_admin::text::view::Detail;

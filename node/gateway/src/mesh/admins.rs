@@ -10,9 +10,11 @@ use keymesh_client::error::ClientError;
 use keymesh_wire::entries::{CustodyProof, RootEntry};
 use keymesh_wire::ids::{DocumentId, TenantId};
 
+const FILE: &str = "gateway.known-admins";
+
 /// Returns the file in which a gateway with this state directory remembers the admins.
 pub fn admins_file(state: &Path) -> AdminsFile {
-    AdminsFile::new(state.join("gateway.known-admins"))
+    AdminsFile::new(state.join(FILE))
 }
 
 /// The admins that custodians confirmed last.
@@ -54,9 +56,8 @@ impl AdminsPin {
                 return Err(useless(format!(
                     "the admins that this gateway knows did not choose the custodians that it shows for {}; removed admins \
                      may have forged them. If your admins confirm that they restored a backup or chose these custodians, \
-                     stop the gateway, delete {} and start it",
-                    root.root,
-                    self.file.path().display()
+                     stop the gateway, delete {FILE} in its state directory and start it",
+                    root.root
                 )));
             }
         }

@@ -234,7 +234,7 @@ async fn a_removed_admin_with_two_nodes_cannot_show_a_false_root() {
 
     scene.show(None, Some(&forged));
     let (refused, file) = (scene.root_after_start(state.path()).await, admins_file(state.path()));
-    let way_out = format!("delete {}", file.path().display());
+    let way_out = format!("delete {}", file.path().file_name().expect("a name").display());
     assert!(matches!(&refused, Err(ServiceError::Unavailable(reason)) if reason.contains(&way_out)), "{refused:?}");
     // This is what a restore from before Bob's time looks like, too.
     std::fs::remove_file(file.path()).expect("removed");
