@@ -106,7 +106,12 @@ impl Fixture {
         // One node is no quorum, so the command reads its whole document.
         let [shown, whole] = [self.0.net.all(), vec![0]].map(|nodes| {
             let answer = self.0.net.cli_at("admin", &nodes).run(line.split(' ')).expect("it runs");
-            (answer.status, answer.printed().value)
+            let mut value = answer.printed().value;
+            // Each node has its own list of waiting machines.
+            if let Some(fields) = value.as_object_mut() {
+                fields.remove("machines");
+            }
+            (answer.status, value)
         });
         assert!(!shown.1.is_null() && shown == whole, "{line}: {shown:?} is not {whole:?}");
     }
@@ -276,7 +281,7 @@ fn an_invited_approver_approves_a_machine(fixture: &Fixture) {
     assert_eq!(fixture.admin(1, &approve)["kind"], "not-entitled", "admins are no approvers");
     assert_eq!(fixture.run(&lea, 0, "inbox")["machines"][0]["path"], "payments/vault/web");
     fixture.run(&lea, 0, &approve);
-    fixture.compare_with_document(&format!("why {} vault/web", instance.subject));
+    fixture.compare_with_document("why db-1 vault/web");
     an_approver_gets_no_excerpts(fixture);
     assert!(request(120).succeeded());
     assert_eq!(fixture.admin(0, "inbox")["machines"], json!([]));
