@@ -39,3 +39,6 @@ pub mod volume;
 
 #[doc(hidden)]
 pub use released::root::*;
+
+// Agents and gateways must not contain the code that leaves out checks on purpose.
+const _: () = assert!(!keymesh_client::mutant::COMPILED_IN, "an agent must not be compiled with the feature `mutants`");

@@ -27,6 +27,8 @@ mod fake;
 pub mod holder;
 pub mod http;
 pub mod keyfile;
+#[doc(hidden)]
+pub mod mutant;
 pub mod names;
 pub mod passphrase_input;
 pub mod pins;

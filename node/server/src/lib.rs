@@ -36,5 +36,6 @@ pub use keymesh_listener::sockets;
 
 // A node must not contain the code that makes it misbehave on purpose.
 const _: () = assert!(!keymesh_mesh::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
+const _: () = assert!(!keymesh_client::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
 
 pub use keymesh_entries as entries;

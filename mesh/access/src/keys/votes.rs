@@ -22,6 +22,7 @@ use std::net::SocketAddr;
 
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_wire::ids::{KeyId, NodeId};
 
 use super::ReleasedKey;
@@ -102,6 +103,9 @@ impl<'v> Votes<'v> {
             (Some(root), _) if self.known.has_root(root) => Some(Basis::Proofs),
             (_, Check::Volume(opens)) if opens(&got.key) => Some(Basis::Volume),
             (None, Check::Reading) if self.known.has_key(&self.key, got) => Some(Basis::Memory),
+            (None, Check::NewSlot) if mutant::is(Mutant::OneLesseeEnough) => Some(Basis::OnlyLessee),
+            (Some(_), _) if mutant::is(Mutant::RootNotChecked) => Some(Basis::Proofs),
+            (_, Check::Volume(_)) if mutant::is(Mutant::NoSecondAttempt) => Some(Basis::Volume),
             _ => None,
         }
     }
@@ -134,7 +138,8 @@ impl<'v> Votes<'v> {
             return self.providers(&dissenting).is_subset(&self.providers(&nodes)).then_some(Basis::Agreement(nodes));
         }
         if !dissenting.is_empty() {
-            return None;
+            return (mutant::is(Mutant::ClassNotChecked) && got.root.is_none() && dissenting == self.refusing)
+                .then_some(Basis::OnlyLessee);
         }
         let is_leased = got.root.is_none();
         if (is_leased && self.known.is_only_lessee(node)) || self.roll.no_other_serves(&nodes) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use keymesh_client::client::{Client, Session};
 use keymesh_client::error::ClientError;
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::query::query;
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::{AuditPage, AuditQuery, Blob, Status};
@@ -106,7 +107,9 @@ impl<'e> Source<'e> {
     ///
     /// A node can claim any number of statements, so the snapshot is compared with those that all nodes showed just before.
     pub fn read(&self, document: DocumentId, doors: &[Door]) -> Result<Option<Snapshot>, AdminError> {
-        let reader = connect::Reader::signed_in(self.env).ok().filter(|_| doors.len() > 1);
+        let reader = connect::Reader::signed_in(self.env)
+            .ok()
+            .filter(|_| doors.len() > 1 && !mutant::is(Mutant::SnapshotNotCompared));
         let all = reader.and_then(|reader| reader.all(doors, document, "the document").ok()).map(|all| all.document);
         let (mut errors, mut best) = (Vec::<ClientError>::new(), None::<(usize, Snapshot)>);
         let refusals =

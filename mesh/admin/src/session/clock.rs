@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use keymesh_client::error::ClientError;
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_wire::api::NodeInfo;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::moment::TimeInput;
@@ -38,7 +39,10 @@ enum Source {
 /// # Errors
 /// If this machine's clock differs and too few nodes answer to correct it.
 pub fn now(env: &Env) -> Result<WallTime, AdminError> {
-    let doors = env.doors();
+    let mut doors = env.doors();
+    if mutant::is(Mutant::OneClockEnough) {
+        doors.truncate(1);
+    }
     let Ok(mesh) = env.mesh() else { return Ok(env.now()) };
     let answers = connect::query_all(env, &doors, |door| -> Result<(NodeId, Offset), ClientError> {
         let mut client = connect::open(env, door, mesh)?;

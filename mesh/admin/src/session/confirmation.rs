@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_wire::ids::NodeId;
 
 use super::connect::Delivery;
@@ -46,7 +47,8 @@ impl Confirmation {
     /// Returns what is missing, if anything.
     pub fn check(&self, delivery: &Delivery) -> Option<Unconfirmed> {
         let acknowledged = delivery.nodes.intersection(&self.serving).count();
-        (acknowledged < self.needed).then_some(Unconfirmed { acknowledged, needed: self.needed })
+        (acknowledged < self.needed && !mutant::is(Mutant::OneAcknowledgementEnough))
+            .then_some(Unconfirmed { acknowledged, needed: self.needed })
     }
 }
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_client::error::ClientError;
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::roster_file::RosterFile;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::{Addresses, DocumentStatements, Status, Submit, Submitted};
@@ -289,7 +290,7 @@ impl<'e> Reader<'e> {
             };
             let (Door { address, name, .. }, _) = (from.remove(index), answers.remove(index));
             let what = format!("returned an invalid copy of {document}: {what}");
-            if from.is_empty() {
+            if from.is_empty() || mutant::is(Mutant::InvalidDocumentEnds) {
                 let error = AdminError::new(ErrorKind::FalseDocument, format!("{address} {what}"));
                 return Err(error.hint("use another node (--node IP:PORT)"));
             }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use keymesh_client::client::Session;
 use keymesh_client::custodian_answers::{RootQuorums, undisputed};
 use keymesh_client::error::ClientError;
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::platform::Platform;
 use keymesh_entries::custody::EndorsedCommittees;
 use keymesh_mesh::state::MeshState;
@@ -116,12 +117,14 @@ fn in_use(overview: &TenantOverview) -> impl Iterator<Item = &RootEntry> {
 
 /// Returns true if the admins endorsed every committee of the roots in use, and there is at least one such root.
 fn is_endorsed(overview: &TenantOverview, endorsed: &EndorsedCommittees) -> bool {
-    in_use(overview).next().is_some() && in_use(overview).all(|root| endorsed.knows_root(root))
+    in_use(overview).next().is_some()
+        && in_use(overview).all(|root| endorsed.knows_root(root) || mutant::is(Mutant::CommitteeNotChecked))
 }
 
 /// Returns true if these nodes could open every root in use.
 fn can_open_all(overview: &TenantOverview, nodes: &BTreeSet<NodeId>) -> bool {
-    in_use(overview).all(|root| RootQuorums::of(root).is_some_and(|quorums| quorums.can_open(nodes)))
+    mutant::is(Mutant::OneCustodianEnough)
+        || in_use(overview).all(|root| RootQuorums::of(root).is_some_and(|quorums| quorums.can_open(nodes)))
 }
 
 impl CustodianQuorum {
@@ -144,6 +147,9 @@ impl CustodianQuorum {
             }
         }
         members.retain(|member| custodians.contains(&member.node));
+        if mutant::is(Mutant::OneCustodianEnough) {
+            members.truncate(1);
+        }
         let mut quorum = Self {
             platform: env.platform.clone(),
             document: tenant.into(),
@@ -310,7 +316,9 @@ impl CustodianQuorum {
         let (until, mut pause) = (self.platform.instant() + patience, RETRY_DELAY);
         let started = self.platform.instant();
         let mut pages: Vec<PageOf<E>> = self.ask(path)?;
-        if let Some(place) = self.pace.stalling(&pages, after, self.platform.since(started)) {
+        if let Some(place) = self.pace.stalling(&pages, after, self.platform.since(started))
+            && !mutant::is(Mutant::EntryPagesNotLimited)
+        {
             let (address, what) = (self.members[place].door.address, "its list does not end".to_owned());
             return Err(AdminError::stopped_answering(vec![ClientError::Useless { address, what, passing: false }]));
         }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_client::mutant::{self, Mutant};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::api::DocumentStatus;
 use keymesh_wire::error::Code;
@@ -39,6 +40,11 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
     let Some(name) = named.or(env.tenant_flag()).filter(|text| !text.starts_with("ten_")) else {
         return env.tenant_offline(named)?.ok_or_else(AdminError::no_tenant);
     };
+    if mutant::is(Mutant::FirstNamesakeChosen)
+        && let Some(first) = documents(env)?.iter().find(|held| held.name == name)
+    {
+        return Ok(first.document.into());
+    }
     if let Some(remembered) = env.context.tenants.get(name) {
         return Ok(*remembered);
     }
