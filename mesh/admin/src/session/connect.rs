@@ -126,6 +126,10 @@ impl FetchedDocument {
 /// More statements than any document has. The limit keeps a node from filling this machine's memory.
 const MAX_STATEMENTS: usize = 16 * 1024 * 1024;
 
+/// Minimum size of the statements on a page that is not the last; nodes send 4 MiB. With one statement on each page, a node
+/// could keep a command busy for days.
+const MIN_PAGE_BYTES: usize = 1024 * 1024;
+
 /// Time to connect, unless `--timeout` shows that the network is slow. It is shorter than the time for responses, because
 /// a working connection is established quickly and one unreachable zone should not delay the command.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -199,11 +203,14 @@ pub fn read_statements(client: &mut Client, document: DocumentId) -> Result<Vec<
             }
             page => page?,
         };
-        // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
-        let continues = next.is_some() && !statements.is_empty();
+        let is_short = statements.iter().map(Vec::len).sum::<usize>() < MIN_PAGE_BYTES;
         all.append(&mut statements);
-        if !continues {
+        if next.is_none() {
             return Ok(all);
+        }
+        if is_short && !mutant::is(Mutant::StatementPagesNotLimited) {
+            let what = format!("it announces more statements of {document} after a page that is not full");
+            return Err(ClientError::Useless { address: client.address(), what, passing: false });
         }
         if all.len() > MAX_STATEMENTS {
             let what = format!("{document} has more than {MAX_STATEMENTS} statements");
