@@ -23,13 +23,17 @@ use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::platform::Platform;
 use keymesh_entries::custody::EndorsedCommittees;
 use keymesh_mesh::state::MeshState;
-use keymesh_wire::entries::{Clients, CustodyProof, Entry, Page, Parents, RootEntry, TenantOverview, Usage};
+use keymesh_wire::entries::{
+    Clients, CustodyProof, Entry, Page, Parents, RootEntry, Stage, StatementProgress, TenantOverview, Usage,
+};
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId, RootId, StatementId, TenantId};
+use keymesh_wire::limits::PARENTS;
 use keymesh_wire::sign::Signer;
 use serde::de::DeserializeOwned;
 
 use super::env::{Door, Env};
 use super::merged_page::{MergedPage, Pace, dissenters};
+use super::vouching::nodes_to_vouch;
 use super::{connect, known_admins};
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
@@ -50,6 +54,14 @@ struct QuorumMember {
     node: NodeId,
     session: Session,
     overview: TenantOverview,
+}
+
+impl QuorumMember {
+    /// Returns true if the node says that it has a statement.
+    fn stores(&mut self, document: DocumentId, statement: &StatementId) -> bool {
+        let progress = self.session.get_json(&format!("/v1/documents/{document}/statements/{statement}"));
+        progress.is_ok_and(|progress: StatementProgress| progress.stage >= Stage::Stored)
+    }
 }
 
 /// Custodians that answer, at least t of every committee.
@@ -406,15 +418,26 @@ impl CustodianQuorum {
         }
     }
 
-    /// Returns the parents for the user's next statement, according to the first member. By naming false ones, it could
-    /// delay the statement, just as by not forwarding it; the meaning of the statement does not depend on them.
+    /// Returns the parents for the user's next statement: those of the first member for which f + 1 members vouch. Otherwise, one
+    /// node could block every change, because nodes refuse a statement whose parents they lack.
     pub fn parents(&mut self) -> Result<Vec<StatementId>, AdminError> {
-        let path = format!("/v1/documents/{}/parents", self.document);
-        let asked = self.members.first_mut().map(|member| member.session.get_json(&path));
-        match asked {
-            Some(Ok(Parents { parents })) => Ok(parents),
-            Some(Err(error)) => Err(AdminError::stopped_answering(vec![error])),
-            None => Err(AdminError::stopped_answering(Vec::new())),
+        let document = self.document;
+        let path = format!("/v1/documents/{document}/parents");
+        let ask = |member: &mut QuorumMember| member.session.get_json(&path).map(|Parents { parents }| parents);
+        let answers: Vec<Result<Vec<StatementId>, ClientError>> = self.platform.map_all(&mut self.members, ask);
+        let needed = if mutant::is(Mutant::ParentsNotConfirmed) { 1 } else { nodes_to_vouch(self.members.len()) };
+        let named: Vec<_> = answers.iter().flatten().filter(|parents| (1..=PARENTS).contains(&parents.len())).collect();
+        let is_confirmed = |parents: &&&Vec<StatementId>| {
+            let vouching = self.members.iter_mut().zip(&answers).filter_map(|(member, own)| {
+                let own = own.as_ref().ok()?;
+                parents.iter().all(|parent| own.contains(parent) || member.stores(document, parent)).then_some(())
+            });
+            vouching.take(needed).count() == needed
+        };
+        // In a busy tenant, all members can be ahead of each other. The statement then goes to the first one.
+        match named.iter().find(is_confirmed).or(named.first()) {
+            Some(parents) => Ok(parents.to_vec()),
+            None => Err(AdminError::stopped_answering(answers.into_iter().filter_map(Result::err).collect())),
         }
     }
 }
