@@ -4,7 +4,7 @@
 //! out no restriction that an honest voter for the block must have held for some seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use keymesh_wire::body::{BlockMessage, Body, CommitteeSpec};
 use keymesh_wire::ids::{DocumentId, NodeId, StatementId};
@@ -23,7 +23,7 @@ const OMITTED: u64 = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct Blocks {
     /// The checked blocks of each document, and the time at which the last one was agreed.
-    checked: BTreeMap<DocumentId, (Option<Rc<Settled>>, u64)>,
+    checked: BTreeMap<DocumentId, (Option<Arc<Settled>>, u64)>,
     /// For each revocation, the time at which each node stored it.
     held: BTreeMap<StatementId, BTreeMap<usize, u64>>,
     /// The time at which each proposal was first on a disk.

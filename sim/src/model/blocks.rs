@@ -8,7 +8,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use keymesh_wire::body::{BlockMessage, Body, CommitteeSpec};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId};
@@ -209,14 +209,14 @@ pub struct Trust {
 }
 
 /// Returns the result of all blocks that follow from the `known` statements. `before` caches earlier results.
-pub fn last(log: &StatementLog, before: &RefCell<Memory>, known: &Set, trust: Trust) -> Option<Rc<Settled>> {
-    let mut last: Option<Rc<Settled>> = None;
+pub fn last(log: &StatementLog, before: &RefCell<Memory>, known: &Set, trust: Trust) -> Option<Arc<Settled>> {
+    let mut last: Option<Arc<Settled>> = None;
     while let Some(block) = next(log, before, known, last.as_ref(), trust) {
         let number = last.as_ref().map_or(0, |last| last.number()) + 1;
         let cached = |step: usize, make: &dyn Fn() -> Settled| {
             let remembered = before.borrow().settled(number, step);
             remembered.unwrap_or_else(|| {
-                let next = Rc::new(make());
+                let next = Arc::new(make());
                 before.borrow_mut().remember(number, step, next.clone());
                 next
             })
@@ -235,7 +235,7 @@ fn next(
     log: &StatementLog,
     before: &RefCell<Memory>,
     known: &Set,
-    last: Option<&Rc<Settled>>,
+    last: Option<&Arc<Settled>>,
     trust: Trust,
 ) -> Option<usize> {
     let number = last.map_or(0, |last| last.number()) as u32 + 1;
@@ -282,7 +282,7 @@ fn agreed(
     log: &StatementLog,
     before: &RefCell<Memory>,
     known: &Set,
-    last: Option<&Rc<Settled>>,
+    last: Option<&Arc<Settled>>,
     said: &[(NodeId, BlockMessage)],
 ) -> Option<StatementId> {
     let mut votes: BTreeMap<(u32, StatementId), BTreeSet<NodeId>> = BTreeMap::new();
@@ -368,7 +368,7 @@ fn raised(log: &StatementLog, block: usize) -> Option<Level> {
     }
 }
 
-fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settled {
+fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Settled {
     let mut finals = log.ancestors(block).clone();
     finals.insert(block);
     let mut next = last.map(|last| (**last).clone()).unwrap_or_default();
@@ -461,7 +461,7 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Rc<Settled>>) -> Settl
 
 /// Calls `ask` as if only the final statements were known.
 pub(super) fn after<T>(log: &StatementLog, settled: &Settled, ask: impl FnOnce(&Rights<'_>) -> T) -> T {
-    let (memory, settled) = (RefCell::new(Memory::default()), Rc::new(settled.clone()));
+    let (memory, settled) = (RefCell::new(Memory::default()), Arc::new(settled.clone()));
     let known = settled.finals.clone();
     ask(&Rights::on(log, &memory, &known, Some(settled)))
 }

@@ -25,7 +25,6 @@ mod tests;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use keymesh_wire::body::{
@@ -318,7 +317,7 @@ impl Model {
     }
 
     /// Returns the result of the blocks that follow from all disks together.
-    pub fn blocks(&self, document: &DocumentId) -> Option<Rc<Settled>> {
+    pub fn blocks(&self, document: &DocumentId) -> Option<Arc<Settled>> {
         let all = self.on_any_disk(document);
         let document = self.documents.get(document).filter(|_| all.has(0))?;
         blocks::last(&document.log, &document.memory, &all, self.trust(None))

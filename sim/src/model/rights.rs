@@ -19,7 +19,7 @@ mod entitlements;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use keymesh_wire::body::{Body, KeyState, Placement, Role, Scope};
 use keymesh_wire::ids::{KeyringId, NamespaceId, NodeId, PrincipalId, StatementId};
@@ -104,17 +104,17 @@ struct ActiveDenials {
 pub struct Memory {
     numbers: BTreeMap<ActiveDenials, usize>,
     answers: BTreeMap<(usize, usize), bool>,
-    settled: BTreeMap<(usize, usize), Rc<Settled>>,
+    settled: BTreeMap<(usize, usize), Arc<Settled>>,
 }
 
 impl Memory {
     /// Returns the result of a block with this number and proposal.
-    pub fn settled(&self, number: usize, block: usize) -> Option<Rc<Settled>> {
+    pub fn settled(&self, number: usize, block: usize) -> Option<Arc<Settled>> {
         self.settled.get(&(number, block)).cloned()
     }
 
     /// Caches the result of a block.
-    pub fn remember(&mut self, number: usize, block: usize, settled: Rc<Settled>) {
+    pub fn remember(&mut self, number: usize, block: usize, settled: Arc<Settled>) {
         self.settled.insert((number, block), settled);
     }
 }
@@ -138,7 +138,7 @@ pub struct Rights<'s> {
     founders: Vec<PrincipalId>,
     pub(super) first_nodes: Vec<Placement>,
     needed_endorsements: usize,
-    settled: Option<Rc<Settled>>,
+    settled: Option<Arc<Settled>>,
     /// True while statements are evaluated only by what their authors had seen, as if there were no blocks or denials.
     pub(super) claimed: Cell<bool>,
 }
@@ -150,7 +150,7 @@ impl<'s> Rights<'s> {
         log: &'s StatementLog,
         memory: &'s RefCell<Memory>,
         known: &'s Set,
-        settled: Option<Rc<Settled>>,
+        settled: Option<Arc<Settled>>,
     ) -> Self {
         let (founders, first_nodes, needed_endorsements) = match log.body(0) {
             Some(Body::MeshGenesis(begin)) => (&begin.founders, Vec::new(), begin.endorsements),
