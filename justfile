@@ -85,7 +85,7 @@ explain SOURCE SVG="target/explain.svg":
 sweep FROM="0" TO="500" *ARGS:
     cargo run --release -p keymesh-sim -- sweep --seeds {{FROM}}..{{TO}} --jobs "$(nproc)" {{ARGS}}
 
-# Check that the simulator detects every seeded bug of the core
+# Check that the simulator detects every seeded bug of the core and the clients
 mutants JSON="target/mutants.json" *ARGS:
     cargo run --release -p keymesh-sim --features mutants -- sweep --mutant all --jobs "$(nproc)" --json {{JSON}} {{ARGS}}
     cargo test -p keymesh-mesh -p keymesh-sim --features keymesh-sim/mutants,keymesh-mesh/mutants -- detect

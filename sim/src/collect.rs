@@ -135,7 +135,7 @@ impl World {
         key.expect("the request's own key")
     }
 
-    fn request_partials(&mut self, node: usize, request: CustodyRequest, without: &[NodeId]) -> Handle {
+    pub(crate) fn request_partials(&mut self, node: usize, request: CustodyRequest, without: &[NodeId]) -> Handle {
         let handle = self.gather(node, request.id());
         if !self.nodes[node].is_paused() {
             let (running, now) = (self.nodes[node].running.as_ref(), self.nodes[node].now(self.at()).wall);

@@ -10,6 +10,8 @@
 //! cover I1 and I10 as far as leaks of them can show, and the disasters at the end of a run cover I11.
 //! Not simulated: transports and their handshakes, encryption at rest, TLS, and queue sizes.
 //!
+//! [`clients`] runs the real code of agents and admins on such a world, against a node that lies to them (I11, I12).
+//!
 //! When a run fails, [`replay`] compares two runs, [`shrink`] finds a smaller scenario that fails the same check, and
 //! [`explain`] describes and draws what happened. [`mutants`] proves that the checks detect seeded bugs.
 //!
@@ -21,6 +23,7 @@ pub mod agents;
 pub mod byzantine;
 pub mod canary;
 pub mod checks;
+pub mod clients;
 pub mod clock;
 pub mod cold_store;
 pub mod collect;

@@ -115,6 +115,18 @@ enum Command {
     Scale(scale::Arguments),
     /// Measure the memory of a node over ten years of a company's life.
     Decade(decade::Arguments),
+    /// Run the real code of agents and admins against a node that lies to them; print the timeline of a single seed.
+    Clients {
+        /// Run the seeds from A up to, but not including, B, as `A..B`
+        #[arg(long, value_parser = range)]
+        seeds: Range<u64>,
+        /// Let clients do this many things in each
+        #[arg(long, default_value_t = 30)]
+        steps: usize,
+        /// Run this many seeds in parallel, one in each thread
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+        jobs: u16,
+    },
     /// Run generated lives of a root whose keys are protected against quantum computers.
     Masks {
         /// Run the seeds from A up to, but not including, B, as `A..B`
@@ -149,6 +161,7 @@ fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
     match command {
         Command::Scale(arguments) => Ok(scale::run(&arguments, out)?),
         Command::Decade(arguments) => Ok(decade::run(&arguments, weigh, out)?),
+        Command::Clients { seeds, steps, jobs } => Ok(cli::clients::run(seeds, steps, usize::from(jobs), out)?),
         Command::Masks { seeds, events } => {
             for seed in seeds {
                 writeln!(out, "seed {seed}: {:?}", keymesh_sim::masks::run(seed, events))?;

@@ -7,6 +7,7 @@ use crate::panics;
 use crate::record::{Entry, EntryKind};
 use crate::scenario::Scenario;
 use crate::workload::Run;
+use crate::world::World;
 
 /// The results of a run.
 #[derive(Debug, Clone)]
@@ -21,6 +22,19 @@ pub struct Report {
     pub timeline: Vec<(u64, String)>,
     /// The violations; empty if the run passed.
     pub violations: Vec<String>,
+}
+
+impl Report {
+    pub(crate) fn of(world: &World) -> Self {
+        Self {
+            hash: world.trace.hash(),
+            events: world.trace.events(),
+            time: world.at(),
+            coverage: world.monitor.coverage.clone(),
+            timeline: world.trace.timeline().to_vec(),
+            violations: world.violations().to_vec(),
+        }
+    }
 }
 
 /// Options of a run that do not change its events.
@@ -68,15 +82,7 @@ fn through(scenario: Scenario, options: Options) -> Report {
     run.disasters();
     run.world.check_shares();
     run.world.check_secrets();
-    let world = &run.world;
-    Report {
-        hash: world.trace.hash(),
-        events: world.trace.events(),
-        time: world.at(),
-        coverage: world.monitor.coverage.clone(),
-        timeline: world.trace.timeline().to_vec(),
-        violations: world.violations().to_vec(),
-    }
+    Report::of(&run.world)
 }
 
 /// Runs a scenario. Returns an error if it ended early: the panic, or the first violation if `options` request that.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use serde::Serialize;
 
 use crate::coverage::{Coverage, Floor};
-use crate::run::{Options, run_with};
+use crate::run::{Options, Report, run_with};
 use crate::scenario::{Pins, Scenario};
 
 /// A seed that failed.
@@ -52,6 +52,17 @@ pub fn sweep(
     stop: impl Fn() -> bool + Sync,
     progress: impl Fn(&Summary) + Sync,
 ) -> Summary {
+    sweep_with(seeds, jobs, |seed| run_with(&Scenario::draw(seed, pins), Options::default()), stop, progress)
+}
+
+/// Like [`sweep`], with any function that runs a seed. Its error is a panic.
+pub fn sweep_with(
+    seeds: Range<u64>,
+    jobs: usize,
+    run: impl Fn(u64) -> Result<Report, String> + Sync,
+    stop: impl Fn() -> bool + Sync,
+    progress: impl Fn(&Summary) + Sync,
+) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let over = AtomicBool::new(false);
     let failures: Mutex<BTreeMap<u64, Failure>> = Mutex::default();
@@ -65,7 +76,7 @@ pub fn sweep(
                         over.store(true, Ordering::Relaxed);
                         break;
                     }
-                    let outcome = run_with(&Scenario::draw(seed, pins), Options::default());
+                    let outcome = run(seed);
                     let mut summary = summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                     summary.runs += 1;
                     let wrong = match outcome {

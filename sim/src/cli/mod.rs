@@ -1,5 +1,6 @@
 //! The commands of `keymesh-sim`, and their errors.
 
+pub mod clients;
 pub mod failures;
 pub mod mutants;
 

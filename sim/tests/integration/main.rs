@@ -4,6 +4,7 @@ mod archive;
 mod between;
 mod canaries;
 mod cli;
+mod clients;
 mod epochs;
 mod failures;
 mod faults;

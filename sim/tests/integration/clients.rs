@@ -1,0 +1,77 @@
+//! The real clients keep I11 and I12 while a node lies to them, and the oracle notices if they leave out a check.
+
+use keymesh_sim::clients::{self, Lie};
+use keymesh_sim::run::Report;
+
+fn story(seed: u64, steps: usize, lie: Option<Lie>) -> Report {
+    clients::run(seed, steps, lie).unwrap_or_else(|panic| panic!("seed {seed}: {panic}"))
+}
+
+fn passes(seed: u64, steps: usize, lie: Option<Lie>) -> Report {
+    let report = story(seed, steps, lie);
+    assert!(report.violations.is_empty(), "seed {seed}, {lie:?}: {:?}\n{:#?}", report.violations, report.timeline);
+    report
+}
+
+#[test]
+fn one_node_deceives_neither_machines_nor_admins() {
+    let coverage = passes(1, 25, None).coverage;
+    assert!(coverage.of("clients: keys accepted") > 0 && coverage.of("clients: operations done") > 0, "{coverage:?}");
+}
+
+/// A client that reads a clock or randomness other than through its platform sends other bytes each time.
+#[test]
+fn a_seed_defines_every_request_of_the_clients() {
+    assert_eq!(passes(0, 8, None).hash, passes(0, 8, None).hash);
+}
+
+#[test]
+fn endless_pages_stop_no_operation() {
+    passes(0, 4, Some(Lie::EndlessPages));
+}
+
+#[test]
+fn false_parents_stop_no_operation() {
+    passes(0, 4, Some(Lie::FalseParents));
+}
+
+#[test]
+fn a_rotation_continues_after_a_crash() {
+    let report = clients::crash_rotations(0, (1..).step_by(7)).expect("no panic");
+    assert_eq!(report.violations, Vec::<String>::new());
+    assert!(report.coverage.of("clients: crashes of admins") >= 3, "{:?}", report.coverage);
+}
+
+#[cfg(feature = "client-mutants")]
+#[test]
+fn every_mutant_of_the_clients_is_detected() {
+    use keymesh_client::mutant::{Mutant, activate};
+
+    let is_detected = |mutant: &Mutant| {
+        let lie = Some(match mutant {
+            Mutant::OneLesseeEnough | Mutant::ClassNotChecked | Mutant::NoSecondAttempt => Lie::InventedKey,
+            Mutant::RootNotChecked => Lie::InventedRoot,
+            Mutant::CommitteeNotChecked => Lie::OwnCommittee,
+            Mutant::FirstNamesakeChosen => Lie::Namesake,
+            Mutant::OneCustodianEnough => Lie::FalsePublics,
+            Mutant::SnapshotNotCompared => Lie::OldState,
+            Mutant::EntryPagesNotLimited | Mutant::StatementPagesNotLimited => Lie::EndlessPages,
+            Mutant::InvalidDocumentEnds => Lie::InvalidDocument,
+            Mutant::OneAcknowledgementEnough => Lie::FalseAcknowledgement,
+            Mutant::ParentsNotConfirmed => Lie::FalseParents,
+            Mutant::OneClockEnough => Lie::FalseTime,
+        });
+        activate(Some(*mutant));
+        let found = (0..50).find_map(|seed| Some((seed, story(seed, 6, lie).violations.into_iter().next()?)));
+        activate(None);
+        println!("{mutant:?}: {found:?}");
+        // A story that also fails without the mutant proves nothing.
+        found.is_some_and(|(seed, _)| {
+            let violations = story(seed, 6, lie).violations;
+            violations.iter().for_each(|violation| println!("  without the mutant: {violation}"));
+            violations.is_empty()
+        })
+    };
+    let missed: Vec<Mutant> = Mutant::ALL.into_iter().filter(|mutant| !is_detected(mutant)).collect();
+    assert_eq!(missed, []);
+}
