@@ -558,7 +558,7 @@ mod tests {
         let keyrings = actions.map(keyring).into();
         let (to_renew, left_out) = (Vec::new(), LeftOut::default());
         let selection = RotationPlan { dry_run: true, due: 3, due_for_others: 1, keyrings, to_renew, left_out };
-        assert_matches("key-rotate-selection", &selection);
+        assert_matches("key-rotate-plan", &selection);
     }
 
     #[test]
@@ -580,7 +580,7 @@ mod tests {
             to_renew: Vec::new(),
             left_out,
         };
-        assert_matches("key-rotate-old-selection", &selection);
+        assert_matches("key-rotate-old-plan", &selection);
     }
 
     #[test]
