@@ -29,8 +29,8 @@ use crate::custodian_answers::RootQuorums;
 pub const STATEMENTS: usize = 4096;
 
 /// Time within which equal changes of admins count together. The fold adds up those whose authors saw the same state, which a
-/// proof does not show.
-const PARALLEL: Millis = Millis::seconds(3600);
+/// proof does not show, for as long as signatures last.
+const PARALLEL: Millis = Millis::seconds(30 * 24 * 3600);
 
 /// Returns true for a proposal that changes who the admins or custodians are.
 pub fn is_proposal(body: &Body) -> bool {

@@ -334,7 +334,7 @@ fn equal_changes_of_admins_at_the_same_time_count_together() {
         document.insert(removal.expect("valid"));
     }
     document.refold();
-    let endorsed = EndorsedCommittees::verify(tenant, &custody_proof(&document));
+    let endorsed = EndorsedCommittees::verify(tenant, &unfiltered(&document));
     let staying = [1, 2].map(|admin| person(admin).principal());
     assert!(endorsed.expect("a proof").leads_to(&staying, &[]));
 }
