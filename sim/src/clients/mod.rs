@@ -200,6 +200,8 @@ impl Story {
         let crash = match draw::place(rng, 10) {
             0 => Some(Crash::BeforeRequest(draw::between(rng, 1, 80))),
             1 => Some(Crash::AfterSubmission(draw::between(rng, 1, 3))),
+            // Machines send only a few requests.
+            2 => Some(Crash::BeforeRequest(draw::between(rng, 1, 8))),
             _ => None,
         };
         Some(Circumstances { lie, trouble, crash })
