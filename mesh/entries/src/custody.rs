@@ -12,20 +12,22 @@ use keymesh_wire::body::Body;
 /// whole.
 ///
 /// A client counts signatures, and sees neither blocks, withdrawals nor expiry. It would go wrong permanently if it counted one
-/// change of admins differently from the fold. So the proof has only those that took effect, in the order in which they did.
+/// change of admins differently from the fold. So the proof has only final ones, in the order in which they took effect.
 pub fn custody_proof(document: &Document) -> Vec<Vec<u8>> {
     let (graph, authority) = (document.graph(), document.authority());
     let mut told = BTreeSet::new();
     for index in graph.frame().iter().copied() {
         let Some(body) = graph.entries()[index].statement.body() else { continue };
+        let block = authority.block_of_effect(index);
+        // A removal acts before its block, but a concurrent addition can still raise the majority that it needs.
+        let is_final = block.is_some() || document.blocks().number() == 0;
         let is_told = match body {
-            Body::AddAdmin(_) | Body::RemoveAdmin(_) => authority.is_effective(index),
+            Body::AddAdmin(_) | Body::RemoveAdmin(_) => is_final && authority.is_effective(index),
             _ => (matches!(body, Body::TenantGenesis(_)) || is_proposal(body)) && authority.is_valid(index),
         };
         if !is_told {
             continue;
         }
-        let block = authority.block_of_effect(index);
         let place = |is_endorsement| match block {
             _ if matches!(body, Body::TenantGenesis(_)) => Place::UntilFirstBlock,
             Some(..=1) => Place::UntilFirstBlock,

@@ -95,7 +95,8 @@ impl EvaluationContext {
             explanation.policies.iter().flat_map(|policy| &policy.rules).filter(|rule| rule.permits && !rule.applies);
         let more = others.count().saturating_sub(nearest.len().min(MAX_PERMITS));
         if more > 0 {
-            lines.push(format!("{} do not apply either", count(more, "further permit")));
+            let verb = if more == 1 { "does" } else { "do" };
+            lines.push(format!("{} {verb} not apply either", count(more, "further permit")));
         }
         for policy in explanation.policies.iter().filter(|policy| !policy.rules.iter().any(|rule| rule.permits)) {
             lines.push(format!("{} has no permit", self.signed(policy)));

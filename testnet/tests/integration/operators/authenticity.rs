@@ -1,5 +1,6 @@
 //! No single node, repeated job or earlier key silently undoes what admins decided.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -64,24 +65,30 @@ fn a_revocation_is_not_undone_and_names_what_is_left() {
     assert!(run(&admin, &grant, 0).contains("undoes the revocation"));
 }
 
+/// Returns what a client counts in the first node's proof, and that node's overview.
+fn count_admins(mesh: &ReadyMesh) -> (EndorsedCommittees, TenantOverview) {
+    let identity = keyfile::load(&mesh.net.key_of("admin"), KeyKind::Person).expect("a key");
+    let tenant: TenantId = mesh.tenant.id.parse().expect("an id");
+    let path = format!("/v1/documents/{}", DocumentId::from(tenant));
+    let client = mesh.net.nodes[0].client().expect("a connection");
+    let mut session = client.open_session(&identity, tenant).expect("a session");
+    let shown = session.get_json(&format!("{path}/frame")).expect("an overview");
+    let proof: CustodyProof = session.get_json(&format!("{path}/custody")).expect("a proof");
+    (EndorsedCommittees::verify(tenant, &proof.statements).expect("a valid proof"), shown)
+}
+
 #[test]
 fn clients_count_the_same_admins_as_the_nodes() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let [bob, cleo, dan, eve] =
         ["bob", "cleo", "dan", "eve"].map(|name| format!("{name}={}", mesh.net.new_person(name).expect("a person")));
+    let tools = BTreeMap::from(["admin", "bob", "dan"].map(|name| (name, in_tenant(&mesh, name))));
     let change = |signers: &[&str], verb: &str, who: &str| {
-        signers.iter().for_each(|signer| _ = run(&in_tenant(&mesh, signer), &["admin", verb, who], 0));
+        signers.iter().for_each(|signer| _ = run(&tools[signer], &["admin", verb, who], 0));
     };
-    let identity = keyfile::load(&mesh.net.key_of("admin"), KeyKind::Person).expect("a key");
-    let tenant: TenantId = mesh.tenant.id.parse().expect("an id");
-    let path = format!("/v1/documents/{}", DocumentId::from(tenant));
     let expect_admins = |number: usize| {
         let counted = mesh.net.wait("the admins", TIMEOUT, || {
-            let client = mesh.net.nodes[0].client().expect("a connection");
-            let mut session = client.open_session(&identity, tenant).expect("a session");
-            let shown: TenantOverview = session.get_json(&format!("{path}/frame")).expect("an overview");
-            let proof: CustodyProof = session.get_json(&format!("{path}/custody")).expect("a proof");
-            let counted = EndorsedCommittees::verify(tenant, &proof.statements).expect("a valid proof");
+            let (counted, shown) = count_admins(&mesh);
             let is_same = counted.leads_to(shown.admins.iter().map(|admin| &admin.person.principal), &shown.roots);
             Ok(if shown.admins.len() == number && is_same { Ok(()) } else { Err(format!("{:?}", counted.admins())) })
         });
@@ -103,6 +110,11 @@ fn clients_count_the_same_admins_as_the_nodes() {
     change(&["admin", "bob"], "remove", "dan");
     change(&["admin", "bob", "dan"], "remove", "eve");
     expect_admins(2);
+    // Clients would remember a removal permanently, so they see it only when it is final.
+    mesh.net.kill(&[1, 2]);
+    change(&["admin", "bob"], "remove", "bob");
+    let (counted, shown) = count_admins(&mesh);
+    assert_eq!((counted.admins().admins.len(), shown.admins.len()), (2, 1));
 }
 
 #[test]
