@@ -76,7 +76,7 @@ pub fn restore(env: &Env, role: Role, text: &str) -> Result<Plan, AdminError> {
     )
 }
 
-/// Returns the plan to remove someone whom others have removed already, or `None` if there was no such admin.
+/// Returns the plan to remove an admin who is removed already, or `None` if there was no such admin.
 fn already_removed(env: &Env, changes: ChangeSet, text: &str) -> Result<Option<Plan>, AdminError> {
     let document = &changes.held.document;
     let Ok(former) = author::find(document, text) else { return Ok(None) };

@@ -23,6 +23,7 @@ use crate::report::tenant::{PartialTenantReport, TenantReport};
 use crate::report::tenants::{CreatedTenant, PlacedNode, TenantEntry, TenantList};
 use crate::report::trust_report::TrustReport;
 use crate::session::change_set::ChangeSet;
+use crate::session::confirmation::Confirmation;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::{Door, Env};
 use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
@@ -245,6 +246,7 @@ pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, 
     }
     Ok(Draft::with(statements).changes([planned]).step(move |env, statements| {
         let delivery = connect::deliver(env, &doors, |_| statements.clone(), &[], NodeSelection::All)?;
+        Confirmation::of(env, placed.iter().map(|(card, _)| card.node).collect()).conclude(env, &delivery);
         // A name that several tenants have is not saved, so that every use looks it up and reports the ambiguity.
         match namesakes.is_empty() {
             true => env.context.tenants.insert(create.name.clone(), tenant),

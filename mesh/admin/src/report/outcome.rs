@@ -70,7 +70,7 @@ impl ChangeOutcome {
         self.lines(lines).facts(json!({ "warnings": warnings }))
     }
 
-    /// Returns true if enough nodes have acknowledged the change that no single one can lose it.
+    /// Returns true if f + 1 nodes have acknowledged the change, or all nodes that the options name.
     pub fn is_confirmed(&self) -> bool {
         self.sent.unconfirmed.is_none()
     }

@@ -277,14 +277,13 @@ impl<G: BaseState> ChangeSet<G> {
         // accepts it after the wait.
         confirmation.complete(&mut delivery, &self.doors, send);
         self.wait_until_usable(env, &delivery);
-        // The next command may already meet the history of the removed admin.
+        // The next command may already meet the history of the removed admin. The removal is remembered only if it is final.
         let removes_admin = self.proposals().any(|made| matches!(made.body(), Some(Body::RemoveAdmin(_))));
         if let Some(document) = self.held.whole_document().filter(|_| removes_admin) {
             known_admins::examine(env, document);
         }
         confirmation.complete(&mut delivery, &self.doors, send);
-        let unconfirmed = confirmation.check(&delivery);
-        unconfirmed.into_iter().for_each(|unconfirmed| env.note_unconfirmed(unconfirmed));
+        let unconfirmed = confirmation.conclude(env, &delivery);
         Ok(self.sent(delivery, unconfirmed))
     }
 

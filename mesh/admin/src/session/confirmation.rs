@@ -44,8 +44,13 @@ impl Confirmation {
         }
     }
 
+    /// Returns what is missing after the last attempt, and warns of it.
+    pub fn conclude(&self, env: &Env, delivery: &Delivery) -> Option<Unconfirmed> {
+        self.check(delivery).inspect(|unconfirmed| env.note_unconfirmed(*unconfirmed))
+    }
+
     /// Returns what is missing, if anything.
-    pub fn check(&self, delivery: &Delivery) -> Option<Unconfirmed> {
+    fn check(&self, delivery: &Delivery) -> Option<Unconfirmed> {
         let acknowledged = delivery.nodes.intersection(&self.serving).count();
         (acknowledged < self.needed && !mutant::is(Mutant::OneAcknowledgementEnough))
             .then_some(Unconfirmed { acknowledged, needed: self.needed })

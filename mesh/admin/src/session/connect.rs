@@ -123,7 +123,7 @@ impl FetchedDocument {
     }
 }
 
-/// More statements than any document has. The limit keeps a node from filling this machine's memory.
+/// More statements than any document has. The limit ends a download that a node would continue indefinitely.
 const MAX_STATEMENTS: usize = 16 * 1024 * 1024;
 
 /// Minimum size of the statements on a page that is not the last; nodes send 4 MiB. With one statement on each page, a node

@@ -115,6 +115,11 @@ fn clients_count_the_same_admins_as_the_nodes() {
     change(&["admin", "bob"], "remove", "bob");
     let (counted, shown) = count_admins(&mesh);
     assert_eq!((counted.admins().admins.len(), shown.admins.len()), (2, 1));
+
+    let admin = format!("admin={}", mesh.net.key_of("admin").display());
+    let create = ["tenant", "create", "beta", "--admin", &admin, "--endorsements", "1", "--nodes", "n1", "n2", "n3"];
+    let created = json(&person(&mesh.net, "admin"), &create);
+    assert_eq!(created["unconfirmed"], json!({"acknowledged": 1, "needed": 2}), "{created}");
 }
 
 #[test]
