@@ -16,6 +16,7 @@ use keymesh_access::Times;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
+use keymesh_client::pins::Pins;
 use keymesh_manual::version;
 use serde_json::json;
 
@@ -23,6 +24,7 @@ use super::boot::volumes::Volume;
 use super::failure::Status;
 use super::finding::{Check, Finding, Verdict};
 use super::fleet::options::JoinEvidence;
+use super::join::Preview;
 use super::joined::Fleet;
 use super::options::Common;
 use super::report::{CommandResult, Report};
@@ -47,19 +49,25 @@ pub struct Doctor {
 }
 
 pub fn run(common: &Common, Doctor { file, evidence }: Doctor) -> CommandResult {
-    let (mut settings, instance, fleet) = match &file {
-        Some(file) => join::preview(common, file)?,
-        None => {
-            let mut settings = Settings::read(common)?;
+    let Preview { mut settings, instance, fleet, pins } = match (&file, Settings::read(common)) {
+        (Some(file), _) => join::preview(common, file)?,
+        (None, Ok(mut settings)) => {
             let (instance, fleet) = (clone_check::instance(&settings.identity_path()), Fleet::of(&settings));
-            (settings, instance, fleet.map(|fleet| fleet.named))
+            let pins = Pins::read(&Pins::path(common.config_path())).ok().flatten();
+            Preview { settings, instance, fleet: fleet.map(|fleet| fleet.named), pins }
+        }
+        (None, Err(failure)) => {
+            let remedy =
+                "correct the configuration; before the machine has joined, run `keymesh-agent doctor JOIN-FILE`";
+            return Ok(report(&[Check::Configuration.problem(failure.text, remedy)], Vec::new()));
         }
     };
     let fleet = fleet.map(|named| evidence.for_fleet(named, Fleet::of(&settings).as_ref())).transpose()?;
     let machine = cloud::Machine { is_enrolled: file.is_none() && instance.is_some(), instance, fleet };
     let mut findings = vec![configuration(&mut settings, &machine)];
     findings.extend(gateway_folder(common.config_path()));
-    let (about_nodes, answering) = nodes::check(&settings, settings.wait.unwrap_or(Times::default().connect));
+    let (about_nodes, answering) =
+        nodes::check(&settings, pins.as_ref(), settings.wait.unwrap_or(Times::default().connect));
     findings.extend(about_nodes);
     findings.extend(machine.check(&settings, &evidence.for_ticket(machine.instance.as_deref()), answering));
     findings.extend(fleet::state(&settings).0);
@@ -71,7 +79,7 @@ pub fn run(common: &Common, Doctor { file, evidence }: Doctor) -> CommandResult 
 /// Returns the faults of names and clock, which make an enrolment fail only after a long wait. None of them stops `join`,
 /// because a machine that has just started may repair them meanwhile.
 pub(super) fn before_joining(settings: &Settings) -> Vec<Finding> {
-    let (mut findings, _) = nodes::check(settings, BRIEF_WAIT);
+    let (mut findings, _) = nodes::check(settings, None, BRIEF_WAIT);
     findings.retain(|finding| finding.is_problem() && finding.check != Check::Nodes);
     findings
 }
@@ -133,9 +141,10 @@ fn report(findings: &[Finding], warnings: Vec<String>) -> Report {
             Verdict::Warning => "WARNING",
             Verdict::Problem => "PROBLEM",
         };
-        let _ = writeln!(text, "{:<14} {verdict:<12} {found}", <&str>::from(*check));
+        let aligned = |lines: &str| lines.replace('\n', &format!("\n{:<28}", ""));
+        let _ = writeln!(text, "{:<14} {verdict:<12} {}", <&str>::from(*check), aligned(found));
         if let Some(remedy) = remedy {
-            let _ = writeln!(text, "{:<27} To fix it: {remedy}", "");
+            let _ = writeln!(text, "{:<27} To fix it: {}", "", aligned(remedy));
         }
     }
     text.push_str(

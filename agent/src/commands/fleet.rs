@@ -14,6 +14,7 @@ use keymesh_wire::evidence::{Challenge, kind_named};
 use keymesh_wire::fleet::{Application, FleetMembership};
 use keymesh_wire::ids::Nonce;
 use keymesh_wire::rfc3339;
+use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -64,13 +65,24 @@ pub(super) fn as_member<T>(
     let Some(fleet) = Fleet::of(settings) else { return Err(refusal) };
     match fleet.renew(settings, Times::default().total) {
         Ok(_) => request(settings),
+        // The refusal only follows from the outage, so scripts must not take it for final.
+        Err(failure)
+            if failure.status != Status::Refused && last_end(settings).is_some_and(|end| end <= system::wall()) =>
+        {
+            let text = format!("this machine's membership has ended; {}", fleet.not_renewed(&failure));
+            Err(Failure { text, ..failure })
+        }
         Err(failure) => Err(Failure { text: format!("{}\n{}", refusal.text, fleet.not_renewed(&failure)), ..refusal }),
     }
 }
 
 /// Returns true if the last confirmed membership has not ended.
 pub(super) fn lasts(settings: &Settings) -> bool {
-    Renewals::read(settings).ok().and_then(|last| last.confirmed).is_some_and(|times| system::wall() < times.until)
+    last_end(settings).is_some_and(|end| system::wall() < end)
+}
+
+fn last_end(settings: &Settings) -> Option<WallTime> {
+    Some(Renewals::read(settings).ok()?.confirmed?.until)
 }
 
 /// Returns the reason why the initramfs of this machine must not open volumes, if there is one.

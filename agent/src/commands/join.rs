@@ -167,15 +167,21 @@ fn with_advice(failure: Failure, settings: &Settings, file: &JoinFile, fleet: Op
     if failure.status == Status::Refused { Failure { text: failure.text + &advice, ..failure } } else { failure }
 }
 
-/// Returns the settings that a join file leads to, and its instance or fleet, without writing anything.
-pub(super) fn preview(
-    common: &Common,
-    file: &Path,
-) -> Result<(Settings, Option<String>, Option<FleetToJoin>), Failure> {
+/// The machine that a join file leads to.
+pub(super) struct Preview {
+    pub settings: Settings,
+    pub instance: Option<String>,
+    pub fleet: Option<FleetToJoin>,
+    pub pins: Option<Pins>,
+}
+
+/// Reads a join file without writing anything.
+pub(super) fn preview(common: &Common, file: &Path) -> Result<Preview, Failure> {
     let ((file, admission), config) = (JoinFile::read(file)?, common.config_path());
     let new = Config::parse(config, &configuration::first_text(&file, common, config).map_err(Failure::other)?)?;
     let known = if config.exists() { Config::read(config)? } else { new.clone() };
     file.ensure_same_tenant(&known, config)?;
     let fleet = if let Admission::Fleet(fleet) = admission { Some(fleet) } else { None };
-    Ok((Settings::new(common, Config { nodes: new.nodes, names: new.names, ..known }), file.instance, fleet))
+    let settings = Settings::new(common, Config { nodes: new.nodes, names: new.names, ..known });
+    Ok(Preview { settings, instance: file.instance, fleet, pins: file.pins })
 }

@@ -13,6 +13,7 @@ use keymesh_client::names::Candidate;
 use keymesh_client::platform::System;
 use keymesh_client::system;
 use keymesh_wire::api::NodeInfo;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
@@ -90,6 +91,10 @@ pub(super) struct Probe {
 }
 
 impl Probe {
+    pub(super) fn node(&self) -> NodeId {
+        self.info.node
+    }
+
     /// Describes the difference between the clocks, if it is large.
     pub(super) fn clock_difference(&self) -> Option<String> {
         let (difference, address) = (self.here.distance(self.info.time), self.address);

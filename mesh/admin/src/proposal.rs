@@ -18,6 +18,7 @@ use keymesh_wire::time::WallTime;
 pub use self::endorse::{EndorsementReport, endorse, endorse_listed};
 pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
+use crate::evidence::published;
 use crate::fleet::permit::sharing_fleet;
 use crate::impact::permanent_effect;
 use crate::machine::permits::{self, Permit};
@@ -40,7 +41,7 @@ pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingPr
         what,
         irreversible: body.and_then(permanent_effect),
         time: document.graph().get(id).map(CheckedStatement::time),
-        details: details(document, id, Some(mesh), names),
+        details: with_source(details(document, id, Some(mesh), names), body),
     };
     content.with_support(pending, place.admins(), names)
 }
@@ -63,6 +64,7 @@ pub(crate) fn in_part(
         part.load_ids(&[permit.key].into())?;
     }
     let (tenant, mesh) = (part.tenant(), env.mesh_document()?.mesh());
+    let details = details_in_overview((statement, order), tenant, mesh, names).ok_or_else(excerpts::insufficient)?;
     let content = Content {
         document: tenant.tenant.into(),
         place: name_of_tenant(tenant),
@@ -70,7 +72,7 @@ pub(crate) fn in_part(
         words: words(body, Some(tenant), None, names),
         irreversible: permanent_effect(body),
         time: Some(statement.time()),
-        details: details_in_overview((statement, order), tenant, mesh, names).ok_or_else(excerpts::insufficient)?,
+        details: with_source(details, Some(body)),
     };
     Ok(content.with_support(pending, &tenant.admins, names))
 }
@@ -123,6 +125,17 @@ fn not_pending(statement: StatementId, why: &str) -> AdminError {
 
 fn name_of_tenant(tenant: &TenantState) -> String {
     format!("tenant {}", tenant.name)
+}
+
+/// Adds the source of a proposed certificate if the reader's own program contains it, so that no fingerprint needs comparing.
+fn with_source(mut details: Details, body: Option<&Body>) -> Details {
+    if let Some(Body::TrustEvidence(root)) = body
+        && let Some(source) = published::source_of(root.kind, &root.certificate)
+    {
+        details.lines.push(format!("built into your program: {source}"));
+        details.json.insert("built_in".to_owned(), source.into());
+    }
+    details
 }
 
 /// The changes that a proposal would make.

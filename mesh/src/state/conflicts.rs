@@ -22,7 +22,9 @@ impl Document {
         let new: Vec<_> = submitted.map(|(statement, past)| New { document: self, tenant, statement, past }).collect();
         // An author without the right learns nothing about names.
         let is_entitled = |new: &New<'_>| self.authority().would_be_valid(new.statement, &new.past);
-        let conflict = new.iter().find_map(|new| new.conflict().filter(|_| is_entitled(new)))?;
+        let repeats = |one: &New<'_>| (new.len() > 1 && one.has_twin()).then(|| "proposed the same".to_owned());
+        let conflict =
+            new.iter().find_map(|one| one.conflict().or_else(|| repeats(one)).filter(|_| is_entitled(one)))?;
         new.iter().all(New::only_gives).then_some(conflict)
     }
 }
@@ -87,6 +89,18 @@ impl New<'_> {
             // New statements do not build on those that were set aside.
             !(graph.is_in(index, &self.past) || graph.is_aside(index) || adds_up)
                 && (self.document.is_in_effect(&other.id()) || is_pending())
+        })
+    }
+
+    /// Returns true if the author has not seen an equal proposal of another admin, whose signature would not count for this one.
+    /// That happens if two admins run a command with several proposals at once, because each builds on the previous one.
+    fn has_twin(&self) -> bool {
+        let graph = self.document.graph();
+        let of_others = self.tenant.pending.iter().filter(|pending| pending.author != self.statement.author());
+        of_others.filter_map(|pending| graph.index(&pending.statement)).any(|index| {
+            graph.entries()[index].statement.body() == self.statement.body()
+                && !(graph.is_in(index, &self.past) || graph.is_aside(index))
+                && *graph.past(index) != self.past
         })
     }
 

@@ -12,6 +12,7 @@ use keymesh_client::system;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::TenantId;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sign::Identity;
 
 use crate::commands::evidence::{self, EvidenceArgs};
@@ -86,6 +87,11 @@ impl Machine {
                     None => Check::Evidence.ok(format!("a node accepts it for {instance}")),
                 }
             }
+            // The usual remedy points to the audit log, which has no record of this check.
+            Ok(EvidenceCheck::Refused { reason: Some(reason @ Reason::EvidenceUntrusted) }) => Check::Evidence.problem(
+                reason.problem(),
+                "have an admin trust this cloud: `keymesh evidence trust --cloud NAME`, or its current certificate with --cert",
+            ),
             Ok(EvidenceCheck::Refused { reason: Some(reason) }) => {
                 let download = collected.failed_download.map(|error| format!(" ({error})")).unwrap_or_default();
                 Check::Evidence.problem(format!("{}{download}", reason.problem()), reason.remedy())

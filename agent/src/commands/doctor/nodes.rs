@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use keymesh_client::client::Trust;
+use keymesh_client::custodian_answers::RootQuorums;
 use keymesh_client::names::Candidate;
+use keymesh_client::pins::Pins;
 
 use crate::commands::finding::{Check, Finding};
 use crate::commands::settings::Settings;
@@ -12,7 +14,7 @@ use crate::commands::status::{self, Probe};
 const ADDRESSES: &str = "check the firewall, and compare `nodes` in the configuration with `keymesh node list`";
 
 /// Returns the findings, and the nodes that answer.
-pub fn check(settings: &Settings, within: Duration) -> (Vec<Finding>, Vec<Candidate>) {
+pub fn check(settings: &Settings, pins: Option<&Pins>, within: Duration) -> (Vec<Finding>, Vec<Candidate>) {
     let Some(mesh) = settings.config.mesh else {
         return (
             [Check::Nodes, Check::Clock].map(|check| check.not_checked("no mesh is configured")).into(),
@@ -38,10 +40,14 @@ pub fn check(settings: &Settings, within: Duration) -> (Vec<Finding>, Vec<Candid
     }
     let mut findings: Vec<Finding> =
         findings.into_iter().map(|found| found.warning_unless(answers.is_empty())).collect();
-    if nodes.is_empty() {
+    if nodes.is_empty() && !unresolved.is_empty() {
+        findings.push(Check::Nodes.not_checked("no name of a node resolves"));
+    } else if nodes.is_empty() {
         findings.push(Check::Nodes.problem("no address of a node is known", "set `nodes` in the configuration"));
     } else if silent.is_empty() {
         findings.push(Check::Nodes.ok("every node with a known address answers"));
+    } else if pins.is_some_and(|pins| can_open(pins, &answers)) {
+        findings.push(Check::Nodes.ok("the nodes that answer include enough of the pinned custodians for keys"));
     } else if !answers.is_empty() {
         let text = "the nodes that answer may be too few for keys";
         findings.push(Check::Nodes.warning(text, "an admin sees with `keymesh status` whether enough nodes run"));
@@ -49,6 +55,13 @@ pub fn check(settings: &Settings, within: Duration) -> (Vec<Finding>, Vec<Candid
     findings.push(clock(&answers));
     let answering = nodes.iter().zip(&probes).filter(|(_, probe)| probe.is_ok()).map(|(node, _)| node.clone());
     (findings, answering.collect())
+}
+
+/// Returns true if these nodes can open every pinned root. Otherwise, they may still reach custodians that this machine does not.
+fn can_open(pins: &Pins, answers: &[&Probe]) -> bool {
+    let nodes = answers.iter().map(|answer| answer.node()).collect();
+    let mut roots = pins.roots.iter().map(|root| RootQuorums::new(root.committees.clone()));
+    !pins.roots.is_empty() && roots.all(|root| root.is_some_and(|root| root.can_open(&nodes)))
 }
 
 fn clock(answers: &[&Probe]) -> Finding {

@@ -37,6 +37,9 @@ struct EvidenceReport {
     subject: String,
     valid_until: Option<WallTime>,
     state: &'static str,
+    /// The name and source of a root that this program contains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    built_in: Option<&'static str>,
 }
 
 impl EvidenceList {
@@ -82,7 +85,15 @@ impl EvidenceList {
                 };
                 warnings.push(format!("{}: {state}, {}. {effect}", &hex(fingerprint)[..12], moment(until)));
             }
-            evidence.push(EvidenceReport { sha256: hex(fingerprint), kind: *kind, subject, valid_until, state });
+            let built_in = super::published::source_of(*kind, &tenant.evidence_roots[fingerprint].1);
+            evidence.push(EvidenceReport {
+                sha256: hex(fingerprint),
+                kind: *kind,
+                subject,
+                valid_until,
+                state,
+                built_in,
+            });
         }
         let kinds: BTreeSet<EvidenceKind> = evidence.iter().map(|report| report.kind).collect();
         warnings.extend(kinds.into_iter().filter_map(|kind| incomplete(kind, &roots_of(tenant, kind))));
@@ -93,12 +104,13 @@ impl EvidenceList {
 impl Render for EvidenceList {
     fn text(&self, view: &View) -> String {
         let mut table = Table::new(["SHA-256", "KIND", "VALID UNTIL", "SUBJECT"]);
-        for EvidenceReport { sha256, kind, subject, valid_until, state } in &self.evidence {
+        for EvidenceReport { sha256, kind, subject, valid_until, state, built_in } in &self.evidence {
             let until = match valid_until.map(moment) {
                 Some(until) if *state == ENDED => format!("{until} (EXPIRED)"),
                 until => until.unwrap_or_else(|| "-".to_owned()),
             };
-            table.row([sha256.clone(), kind.to_string(), until, subject.clone()]);
+            let subject = built_in.map_or_else(|| subject.clone(), |source| format!("{source}: {subject}"));
+            table.row([sha256.clone(), kind.to_string(), until, subject]);
         }
         let table = table.text(view, "no evidence is trusted, so no instance can enrol");
         [table, self.warnings.join("\n")].join("\n").trim_end().to_owned()
@@ -118,6 +130,7 @@ mod tests {
             subject: "CN=aws".into(),
             valid_until,
             state,
+            built_in: None,
         };
         let list = EvidenceList {
             evidence: vec![

@@ -3,9 +3,13 @@
 //! Each certificate in `published/` follows its name and its source, and the lines at the top of a file say what it was
 //! compared with. Add one only if two independent sources agree, and update the date.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
+use keymesh_mesh::evidence::read_trusted;
 use keymesh_wire::body::EvidenceKind;
+use keymesh_wire::ids::BlobHash;
 
 /// A provider whose roots this program contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +31,7 @@ impl FromStr for Cloud {
             "aws" => (
                 EvidenceKind::AwsInstanceIdentity,
                 include_str!("published/aws.pem"),
-                "other regions than these, and NitroTPM, need their certificate from the EC2 user guide, with --cert",
+                "regions without a built-in root, and NitroTPM, need their certificate from the EC2 user guide, with --cert",
             ),
             "azure" => (
                 EvidenceKind::AzureAttestedDocument,
@@ -54,17 +58,44 @@ impl FromStr for Cloud {
     }
 }
 
+/// Returns the name and source of a root that this program contains. The roots of AWS all have the same subject.
+pub(crate) fn source_of(kind: EvidenceKind, root: &[u8]) -> Option<&'static str> {
+    static SOURCES: LazyLock<BTreeMap<(EvidenceKind, BlobHash), &str>> = LazyLock::new(|| {
+        let mut sources = BTreeMap::new();
+        for cloud in Cloud::all() {
+            let roots = cloud.certificates().into_iter();
+            sources.extend(roots.map(|(source, root)| ((cloud.kind, BlobHash::of(&root)), source)));
+        }
+        sources
+    });
+    SOURCES.get(&(kind, BlobHash::of(root))).copied()
+}
+
 impl Cloud {
+    const NAMES: [&str; 4] = ["aws", "azure", "intel", "amd"];
+
+    fn all() -> impl Iterator<Item = Self> {
+        Self::NAMES.into_iter().filter_map(|name| name.parse().ok())
+    }
+
+    /// Returns each root's name and source, and the root as a tenant stores it.
+    pub(crate) fn certificates(self) -> Vec<(&'static str, Vec<u8>)> {
+        let read = |(source, pem): (&'static str, &str)| {
+            let roots = read_trusted(self.kind, pem.as_bytes(), None).expect("the built-in roots are valid");
+            roots.into_iter().map(move |root| (source, root))
+        };
+        self.roots().flat_map(read).collect()
+    }
+
     /// Returns each root's name and source, and its PEM.
-    pub(super) fn roots(self) -> impl Iterator<Item = (&'static str, &'static str)> {
+    fn roots(self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.file.split("\n## ").skip(1).filter_map(|entry| entry.split_once('\n'))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use keymesh_mesh::evidence::{read_trusted, recognise};
-    use keymesh_wire::ids::BlobHash;
+    use keymesh_mesh::evidence::recognise;
 
     use super::*;
 

@@ -138,10 +138,8 @@ fn postponed_until(lockout: &Lockout, now: WallTime) -> Option<WallTime> {
 /// Proposes to trust the roots of a provider that this program contains.
 pub fn cloud(env: &Env, cloud: Cloud) -> Result<TrustPlan, AdminError> {
     let (name, mut file) = (Path::new("--cloud"), CertificateFile::empty(cloud.kind));
-    for (source, pem) in cloud.roots() {
-        for root in read_trusted(cloud.kind, pem.as_bytes(), None).map_err(|problem| invalid(name, &problem))? {
-            file.add(name, root, Some(format!("{source} (copies compared on {COMPARED})")))?;
-        }
+    for (source, root) in cloud.certificates() {
+        file.add(name, root, Some(format!("{source} (copies compared on {COMPARED})")))?;
     }
     let plan = partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, name, &file))?;
     env.progress(format!("note: {}", cloud.limits));
@@ -248,6 +246,8 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
     for body in &new {
         changes.add(env, body)?;
     }
+    // Two admins who add several certificates at once could otherwise both wait for the other.
+    let changes = if new.len() > 1 { changes.raced() } else { changes };
     Ok(Draft::of(env, changes).warn(lockouts).send(NodeSelection::All, |_, sent| {
         OneOf::Usual(sent.outcome(trust.describe(sent.is_effective())).facts(trust))
     }))

@@ -71,7 +71,11 @@ pub(crate) fn unresolved(mut records: Vec<AuditRecord>) -> Vec<Refusal> {
     records.sort_by_key(|record| Reverse(record.time));
     let (mut allowed, mut by_reason) = (BTreeMap::new(), BTreeMap::<_, Vec<&AuditRecord>>::new());
     for record in &records {
-        let task = (record.asker, record.kind as u8, record.key);
+        // A renewal is the remedy for an ended membership.
+        let task = match record.cause() {
+            Some(Reason::MembershipEnded) => (record.asker, AuditKind::Enrolment as u8, None),
+            _ => (record.asker, record.kind as u8, record.key),
+        };
         if record.outcome == Outcome::Allowed {
             allowed.entry(task).or_insert(record.request);
         } else if allowed.get(&task).is_none_or(|request| *request == record.request) {

@@ -131,8 +131,12 @@ impl<'i> Change<'i> {
                 proposals.iter().copied().partition(is_of_cloud);
             let trust = (!certificates.is_empty())
                 .then(|| format!("trust {} to identify machines", count(certificates.len(), "certificate")));
-            let words: Vec<String> =
-                trust.into_iter().chain(others.iter().map(|one| one.pending.words.clone())).collect();
+            let repeated = |equal: &[&Proposal]| match equal.len() {
+                1 => equal[0].pending.words.clone(),
+                times => format!("{} ({times} proposals)", equal[0].pending.words),
+            };
+            let clauses = others.chunk_by(|one, next| one.pending.words == next.pending.words).map(repeated);
+            let words: Vec<String> = trust.into_iter().chain(clauses).collect();
             format!("in {}, to {}", proposals[0].pending.place, list_clauses(&words))
         };
         let places = self.0.chunk_by(|one, next| one.pending.document == next.pending.document).map(in_place);

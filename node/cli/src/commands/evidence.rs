@@ -23,19 +23,17 @@ pub enum Command {
     /// Propose to trust the certificates or keys with which a cloud signs the evidence of its instances
     #[command(after_help = "\
 Examples:
-  keymesh evidence trust --cloud aws --as ann.key                            # built-in roots; also azure, intel, amd
-  keymesh evidence trust --cert aws-eu-west-1-rsa2048.pem --as ann.key       # AWS, one certificate for each region
-  keymesh evidence trust --cert google-certs.json --as ann.key               # https://www.googleapis.com/oauth2/v1/certs
-  keymesh evidence trust --cert azure-intermediate.crt --as ann.key          # Azure, for machines without internet
-  keymesh evidence trust --kind nitro-tpm --cert aws-nitro-root.pem --as ann.key
-  keymesh evidence trust --trust-domain example.org --cert bundle.json --as ann.key    # SPIFFE
-  keymesh evidence trust --cert intel-root.der --as ann.key                  # Intel TDX; then Intel's other files
-  keymesh evidence trust --tdx-exception 00806F050000-5F3C91EB27A40084 --until 2027-06-30 --as ann.key
-  keymesh evidence trust --cert amd-genoa.pem --as ann.key                   # AMD SEV-SNP; then:
-  keymesh evidence trust --amd-firmware genoa:23:84 --as ann.key
-  keymesh evidence trust --join-tokens --as ann.key       # machines elsewhere: a launcher's ticket names them
+  keymesh evidence trust --cloud aws                     # built-in roots; also azure, intel, amd
+  keymesh evidence trust --cert aws-rsa2048.pem          # another region of AWS
+  keymesh evidence trust --cert google-certs.json        # www.googleapis.com/oauth2/v1/certs
+  keymesh evidence trust --cert azure-intermediate.crt   # for machines without internet
+  keymesh evidence trust --kind nitro-tpm --cert aws-nitro-root.pem
+  keymesh evidence trust --trust-domain example.org --cert bundle.json   # SPIFFE
+  keymesh evidence trust --tdx-exception 00806F050000-5F3C91EB27A40084 --until 2027-06-30
+  keymesh evidence trust --amd-firmware genoa:23:84      # after --cloud amd
+  keymesh evidence trust --join-tokens                   # machines that only a ticket names
 
-Download certificates from the provider's own documentation and compare their SHA-256. The command trusts all
+Download files for --cert from the provider's own documentation and compare their SHA-256. The command trusts all
 certificates in a file and skips those that are trusted already, so a timer can repeat it when Google's change. Its key
 needs no admin's rights: `keymesh role grant ci=ci.key certificate-renewer` lets it replace trusted certificates by newer
 ones of the same signer, and add the files that Intel's root vouches for.")]
@@ -52,7 +50,7 @@ ones of the same signer, and add the files that Intel's root vouches for.")]
         /// Accept machines for which only a launcher vouches
         #[arg(long, conflicts_with = "cert")]
         join_tokens: bool,
-        /// Accept AMD's processors of a family (milan, genoa or turin) from these versions of SNP firmware and microcode on
+        /// Accept AMD's processors of a model, such as genoa or turin, from these versions of SNP firmware and microcode on
         #[arg(long, value_name = "FAMILY:SNP:MICROCODE", conflicts_with_all = ["cert", "join_tokens", "kind", "trust_domain"])]
         amd_firmware: Option<Firmware>,
         /// Accept the family milan, although researchers report that software can forge its reports

@@ -84,7 +84,7 @@ impl Obstacle {
             }
             (None, unknown) => {
                 let why = "it is not enrolled, and no refusal of the last 24 hours names it".to_owned();
-                let next = "on the machine: keymesh-agent join FILE, with the file from `keymesh machine add MACHINE`";
+                let next = "on the machine: keymesh-agent join FILE, with its fleet's file, or one from `keymesh machine add MACHINE`";
                 let mut obstacle = Self::new(instance, "not-enrolled", why, next);
                 obstacle.why.extend(unknown.iter().map(|(why, _)| format!("{why}; that may be this one")));
                 obstacle

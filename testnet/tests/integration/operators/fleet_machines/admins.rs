@@ -203,3 +203,37 @@ fn two_admins_who_add_a_fleet_at_once_create_one_keyring() {
         assert_eq!(scene.count("fleet list", "fleets"), round + 1);
     }
 }
+
+#[test]
+fn two_admins_who_trust_a_cloud_at_once_leave_no_duplicates() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    let (net, line) = (&scene.mesh.net, "evidence trust --cloud aws");
+    scene.add_bob();
+    thread::scope(|scope| {
+        for person in ["admin", "bob"] {
+            let tool = net.cli_as(person).with(["--tenant", "acme"]);
+            scope.spawn(move || {
+                let answer = tool.run(line.split(' ')).expect("it runs");
+                if !answer.succeeded() {
+                    assert!(answer.error().to_string().contains("repeat yours"), "{}", answer.error());
+                    tool.json(line.split(' ')).expect("the repetition agrees");
+                }
+            });
+        }
+    });
+    net.wait_equal(&net.all(), TIMEOUT).expect("one state");
+    assert_eq!(scene.count("pending", "pending"), 0);
+}
+
+#[test]
+fn admins_can_tell_the_roots_of_a_cloud_apart() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    scene.add_bob();
+    scene.admin("evidence trust --cloud aws");
+    assert_eq!(scene.typed("bob", "inbox", "", 0, "acme").matches("Amazon Web Services").count(), 1);
+    scene.typed("bob", "pending", "", 0, "built into your program: region eu-west-1");
+    scene.typed("bob", "evidence trust --cloud aws", "", 0, "trusted");
+    assert!(scene.admin("evidence list").to_string().contains("region eu-west-1"));
+}

@@ -96,3 +96,40 @@ fn a_member_boots_without_its_issuer_and_keeps_keys_out_of_the_initramfs() {
     .expect("written");
     run("boot install", 1, "fleet web");
 }
+
+#[test]
+fn a_membership_that_ends_in_an_outage_is_no_lasting_refusal() {
+    let scene = Scene::new(Account::Gcp, "--term 10s");
+    let (net, machine) = (&scene.mesh.net, scene.start(1));
+    ok(&machine, &scene.join("data.img"));
+    net.kill(&[1, 2]);
+    thread::sleep(Duration::from_millis((end(&machine) + 500).saturating_sub(wall_now().0)));
+    let answer = machine.agent.run(format!("--wait 3s {TEST}").split(' ')).expect("it runs");
+    assert_eq!(answer.status, Some(5), "{}", answer.printed().value);
+}
+
+#[test]
+fn a_renewal_settles_the_refusals_of_an_ended_member() {
+    let scene = Scene::new(Account::Gcp, "--term 10s");
+    let machine = scene.start(1);
+    ok(&machine, &scene.join("data.img"));
+    thread::sleep(Duration::from_millis((end(&machine) + 500).saturating_sub(wall_now().0)));
+    scene.admin("fleet add web --claim sub=4711 --term 1h");
+    fails(&machine, TEST, "token-claim");
+    scene.admin(&scene.account.commands(&scene.mesh.net, "web").expect("files")[1]);
+    ok(&machine, "renew");
+    assert_eq!(scene.admin("why fleet:web")["refusals"], serde_json::json!([]));
+}
+
+#[test]
+fn doctor_counts_the_pinned_custodians_and_reports_a_missing_configuration() {
+    let scene = Scene::new(Account::Gcp, "");
+    let machine = scene.start(1);
+    let doctor =
+        |line: &str| machine.agent.run(line.split(' ')).expect("it runs").printed().value["findings"].to_string();
+    assert!(doctor("doctor").contains("doctor JOIN-FILE"));
+    for (node, is_too_few) in [(2, false), (1, true)] {
+        scene.mesh.net.kill(&[node]);
+        assert_eq!(doctor("doctor ../../web.join").contains("may be too few"), is_too_few, "without node {node}");
+    }
+}
