@@ -4,7 +4,7 @@ pub mod add;
 mod certificate;
 mod configuration;
 mod credentials;
-mod gateways;
+pub(crate) mod gateways;
 pub mod login;
 mod place;
 pub mod protocols;

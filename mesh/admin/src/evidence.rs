@@ -91,7 +91,7 @@ fn incomplete(kind: EvidenceKind, roots: &[Vec<u8>]) -> Option<String> {
     (!missing.is_empty()).then(|| format!("{kind} evidence also needs: {}", missing.join("; ")))
 }
 
-fn hex(hash: &BlobHash) -> String {
+pub(crate) fn hex(hash: &BlobHash) -> String {
     hash.to_string().trim_start_matches("blob_").to_owned()
 }
 

@@ -14,6 +14,7 @@ use keymesh_wire::body::{Body, EvidenceKind, Issuer, NewFleet, fleet_of_launcher
 use keymesh_wire::text::trim_copied;
 
 pub use self::add::add;
+pub(crate) use self::add::define;
 pub use self::definition::FleetOptions;
 pub use self::join_file::{WrittenFile, write as write_file};
 pub use self::rule::Account;

@@ -34,12 +34,24 @@ pub struct NewIssuer {
     pub authority: Option<PathBuf>,
 }
 
+impl NewIssuer {
+    /// Reads its files, and checks it.
+    pub(crate) fn read(&self) -> Result<Issuer, AdminError> {
+        let (name, keys) = (names::new_name(&self.name)?, keys::read(&self.keys, self.authority.as_deref())?);
+        let issuer = Issuer { name, iss: self.iss.trim().to_owned(), keys };
+        let checked = Body::TrustEvidence(issuer.to_trusted()).check();
+        checked.map_err(|error| AdminError::usage(format!("cannot trust issuer {}: {error}", issuer.name)))?;
+        Ok(issuer)
+    }
+}
+
 /// Proposes to trust an issuer. It replaces the one with the same name.
 pub fn trust(env: &Env, new: &NewIssuer) -> Result<Plan, AdminError> {
-    let (name, keys) = (names::new_name(&new.name)?, keys::read(&new.keys, new.authority.as_deref())?);
-    let issuer = Issuer { name: name.clone(), iss: new.iss.trim().to_owned(), keys };
-    let body = Body::TrustEvidence(issuer.to_trusted());
-    body.check().map_err(|error| AdminError::usage(format!("cannot trust issuer {name}: {error}")))?;
+    propose(env, new.read()?)
+}
+
+pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
+    let (name, body) = (issuer.name.clone(), Body::TrustEvidence(issuer.to_trusted()));
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     if !tenant.is_in_use(&body) {

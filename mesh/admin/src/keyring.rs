@@ -61,9 +61,7 @@ pub fn create(
     lease: Option<Millis>,
     root: Option<&str>,
 ) -> Result<Plan<Outcome<KeyringId>>, AdminError> {
-    if lease.is_some_and(|lease| !(limits::LEASE_MIN_MS..=limits::LEASE_MAX_MS).contains(&lease.0)) {
-        return Err(AdminError::new(ErrorKind::Statement, "--lease has to be 1 second to 1 day"));
-    }
+    lease.map(checked_lease).transpose()?;
     let whole = defaults::keyring_path(path);
     let (path, name) = names::new_path(&whole)?;
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
@@ -86,6 +84,13 @@ pub fn create(
     Ok(Draft::of(env, changes).send(NodeSelection::First, move |_, sent| {
         created(sent.report(), id, &whole, class_word(&class), lease, root, is_chosen).with(id)
     }))
+}
+
+pub(crate) fn checked_lease(lease: Millis) -> Result<Millis, AdminError> {
+    match (limits::LEASE_MIN_MS..=limits::LEASE_MAX_MS).contains(&lease.0) {
+        true => Ok(lease),
+        false => Err(AdminError::new(ErrorKind::Statement, "--lease has to be 1 second to 1 day")),
+    }
 }
 
 /// Like [`place`], and adds the namespace to `changes` if [`defaults`] permit that.

@@ -74,6 +74,8 @@ pub mod session;
 pub mod status;
 #[doc(hidden)]
 pub mod tenant;
+#[doc(hidden)]
+pub mod tenant_file;
 #[cfg(test)]
 mod testing;
 #[doc(hidden)]

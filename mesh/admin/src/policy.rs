@@ -50,7 +50,15 @@ use crate::text::names::scope_path;
 /// Proposes the policy in a file for a scope; without a file, the text that admins wrote together. The plan has an impact if the
 /// policy looks like a mistake.
 pub fn set(env: &Env, scope: &str, file: Option<&Path>) -> Result<Plan, AdminError> {
-    let given = file.map(read).transpose()?;
+    propose(env, scope, file.map(read).transpose()?)
+}
+
+/// Like [`set`], for a text.
+pub(crate) fn set_text(env: &Env, scope: &str, text: String) -> Result<Plan, AdminError> {
+    propose(env, scope, Some(evaluation_context::parsed(Path::new(&format!("the text for {scope}")), text)?))
+}
+
+fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Plan, AdminError> {
     let mut changes = match ChangeSet::on_tenant(env) {
         Err(refused @ AdminError { kind: ErrorKind::Refused, .. }) => {
             return given.map_or(Err(refused), |(text, policy)| set_unseen(env, scope, &text, &policy));

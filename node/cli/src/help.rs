@@ -12,6 +12,7 @@ pub const GROUPS: &[Group] = &[
     ("Getting started", &["plan", "init", "node join", "join", "context", "console"]),
     ("Machines and clients", &["machine", "fleet", "client", "agent", "launcher", "ticket", "evidence", "issuer"]),
     ("Keys and policies", &["key", "keyring", "namespace", "rename", "policy", "approval"]),
+    ("A tenant as a file", &["apply", "export"]),
     ("People", &["person", "admin", "role", "pending", "endorse"]),
     ("Emergencies and records", &["halt", "lift", "revocation", "audit", "report", "holder"]),
     ("Nodes and tenants", &["mesh", "node", "run", "tenant", "root", "digest"]),

@@ -53,6 +53,7 @@ Exit status:
   4  no node could be reached
   5  any other error, such as a missing file
   6  a token rejected the PIN and could lock; do not repeat this automatically
+  7  `apply` only: the tenant is not yet what its file says
 
 From nothing to an encrypted disk:
   keymesh init ann
@@ -128,7 +129,9 @@ fn print_error(error: &AdminError, as_json: bool) {
 
 fn exit_code(result: &Result<Output, AdminError>) -> ExitCode {
     match result {
-        Ok(output) => ExitCode::from(if output.bad { error::status::FAILED } else { 0 }),
+        Ok(Output { bad: true, .. }) => ExitCode::from(error::status::FAILED),
+        Ok(Output { is_pending: true, .. }) => ExitCode::from(error::status::PENDING),
+        Ok(_) => ExitCode::SUCCESS,
         Err(error) => error.exit_code(),
     }
 }

@@ -10,7 +10,7 @@ const LIVES: [&str; 2] = [
      exempt-platform:7 renew-certificate:8",
     "launch-fleet-machine:21 rotate-own-key:22 \
      add-machine:1 lose-node:2 replace-node:3 back-up:4 add-admin:5 revoke-machine:6 lose-everything:7 recover-roots:8 \
-     repeat-revoked-grant:9 create-key:10 add-machine:11 reinstall-machine:12",
+     repeat-revoked-grant:9 create-key:10 add-machine:11 reinstall-machine:12 apply-file:13",
 ];
 
 #[test]

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
 use keymesh_wire::ids::{KeyringId, PrincipalId};
@@ -91,6 +92,12 @@ fn role_name(agent: &PrincipalId) -> String {
     format!("gateway-{}", agent.short())
 }
 
+/// Returns true if a registration assigned this role.
+pub fn is_assigned(grant: &GrantedRole) -> bool {
+    (grant.role, &grant.name) == (Role::KeyMaker, &role_name(&grant.principal))
+        && matches!(grant.scope, Scope::Keyring(_))
+}
+
 /// Returns the statements that let the gateways of a client create keys, as far as they may not yet.
 pub fn assignments(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
     let scope = Scope::Keyring(client.keyring);
@@ -165,7 +172,7 @@ mod tests {
     use std::sync::Arc;
 
     use keymesh_client::platform::System;
-    use keymesh_mesh::state::tenant::{Client, GrantedRole};
+    use keymesh_mesh::state::tenant::Client;
     use keymesh_wire::body::ClientProtocol;
     use keymesh_wire::entries::RevokedRight;
     use keymesh_wire::ids::{BlobHash, MeshId, StatementId, TenantId};

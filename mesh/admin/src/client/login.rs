@@ -12,7 +12,7 @@ use crate::issuer::rule;
 use crate::session::final_rights::needs_upgrade;
 
 /// Kubernetes replaces a pod's token within an hour, although it can be valid for a year.
-const DEFAULT_MAX_AGE: Millis = Millis::seconds(2 * 3600);
+pub(crate) const DEFAULT_MAX_AGE: Millis = Millis::seconds(2 * 3600);
 
 /// The options of `keymesh client add` for logins. Empty ones keep their values.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use keymesh_wire::ids::BlobHash;
 /// A provider whose roots this program contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cloud {
-    pub(super) kind: EvidenceKind,
+    pub(crate) kind: EvidenceKind,
     file: &'static str,
     /// Gaps in the roots' coverage.
     pub(super) limits: &'static str,
@@ -62,7 +62,7 @@ impl FromStr for Cloud {
 pub(crate) fn source_of(kind: EvidenceKind, root: &[u8]) -> Option<&'static str> {
     static SOURCES: LazyLock<BTreeMap<(EvidenceKind, BlobHash), &str>> = LazyLock::new(|| {
         let mut sources = BTreeMap::new();
-        for cloud in Cloud::all() {
+        for (_, cloud) in Cloud::all() {
             let roots = cloud.certificates().into_iter();
             sources.extend(roots.map(|(source, root)| ((cloud.kind, BlobHash::of(&root)), source)));
         }
@@ -72,10 +72,9 @@ pub(crate) fn source_of(kind: EvidenceKind, root: &[u8]) -> Option<&'static str>
 }
 
 impl Cloud {
-    const NAMES: [&str; 4] = ["aws", "azure", "intel", "amd"];
-
-    fn all() -> impl Iterator<Item = Self> {
-        Self::NAMES.into_iter().filter_map(|name| name.parse().ok())
+    /// Returns all providers with their names.
+    pub(crate) fn all() -> impl Iterator<Item = (&'static str, Self)> {
+        ["aws", "azure", "intel", "amd"].into_iter().filter_map(|name| Some((name, name.parse().ok()?)))
     }
 
     /// Returns each root's name and source, and the root as a tenant stores it.

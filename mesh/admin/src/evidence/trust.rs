@@ -110,6 +110,12 @@ pub fn file(
     partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, path, &file))
 }
 
+/// Returns the kind of a file, and its entries as a tenant stores them.
+pub(crate) fn entries_in(path: &Path) -> Result<(EvidenceKind, Vec<Vec<u8>>), AdminError> {
+    let file = CertificateFile::read(path, None, None)?;
+    Ok((file.kind, file.roots.into_iter().map(|(root, _)| root).collect()))
+}
+
 /// Like [`file`], but fails if the file lowers Intel's ratings while the current edition lasts, so that admins have time
 /// to react. It never postpones a revocation.
 pub fn file_unless_stricter(env: &Env, path: &Path, asked: Option<EvidenceKind>) -> Result<TrustPlan, AdminError> {

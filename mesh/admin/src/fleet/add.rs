@@ -31,45 +31,76 @@ use crate::text::ids::short;
 
 /// Defines a fleet or changes its definition, and writes its join file to `out`, by default `NAME.join`.
 pub fn add(env: &Env, name: &str, options: &FleetOptions, out: Option<&Path>) -> Result<Plan, AdminError> {
-    let name = names::new_name(&name_in(name))?;
-    // A definition replaces only those that its author has seen.
-    let mut part = PartialTenant::of_document(settled_document(env, None, NodeSelection::All)?);
-    ensure_final_rights(env, part.tenant())?;
-    if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
-        return Err(needs_upgrade(part.tenant()));
-    }
-    let (in_force, mut undecided) = (InForce::of(part.tenant(), &name), part.undecided()?);
-    undecided
-        .proposals
-        .retain(|one| part.whole_document().is_none_or(|document| !is_outdated(document, &one.statement)));
-    let mut changes = ChangeSet::on_part(env, part)?;
-    let (keyring, created) = keyring(env, &mut changes, &in_force, options)?;
-    let tenant = changes.held.confirmed_tenant(env)?;
-    let new = in_force.changed(tenant, options, keyring)?;
-    ensure_known_issuer(tenant, &undecided, &new)?;
-    ensure_no_rival(tenant, &undecided, &new)?;
-    let mut notes = Vec::from_iter(created.map(|path| format!("note: {path} is a new quorum keyring")));
-    notes.extend(other_proposals(&undecided, &new, &changes.signer.principal())?);
-    notes.extend(missing_trust(tenant, &undecided, &new));
-    notes.extend(in_force.unaffected_members(&new));
-    let (file, report) = (JoinFile::prepare(env, tenant, &new, out)?, DefinitionReport::of(tenant, &new));
-    let permit = permit::for_fleet(env, &mut changes.held, (&in_force, &new), options)?;
+    let mut checked = Checked::of(env, name, options)?;
+    let Checked { changes, in_force, new, notes } = &mut checked;
+    let file = JoinFile::prepare(env, changes.held.confirmed_tenant(env)?, new, out)?;
+    let permit = permit::for_fleet(env, &mut changes.held, (in_force, new), options)?;
     notes.extend(permit.warnings);
-    let who = format!("{} can enrol, {} an hour", who_can_enrol(&new), new.hourly);
-    for body in permit.policy.map(Body::SetPolicy).into_iter().chain([Body::SetFleet(new)]) {
-        changes.add(env, &body)?;
+    if let Some(policy) = permit.policy {
+        changes.add(env, &Body::SetPolicy(policy))?;
     }
-    let is_new = changes.unsent().next().is_some();
-    let impact = if is_new { [vec![format!("fleet {name}: {who}")], notes.clone()].concat() } else { Vec::new() };
-    Ok(Draft::of(env, changes.raced()).warn(impact).then(move |env, changes| {
-        let sent = changes.send(env, NodeSelection::All)?;
-        let state = if sent.is_effective() { "defined" } else { "proposed" };
-        let written = file
-            .write()
-            .map_err(|error| error.hint(format!("the fleet is {state}; repeat this with another --out")))?;
-        let outcome = sent.outcome(format!("fleet {name} is {state}: {who}")).lines(&notes).line(&written);
-        Ok(outcome.facts(report).facts(written).facts(json!({"effective": sent.is_effective(), "notes": notes})))
+    Ok(checked.plan(env)?.and_then(|_, outcome| {
+        let hint = format!("the fleet is {}; repeat this with another --out", state_word(outcome.sent.is_effective()));
+        let written = file.write().map_err(|error| error.hint(hint))?;
+        Ok(outcome.line(&written).facts(written))
     }))
+}
+
+/// Like [`add`], without a permit or a join file.
+pub(crate) fn define(env: &Env, name: &str, options: &FleetOptions) -> Result<Plan, AdminError> {
+    Checked::of(env, name, options)?.plan(env)
+}
+
+/// A definition that is not signed yet.
+struct Checked {
+    changes: ChangeSet<PartialTenant>,
+    in_force: InForce,
+    new: NewFleet,
+    notes: Vec<String>,
+}
+
+impl Checked {
+    fn of(env: &Env, name: &str, options: &FleetOptions) -> Result<Self, AdminError> {
+        let name = names::new_name(&name_in(name))?;
+        // A definition replaces only those that its author has seen.
+        let mut part = PartialTenant::of_document(settled_document(env, None, NodeSelection::All)?);
+        ensure_final_rights(env, part.tenant())?;
+        if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
+            return Err(needs_upgrade(part.tenant()));
+        }
+        let (in_force, mut undecided) = (InForce::of(part.tenant(), &name), part.undecided()?);
+        undecided
+            .proposals
+            .retain(|one| part.whole_document().is_none_or(|document| !is_outdated(document, &one.statement)));
+        let mut changes = ChangeSet::on_part(env, part)?;
+        let (keyring, created) = keyring(env, &mut changes, &in_force, options)?;
+        let tenant = changes.held.confirmed_tenant(env)?;
+        let new = in_force.changed(tenant, options, keyring)?;
+        ensure_known_issuer(tenant, &undecided, &new)?;
+        ensure_no_rival(tenant, &undecided, &new)?;
+        let mut notes = Vec::from_iter(created.map(|path| format!("note: {path} is a new quorum keyring")));
+        notes.extend(other_proposals(&undecided, &new, &changes.signer.principal())?);
+        notes.extend(missing_trust(tenant, &undecided, &new));
+        notes.extend(in_force.unaffected_members(&new));
+        Ok(Self { changes, in_force, new, notes })
+    }
+
+    fn plan(self, env: &Env) -> Result<Plan, AdminError> {
+        let Self { mut changes, new, notes, .. } = self;
+        let (name, report) = (new.name.clone(), DefinitionReport::of(changes.held.tenant(), &new));
+        let who = format!("{} can enrol, {} an hour", who_can_enrol(&new), new.hourly);
+        changes.add(env, &Body::SetFleet(new))?;
+        let is_new = changes.unsent().next().is_some();
+        let impact = if is_new { [vec![format!("fleet {name}: {who}")], notes.clone()].concat() } else { Vec::new() };
+        Ok(Draft::of(env, changes.raced()).warn(impact).send(NodeSelection::All, move |_, sent| {
+            let outcome = sent.outcome(format!("fleet {name} is {}: {who}", state_word(sent.is_effective())));
+            outcome.lines(&notes).facts(report).facts(json!({"effective": sent.is_effective(), "notes": notes}))
+        }))
+    }
+}
+
+fn state_word(is_effective: bool) -> &'static str {
+    if is_effective { "defined" } else { "proposed" }
 }
 
 /// Finds the fleet's keyring, or adds it to `changes` and also returns its path.

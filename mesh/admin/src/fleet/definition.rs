@@ -37,6 +37,15 @@ pub struct FleetOptions {
     pub shared: bool,
 }
 
+impl FleetOptions {
+    /// Returns the cloud, the hourly limit and the term that a fleet gets from these options alone.
+    pub(crate) fn of_new_fleet(&self, name: &str, account: &Account) -> Result<(FleetCloud, u32, Millis), AdminError> {
+        let none = InForce { name: name.to_owned(), definitions: Vec::new() };
+        let (hourly, term) = none.limits(self)?;
+        Ok((none.cloud(self, account)?, hourly, term))
+    }
+}
+
 /// The definitions of a fleet that are in force: none for a new one, and several in a conflict.
 #[derive(Debug)]
 pub(super) struct InForce {
@@ -91,6 +100,12 @@ impl InForce {
             ))
             .hint("pass a --scope that contains it"));
         }
+        let (hourly, term) = self.limits(options)?;
+        Ok(NewFleet { name: self.name.clone(), cloud, account: account.id, keyring, scope, hourly, term })
+    }
+
+    /// Returns the hourly limit and the term.
+    fn limits(&self, options: &FleetOptions) -> Result<(u32, Millis), AdminError> {
         let hourly = self.value("--hourly", options.hourly, |fleet| Some(fleet.hourly))?.unwrap_or(DEFAULT_HOURLY);
         if !(1..=limits::FLEET_HOURLY).contains(&hourly) {
             return Err(AdminError::usage(format!("--hourly has to be 1 to {}", limits::FLEET_HOURLY)));
@@ -99,7 +114,7 @@ impl InForce {
         if !(limits::TERM_MIN_MS..=limits::TERM_MAX_MS).contains(&term.0) {
             return Err(AdminError::usage("--term has to be 10 seconds to 366 days"));
         }
-        Ok(NewFleet { name: self.name.clone(), cloud, account: account.id, keyring, scope, hourly, term })
+        Ok((hourly, term))
     }
 
     /// Describes what a new definition does not change for the present members.

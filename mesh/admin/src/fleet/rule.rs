@@ -17,7 +17,7 @@ const GOOGLE_CLAIMS: [&str; 3] = ["sub", "azp", "email"];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
     pub(super) cloud: Cloud,
-    pub(super) id: String,
+    pub(crate) id: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

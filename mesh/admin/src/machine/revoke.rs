@@ -53,7 +53,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// A revocation that nodes have stored.
 #[derive(Debug)]
 pub struct Revoked {
-    sent: SentReport,
+    pub(crate) sent: SentReport,
     revocation: StatementId,
     subject: Subject,
     reason: String,

@@ -122,8 +122,7 @@ impl TenantState {
         if self.is_revoked(who) {
             return None;
         }
-        let own = self.roles_that_count(who).filter(|grant| shows_its_scope(grant.role)).map(|grant| grant.scope);
-        let own: BTreeSet<Scope> = own.collect();
+        let own = self.shown_scopes(who);
         let is_machine = self.enrolments_of(who).any(|(_, enrolment)| enrolment.is_held_by(who));
         let served = self.clients_of(who).filter(|_| is_machine).map(|client| Scope::Keyring(client.new.keyring));
         let served: BTreeSet<Scope> = served.collect();
@@ -162,6 +161,11 @@ impl TenantState {
             seen.evidence_roots.retain(|_, (kind, _)| *kind == EvidenceKind::OidcToken);
         }
         Some(seen)
+    }
+
+    /// Returns the scopes in which a principal's roles show keyrings, policies, quotas and roles.
+    pub fn shown_scopes(&self, who: &PrincipalId) -> BTreeSet<Scope> {
+        self.roles_that_count(who).filter(|grant| shows_its_scope(grant.role)).map(|grant| grant.scope).collect()
     }
 
     /// Returns the clients of gateways that a principal may read: those in its [readable

@@ -34,6 +34,7 @@ pub mod root;
 pub mod run;
 pub mod status;
 pub mod tenant;
+pub mod tenant_file;
 pub mod ticket;
 pub mod version;
 
@@ -111,6 +112,13 @@ Examples:
     /// Create and place tenants, and show who could open their keys
     #[command(subcommand)]
     Tenant(tenant::Command),
+    /// Bring a tenant to what a file says
+    Apply(tenant_file::Apply),
+    /// Print the file of a tenant, for `apply`
+    #[command(
+        after_help = "Example:\n  keymesh export > tenant.toml\n\nThe file contains no secret. Applying it changes nothing."
+    )]
+    Export,
     /// Create, change, replace and recover a tenant's threshold root
     #[command(subcommand)]
     Root(root::Command),
@@ -274,6 +282,8 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         }
         Command::Admin(command) => admin::run(env, command),
         Command::Tenant(command) => tenant::run(env, command),
+        Command::Apply(apply) => tenant_file::apply(env, &apply),
+        Command::Export => tenant_file::export(env),
         Command::Root(command) => root::run(env, command),
         Command::Namespace(command) => namespace::run(env, command),
         Command::Keyring(command) => keyring::run(env, command),
@@ -313,7 +323,7 @@ mod tests {
         let nouns: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
         assert_eq!(
             nouns.join(" "),
-            "init inbox approve why who revoke lift invite join plan person mesh node pending endorse admin tenant root namespace \
+            "init inbox approve why who revoke lift invite join plan person mesh node pending endorse admin tenant apply export root namespace \
              keyring key rename policy launcher role ticket evidence issuer machine fleet agent client approval revocation halt status digest \
              audit report backup holder console context run version completions complete man"
         );

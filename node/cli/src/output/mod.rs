@@ -20,11 +20,13 @@ pub struct Output {
     pub json: Value,
     /// True if the result is a problem, so that the exit status is 1 although the command ran.
     pub bad: bool,
+    /// True if a tenant is not yet what its file says, which has its own exit status.
+    pub is_pending: bool,
 }
 
 impl Output {
     pub fn new(text: impl Into<String>, json: Value) -> Self {
-        Self { text: text.into(), json, bad: false }
+        Self { text: text.into(), json, bad: false, is_pending: false }
     }
 
     /// Renders a report for the reader of standard output.

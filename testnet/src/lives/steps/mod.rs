@@ -22,6 +22,7 @@ pub mod people;
 mod reinstallation;
 mod reports;
 pub mod roots;
+mod tenant_file;
 pub mod time;
 
 use super::fault::Fault;
@@ -55,6 +56,7 @@ static TOPICS: &[&[Step]] = &[
     reports::STEPS,
     time::STEPS,
     answers::STEPS,
+    tenant_file::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

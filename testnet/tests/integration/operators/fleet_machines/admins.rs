@@ -15,7 +15,7 @@ impl Scene {
     /// Runs a command that has to end with this status, and whose text has to contain `part`. The person types `answers`.
     /// `~` stands for a space inside an argument.
     #[track_caller]
-    fn typed(&self, person: &str, line: &str, answers: &str, status: i32, part: &str) -> String {
+    pub(super) fn typed(&self, person: &str, line: &str, answers: &str, status: i32, part: &str) -> String {
         let net = &self.mesh.net;
         let tool = net.text_cli_as(person).working_in(&net.dir).with(["--tenant", "acme"]);
         let answer =
@@ -37,13 +37,13 @@ impl Scene {
     }
 
     /// Adds the admin `bob`, who has to agree to every change.
-    fn add_bob(&self) {
+    pub(super) fn add_bob(&self) {
         self.admin(&format!("admin add bob={}", self.mesh.net.new_person("bob").expect("a key")));
         self.admin("tenant set --endorsements 2");
         self.typed("bob", "tenant set --endorsements 2", "y\n", 0, "in effect");
     }
 
-    fn count(&self, line: &str, list: &str) -> usize {
+    pub(super) fn count(&self, line: &str, list: &str) -> usize {
         self.admin(line)[list].as_array().expect(list).len()
     }
 }

@@ -1,0 +1,129 @@
+//! The operations that a file can lead to. None destroys a key, lifts a revocation, or changes admins or roots.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use keymesh_wire::body::{FleetCloud, Issuer, Person, Role};
+use keymesh_wire::ids::{BlobHash, PrincipalId};
+use keymesh_wire::moment::TimeInput;
+use keymesh_wire::time::{Millis, WallTime};
+
+use super::setup::{Client, Fleet};
+use crate::client::add::Registration;
+use crate::client::login::LoginOptions;
+use crate::error::AdminError;
+use crate::evidence::published::Cloud;
+use crate::evidence::trust;
+use crate::fleet::FleetOptions;
+use crate::plan::Plan;
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::env::Env;
+use crate::session::names::parent_and_name;
+use crate::text::one_of::OneOf;
+use crate::{client, evidence, fleet, issuer, keyring, machine, namespace, policy, role};
+
+/// The origin of certificates to trust.
+#[derive(Debug, Clone)]
+pub(super) enum Source {
+    JoinTokens,
+    Cloud(String, Cloud),
+    File(PathBuf),
+}
+
+#[derive(Debug)]
+pub(super) enum Operation {
+    CreateNamespace(String),
+    CreateKeyring { path: String, lease: Option<Millis> },
+    SetQuota { scope: String, keys: u64 },
+    SetPolicy { scope: String, text: String },
+    Grant { person: Person, roles: Vec<Role>, scope: String, until: Option<WallTime> },
+    Trust(Source),
+    TrustIssuer(Issuer),
+    SetFleet { name: String, fleet: Fleet },
+    SetClient { path: String, client: Client },
+    RevokeRole { holder: PrincipalId, role: Role, scope: String },
+    Distrust(BlobHash),
+    DistrustIssuer(String),
+    RevokeFleet(String),
+    RevokeClient(String),
+}
+
+impl Operation {
+    /// Plans it on the present state, which includes the earlier steps.
+    pub(super) fn plan(self, env: &Env) -> Result<Plan<SentReport>, AdminError> {
+        let trusted = |outcome: OneOf<ChangeOutcome, _>| match outcome {
+            OneOf::Usual(outcome) => outcome.sent,
+            OneOf::Other(_) => SentReport::default(),
+        };
+        let plan = match self {
+            Self::CreateNamespace(path) => namespace::create(env, &path),
+            Self::CreateKeyring { path, lease } => {
+                keyring::create(env, &path, lease, None).map(|plan| plan.map(|created| created.change))
+            }
+            Self::SetQuota { scope, keys } => namespace::set_quota(env, &scope, Some(keys)),
+            Self::SetPolicy { scope, text } => policy::set_text(env, &scope, text),
+            Self::Grant { person, roles, scope, until } => {
+                role::grant(env, &person, &roles, &scope, until.map(TimeInput::At))
+            }
+            Self::Trust(Source::JoinTokens) => evidence::accept_join_tokens(env),
+            Self::Trust(Source::Cloud(_, cloud)) => return Ok(trust::cloud(env, cloud)?.map(trusted)),
+            Self::Trust(Source::File(path)) => return Ok(trust::file(env, &path, None, None)?.map(trusted)),
+            Self::TrustIssuer(new) => issuer::propose(env, new),
+            Self::SetFleet { name, fleet } => fleet::define(env, &name, &options_of(fleet)?),
+            Self::SetClient { path, client } => {
+                client::add::plan(env, &registration(&path, client)?).map(|plan| plan.map(|added| added.change))
+            }
+            Self::RevokeRole { holder, role, scope } => role::revoke(env, &holder.to_string(), &[role], &scope),
+            Self::Distrust(hash) => evidence::distrust(env, &evidence::hex(&hash)),
+            Self::DistrustIssuer(name) => issuer::distrust(env, &name),
+            Self::RevokeFleet(name) => {
+                return Ok(
+                    machine::revoke::fleet(env, &name, "removed from the tenant's file")?.map(|revoked| revoked.sent)
+                );
+            }
+            Self::RevokeClient(path) => {
+                parent_and_name(&path).and_then(|(keyring, name)| client::revoke::plan(env, keyring, name, None))
+            }
+        };
+        Ok(plan?.map(|outcome| outcome.sent))
+    }
+}
+
+/// Returns claims as the commands take them.
+pub(super) fn claim_options(claims: &BTreeMap<String, String>) -> Vec<String> {
+    claims.iter().map(|(name, value)| format!("{name}={value}")).collect()
+}
+
+fn options_of(Fleet { cloud, account, keyring, scope, hourly, term }: Fleet) -> Result<FleetOptions, AdminError> {
+    Ok(FleetOptions {
+        account: Some(account.parse().map_err(AdminError::usage)?),
+        issuer: cloud.rule().map(|rule| rule.issuer.clone()),
+        claims: cloud.rule().map(|rule| claim_options(&rule.claims)).unwrap_or_default(),
+        whole_subscription: cloud == FleetCloud::Azure,
+        keyring: Some(keyring),
+        scope: Some(scope),
+        hourly: Some(hourly),
+        term: Some(term),
+        ..FleetOptions::default()
+    })
+}
+
+fn registration(path: &str, client: Client) -> Result<Registration, AdminError> {
+    let (keyring, name) = parent_and_name(path)?;
+    let login = client.login.map(|rule| LoginOptions {
+        claims: claim_options(&rule.tokens.claims),
+        issuer: Some(rule.tokens.issuer),
+        audience: Some(rule.audience),
+        max_age: Some(rule.max_age),
+    });
+    Ok(Registration {
+        keyring: keyring.to_owned(),
+        name: name.to_owned(),
+        protocol: Some(client.protocol),
+        gateway: client.gateways.iter().map(ToString::to_string).collect(),
+        operations: client.operations.into_iter().collect(),
+        hourly: Some(client.hourly),
+        login: login.unwrap_or_default(),
+        ..Registration::default()
+    })
+}

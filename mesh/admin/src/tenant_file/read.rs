@@ -1,0 +1,347 @@
+//! Reads a tenant's file, and checks all of it before anything is compared or changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use keymesh_mesh::evidence::join;
+use keymesh_wire::body::{ClientOperation, ClientProtocol, EvidenceKind, Issuer, LoginRule, Role};
+use keymesh_wire::ids::{BlobHash, PrincipalId};
+use keymesh_wire::moment::TimeInput;
+use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::{hash, limits, text};
+use toml::Spanned;
+
+use super::format::{self, Class, VERSION};
+use super::operation::{Source, claim_options};
+use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, comparable, in_seconds};
+use crate::client::login::DEFAULT_MAX_AGE;
+use crate::client::{gateways, protocols};
+use crate::error::{AdminError, ErrorKind};
+use crate::evidence::published::Cloud;
+use crate::evidence::trust;
+use crate::fleet::{self, FleetOptions};
+use crate::issuer::{self, NewIssuer};
+use crate::policy::evaluation_context;
+use crate::session::env::Env;
+use crate::session::names;
+use crate::text::format::printable;
+
+const MAX_BYTES: usize = 8 * 1024 * 1024;
+
+/// The setup that a file describes.
+#[derive(Debug, Default)]
+pub(super) struct Wanted {
+    /// Its `evidence` is empty, because entries are trusted by their source.
+    pub setup: Setup,
+    pub sources: Vec<(Source, EvidenceKind, Vec<Vec<u8>>)>,
+    /// Entries that the file names only by their fingerprints.
+    pub kept: BTreeSet<BlobHash>,
+    /// Clients whose gateways were not found, with the reason.
+    pub without_gateways: BTreeMap<String, AdminError>,
+}
+
+/// A file with valid syntax.
+#[derive(Debug)]
+pub(super) struct TenantFile {
+    path: PathBuf,
+    text: String,
+    content: format::File,
+}
+
+pub(super) fn file(path: &Path) -> Result<TenantFile, AdminError> {
+    let text = text::read(path, MAX_BYTES).map_err(|error| AdminError::unreadable(error, "a tenant's file"))?;
+    let content = toml::from_str(&text).map_err(|error: toml::de::Error| {
+        let problem = text::toml_error_without_values(error.message(), error.span(), &text);
+        AdminError::new(ErrorKind::Content, format!("{}, {problem}", path.display()))
+    })?;
+    let file = TenantFile { path: path.to_owned(), text, content };
+    file.value(&file.content.version, "version", |version| {
+        (*version == VERSION).then_some(()).ok_or(format!("this program reads only version {VERSION}"))
+    })?;
+    Ok(file)
+}
+
+impl TenantFile {
+    /// Returns what the file wants. It may refer to namespaces, keyrings and machines that only the tenant has.
+    pub(super) fn for_tenant(&self, env: &Env, present: &mut Present) -> Result<Wanted, AdminError> {
+        let (file, mut wanted) = (&self.content, Wanted::default());
+        self.value(&file.tenant, "tenant", |named| match &present.tenant().name {
+            name if name == named => Ok(()),
+            name => Err(format!("the selected tenant is {name}; select the file's tenant with --tenant")),
+        })?;
+        self.places(&mut wanted.setup, present)?;
+        self.rights(&mut wanted.setup, present)?;
+        self.evidence(&mut wanted)?;
+        for (name, entry) in &file.fleets {
+            let (name, fleet) =
+                (self.value(entry, "fleets", |_| exact_name(name))?, self.fleet(name, entry, &wanted.setup, present)?);
+            wanted.setup.fleets.insert(name, vec![fleet]);
+        }
+        let principals = names::principal_names(env, present.tenant());
+        for (path, entry) in &file.clients {
+            let mut client = self.client(path, entry, &wanted.setup, present)?;
+            let find = |text: &String| match text.parse::<PrincipalId>() {
+                Ok(agent) => Ok(agent),
+                Err(_) => gateways::find(&mut present.part, &principals, text),
+            };
+            // A gateway can enrol only after the rest of the file is in effect.
+            match entry.get_ref().gateways.get_ref().iter().map(find).collect() {
+                Ok(agents) => client.gateways = agents,
+                Err(error) => _ = wanted.without_gateways.insert(path.clone(), error),
+            }
+            wanted.setup.clients.insert(path.clone(), client);
+        }
+        Ok(wanted)
+    }
+
+    fn places(&self, setup: &mut Setup, present: &Present) -> Result<(), AdminError> {
+        for path in &self.content.namespaces {
+            setup.namespaces.extend(self.value(path, "namespaces", |path| with_parents(path))?);
+        }
+        for (path, entry) in &self.content.keyrings {
+            let mut parents = self.value(entry, "keyrings", |_| match with_parents(path)? {
+                all if all.len() > 1 => Ok(all),
+                _ => Err(AdminError::usage(format!("{path} has no namespace")).hint("write NAMESPACE/KEYRING")),
+            })?;
+            parents.pop();
+            setup.namespaces.extend(parents);
+            let lease = match entry.get_ref() {
+                format::Keyring { class: Class::Quorum, lease: None } => None,
+                format::Keyring { class: Class::Leased, lease: Some(lease) } => {
+                    Some(self.value(lease, "lease", |text| {
+                        text.parse::<Millis>().map_err(AdminError::usage).and_then(crate::keyring::checked_lease)
+                    })?)
+                }
+                _ => {
+                    return Err(self.fault(
+                        entry,
+                        "lease",
+                        "a leased keyring needs one, such as \"10m\", and a quorum keyring has none",
+                    ));
+                }
+            };
+            setup.keyrings.insert(path.clone(), lease);
+        }
+        let both = |path: &String| setup.namespaces.contains(path) || present.setup.namespaces.contains(path);
+        if let Some((path, entry)) = self.content.keyrings.iter().find(|(path, _)| both(path)) {
+            return Err(self.fault(entry, "keyrings", format!("{path} is also a namespace; choose another name")));
+        }
+        match setup.namespaces.iter().find(|path| present.setup.keyrings.contains_key(*path)) {
+            Some(path) => {
+                Err(self.fault(&self.content.tenant, "tenant", format!("{path} is a keyring there, not a namespace")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn rights(&self, setup: &mut Setup, present: &Present) -> Result<(), AdminError> {
+        for (path, keys) in &self.content.quotas {
+            let scope = self.value(keys, "quotas", |_| scope(path, setup, present))?;
+            setup.quotas.insert(scope, *keys.get_ref());
+        }
+        for (path, entry) in &self.content.policies {
+            let (text, _) = match entry.get_ref() {
+                format::Policy { file: Some(file), text: None } => {
+                    self.value(file, "file", |file| evaluation_context::read(&self.next_to(file)))?
+                }
+                format::Policy { file: None, text: Some(text) } => self
+                    .value(text, "text", |text| evaluation_context::parsed(Path::new("in this text"), text.clone()))?,
+                _ => return Err(self.fault(entry, "policies", "a policy has either `file` or `text`")),
+            };
+            let scope = self.value(entry, "policies", |_| scope(path, setup, present))?;
+            setup.policies.insert(scope, vec![comparable(&text)]);
+        }
+        for entry in &self.content.roles {
+            let format::Roles { name, id, roles, scope: path, until } = entry.get_ref();
+            let holding = Holding {
+                name: self.value(name, "name", |name| exact_name(name))?,
+                until: until.as_ref().map(|until| self.value(until, "until", |text| date(text))).transpose()?,
+            };
+            let scope = self.value(path, "scope", |path| scope(path, setup, present))?;
+            for role in self.value(roles, "roles", |roles| known(roles, Role::KNOWN))? {
+                if setup.roles.insert(RoleKey { scope: scope.clone(), holder: *id, role }, holding.clone()).is_some() {
+                    return Err(self.fault(
+                        roles,
+                        "roles",
+                        format!("an earlier entry already gives this id the role {role} in {scope}"),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn evidence(&self, wanted: &mut Wanted) -> Result<(), AdminError> {
+        let format::Evidence { join_tokens, clouds, files, keep } = &self.content.evidence;
+        if *join_tokens {
+            wanted.sources.push((Source::JoinTokens, EvidenceKind::JoinToken, vec![join::TRUSTED.to_vec()]));
+        }
+        for name in clouds {
+            let cloud: Cloud = self.value(name, "clouds", |name| name.parse())?;
+            let roots = cloud.certificates().into_iter().map(|(_, root)| root).collect();
+            wanted.sources.push((Source::Cloud(name.get_ref().clone(), cloud), cloud.kind, roots));
+        }
+        for file in files {
+            let path = self.next_to(file.get_ref());
+            let (kind, roots) = self.value(file, "files", |_| trust::entries_in(&path))?;
+            wanted.sources.push((Source::File(path), kind, roots));
+        }
+        for text in keep {
+            wanted.kept.insert(BlobHash::from_bytes(self.value(text, "keep", |text| hash::read(text))?));
+        }
+        for (name, entry) in &self.content.issuers {
+            let format::Issuer { iss, keys, authority } = entry.get_ref();
+            let new = NewIssuer {
+                name: self.value(entry, "issuers", |_| exact_name(name))?,
+                iss: iss.clone(),
+                keys: match keys.get_ref() {
+                    address if address.contains("://") => address.clone(),
+                    file => self.next_to(file).display().to_string(),
+                },
+                authority: authority.as_deref().map(|file| self.next_to(file)),
+            };
+            let issuer: Issuer = self.value(keys, "keys", |_| new.read())?;
+            wanted.setup.issuers.insert(new.name, vec![issuer]);
+        }
+        Ok(())
+    }
+
+    fn fleet(
+        &self,
+        name: &str,
+        entry: &Spanned<format::Fleet>,
+        setup: &Setup,
+        present: &Present,
+    ) -> Result<Fleet, AdminError> {
+        let file = entry.get_ref();
+        let account: fleet::Account = self.value(&file.account, "account", |text| text.parse())?;
+        let options = FleetOptions {
+            account: Some(account.clone()),
+            issuer: file.issuer.clone(),
+            claims: claim_options(&file.claims),
+            whole_subscription: file.whole_subscription,
+            hourly: file.hourly,
+            term: file.term.as_ref().map(|term| self.value(term, "term", |text| text.parse())).transpose()?,
+            ..FleetOptions::default()
+        };
+        let (cloud, hourly, term) = self.value(entry, "fleets", |_| options.of_new_fleet(name, &account))?;
+        let keyring = self.value(&file.keyring, "keyring", |path| quorum_keyring(path, setup, present))?;
+        let scope = match &file.scope {
+            Some(path) => self.value(path, "scope", |path| scope(path, setup, present))?,
+            None => keyring.clone(),
+        };
+        Ok(Fleet { account: format!("{}:{}", cloud.provider(), account.id), cloud, keyring, scope, hourly, term })
+    }
+
+    /// Returns a client without its gateways.
+    fn client(
+        &self,
+        path: &str,
+        entry: &Spanned<format::Client>,
+        setup: &Setup,
+        present: &Present,
+    ) -> Result<Client, AdminError> {
+        let format::Client { protocol, gateways, operations, hourly, login } = entry.get_ref();
+        self.value(entry, "clients", |_| {
+            let (keyring, name) = names::parent_and_name(path)?;
+            exact_name(name).and_then(|_| quorum_keyring(keyring, setup, present))
+        })?;
+        self.value(entry, "protocol", |_| known(&[*protocol], ClientProtocol::KNOWN))?;
+        self.value(gateways, "gateways", |all| all.first().map(drop).ok_or("name at least one machine"))?;
+        let (usual_operations, usual_hourly) = protocols::defaults(*protocol);
+        let in_range = |hourly: &u32| match (1..=limits::CLIENT_HOURLY).contains(hourly) {
+            true => Ok(*hourly),
+            false => Err(format!("it has to be 1 to {}", limits::CLIENT_HOURLY)),
+        };
+        let rule = |login: &format::Login| {
+            let max_age = login.max_age.as_ref().map(|age| self.value(age, "max_age", |text| text.parse()));
+            let tokens =
+                self.value(entry, "login", |_| issuer::rule::read(&login.issuer, &claim_options(&login.claims)))?;
+            let (audience, max_age) =
+                (login.audience.trim().to_owned(), max_age.transpose()?.unwrap_or(DEFAULT_MAX_AGE));
+            let rule = LoginRule { tokens, audience, max_age };
+            self.value(entry, "login", |_| rule.check()).map(|()| rule)
+        };
+        Ok(Client {
+            protocol: *protocol,
+            gateways: BTreeSet::new(),
+            operations: match operations {
+                Some(all) => self.value(all, "operations", |all| known(all, ClientOperation::KNOWN))?,
+                None => usual_operations.into_iter().collect(),
+            },
+            hourly: hourly.as_ref().map_or(Ok(usual_hourly), |hourly| self.value(hourly, "hourly", in_range))?,
+            login: login.as_ref().map(rule).transpose()?,
+        })
+    }
+
+    /// Resolves a path in the file from the file's own directory.
+    fn next_to(&self, file: &str) -> PathBuf {
+        self.path.parent().unwrap_or(Path::new("")).join(file)
+    }
+
+    /// Converts a value. An error gets its line and field.
+    fn value<T, U, E: Display>(
+        &self,
+        at: &Spanned<T>,
+        field: &str,
+        read: impl FnOnce(&T) -> Result<U, E>,
+    ) -> Result<U, AdminError> {
+        read(at.get_ref()).map_err(|problem| self.fault(at, field, problem))
+    }
+
+    fn fault<T>(&self, at: &Spanned<T>, field: &str, problem: impl Display) -> AdminError {
+        let line = text::line_of(&self.text, at.span().start);
+        AdminError::new(ErrorKind::Content, format!("{}, line {line}, {field}: {problem}", self.path.display()))
+    }
+}
+
+/// Accepts a name only as the tenant would store it, because the next run compares the two.
+fn exact_name(text: &str) -> Result<String, AdminError> {
+    match names::new_name(text)? {
+        name if name == text => Ok(name),
+        name => Err(AdminError::usage(format!("write `{}` as `{name}`", printable(text)))),
+    }
+}
+
+/// Returns the paths of all namespaces around a path, and then the path.
+fn with_parents(path: &str) -> Result<Vec<String>, AdminError> {
+    let parts: Vec<String> = path.split('/').map(exact_name).collect::<Result<_, _>>()?;
+    Ok((1..=parts.len()).map(|end| parts[..end].join("/")).collect())
+}
+
+fn scope(path: &str, setup: &Setup, present: &Present) -> Result<String, AdminError> {
+    if setup.has_scope(path) || present.setup.has_scope(path) || !present.shows(path) {
+        return Ok(path.to_owned());
+    }
+    Err(AdminError::usage(format!("neither the file nor the tenant has a namespace or keyring `{}`", printable(path)))
+        .hint(format!("write its whole path, or {TENANT} for the tenant")))
+}
+
+fn quorum_keyring(path: &str, setup: &Setup, present: &Present) -> Result<String, AdminError> {
+    match setup.keyrings.get(path).or_else(|| present.setup.keyrings.get(path)) {
+        Some(Some(_)) => Err(AdminError::usage(format!("keyring {path} is leased")).hint("name a quorum keyring")),
+        None if present.shows(path) => {
+            Err(AdminError::usage(format!("neither the file nor the tenant has a keyring `{}`", printable(path)))
+                .hint("add it to `keyrings`"))
+        }
+        Some(None) | None => Ok(path.to_owned()),
+    }
+}
+
+fn date(text: &str) -> Result<WallTime, String> {
+    match text.parse().map_err(|error| format!("{error}"))? {
+        TimeInput::At(time) => Ok(in_seconds(time)),
+        TimeInput::Away(_) => {
+            Err("write a date such as \"2027-06-30\", because each run would extend a duration".to_owned())
+        }
+    }
+}
+
+/// Accepts a list with at least one value, if this version knows them all.
+fn known<T: Ord + Copy + Display>(values: &[T], all: &[T]) -> Result<BTreeSet<T>, String> {
+    match values.is_empty() || values.iter().any(|value| !all.contains(value)) {
+        true => Err(format!("choose from {}", all.iter().map(T::to_string).collect::<Vec<_>>().join(", "))),
+        false => Ok(values.iter().copied().collect()),
+    }
+}

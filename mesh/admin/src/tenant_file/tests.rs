@@ -1,0 +1,181 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keymesh_client::platform::System;
+use keymesh_wire::body::{
+    Body, ClientOperation, ClientProtocol, EvidenceKind, EvidenceRoot, NewPolicy, NewRoles, Role, RoleRevocation, Scope,
+};
+use keymesh_wire::ids::BlobHash;
+use serde_json::Value;
+
+use super::*;
+use crate::fleet::test_fleet::issuer;
+use crate::machine::permits::FOR_OWNERS;
+use crate::session::connect::{FetchedDocument, FetchedTenant};
+use crate::session::context::Context;
+use crate::session::env::Options;
+use crate::session::partial_tenant::PartialTenant;
+use crate::testing::document::{TestDocument, key_of};
+
+const START: &str = "version = 1\ntenant = \"acme\"\n";
+
+/// Returns a tenant with the keyring `dev/disks`, and the scope of that.
+fn tenant() -> (TestDocument, Scope) {
+    let mut tenant = TestDocument::tenant(1);
+    tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
+    let scope = Scope::Keyring(tenant.keyring());
+    tenant.make_block();
+    (tenant, scope)
+}
+
+fn decide(tenant: &mut TestDocument, body: &Body) {
+    tenant.sign("ann", body);
+    tenant.make_block();
+}
+
+fn present(tenant: &TestDocument) -> Present {
+    let held = FetchedDocument::unread(tenant.document.clone());
+    Present::of(PartialTenant::of_document(FetchedTenant { held, doors: Vec::new() }), &key_of("ann").principal())
+        .expect("unique")
+}
+
+/// Returns the subject and the state of each step.
+fn steps(tenant: &TestDocument, text: &str, extras: Extras) -> Result<Vec<String>, AdminError> {
+    let env = Env::in_memory(System::shared(), Context::default(), Options::default(), Arc::new(key_of("ann")));
+    let (folder, mut present) = (tempfile::tempdir().expect("a folder"), present(tenant));
+    let path = folder.path().join("tenant.toml");
+    std::fs::write(&path, text).expect("written");
+    let wanted = read::file(&path)?.for_tenant(&env, &mut present)?;
+    let steps = difference::between(&wanted, &present, extras, env.now());
+    let json = serde_json::to_value(Difference { tenant: "acme".into(), steps }.describe()).expect("JSON");
+    let line = |step: &Value| format!("{}: {}", step["subject"], step["state"]).replace('"', "");
+    Ok(json["steps"].as_array().expect("steps").iter().map(line).collect())
+}
+
+fn launcher(scope: Scope) -> Body {
+    let (principal, roles) = (key_of("eve").principal(), vec![Role::Launcher]);
+    Body::AssignRoles(NewRoles { principal, name: "eve".into(), scope, roles, until: None })
+}
+
+fn join_tokens() -> EvidenceRoot {
+    EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: keymesh_mesh::evidence::join::TRUSTED.to_vec() }
+}
+
+/// Returns a tenant with a role, a policy, evidence and an issuer, and its file.
+fn furnished() -> (TestDocument, Scope, String) {
+    let (mut tenant, scope) = tenant();
+    let policy = Body::SetPolicy(NewPolicy { scope, text: format!("{FOR_OWNERS}\r\n") });
+    for body in
+        [launcher(scope), policy, Body::TrustEvidence(join_tokens()), Body::TrustEvidence(issuer("ci").to_trusted())]
+    {
+        decide(&mut tenant, &body);
+    }
+    let file = export::of(&mut present(&tenant)).expect("no conflict").toml;
+    (tenant, scope, file)
+}
+
+#[test]
+fn an_exported_file_changes_nothing_however_it_is_saved() {
+    let (tenant, _, file) = furnished();
+    for text in [file.clone(), format!("\u{feff}{}", file.replace('\n', "\r\n"))] {
+        assert_eq!(steps(&tenant, &text, Extras::Prune).expect("valid"), [""; 0]);
+    }
+    assert_eq!(steps(&self::tenant().0, &file, Extras::Keep).expect("valid").len(), 4);
+}
+
+#[test]
+fn only_pruning_removes_rights() {
+    let (tenant, ..) = furnished();
+    for (extras, state) in [(Extras::Keep, "kept"), (Extras::Prune, "differs")] {
+        let found = steps(&tenant, START, extras).expect("valid");
+        assert!(found.len() == 4 && found.iter().all(|step| step.ends_with(state)), "{found:?}");
+    }
+    let without_permit = format!("{START}[policies.\"dev/disks\"]\ntext = \"\"");
+    for (extras, step) in
+        [(Extras::Keep, "policy of dev/disks: blocked"), (Extras::Prune, "policy of dev/disks: differs")]
+    {
+        assert_eq!(steps(&tenant, &without_permit, extras).expect("valid")[0], step);
+    }
+}
+
+#[test]
+fn pruning_keeps_a_forbid() {
+    let (mut tenant, scope) = tenant();
+    decide(&mut tenant, &Body::SetPolicy(NewPolicy { scope, text: "forbid (principal, action, resource);".into() }));
+    assert_eq!(steps(&tenant, START, Extras::Prune).expect("valid"), ["policy of dev/disks: kept"]);
+}
+
+#[test]
+fn a_file_gives_nothing_back_that_was_taken_away() {
+    let (mut tenant, scope, file) = furnished();
+    let role = RoleRevocation { principal: key_of("eve").principal(), role: Role::Launcher, scope };
+    let distrusted = [BlobHash::of(&join_tokens().certificate), issuer("ci").fingerprint()].map(Body::DistrustEvidence);
+    distrusted.iter().chain([&Body::RevokeGrant(role)]).for_each(|body| decide(&mut tenant, body));
+    // Neither a new scope nor another address escapes that.
+    let changed = file.replace("scope = \"dev/disks\"", "scope = \"dev/new\"").replace("/keys", "/other")
+        + "\n[keyrings.\"dev/new\"]\nclass = \"quorum\"";
+    for text in [file, changed] {
+        let found = steps(&tenant, &text, Extras::Prune).expect("valid");
+        assert_eq!(found.iter().filter(|step| step.ends_with("blocked")).count(), 3, "{found:?}");
+    }
+}
+
+#[test]
+fn errors_name_the_line_and_the_field() {
+    let role = |rest: &str| format!("[[roles]]\nname = \"eve\"\nid = \"{}\"\n{rest}", key_of("eve").principal());
+    for (text, place) in [
+        ("namespace = []".to_owned(), "line 3"),
+        ("namespaces = [\n\"a\",\n\"a//b\"]".to_owned(), "line 5, namespaces"),
+        ("\n[keyrings.disks]\nclass = \"quorum\"".to_owned(), "line 4, keyrings"),
+        ("[keyrings.\"dev/a\"]\nclass = \"leased\"\nlease = \"2d\"".to_owned(), "line 5, lease"),
+        ("[quotas]\ndisks = 5".to_owned(), "line 4, quotas"),
+        ("[policies.dev]\nfile = \"missing.cedar\"".to_owned(), "line 4, file"),
+        ("[policies.dev]\ntext = \"permit\"".to_owned(), "line 4, text"),
+        (role("roles = []\nscope = \"dev\""), "line 6, roles"),
+        (role("roles = [\"auditor\"]\nscope = \"dev\"\nuntil = \"30d\""), "line 8, until"),
+        ("[evidence]\nclouds = [\"gcp\"]".to_owned(), "line 4, clouds"),
+        ("[fleets.web]\naccount = \"aws:1\"\nkeyring = \"dev/disks\"".to_owned(), "line 4, account"),
+    ] {
+        let error = steps(&tenant().0, &format!("{START}{text}"), Extras::Keep).expect_err(&text);
+        assert!(
+            error.kind == ErrorKind::Content && error.message.contains(&format!("tenant.toml, {place}")),
+            "{error}"
+        );
+    }
+    let error = steps(&tenant().0, &START.replace("acme", "other"), Extras::Keep).expect_err("another tenant");
+    assert!(error.message.contains("line 2, tenant"), "{error}");
+}
+
+#[test]
+fn the_schema_has_the_fields_and_values_of_the_format() {
+    fn names(all: &[impl ToString]) -> Value {
+        all.iter().map(ToString::to_string).collect()
+    }
+    let schema: Value = serde_json::from_str(include_str!("../../../../docs/tenant.schema.json")).expect("JSON");
+    let at = |path: &str| {
+        schema.pointer(&path.replace('.', "/properties/").replace('*', "/additionalProperties")).expect(path)
+    };
+    assert_eq!(*at(".roles/items.roles/items/enum"), names(Role::KNOWN));
+    assert_eq!(*at(".clients*.protocol/enum"), names(ClientProtocol::KNOWN));
+    assert_eq!(*at(".clients*.operations/items/enum"), names(ClientOperation::KNOWN));
+    for (path, header) in [
+        ("", ""),
+        (".keyrings*", "[keyrings.a]"),
+        (".policies*", "[policies.a]"),
+        (".roles/items", "[[roles]]"),
+        (".evidence", "[evidence]"),
+        (".issuers*", "[issuers.a]"),
+        (".fleets*", "[fleets.a]"),
+        (".clients*", "[clients.a]"),
+        (".clients*.login", "[clients.a.login]"),
+    ] {
+        // The error for an unknown field lists the known ones.
+        let error = toml::from_str::<format::File>(&format!("{header}\nunknown = 1")).expect_err(header);
+        let known: BTreeSet<&str> = error.message().split('`').skip(3).step_by(2).collect();
+        assert_eq!(
+            known,
+            at(path)["properties"].as_object().expect(path).keys().map(String::as_str).collect(),
+            "{header}"
+        );
+    }
+}
