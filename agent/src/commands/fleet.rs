@@ -72,7 +72,10 @@ pub(super) fn as_member<T>(
             let text = format!("this machine's membership has ended; {}", fleet.not_renewed(&failure));
             Err(Failure { text, ..failure })
         }
-        Err(failure) => Err(Failure { text: format!("{}\n{}", refusal.text, fleet.not_renewed(&failure)), ..refusal }),
+        Err(failure) => {
+            let text = format!("{}\n{}", refusal.text, fleet.not_renewed(&failure));
+            Err(Failure { text, reason: refusal.reason.or(failure.reason), ..refusal })
+        }
     }
 }
 

@@ -66,7 +66,7 @@ reasons! {
     EvidenceIssuer = "evidence-issuer":
         "neither the evidence nor the tenant has all issuers of the certificate in Azure's document",
         "have an admin run `keymesh evidence trust --cloud azure`, and add the intermediate certificates from \
-        Microsoft's page \"Azure Certificate Authority details\" with `keymesh evidence trust --cert FILE`";
+        Microsoft's page \"Azure Certificate Authority details\" with `keymesh evidence trust --kind azure --cert FILE`";
     EvidenceZone = "evidence-zone":
         "the evidence names no zone, or one in a form that keymesh does not know",
         "have an admin look up the value with `keymesh audit --kind enrolment --decision refused`, and check \

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use keymesh_access::AddressCache;
 use keymesh_client::client::Trust;
 use keymesh_client::custodian_answers::RootQuorums;
 use keymesh_client::names::Candidate;
@@ -21,7 +22,10 @@ pub fn check(settings: &Settings, pins: Option<&Pins>, within: Duration) -> (Vec
             Vec::new(),
         );
     };
-    let (nodes, unresolved) = settings.config.all_nodes();
+    let (mut nodes, unresolved) = settings.config.all_nodes();
+    if nodes.is_empty() {
+        nodes = AddressCache::beside(settings.config.identity_file().0, mesh).candidates();
+    }
     // Remembered members would be updated on disk. This check sends nothing that a former member must not see.
     let probes = status::probe(&nodes, &Trust::Mesh(mesh), within);
     let answers: Vec<&Probe> = probes.iter().flatten().collect();

@@ -11,6 +11,7 @@ use keymesh_agent::shell;
 use keymesh_agent::volume::{NewVolume, read_token};
 use keymesh_wire::error::Code;
 use keymesh_wire::reason::Reason;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 
 use super::configuration;
@@ -35,7 +36,9 @@ pub(super) fn prepare(common: &Common, file: &JoinFile, disk: &Path, size: u64, 
     match (read_token(&Cryptsetup::find()?, disk), &file.key) {
         (Ok((_, token)), _) if file.keys().any(|key| key.id == token.key) => confirm(),
         (Ok((_, token)), _) if file.own_keys.is_some() => confirm().or_else(|mut failure| {
-            if failure.code == Some(Code::Refused) {
+            if failure.code == Some(Code::Refused)
+                && !failure.reason.is_some_and(|reason| matches!(reason, Reason::Revoked | Reason::FleetRevoked))
+            {
                 let machine = shell::word(instance(&Settings::read(common)?, file)?);
                 failure.text += &format!(
                     "\nIf the disk is from another machine, admins run: keymesh key assign {} {machine}",

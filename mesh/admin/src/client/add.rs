@@ -89,7 +89,7 @@ pub fn plan(env: &Env, add: &Registration) -> Result<Plan<Outcome<Option<SecretB
     changes.held.load_clients()?;
     let known = changes.held.tenant().client(&place.keyring, &name).map(|client| client.new.clone());
     let mut client = add.registration(env, &mut changes.held, &place, (name.as_str(), known.as_ref()))?;
-    match login::rule_after(add, changes.held.tenant(), &client)? {
+    match login::rule_after(add, &changes.held, &client)? {
         Some(rule) => client.credentials = vec![Credential::Login(rule)],
         None => client.credentials.retain(|known| !matches!(known, Credential::Login(_))),
     }

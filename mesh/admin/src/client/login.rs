@@ -1,6 +1,5 @@
 //! Clients that log in with an issuer's tokens instead of a secret.
 
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{ClientProtocol, LoginRule, NewClient};
 use keymesh_wire::time::Millis;
@@ -10,6 +9,7 @@ use super::configuration::Configuration;
 use crate::error::AdminError;
 use crate::issuer::rule;
 use crate::session::final_rights::needs_upgrade;
+use crate::session::partial_tenant::PartialTenant;
 
 /// Kubernetes replaces a pod's token within an hour, although it can be valid for a year.
 pub(crate) const DEFAULT_MAX_AGE: Millis = Millis::seconds(2 * 3600);
@@ -27,7 +27,7 @@ pub struct LoginOptions {
 /// Returns the rule that a client has after the command, if any. `client` has its present credentials.
 pub(super) fn rule_after(
     add: &Registration,
-    tenant: &TenantState,
+    part: &PartialTenant,
     client: &NewClient,
 ) -> Result<Option<LoginRule>, AdminError> {
     let (has_options, wants_secret) = (add.login != LoginOptions::default(), add.new_secret || add.token);
@@ -46,17 +46,13 @@ pub(super) fn rule_after(
             either().hint("add --drop-old to end its present logins, or register a second client for the keyring")
         );
     }
-    if has_options {
-        add.login.applied_to(known, tenant).map(Some)
-    } else {
-        Ok(known.filter(|_| !wants_secret).cloned())
-    }
+    if has_options { add.login.applied_to(known, part).map(Some) } else { Ok(known.filter(|_| !wants_secret).cloned()) }
 }
 
 impl LoginOptions {
-    fn applied_to(&self, known: Option<&LoginRule>, tenant: &TenantState) -> Result<LoginRule, AdminError> {
-        if !tenant.has(Rule::CLIENTS_LOG_IN_WITH_TOKENS) {
-            return Err(needs_upgrade(tenant));
+    fn applied_to(&self, known: Option<&LoginRule>, part: &PartialTenant) -> Result<LoginRule, AdminError> {
+        if !part.tenant().has(Rule::CLIENTS_LOG_IN_WITH_TOKENS) {
+            return Err(needs_upgrade(part.tenant()));
         }
         let missing = |flag| AdminError::usage(format!("logins with tokens need {flag}"));
         let issuer = self.issuer.as_ref().or(known.map(|known| &known.tokens.issuer));
@@ -66,7 +62,7 @@ impl LoginOptions {
             None => self.claims.clone(),
         };
         let login = LoginRule {
-            tokens: rule::parse(tenant, issuer.ok_or_else(|| missing("--issuer NAME"))?, &claims)?,
+            tokens: rule::parse(part, issuer.ok_or_else(|| missing("--issuer NAME"))?, &claims)?,
             audience: audience.ok_or_else(|| missing("--audience TEXT, such as the gateway's name"))?.trim().to_owned(),
             max_age: self.max_age.or(known.map(|known| known.max_age)).unwrap_or(DEFAULT_MAX_AGE),
         };

@@ -61,9 +61,23 @@ pub fn read(env: &Env, name: &str) -> Result<FleetExplanation, AdminError> {
         let mut gathered = gather(env, &placed_doors(env, tenant, part.doors()), &query)?;
         gathered.expect_from(tenant, &principal_names(env, tenant));
         let missing_logs = gathered.silent.keys().cloned().collect();
-        let refusals = unresolved(gathered.into_records().collect());
-        Ok(FleetExplanation { fleet: FleetReport::of(tenant, status), refusals, missing_logs })
+        let (fleet, mut records) = (FleetReport::of(tenant, status), gathered.into_records().collect::<Vec<_>>());
+        // The report shows whether the fleet is revoked now, and a machine's revocation may have been lifted since.
+        let refused = records.iter().filter(|record| is_for_revocation(record));
+        let mut revoked = BTreeSet::new();
+        for instance in refused.filter_map(|record| record.instance.clone()).collect::<BTreeSet<_>>() {
+            if part.machine(&instance)?.first_revocation().is_some_and(|revocation| revocation.fleet.is_none()) {
+                revoked.insert(Some(instance));
+            }
+        }
+        records.retain(|record| !is_for_revocation(record) || revoked.contains(&record.instance));
+        Ok(FleetExplanation { fleet, refusals: unresolved(records), missing_logs })
     })
+}
+
+/// Returns true if a revocation of the machine or its fleet caused this refusal.
+pub(crate) fn is_for_revocation(record: &AuditRecord) -> bool {
+    matches!(record.cause(), Some(Reason::Revoked | Reason::FleetRevoked))
 }
 
 /// Groups the refusals by reason. Leaves out those after which a node allowed another such request of the agent.

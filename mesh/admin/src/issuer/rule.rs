@@ -8,12 +8,12 @@ use keymesh_wire::body::TokenRule;
 use keymesh_wire::printable::printable;
 
 use crate::error::AdminError;
+use crate::session::partial_tenant::PartialTenant;
 
 /// Returns the rule with these claims, each written as `NAME=VALUE`. The trust in its issuer may still wait for endorsements.
-pub fn parse(tenant: &TenantState, issuer: &str, claims: &[String]) -> Result<TokenRule, AdminError> {
-    let may_follow = tenant.pending.iter().any(|proposal| proposal.kind == "trust-evidence");
-    if tenant.issuer(issuer).is_none() && !may_follow {
-        return Err(unknown_issuer(tenant, issuer));
+pub fn parse(part: &PartialTenant, issuer: &str, claims: &[String]) -> Result<TokenRule, AdminError> {
+    if part.tenant().issuer(issuer).is_none() && !part.has_pending("trust-evidence") {
+        return Err(unknown_issuer(part.tenant(), issuer));
     }
     read(issuer, claims)
 }

@@ -54,6 +54,15 @@ pub fn find(env: &Env, text: &str) -> Result<Vec<Restriction>, AdminError> {
     let Some(first) = found.first() else {
         let what = "revoked machine or fleet, suspended person or key, or key to be destroyed";
         let missing = AdminError::not_found(what, text, "the mesh and the selected tenant");
+        let tenants = places.read.iter().filter_map(|place| place.document().tenant());
+        let of_fleet = tenants.filter(|tenant| Some(tenant.tenant) == selected).find_map(|tenant| {
+            let fleet =
+                tenant.enrolment(text)?.holders.values().find_map(|claim| claim.facts.fleet().map(str::to_owned))?;
+            tenant
+                .denial_of_fleet(&fleet)
+                .map(|_| format!("its whole fleet is revoked; to undo that: keymesh lift fleet:{fleet}"))
+        });
+        let missing = of_fleet.into_iter().fold(missing, AdminError::hint);
         return Err(places.gaps().iter().fold(missing.hint("see `keymesh lift --help`"), AdminError::hint));
     };
     if found.iter().any(|other| other.id != first.id) {

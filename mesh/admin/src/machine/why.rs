@@ -20,7 +20,7 @@ use self::pending::PendingChange;
 use self::service::{Outage, Service};
 use super::permits;
 use crate::error::AdminError;
-use crate::fleet::why::{Refusal, unresolved};
+use crate::fleet::why::{Refusal, is_for_revocation, unresolved};
 use crate::policy::explain::{self, AccessExplanation, NoRefusal};
 use crate::policy::requests::Requests;
 use crate::session::audit_log::{gather, placed_doors};
@@ -124,7 +124,9 @@ fn report(
             let votes = gather(env, &doors, &all)?
                 .into_records()
                 .filter(|record| matches!(record.kind, AuditKind::Enrolment | AuditKind::KeyVote));
-            refused_votes = unresolved(votes.filter(|record| record.asker == Some(holder.agent)).collect());
+            // The answer itself names a revocation that is still in force.
+            let own = votes.filter(|record| record.asker == Some(holder.agent) && !is_for_revocation(record));
+            refused_votes = unresolved(own.collect());
         }
         let requests = Requests::read(env, &doors, tenant, Some(&machine.instance), 1)?;
         let last = requests.records.last();

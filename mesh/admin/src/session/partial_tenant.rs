@@ -207,6 +207,14 @@ impl PartialTenant {
         }
     }
 
+    /// Returns true if a statement of this kind waits for admins or for a block.
+    pub fn has_pending(&self, kind: &str) -> bool {
+        match &self.source {
+            Source::Quorum(quorum) => quorum.overview().pending.iter().any(|proposal| proposal.kind == kind),
+            Source::Whole(held) => held.tenant().pending.iter().any(|proposal| proposal.kind == kind),
+        }
+    }
+
     /// Returns doors that may hold the document, starting with those that were queried.
     pub fn doors(&self) -> &[Door] {
         &self.doors

@@ -302,8 +302,8 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("expiring-certificate", Warning, Check::Keys(keys::ending_certificates))
         .says("a certificate that verifies new machines expires soon, without a successor")
         .remedy(
-            "`keymesh evidence trust --cert FILE --tenant TENANT` with the provider's next file; see `keymesh \
-             evidence list --tenant TENANT`",
+            "`keymesh evidence trust --cert FILE --tenant TENANT` with the provider's next file, or \
+             a new `--tdx-exception`; see `keymesh evidence list --tenant TENANT`",
         )
         .limits_nodes(),
     Condition::new("closed-fleet", Warning, Check::Keys(fleets::closed))

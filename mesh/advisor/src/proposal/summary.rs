@@ -1,6 +1,7 @@
 //! What a proposal would do, in one line.
 
 use keymesh_mesh::evidence;
+use keymesh_mesh::evidence::tdx::Exception;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{
     Body, CommitteeSpec, EditOp, EvidenceKind, Forgetting, MaskScope, Named, Role, Scope, Subject, Verdict,
@@ -147,6 +148,15 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             let machine = gone.machine.as_ref().map(|machine| format!("machine {} of ", exact(machine)));
             let place = scope(&Scope::Keyring(gone.keyring));
             format!("revoke {}client {} of {place}", machine.unwrap_or_default(), gone.name)
+        }
+        Body::TrustEvidence(root)
+            if root.kind == EvidenceKind::TdxQuote
+                && let Some(Exception { platform, until }) = Exception::from_trusted(&root.certificate) =>
+        {
+            format!(
+                "accept TDX hosts of platform {platform} until {}, although their known flaws can expose keys",
+                moment(until)
+            )
         }
         Body::TrustEvidence(root) => {
             let of = evidence::describe(root.kind, &root.certificate)

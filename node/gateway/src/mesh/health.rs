@@ -88,8 +88,8 @@ impl MeshService {
             Ok(()) => self.failing_reads().await.map_or(Health::Serving, |reason| Health::Unreachable { reason }),
             Err(ServiceError::Refused) => Health::Rejected {
                 reason:
-                    "the custodians refuse this machine; enrol it (keymesh-agent enrol) and register a client for it \
-                         (keymesh client add)"
+                    "the custodians refuse this machine; register a client for it (keymesh client add), and enrol it \
+                         unless it is enrolled (keymesh-agent join)"
                         .to_owned(),
             },
             Err(error) => Health::Unreachable { reason: error.to_string() },

@@ -237,3 +237,47 @@ fn admins_can_tell_the_roots_of_a_cloud_apart() {
     scene.typed("bob", "evidence trust --cloud aws", "", 0, "trusted");
     assert!(scene.admin("evidence list").to_string().contains("region eu-west-1"));
 }
+
+#[test]
+fn advice_follows_the_revocations_that_are_in_force() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (machine, join) = (scene.start(1), scene.join("data.img"));
+    ok(&machine, &join);
+    let mut wrong = Vec::new();
+    for subject in ["fleet:web", &machine.instance] {
+        scene.admin(&format!("revoke {subject} --reason test"));
+        let said = machine.agent.run(join.split(' ')).expect("it runs").printed().value.to_string();
+        wrong.extend(Some(said).filter(|said| said.contains("key assign")));
+        if subject == "fleet:web" {
+            let said = scene.says(&format!("lift {}", machine.instance), 1, "");
+            wrong.extend(Some(said).filter(|said| !said.contains("keymesh lift fleet:web")));
+        }
+        scene.admin(&format!("lift {subject}"));
+        ok(&machine, TEST);
+        for asked in ["fleet:web", &machine.instance] {
+            let why = scene.mesh.net.cli_as("admin").run(["--tenant", "acme", "why", asked]).expect("it runs");
+            wrong.extend(Some(why.printed().value.to_string()).filter(|said| said.contains("revoked\"")));
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
+}
+
+#[test]
+fn a_client_can_name_an_issuer_that_waits_for_endorsements() {
+    let scene = Scene::new(Account::Azure, "");
+    let gateway = scene.start(1);
+    ok(&gateway, &scene.account.join("web"));
+    scene.add_bob();
+    scene.admin("issuer trust ci --iss https://ci.example --keys https://127.0.0.1:1/keys");
+    let rule = "--issuer ci --audience keys --claim sub=job";
+    scene.admin(&format!("client add default/app job --protocol vault --gateway {} {rule}", gateway.instance));
+}
+
+#[test]
+fn admins_see_the_end_and_the_risk_of_an_exception() {
+    let scene = Scene::new(Account::Gcp, "");
+    scene.admin("evidence trust --cloud intel");
+    scene.add_bob();
+    scene.admin("evidence trust --tdx-exception 00806F050000 --until 2099-01-01");
+    assert!(scene.typed("bob", "inbox", "", 0, "until 2099-01-01").contains("known flaws"));
+}

@@ -128,6 +128,11 @@ fn doctor_counts_the_pinned_custodians_and_reports_a_missing_configuration() {
     let doctor =
         |line: &str| machine.agent.run(line.split(' ')).expect("it runs").printed().value["findings"].to_string();
     assert!(doctor("doctor").contains("doctor JOIN-FILE"));
+    ok(&machine, &scene.account.join("web"));
+    let (config, without) = (machine.dir.join("agent.toml"), |line: &&str| !line.starts_with("nodes"));
+    let text = fs::read_to_string(&config).expect("a configuration");
+    fs::write(&config, text.lines().filter(without).collect::<Vec<_>>().join("\n")).expect("written");
+    assert!(doctor("doctor").contains("every node with a known address answers"), "the agent remembers the addresses");
     for (node, is_too_few) in [(2, false), (1, true)] {
         scene.mesh.net.kill(&[node]);
         assert_eq!(doctor("doctor ../../web.join").contains("may be too few"), is_too_few, "without node {node}");
