@@ -62,7 +62,7 @@ for mount in ("team/production", "team/staging"):
 found = secrets.read_secret_version(path, mount_point="team/production", raise_on_deleted_version=True)
 assert found["data"]["data"] == {"password": "team/production"}
 staging = hvac.Client(env["VAULT_URL"], vault.token, verify=env["CA"], namespace="staging")
-with fails(InvalidRequest, "namespace"):
+with fails(Forbidden, "namespace"):
     staging.secrets.kv.v2.create_or_update_secret(path, {"password": "another"})
 with fails(InvalidRequest, "skip_child_token"):
     vault.auth.token.create()

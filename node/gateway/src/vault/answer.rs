@@ -121,11 +121,13 @@ pub(super) struct Failure {
     status: StatusCode,
     /// Absent if clients expect an empty list of errors.
     error: Option<String>,
+    /// True if Vault refuses the same request with this status, so that clients depend on it.
+    is_as_in_vault: bool,
 }
 
 impl Failure {
     pub(super) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, error: Some(error.into()) }
+        Self { status, error: Some(error.into()), is_as_in_vault: false }
     }
 
     /// Returns the failure for an invalid request.
@@ -140,7 +142,7 @@ impl Failure {
 
     /// Returns the failure for something that does not exist. Custodians must have confirmed it.
     pub(super) fn absent() -> Self {
-        Self { status: StatusCode::NOT_FOUND, error: None }
+        Self { status: StatusCode::NOT_FOUND, error: None, is_as_in_vault: false }
     }
 
     /// Returns the failure for a path that exists in no version of Vault, or not in keymesh.
@@ -156,6 +158,25 @@ impl Failure {
     /// Returns the failure for a request that may succeed later. Clients repeat it.
     pub(super) fn unavailable(error: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
+    }
+
+    /// Marks a refusal that Vault has, too. It keeps its status in [`Failure::of_write`].
+    pub(super) fn like_vault(self) -> Self {
+        Self { is_as_in_vault: true, ..self }
+    }
+
+    /// Returns the failure for a change of a secret: 503 if a retry may succeed, and otherwise 403.
+    ///
+    /// Castellan, OpenStack's library, takes 400, 404, 405, 413 and 429 for success, and would report a key as stored.
+    pub(super) fn of_write(self) -> Self {
+        match self.status {
+            _ if self.is_as_in_vault => self,
+            StatusCode::NOT_FOUND if self.error.is_none() => ServiceError::Conflict.into(),
+            status if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() => {
+                Self { status: StatusCode::SERVICE_UNAVAILABLE, ..self }
+            }
+            _ => Self { status: StatusCode::FORBIDDEN, ..self },
+        }
     }
 
     /// Returns true if a retry may succeed.
@@ -192,7 +213,7 @@ impl From<ServiceError> for Failure {
 
 impl From<FieldError> for Failure {
     fn from(error: FieldError) -> Self {
-        Self::invalid(error.to_string())
+        Self::invalid(error.to_string()).like_vault()
     }
 }
 

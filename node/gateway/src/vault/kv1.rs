@@ -35,7 +35,7 @@ async fn read(call: &Call<'_>, name: &str) -> Outcome {
 
 async fn write(call: &Call<'_>, name: &str) -> Outcome {
     if call.fields.is_empty() {
-        return Err(Failure::invalid("missing data fields"));
+        return Err(Failure::invalid("missing data fields").like_vault());
     }
     let data = serde_json::to_string(call.fields.all()).map_err(|error| Failure::invalid(error.to_string()))?;
     let attributes = Record::Plain.to_bytes()?;

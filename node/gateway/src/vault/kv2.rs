@@ -84,13 +84,13 @@ async fn find(call: &Call<'_>, name: &str) -> Result<Option<Secret>, Failure> {
 }
 
 fn data<'a>(call: &'a Call<'_>) -> Result<&'a RawValue, Failure> {
-    call.fields.object("data")?.ok_or_else(|| Failure::invalid("no data provided"))
+    call.fields.object("data")?.ok_or_else(|| Failure::invalid("no data provided").like_vault())
 }
 
 fn versions(call: &Call<'_>) -> Result<Vec<u32>, Failure> {
     // Version 0 means the newest elsewhere, but not here.
     let versions: Vec<u32> = call.fields.numbers("versions")?.into_iter().filter(|number| *number > 0).collect();
-    if versions.is_empty() { Err(Failure::invalid("No version number provided")) } else { Ok(versions) }
+    if versions.is_empty() { Err(Failure::invalid("No version number provided").like_vault()) } else { Ok(versions) }
 }
 
 fn mount_settings() -> Outcome {
@@ -130,13 +130,15 @@ async fn write(call: &Call<'_>, name: &str, data: Data<'_>) -> Outcome {
             found.as_ref().map_or((0, false), |found| (found.latest, found.settings.cas_required));
         match cas {
             Some(cas) if cas != latest => {
-                return Err(Failure::invalid("check-and-set parameter did not match the current version"));
+                return Err(Failure::invalid("check-and-set parameter did not match the current version").like_vault());
             }
-            None if is_required => return Err(Failure::invalid("check-and-set parameter required for this call")),
+            None if is_required => {
+                return Err(Failure::invalid("check-and-set parameter required for this call").like_vault());
+            }
             _ => {}
         }
         let written = match (&found, data) {
-            (None, Data::Merge(_)) => return Err(Failure::absent()),
+            (None, Data::Merge(_)) => return Err(Failure::absent().like_vault()),
             (None, Data::Replace(data)) => {
                 let record = Secret::first_record(1, Settings::default(), wall());
                 let attributes = Record::Versioned(record).to_bytes()?;
@@ -147,7 +149,7 @@ async fn write(call: &Call<'_>, name: &str, data: Data<'_>) -> Outcome {
                 let new = match data {
                     Data::Replace(data) => value(data.get()),
                     Data::Merge(patch) => {
-                        let version = secret.version(0).ok_or_else(Failure::absent)?;
+                        let version = secret.version(0).ok_or_else(|| Failure::absent().like_vault())?;
                         if version.is_gone(wall()) {
                             return gone(&secret.describe(version));
                         }
@@ -220,7 +222,7 @@ async fn change_settings(call: &Call<'_>, name: &str) -> Outcome {
             secret.settings = changed_settings(secret.settings, call)?;
             store(call, &secret, now).await
         }
-        None if call.verb == Verb::Patch => Err(Failure::absent()),
+        None if call.verb == Verb::Patch => Err(Failure::absent().like_vault()),
         None => {
             let record = Secret::first_record(0, changed_settings(Settings::default(), call)?, now);
             let attributes = Record::Versioned(record).to_bytes()?;
@@ -270,7 +272,7 @@ fn check_custom(custom: &BTreeMap<String, String>) -> Result<(), Failure> {
         None if custom.len() > 64 => format!("it has {} fields; the limit is 64", custom.len()),
         None => return Ok(()),
     };
-    Err(Failure::invalid(format!("custom_metadata validation failed: {problem}")))
+    Err(Failure::invalid(format!("custom_metadata validation failed: {problem}")).like_vault())
 }
 
 async fn delete_all(call: &Call<'_>, name: &str) -> Outcome {

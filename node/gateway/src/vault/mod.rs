@@ -5,6 +5,7 @@
 //!
 //! Guarantees: every request except logins and health checks needs a token, and custodians verify each use of a key
 //! themselves. A 404 without an error text means that enough custodians agree; if too few answer, the status is 503.
+//! A change of a secret that is not stored gets 403 or 503, except for refusals that Vault has, too.
 //! Secrets are copied to the buffers of the HTTP server, which are not wiped.
 
 mod answer;
@@ -41,7 +42,7 @@ use self::answer::{Failure, Outcome};
 use self::call::Call;
 use self::fields::Fields;
 use self::mounts::Engine;
-use self::request::{Path, Verb};
+use self::request::{Path, Query, Verb};
 use self::sessions::Sessions;
 use self::transit::KnownKeys;
 use crate::http::ClientAddress;
@@ -107,7 +108,18 @@ async fn respond(
             Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, error))
         }
     };
+    let outcome = outcome.map_err(|failure| if changes_secret(&method, &uri) { failure.of_write() } else { failure });
     outcome.map_or_else(Failure::into_response, |answer| answer.into_response(&id))
+}
+
+/// Returns true if a request may be meant to change a secret, even if its path is invalid.
+fn changes_secret(method: &Method, uri: &Uri) -> bool {
+    let is_for_secret = |path: Path| match &path.segments()[..] {
+        ["auth" | "sys", ..] => false,
+        path => !matches!(mounts::split(path), Some((Engine::Transit, ..))),
+    };
+    matches!(Verb::of(method, &Query::default()), Ok(Verb::Write | Verb::Patch | Verb::Delete))
+        && Path::parse(uri.path(), Verb::Read).map_or(true, is_for_secret)
 }
 
 impl Vault {
@@ -126,7 +138,7 @@ impl Vault {
         if let Some(outcome) = sys::answer_anyone(service, verb, &query, &path) {
             return outcome;
         }
-        let fields = || Fields::from_body(body).map_err(Failure::invalid);
+        let fields = || Fields::from_body(body).map_err(|error| Failure::invalid(error).like_vault());
         let check = |client: &RegisteredClient| namespaces::check(headers, client, verb, &path);
         match (verb, &path[..]) {
             (Verb::Write, ["auth", "approle", "login"]) => return auth::login(service, &fields()?, check),

@@ -57,7 +57,7 @@ impl Path {
             .ok_or_else(|| Failure::invalid("the path is not a UTF-8 text with valid percent signs"))?;
         let inner = path.strip_suffix('/').unwrap_or(&path);
         if inner.len() < path.len() && matches!(verb, Verb::Write | Verb::Patch | Verb::Delete) {
-            return Err(Failure::invalid("cannot write to a path ending in '/'"));
+            return Err(Failure::invalid("cannot write to a path ending in '/'").like_vault());
         }
         if inner.chars().any(char::is_control) {
             return Err(Failure::invalid("the path has characters that cannot be printed"));

@@ -6,6 +6,7 @@ mod logins;
 mod mounts;
 mod refusals;
 mod versions;
+mod writes;
 
 use std::sync::Arc;
 

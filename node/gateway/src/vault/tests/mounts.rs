@@ -23,7 +23,10 @@ impl Scene {
 
     async fn expect_refusal(&self, request: &str, body: Value, named: &str) {
         let (status, answer) = self.send(request, &body).await;
-        assert!(status == 400 && text(&answer, "/errors/0").contains(named), "{request}: {status} {answer}");
+        let changes_secret =
+            !["GET", "LIST", "POST /v1/transit", "POST /v1/auth"].iter().any(|start| request.starts_with(start));
+        let expected = if changes_secret { 403 } else { 400 };
+        assert!(status == expected && text(&answer, "/errors/0").contains(named), "{request}: {status} {answer}");
     }
 }
 

@@ -250,8 +250,8 @@ async fn bodies_and_values_have_limits() {
         .talk(&[
             ("POST /v1/secret/data/app", data(fits), 200, json!({ "data": { "version": 1 } })),
             ("GET /v1/secret/data/app", NONE, 200, json!({ "data": data(fits) })),
-            ("POST /v1/secret/data/app", data(exceeds), 413, errors("the value is longer than 65536 bytes")),
-            ("POST /v1/secret/data/app", data(256 * 1024), 413, json!({})),
+            ("POST /v1/secret/data/app", data(exceeds), 403, errors("the value is longer than 65536 bytes")),
+            ("POST /v1/secret/data/app", data(256 * 1024), 403, json!({})),
             ("POST /v1/transit/encrypt/app", json!({ "plaintext": plaintext }), 200, json!({})),
         ])
         .await;
@@ -267,7 +267,7 @@ async fn bodies_and_values_have_limits() {
         ("OPTIONS /v1/secret/data/app", "", 405),
         ("GET /v1/transit/encrypt/app", "", 405),
         ("POST /v1/transit/sign/app", "{}", 405),
-        ("POST /v1/secret/config", "{}", 405),
+        ("POST /v1/secret/config", "{}", 403),
     ] {
         let response = scene.send_raw(request, &[("x-vault-token", scene.token.as_str())], body.to_owned()).await;
         assert_eq!(response.status().as_u16(), status, "{request} {body}");
