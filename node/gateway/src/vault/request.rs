@@ -52,6 +52,11 @@ pub(super) struct Path(String);
 impl Path {
     /// Decodes and checks a path, once.
     pub(super) fn parse(encoded: &str, verb: Verb) -> Result<Self, Failure> {
+        if encoded.starts_with("//") {
+            // Vault 1 redirects instead, after which some clients repeat a write as a read and report success.
+            let error = "request paths must be canonical; remove the slash at the end of the gateway's address";
+            return Err(Failure::invalid(error).like_vault());
+        }
         let unknown = || Failure::unknown_path("paths of this API start with `/v1/`");
         let path = decode(encoded.strip_prefix("/v1/").ok_or_else(unknown)?)
             .ok_or_else(|| Failure::invalid("the path is not a UTF-8 text with valid percent signs"))?;

@@ -4,6 +4,7 @@ mod clients;
 mod failures;
 mod logins;
 mod mounts;
+mod paths;
 mod refusals;
 mod versions;
 mod writes;
