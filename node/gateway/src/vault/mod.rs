@@ -1,7 +1,7 @@
 //! The HTTP API of HashiCorp Vault and OpenBao: key-value secrets, and encryption under hidden keys.
 //!
-//! `request.rs` parses the path, `sessions.rs` finds the client by its token, `mounts.rs` finds the mount, and its
-//! engine answers: `kv1.rs`, `kv2.rs` or `transit.rs`.
+//! `request.rs` parses the path, `sessions.rs` finds the client by its token, `mounts.rs` finds the mount, and
+//! `engines.rs` lets its engine answer: `kv1.rs`, `kv2.rs` or `transit.rs`.
 //!
 //! Guarantees: every request except logins and health checks needs a token, and custodians verify each use of a key
 //! themselves. A 404 without an error text means that enough custodians agree; if too few answer, the status is 503.
@@ -11,6 +11,8 @@
 mod answer;
 mod auth;
 mod call;
+mod declarations;
+mod engines;
 mod fields;
 mod kv1;
 mod kv2;
@@ -155,13 +157,9 @@ impl Vault {
         let call = Call { service, locks, known_keys, login, caller, verb, query, fields };
         match &path[..] {
             ["auth", path @ ..] => auth::answer(&call, &self.sessions, token, path),
-            ["sys", path @ ..] => sys::answer(&call, headers, path),
+            ["sys", path @ ..] => sys::answer(&call, headers, path).await,
             ["identity" | "cubbyhole", ..] => Err(Failure::unknown_path("unsupported path")),
-            path => match mounts::split(path).ok_or_else(Failure::absent)? {
-                (Engine::Kv1, mount, path) => kv1::answer(&call, &mount, path).await,
-                (Engine::Kv2, mount, path) => kv2::answer(&call, &mount, path).await,
-                (Engine::Transit, mount, path) => transit::answer(&call, mount.as_str(), path).await,
-            },
+            path => engines::answer(&call, path).await,
         }
     }
 }

@@ -20,15 +20,27 @@ pub(super) enum Engine {
     Transit,
 }
 
+impl Engine {
+    /// Returns the key-value engine of an undeclared mount.
+    pub(super) fn usual(mount: &str) -> Self {
+        if is_kv1(mount) { Self::Kv1 } else { Self::Kv2 }
+    }
+}
+
 /// The name of a mount, with slashes between its parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mount(String);
 
 /// Splits a path into its mount and the rest; `None` if it is empty.
 pub(super) fn split<'p>(path: &'p [&'p str]) -> Option<(Engine, Mount, &'p [&'p str])> {
-    let (first, below) = path.split_first()?;
+    split_as(path, Engine::usual(path.first()?))
+}
+
+/// Splits a path whose mount has this engine.
+pub(super) fn split_as<'p>(path: &'p [&'p str], engine: Engine) -> Option<(Engine, Mount, &'p [&'p str])> {
+    let (_, below) = path.split_first()?;
     let mount = |parts: usize| Mount(path[..parts].join("/"));
-    if is_kv1(first) {
+    if engine == Engine::Kv1 {
         return Some(match below.iter().position(|segment| *segment == KV1_END) {
             Some(end) => (Engine::Kv1, mount(1 + end), &below[end + 1..]),
             None => (Engine::Kv1, mount(1), below),
@@ -39,8 +51,8 @@ pub(super) fn split<'p>(path: &'p [&'p str]) -> Option<(Engine, Mount, &'p [&'p 
     Some((if is_transit { Engine::Transit } else { Engine::Kv2 }, mount(1 + end), &below[end..]))
 }
 
-/// Returns true if a mount has version 1 of the key-value engine.
-pub(super) fn is_kv1(mount: &str) -> bool {
+/// Returns true if an undeclared mount has version 1 of the key-value engine.
+fn is_kv1(mount: &str) -> bool {
     mount.split('/').next().is_some_and(|first| first == "kv" || first.starts_with("kv1-"))
 }
 
@@ -53,9 +65,9 @@ fn is_area(segment: &str) -> bool {
 /// It asks about `team/a` for both `kv get team/a` and `kv get -mount=team/a db`, and then replaces the mount by the answer.
 /// With the answer `team`, all mounts below `team` would be one. With the whole path, its requests keep all parts:
 /// `team/a/data` and `team/a/data/db`.
-pub(super) fn announced_to_commands(path: &[&str]) -> String {
+pub(super) fn announced_to_commands(path: &[&str], engine: Engine) -> String {
     match path {
-        [first, _, ..] if is_kv1(first) => format!("{}/{KV1_END}", path.join("/")),
+        [_, _, ..] if engine == Engine::Kv1 => format!("{}/{KV1_END}", path.join("/")),
         [first, below @ ..] if below.iter().any(|segment| is_area(segment)) => (*first).to_owned(),
         _ => path.join("/"),
     }

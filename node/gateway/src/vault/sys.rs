@@ -1,7 +1,7 @@
 //! The state of this gateway, and its mounts.
 //!
-//! Every name is a mount: `kv` and names that start with `kv1-` have the key-value engine's version 1. All others have version
-//! 2 and the transit engine.
+//! Every name is a mount. Unless it is declared, `kv` and names that start with `kv1-` have the key-value engine's version 1. All
+//! others have version 2 and the transit engine.
 
 use axum::http::{HeaderMap, StatusCode, header};
 use keymesh_client::system::wall;
@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 
 use super::answer::{Answer, Failure, Outcome};
 use super::call::Call;
-use super::mounts::{self, is_kv1};
+use super::declarations;
+use super::mounts::{self, Engine};
 use super::request::{Query, Verb};
 use crate::service::{Health, KeyService};
 
 /// The version of Vault's API that clients should expect, and the version of this program.
 const VERSION: &str = concat!("1.15.0+keymesh.", env!("CARGO_PKG_VERSION"));
-/// The mounts that clients see in lists.
+/// The mounts that clients see in lists, in addition to the declared ones.
 const USUAL: [&str; 3] = ["kv", "secret", "transit"];
 /// Vault's own default, in seconds.
 const LEASE_SECONDS: u64 = 768 * 3600;
@@ -58,26 +59,33 @@ fn health(is_sealed: bool, query: &Query) -> Outcome {
 }
 
 /// Answers a request below `sys`.
-pub(super) fn answer(call: &Call<'_>, headers: &HeaderMap, path: &[&str]) -> Outcome {
+pub(super) async fn answer(call: &Call<'_>, headers: &HeaderMap, path: &[&str]) -> Outcome {
     match (call.verb, path) {
-        (Verb::Read, ["mounts"]) => Answer::system(usual_mounts()),
+        (Verb::Read, ["mounts"]) => Answer::system(listed_mounts(call).await?),
         (Verb::Read, ["mounts", mount @ .., "tune"]) if !mount.is_empty() => {
             let mut description = lease_settings(LEASE_SECONDS);
             description["description"] = "".into();
-            description["options"] = kv_options(&mount.join("/"));
+            description["options"] = kv_options(engine_of(call, mount[0]).await?);
             Answer::system(description)
         }
-        (Verb::Read, ["mounts", mount @ ..]) => Answer::system(describe(&mount.join("/"))),
-        (Verb::Read, ["internal", "ui", "mounts"]) => Answer::data(&json!({ "secret": usual_mounts(), "auth": {} })),
+        (Verb::Read, ["mounts", mount @ ..]) => {
+            Answer::system(describe(&mount.join("/"), engine_of(call, mount[0]).await?))
+        }
+        (Verb::Write, ["mounts", mount]) => declarations::declare(call, mount).await,
+        (Verb::Read, ["internal", "ui", "mounts"]) => {
+            Answer::data(&json!({ "secret": listed_mounts(call).await?, "auth": {} }))
+        }
         (Verb::Read, ["internal", "ui", "mounts", path @ ..]) => {
-            let mount = if is_from_command(headers) { mounts::announced_to_commands(path) } else { path[0].to_owned() };
-            let mut description = describe(path[0]);
+            let engine = engine_of(call, path[0]).await?;
+            let mount =
+                if is_from_command(headers) { mounts::announced_to_commands(path, engine) } else { path[0].to_owned() };
+            let mut description = describe(path[0], engine);
             description["path"] = format!("{mount}/").into();
             Answer::data(&description)
         }
         (Verb::Write, ["capabilities-self"]) => capabilities(call),
         (_, ["mounts", ..]) => Err(Failure::unsupported(
-            "unsupported operation; every name is a mount already, so leave out `vault secrets enable` and `vault_mount`",
+            "unsupported operation; only mounts with one part can be declared, and none can be changed or removed",
         )),
         _ => Err(Failure::unknown_path("unsupported path")),
     }
@@ -89,8 +97,21 @@ fn is_from_command(headers: &HeaderMap) -> bool {
     headers.contains_key("x-vault-request") && agent.starts_with(b"Go-http-client/")
 }
 
-fn usual_mounts() -> Value {
-    USUAL.iter().map(|mount| (format!("{mount}/"), describe(mount))).collect()
+async fn listed_mounts(call: &Call<'_>) -> Result<Value, Failure> {
+    let mut mounts = declarations::all(call).await?;
+    for mount in USUAL {
+        mounts.entry(mount.to_owned()).or_insert_with(|| undeclared(mount));
+    }
+    Ok(mounts.iter().map(|(mount, engine)| (format!("{mount}/"), describe(mount, *engine))).collect())
+}
+
+async fn engine_of(call: &Call<'_>, mount: &str) -> Result<Engine, Failure> {
+    Ok(declarations::find(call, mount).await?.unwrap_or_else(|| undeclared(mount)))
+}
+
+/// Returns the engine that clients see for an undeclared mount.
+fn undeclared(mount: &str) -> Engine {
+    if mount == "transit" { Engine::Transit } else { Engine::usual(mount) }
 }
 
 fn lease_settings(seconds: u64) -> Value {
@@ -98,12 +119,16 @@ fn lease_settings(seconds: u64) -> Value {
 }
 
 /// Returns the version of the key-value engine, as text. Clients choose their paths by it.
-fn kv_options(mount: &str) -> Value {
-    json!({ "version": if is_kv1(mount) { "1" } else { "2" } })
+fn kv_options(engine: Engine) -> Value {
+    json!({ "version": if engine == Engine::Kv1 { "1" } else { "2" } })
 }
 
-fn describe(mount: &str) -> Value {
-    let (kind, options) = if mount == "transit" { ("transit", Value::Null) } else { ("kv", kv_options(mount)) };
+fn describe(mount: &str, engine: Engine) -> Value {
+    let (kind, options) = if engine == Engine::Transit && !mount.contains('/') {
+        ("transit", Value::Null)
+    } else {
+        ("kv", kv_options(engine))
+    };
     json!({
         "type": kind,
         "description": "",

@@ -1,6 +1,7 @@
 //! Conversations with the API, as clients have them.
 
 mod clients;
+mod declarations;
 mod failures;
 mod logins;
 mod mounts;
