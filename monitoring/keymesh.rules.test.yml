@@ -49,6 +49,10 @@ tests:
         values: 0+10x1600
       - series: keymesh_gateway_writes_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="unknown"}
         values: 0+1x1600
+      - series: keymesh_gateway_client_hourly_ratio{job="keymesh-gateway",instance="g1",client="db",keyring="ring_00"}
+        values: 0.7x1600
+      - series: keymesh_gateway_client_throttled{job="keymesh-gateway",instance="g1",client="db",keyring="ring_00"}
+        values: 0x1600
       - { series: 'keymesh_gateway_unreachable_issuers{job="keymesh-gateway",instance="g1"}', values: 0x1600 }
       - { series: 'keymesh_gateway_client_end_seconds{job="keymesh-gateway",instance="g1",client="db"}', values: 9999999x1600 }
       - { series: 'keymesh_gateway_certificate_end_seconds{job="keymesh-gateway",instance="g1"}', values: 9999999x1600 }
@@ -344,6 +348,12 @@ tests:
         values: 5x200
       - series: keymesh_gateway_writes_total{job="keymesh-gateway",instance="g1",protocol="kmip",outcome="unavailable"}
         values: 0+1x200
+      - series: keymesh_gateway_client_hourly_ratio{job="keymesh-gateway",instance="g1",client="db",keyring="ring_00"}
+        values: 0.5x200
+      - series: keymesh_gateway_client_hourly_ratio{job="keymesh-gateway",instance="g3",client="db",keyring="ring_00"}
+        values: 0.4x200
+      - series: keymesh_gateway_client_throttled{job="keymesh-gateway",instance="g1",client="db",keyring="ring_00"}
+        values: 1x200
       - { series: 'keymesh_gateway_unreachable_issuers{job="keymesh-gateway",instance="g1"}', values: 1x320 }
       - series: keymesh_gateway_client_end_seconds{job="keymesh-gateway",instance="g1",client="db",keyring="ring_00"}
         values: 96000x200
@@ -384,6 +394,20 @@ tests:
           - exp_labels: { severity: warning, instance: g1 }
             exp_annotations:
               summary: Most writes through g1 fail; its log says why
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
+      - alertname: KeymeshGatewayClientNearLimit
+        eval_time: 160m
+        exp_alerts:
+          - exp_labels: { severity: warning, client: db, keyring: ring_00 }
+            exp_annotations:
+              summary: The client db has used 80 % of its hourly limit; raise it with keymesh client add --hourly
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
+      - alertname: KeymeshGatewayClientThrottled
+        eval_time: 160m
+        exp_alerts:
+          - exp_labels: { severity: critical, client: db, keyring: ring_00 }
+            exp_annotations:
+              summary: Nodes throttle the client db; check its hourly limit
               runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alertname: KeymeshGatewayIssuerUnreachable
         eval_time: 160m

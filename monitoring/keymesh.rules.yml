@@ -259,6 +259,23 @@ groups:
         annotations:
           summary: "Most writes through {{ $labels.instance }} fail; its log says why"
           runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
+      # The limit applies to all gateways of a client together.
+      - alert: KeymeshGatewayClientNearLimit
+        expr: sum by (client, keyring) (keymesh_gateway_client_hourly_ratio{job="keymesh-gateway"}) >= 0.8
+        for: 1m
+        keep_firing_for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The client {{ $labels.client }} has used 80 % of its hourly limit; raise it with keymesh client add --hourly"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
+      - alert: KeymeshGatewayClientThrottled
+        expr: max by (client, keyring) (keymesh_gateway_client_throttled{job="keymesh-gateway"}) == 1
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Nodes throttle the client {{ $labels.client }}; check its hourly limit"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#a-gateway-fails
       - alert: KeymeshGatewayIssuerUnreachable
         expr: keymesh_gateway_unreachable_issuers{job="keymesh-gateway"} > 0
         for: 15m

@@ -45,6 +45,7 @@ pub fn client(name: &str, protocol: ClientProtocol) -> RegisteredClient {
         objects: Default::default(),
         credentials: Vec::new(),
         operations: ClientOperation::KNOWN.iter().copied().collect(),
+        hourly: 10_000,
         until: None,
         index: None,
         login: None,

@@ -6,6 +6,7 @@
 //! | Who are the custodians, and which admins may name them? | `custodians.rs`; `admins.rs` |
 //! | Which clients does this gateway serve? | `clients.rs` |
 //! | Can clients read? | `health.rs` |
+//! | Is a client near its hourly limit? | `hourly_use.rs` |
 //! | What does each operation check and do? | `operations.rs` |
 //! | What is in a keyring? | `objects.rs`, `stored.rs`, `survey.rs`, `names.rs` |
 //! | How does it change, and what is the outcome of a change? | `creations.rs`, `changes.rs`; `parents.rs`, `submissions.rs` |
@@ -26,6 +27,7 @@ mod dishonest_nodes;
 mod encryption;
 mod error;
 mod health;
+mod hourly_use;
 mod index_keys;
 mod names;
 mod objects;
@@ -63,6 +65,7 @@ use self::custodians::{Custodians, Keyring};
 use self::derived_keys::DerivedKeys;
 use self::encryption::Encryption;
 use self::health::HealthState;
+pub use self::hourly_use::Used;
 use self::objects::{LIST_AGE, Objects};
 use self::requests::Requests;
 use crate::logins::Logins;
@@ -147,6 +150,7 @@ impl MeshService {
                 clients.iter().any(|client| client.keyring == *keyring && client.name == name)
             };
             self.objects.values.retain(is_registered);
+            self.objects.requests.hourly_use.retain(is_registered);
             self.derived.retain(is_registered);
             self.objects.retain(&clients.iter().map(|client| client.keyring).collect());
             tokio::time::sleep(clients::REFRESH_INTERVAL).await;
@@ -161,6 +165,11 @@ impl MeshService {
     /// Returns all clients, including those whose registration has ended.
     pub fn all_clients(&self) -> Vec<Arc<RegisteredClient>> {
         self.clients.all()
+    }
+
+    /// Returns what a client has used of its hourly limit through this gateway.
+    pub fn used_by(&self, client: &RegisteredClient) -> Used {
+        self.objects.requests.hourly_use.of(client)
     }
 
     /// Checks that a client may do this, and returns its keyring. Custodians check it again, if the request needs them.

@@ -15,7 +15,7 @@ use keymesh_wire::time::WallTime;
 
 use crate::mesh::MeshService;
 use crate::metrics::Metrics;
-use crate::service::{Health, KeyService as _};
+use crate::service::{Health, KeyService as _, RegisteredClient};
 use crate::tls::ListenerCertificate;
 
 /// What the pages show.
@@ -80,7 +80,24 @@ async fn metrics(State(monitored): State<Arc<Monitored>>) -> String {
     let help = "Connections refused because there were too many.";
     gauge(&mut out, "connections_refused", help, [(String::new(), refused)]);
     logins(&mut out, &monitored.service);
+    hourly_use(&mut out, &monitored.service);
     out
+}
+
+fn hourly_use(out: &mut String, service: &MeshService) {
+    let (mut shares, mut throttled) = (Vec::new(), Vec::new());
+    for client in service.all_clients() {
+        let used = service.used_by(&client);
+        shares.push((labels(&client), used.items as f64 / f64::from(client.hourly.max(1))));
+        throttled.push((labels(&client), u8::from(used.is_throttled)));
+    }
+    gauge(out, "client_hourly_ratio", "Share of its hourly limit that a client used through this gateway.", shares);
+    gauge(out, "client_throttled", "1 if nodes throttled a client in the last five minutes.", throttled);
+}
+
+fn labels(client: &RegisteredClient) -> String {
+    // Clients' names contain no characters that need escaping.
+    format!("{{client=\"{}\",keyring=\"{}\"}}", client.name, client.keyring.short())
 }
 
 fn logins(out: &mut String, service: &MeshService) {
@@ -96,8 +113,7 @@ fn client_ends(service: &MeshService) -> Vec<(String, u64)> {
     for client in service.all_clients() {
         let certificates = client.credentials.iter().filter_map(Credential::until);
         if let Some(WallTime(end)) = certificates.chain(client.until).min() {
-            // Clients' names contain no characters that need escaping.
-            ends.push((format!("{{client=\"{}\",keyring=\"{}\"}}", client.name, client.keyring.short()), end / 1000));
+            ends.push((labels(&client), end / 1000));
         }
     }
     ends

@@ -97,6 +97,8 @@ pub struct RegisteredClient {
     pub objects: BTreeSet<String>,
     pub credentials: Vec<Credential>,
     pub operations: BTreeSet<ClientOperation>,
+    /// The number of items that each custodian computes for the client in an hour.
+    pub hourly: u32,
     pub until: Option<WallTime>,
     /// The key that encrypts the attributes of its objects, if the registration names one.
     pub index: Option<KeyId>,

@@ -69,7 +69,7 @@ impl ClientList {
     /// Returns the clients that are registered at this time.
     fn registered(&self) -> Vec<Arc<RegisteredClient>> {
         let client = |entry: &ClientEntry| {
-            let NewClient { keyring, name, protocol, credentials, keys, operations, until, index, .. } =
+            let NewClient { keyring, name, protocol, credentials, keys, operations, hourly, until, index, .. } =
                 entry.client.clone();
             let objects = keys.iter().map(|key| self.names.get(key).cloned().unwrap_or_else(|| key.to_string()));
             Arc::new(RegisteredClient {
@@ -79,6 +79,7 @@ impl ClientList {
                 objects: objects.collect(),
                 credentials,
                 operations: operations.into_iter().collect(),
+                hourly,
                 until,
                 index,
                 login: self.login_of(entry),

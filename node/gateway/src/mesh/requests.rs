@@ -29,6 +29,7 @@ use keymesh_wire::sign::{Identity, Signer as _, SigningError};
 use super::connections::Connections;
 use super::custodians::{Custodians, Root};
 use super::health::Doubts;
+use super::hourly_use::HourlyUse;
 use crate::service::{Caller, ServiceError};
 
 /// A version of a key, as the custodians know it.
@@ -49,6 +50,7 @@ pub struct Requests {
     pub mesh: MeshId,
     pub tenant: TenantId,
     pub doubts: Doubts,
+    pub hourly_use: HourlyUse,
     connections: Connections,
     custodians: Arc<Custodians>,
     publics: Publics,
@@ -89,7 +91,15 @@ struct Signed {
 
 impl Requests {
     pub fn new(mesh: MeshId, tenant: TenantId, connections: Connections, custodians: Arc<Custodians>) -> Self {
-        Self { mesh, tenant, doubts: Doubts::default(), connections, custodians, publics: Publics::default() }
+        Self {
+            mesh,
+            tenant,
+            doubts: Doubts::default(),
+            hourly_use: HourlyUse::default(),
+            connections,
+            custodians,
+            publics: Publics::default(),
+        }
     }
 
     /// Asks the custodians to do `task` with a version, and combines their answers.
@@ -104,11 +114,13 @@ impl Requests {
         within: Duration,
         combine: impl Fn(&Reply) -> Result<T, Unusable> + Clone + Send + 'static,
     ) -> Result<T, ServiceError> {
+        let items = task.items();
         let signed = Arc::new(self.sign(caller, wanted, task));
         let nodes = self.custodians.all().await?.nodes.clone();
         let work = move |session: &mut Session| signed.exchange(session, &combine);
         let result = self.connections.first(nodes, within, work).await.map_err(ServiceError::from);
         self.doubts.note(&caller.client, &result);
+        self.hourly_use.note(&caller.client, items, &result);
         result.inspect_err(|_| self.custodians.doubt())
     }
 
