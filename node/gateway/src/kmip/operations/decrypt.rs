@@ -12,8 +12,7 @@ use crate::service::ServiceError;
 pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Writer, Failure> {
     let id = context.target(payload)?;
     let iv = payload.bytes(tags::IV_COUNTER_NONCE)?;
-    let iv =
-        iv.ok_or_else(|| Failure::field("the request has no IV/Counter/Nonce; Encrypt returned it with the data"))?;
+    let iv = iv.ok_or_else(|| Failure::field("the request has no IV/Counter/Nonce; send the one that Encrypt used"))?;
     let key = find_key(context, id, payload, USE_DECRYPT).await?;
     let now = context.store.now;
     let is_early = key.record.attributes.date(attributes::PROCESS_START_DATE).is_some_and(|start| start > now);

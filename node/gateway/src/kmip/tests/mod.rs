@@ -5,6 +5,7 @@ mod authentication;
 mod batches;
 mod connections;
 mod encoding;
+mod encryption;
 mod failures;
 mod lifecycle;
 mod templates;
