@@ -18,6 +18,7 @@ pub const CRYPTOGRAPHIC_ALGORITHM: &str = "Cryptographic Algorithm";
 pub const CRYPTOGRAPHIC_LENGTH: &str = "Cryptographic Length";
 pub const CRYPTOGRAPHIC_USAGE_MASK: &str = "Cryptographic Usage Mask";
 pub const CRYPTOGRAPHIC_PARAMETERS: &str = "Cryptographic Parameters";
+pub const CERTIFICATE_TYPE: &str = "Certificate Type";
 pub const DIGEST: &str = "Digest";
 pub const STATE: &str = "State";
 pub const INITIAL_DATE: &str = "Initial Date";
@@ -68,6 +69,7 @@ const STANDARD: &[Standard] = &[
     single(CRYPTOGRAPHIC_LENGTH, 0, Kind::Integer, Setter::Creation),
     several(CRYPTOGRAPHIC_PARAMETERS, 0, Kind::Structure, Setter::Client),
     single("Cryptographic Domain Parameters", 0, Kind::Structure, Setter::Creation),
+    single(CERTIFICATE_TYPE, 0, Kind::Enumeration, Setter::Creation),
     several(DIGEST, 0, Kind::Structure, Setter::Server),
     single("Operation Policy Name", 0, Kind::Text, Setter::Client),
     single(CRYPTOGRAPHIC_USAGE_MASK, 0, Kind::Integer, Setter::Client),

@@ -51,6 +51,7 @@ enumerations! {
 
     /// The kinds of objects that this server stores.
     ObjectType {
+        Certificate = 0x01,
         SymmetricKey = 0x02,
         PublicKey = 0x03,
         PrivateKey = 0x04,

@@ -76,7 +76,7 @@ pub struct Record {
     /// The Key Compression Type.
     #[n(2)]
     pub compression: Option<u32>,
-    /// The Secret Data Type or Opaque Data Type.
+    /// The Secret Data Type, Opaque Data Type or Certificate Type.
     #[n(3)]
     pub data_type: Option<u32>,
     /// True if the key material is a structure, whose items are the value.

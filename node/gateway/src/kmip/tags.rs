@@ -42,6 +42,9 @@ tags! {
     BATCH_ERROR_CONTINUATION_OPTION = 0x42_000E "Batch Error Continuation Option";
     BATCH_ITEM = 0x42_000F "Batch Item";
     BLOCK_CIPHER_MODE = 0x42_0011 "Block Cipher Mode";
+    CERTIFICATE = 0x42_0013 "Certificate";
+    CERTIFICATE_TYPE = 0x42_001D "Certificate Type";
+    CERTIFICATE_VALUE = 0x42_001E "Certificate Value";
     COMMON_TEMPLATE_ATTRIBUTE = 0x42_001F "Common Template-Attribute";
     COMPROMISE_OCCURRENCE_DATE = 0x42_0021 "Compromise Occurrence Date";
     CREDENTIAL = 0x42_0023 "Credential";

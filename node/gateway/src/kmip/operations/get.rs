@@ -35,6 +35,10 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
     response.text(tags::UNIQUE_IDENTIFIER, &id.to_string());
     response.structure(object_tag(object_type), |writer| match object_type {
         ObjectType::Template => record.template().iter().for_each(|attribute| attribute.write(writer)),
+        ObjectType::Certificate => {
+            write_number(writer, tags::CERTIFICATE_TYPE, record.data_type);
+            writer.bytes(tags::CERTIFICATE_VALUE, value.expose_secret());
+        }
         ObjectType::OpaqueObject => {
             write_number(writer, tags::OPAQUE_DATA_TYPE, record.data_type);
             writer.bytes(tags::OPAQUE_DATA_VALUE, value.expose_secret());

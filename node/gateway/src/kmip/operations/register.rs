@@ -1,4 +1,4 @@
-//! Register: stores a key, a secret, any other data, or a template.
+//! Register: stores a key, a certificate, a secret, any other data, or a template.
 
 use keymesh_client::system::randomness;
 use keymesh_wire::secret::SecretBytes;
@@ -16,8 +16,9 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
     context.placeholder = None;
     let object_type = payload.enumeration(tags::OBJECT_TYPE)?;
     let object_type = object_type.ok_or(TtlvError::Invalid(tags::OBJECT_TYPE))?;
-    let object_type = ObjectType::from_number(object_type)
-        .ok_or_else(|| Failure::field("this server stores only keys, secret data, opaque objects and templates"))?;
+    let object_type = ObjectType::from_number(object_type).ok_or_else(|| {
+        Failure::field("this server stores only keys, certificates, secret data, opaque objects and templates")
+    })?;
     let object = payload.structure(object_tag(object_type))?;
     let object = object.ok_or_else(|| Failure::field("the request has no object of the type that it names"))?;
     let attributes = new_attributes::read(&context.store, payload.structure(tags::TEMPLATE_ATTRIBUTE)?).await?;
@@ -34,6 +35,7 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
 /// Returns the tag of the structure that contains an object.
 pub fn object_tag(object_type: ObjectType) -> Tag {
     match object_type {
+        ObjectType::Certificate => tags::CERTIFICATE,
         ObjectType::SymmetricKey => tags::SYMMETRIC_KEY,
         ObjectType::PublicKey => tags::PUBLIC_KEY,
         ObjectType::PrivateKey => tags::PRIVATE_KEY,
@@ -56,6 +58,15 @@ fn read_object(
             let value = object.bytes(tags::OPAQUE_DATA_VALUE)?.unwrap_or_default();
             data_type = object.enumeration(tags::OPAQUE_DATA_TYPE)?;
             return Ok((Record { data_type, ..Record::new(object_type, attributes) }, SecretBytes::copy_of(value)));
+        }
+        ObjectType::Certificate => {
+            // The server only stores the certificate, so it does not parse it.
+            let value = object.bytes(tags::CERTIFICATE_VALUE)?.unwrap_or_default();
+            let number =
+                object.enumeration(tags::CERTIFICATE_TYPE)?.ok_or(TtlvError::Invalid(tags::CERTIFICATE_TYPE))?;
+            attributes.set(attributes::CERTIFICATE_TYPE, Value::Enumeration(number));
+            let record = Record { data_type: Some(number), ..Record::new(object_type, attributes) };
+            return Ok((record, SecretBytes::copy_of(value)));
         }
         ObjectType::Template => {
             // A template has no value, but every key of the mesh has one.

@@ -90,8 +90,9 @@ async fn synology_dsm() {
                 |_, writer| functions(writer, 1..=6),
                 "Operation 1, Operation 2, Operation 3, Operation 4, Operation 8, Operation 10, Operation 11, \
                  Operation 12, Operation 13, Operation 14, Operation 15, Operation 18, Operation 19, Operation 20, \
-                 Operation 24, Operation 30, Operation 31, Operation 32, Object Type 2, Object Type 3, Object Type 4, \
-                 Object Type 6, Object Type 7, Object Type 8, Vendor Identification `keymesh`, Server Information ()",
+                 Operation 24, Operation 30, Operation 31, Operation 32, Object Type 1, Object Type 2, Object Type 3, \
+                 Object Type 4, Object Type 6, Object Type 7, Object Type 8, Vendor Identification `keymesh`, \
+                 Server Information ()",
             ),
             (Locate, |_, writer| name(writer, LONG_NAME), ""),
             (
@@ -510,7 +511,7 @@ async fn storage_array_with_one_message() {
         }),
     ]);
     let expected = [
-        "Object Type 2, Object Type 3, Object Type 4, Object Type 6, Object Type 7, Object Type 8, \
+        "Object Type 1, Object Type 2, Object Type 3, Object Type 4, Object Type 6, Object Type 7, Object Type 8, \
          Vendor Identification `keymesh`, Server Information ()",
         "Unique Identifier #0",
         "Object Type 7, Unique Identifier #0, Secret Data (Secret Data Type 1, \

@@ -3,6 +3,7 @@
 mod appliances;
 mod authentication;
 mod batches;
+mod certificates;
 mod connections;
 mod encoding;
 mod encryption;
