@@ -57,17 +57,24 @@ impl Difference {
     /// Carries out the steps in their order, each after `agree` has accepted its plan. Skips those that the signer may not take.
     /// Stops at any other error, because a later step could give a right that the failed one should have limited.
     pub fn apply(self, env: &Env, mut agree: impl FnMut(&mut Plan<SentReport>) -> Result<(), AdminError>) -> Applied {
-        let mut has_failed = false;
+        let (mut has_failed, mut uncreated) = (false, Vec::<String>::new());
         let take = |step: Step| {
             let entry = report::planned(&step);
             let Action::Run(operation) = step.action else { return entry };
             if has_failed {
                 return entry.ended(State::Failed, "not tried, because an earlier step failed");
             }
+            // Commands complete a short path, and could find another place than the one that is missing.
+            let is_needed = |path: &&String| operation.places().iter().any(|place| setup::contains(path, place));
+            if let Some(path) = uncreated.iter().find(is_needed) {
+                return entry.ended(State::WaitsForAdmins, format!("{path} does not exist yet"));
+            }
+            let created = operation.created().map(str::to_owned);
             let sent = operation.plan(env).and_then(|mut plan| agree(&mut plan).and_then(|()| plan.apply(env)));
             match sent {
                 Ok(sent) => entry.sent(sent),
                 Err(error) if matches!(error.kind, ErrorKind::NotEntitled | ErrorKind::Hidden) => {
+                    uncreated.extend(created);
                     entry.ended(State::WaitsForAdmins, error.message)
                 }
                 Err(error) => {

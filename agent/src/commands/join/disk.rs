@@ -11,7 +11,6 @@ use keymesh_agent::shell;
 use keymesh_agent::volume::{NewVolume, read_token};
 use keymesh_wire::error::Code;
 use keymesh_wire::reason::Reason;
-use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 
 use super::configuration;

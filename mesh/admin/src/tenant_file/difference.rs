@@ -1,6 +1,6 @@
 //! Compares what a file wants with what a tenant has, and decides what to do about each difference.
 //!
-//! A pipeline repeats its file after a key was stolen. So no step gives back what someone took away, whoever signs.
+//! A pipeline repeats its file after a key was stolen. So no step gives back a right that was revoked, even for an admin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use crate::text::format::{count, list_words};
 use crate::text::names::keyring_path;
 use crate::text::time::{exact_span, moment};
 
-/// What happens to rights that only the tenant has.
+/// The treatment of rights that only the tenant has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extras {
     Keep,

@@ -47,6 +47,8 @@ pub fn export(env: &Env) -> Result<Exported, AdminError> {
 pub(super) fn of(present: &mut Present) -> Result<Exported, AdminError> {
     let agents: Vec<_> = present.setup.clients.values().flat_map(|client| client.gateways.iter().copied()).collect();
     let machines = gateways::instances(&mut present.part, agents)?;
+    let mut fleets = present.setup.fleets.clone();
+    fleets.retain(|name, _| present.tenant().denial_of_fleet(name).is_none());
     let setup = &present.setup;
     let (evidence, issuers) = trust(present)?;
     let file = format::File {
@@ -65,7 +67,7 @@ pub(super) fn of(present: &mut Present) -> Result<Exported, AdminError> {
         roles: roles(setup),
         evidence,
         issuers,
-        fleets: entries(&setup.fleets, |name, all| Ok(fleet(only(all, &format!("fleet {name}"), "fleet add")?)))?,
+        fleets: entries(&fleets, |name, all| Ok(fleet(only(all, &format!("fleet {name}"), "fleet add")?)))?,
         clients: entries(&setup.clients, |_, client| {
             let name = |agent| machines.get(agent).cloned().unwrap_or_else(|| agent.to_string());
             Ok(format::Client {

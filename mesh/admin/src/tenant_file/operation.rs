@@ -49,6 +49,27 @@ pub(super) enum Operation {
 }
 
 impl Operation {
+    /// Returns the path of the namespace or keyring that it creates.
+    pub(super) fn created(&self) -> Option<&str> {
+        if let Self::CreateNamespace(path) | Self::CreateKeyring { path, .. } = self { Some(path) } else { None }
+    }
+
+    /// Returns the paths at which it adds something.
+    pub(super) fn places(&self) -> Vec<&str> {
+        match self {
+            Self::CreateNamespace(path) | Self::CreateKeyring { path, .. } | Self::SetClient { path, .. } => vec![path],
+            Self::SetQuota { scope, .. } | Self::SetPolicy { scope, .. } | Self::Grant { scope, .. } => vec![scope],
+            Self::SetFleet { fleet, .. } => vec![&fleet.keyring, &fleet.scope],
+            Self::Trust(_)
+            | Self::TrustIssuer(_)
+            | Self::RevokeRole { .. }
+            | Self::Distrust(_)
+            | Self::DistrustIssuer(_)
+            | Self::RevokeFleet(_)
+            | Self::RevokeClient(_) => Vec::new(),
+        }
+    }
+
     /// Plans it on the present state, which includes the earlier steps.
     pub(super) fn plan(self, env: &Env) -> Result<Plan<SentReport>, AdminError> {
         let trusted = |outcome: OneOf<ChangeOutcome, _>| match outcome {

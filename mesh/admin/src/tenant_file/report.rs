@@ -28,7 +28,7 @@ pub enum State {
     Failed,
 }
 
-/// The differences between a file and its tenant, and what became of each.
+/// The differences between a file and its tenant, each with its result.
 #[derive(Debug, Serialize)]
 pub struct Applied {
     tenant: String,

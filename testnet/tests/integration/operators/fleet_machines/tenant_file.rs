@@ -57,6 +57,8 @@ fn the_file_of_the_manual_needs_one_approval() {
     assert_eq!(scene.apply("bob", "exported.toml", 0, "in-effect"), ["client shop/ci/next"]);
     scene.admin("fleet revoke web --reason misused");
     assert_eq!(scene.apply("admin", "tenant.toml", 1, "blocked"), ["fleet web", "client shop/ci/deploy"]);
+    scene.write("exported.toml", text(&scene.admin("export")["toml"]));
+    scene.apply("admin", "exported.toml --check --prune", 0, "kept");
 }
 
 #[test]
@@ -79,6 +81,13 @@ fn a_ci_applies_its_file_three_times_around_a_revocation_and_a_change_by_hand() 
     scene.write("more.toml", &format!("{file}[quotas]\nshop = 5\n[evidence]\nclouds = ['azure']\n"));
     assert_eq!(scene.apply("ci", "more.toml", 7, "waits-for-admins"), ["quota of shop", "roots of azure"]);
     scene.apply("ci", "shop.toml --check", 0, "kept");
+
+    scene.admin(&format!(
+        "role grant pam={} policy-maker --scope shop",
+        scene.mesh.net.new_person("pam").expect("a key")
+    ));
+    scene.write("more.toml", &file.replace("shop/disks", "shop/new"));
+    assert_eq!(scene.apply("pam", "more.toml", 7, "waits-for-admins").len(), 3, "the others need the keyring");
 
     scene.admin("role revoke eve key-maker --scope shop/disks");
     for person in ["ci", "admin"] {
