@@ -39,6 +39,8 @@ use crate::suite::{self, P256, Scalar, Suite};
 
 mod combine;
 mod shares;
+#[cfg(test)]
+mod vectors;
 
 pub use combine::{
     Combined, combine_exchange, combine_exchange_with_culprits, combine_public, combine_public_with_culprits,

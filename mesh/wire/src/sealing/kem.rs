@@ -208,6 +208,36 @@ mod tests {
         }
     }
 
+    /// RFC 7748, sections 5.2 and 6.1.
+    #[test]
+    fn products_match_the_rfc() {
+        let bytes = |hex: &str| -> [u8; 32] {
+            data_encoding::HEXLOWER.decode(hex.as_bytes()).expect("hex").try_into().expect("32 bytes")
+        };
+        let alice = "77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a";
+        let public = "8520f0098930a754748b7ddcb43ef75a0dbf3a0d26381af4eba4a98eaa9b4e6a";
+        assert_eq!(public_half(&bytes(alice)), bytes(public));
+        for [scalar, point, expected] in [
+            [
+                "a546e36bf0527c9d3b16154b82465edd62144c0ac1fc5a18506a2244ba449ac4",
+                "e6db6867583030db3594c1a424b15f7c726624ec26b3353b10a903a6d0ab1c4c",
+                "c3da55379de9c6908e94ea4df28d084f32eccf03491c71f754b4075577a28552",
+            ],
+            [
+                "4b66e9d4d1b4673c5ad22691957d6af5c11b6421e0ea01d42ca4169e7918ba0d",
+                "e5210f12786811d3f4b7959d0538ae2c31dbe7106fc03c3efc4cd549c715a493",
+                "95cbde9476e8907d7aade45cb4b873f88b595a68799fa152e6f8f7647aac7957",
+            ],
+            [
+                alice,
+                "de9edb7d7b7dc1b4d35b61c2ece435373f8343c85b78674dadfc7e146f882b4f",
+                "4a5d9d5ba4ce2de1728e3bf480350f25e07e21c947d19e3376f09b3c1e161742",
+            ],
+        ] {
+            assert_eq!(product(&bytes(scalar), &bytes(point)).as_deref(), Some(&bytes(expected)));
+        }
+    }
+
     #[test]
     fn points_of_small_order_give_no_secret() {
         let (ours, _) = Dhkem::derive_keypair(&[7; 32]);
