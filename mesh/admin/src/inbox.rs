@@ -6,7 +6,7 @@ mod change;
 use std::collections::BTreeMap;
 
 use keymesh_advisor::proposal::summary::name_in;
-use keymesh_entries::excerpts::inbox::held;
+use keymesh_entries::excerpts::inbox::{DeletedInKeyring, MAX_DELETED, deleted, held};
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::body::{Body, Role, Subject};
@@ -24,7 +24,7 @@ use crate::session::names::principal_names;
 use crate::session::partial_tenant::{self, PartialTenant, excerpts};
 use crate::session::places::{Place, Places};
 use crate::text::Render;
-use crate::text::format::{list_words, printable};
+use crate::text::format::{count, list_words, printable};
 use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::view::View;
@@ -50,6 +50,9 @@ pub struct Inbox {
     /// The restored mesh or tenants that release no keys until these people have signed their denials again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<WaitingRestore>,
+    /// The keys that clients of gateways deleted, and that count for quotas until admins destroy them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted: Vec<WaitingDeletions>,
     /// Everything that could not be read.
     pub unread: Vec<Gap>,
     /// Advice for a user who sees requests but may not approve them.
@@ -112,6 +115,30 @@ impl WaitingRestore {
     }
 }
 
+#[derive(Debug, Serialize)]
+pub struct WaitingDeletions {
+    tenant: String,
+    #[serde(flatten)]
+    found: DeletedInKeyring,
+    /// True if the tenant has so many that the count is incomplete.
+    at_least: bool,
+}
+
+impl WaitingDeletions {
+    fn of(tenant: &TenantState, all: Vec<DeletedInKeyring>) -> Vec<Self> {
+        let at_least = all.iter().map(|found| found.keys).sum::<usize>() >= MAX_DELETED;
+        all.into_iter().map(|found| Self { tenant: tenant.name.clone(), found, at_least }).collect()
+    }
+
+    fn describe(&self) -> String {
+        let DeletedInKeyring { keyring, keys, examples } = &self.found;
+        let at_least = if self.at_least { "at least " } else { "" };
+        let others = if *keys > examples.len() { ", …" } else { "" };
+        let (keys, examples) = (count(*keys, "key"), examples.join(", "));
+        printable(&format!("  {at_least}{keys} in {keyring} of tenant {}: {examples}{others}", self.tenant))
+    }
+}
+
 impl Inbox {
     /// Reads as much as the user's rights show.
     ///
@@ -151,6 +178,7 @@ impl Inbox {
                     inbox.agreed.extend(read.agreed);
                     inbox.held.extend(read.held);
                     inbox.restores.extend(read.restores);
+                    inbox.deleted.extend(read.deleted);
                 }
                 inbox.unread.extend(places.gaps());
             }
@@ -217,6 +245,7 @@ impl Inbox {
         inbox.restores.extend(WaitingRestore::of(tenant, awaited));
         if let Some(tenant) = tenant {
             inbox.held.extend(held(tenant).map(|instance| HeldMachine { tenant: tenant.name.clone(), instance }));
+            inbox.deleted = WaitingDeletions::of(tenant, deleted(place.document()));
         }
         inbox
     }
@@ -232,6 +261,7 @@ impl Inbox {
             inbox.add(pending, (body, name, machine), &part.tenant().admins, me);
         }
         inbox.restores.extend(WaitingRestore::of(Some(part.tenant()), undecided.awaited_admins));
+        inbox.deleted = WaitingDeletions::of(part.tenant(), undecided.deleted);
         let tenant = &part.tenant().name;
         inbox.held.extend(undecided.held.into_iter().map(|instance| HeldMachine { tenant: tenant.clone(), instance }));
         Ok(inbox)
@@ -313,6 +343,10 @@ impl Render for Inbox {
             (
                 "Changes that wait until enough nodes confirm them (keymesh status):",
                 self.agreed.iter().map(line).collect(),
+            ),
+            (
+                "Keys that clients deleted, which count for quotas until admins destroy them (keymesh key destroy --deleted 7d):",
+                self.deleted.iter().map(WaitingDeletions::describe).collect(),
             ),
         ];
         let sections = sections.iter().filter(|(_, lines)| !lines.is_empty());

@@ -5,6 +5,8 @@
 
 pub mod adopt;
 pub mod assign;
+pub mod deleted;
+mod destroy_many;
 pub mod expire;
 mod left_out;
 pub mod max_age;

@@ -4,6 +4,7 @@
 //! prepares its move to new nodes.
 
 mod archiving;
+mod deleted_keys;
 mod loading;
 mod restoring;
 
@@ -28,6 +29,7 @@ use super::tenant::{FoldCache, TenantState};
 use crate::accusation::AccusationRejected;
 
 pub use super::proposals::{LostRight, Pending, Quarantined, awaiting_decision};
+pub use deleted_keys::DeletedKey;
 pub use restoring::RestoreRules;
 
 /// Up to this number of statements, users see the digest over the whole document.

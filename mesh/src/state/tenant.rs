@@ -384,6 +384,11 @@ impl TenantState {
         })
     }
 
+    /// Returns the keys in the state [`KeyState::Deactivated`], ordered by id.
+    pub(in crate::state) fn deactivated_keys(&self) -> impl Iterator<Item = KeyId> {
+        self.indexes.withheld().filter(|(_, state)| *state == KeyState::Deactivated).map(|(id, _)| *id)
+    }
+
     /// Returns true if [`TenantState::denial_digest`] is certainly the same.
     pub fn refuses_as(&self, other: &Self) -> bool {
         self.denials.ptr_eq(&other.denials)

@@ -8,20 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_entries::revocations::effective_since;
 use keymesh_mesh::state::tenant::{Claim, Key};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, KeyState, KeyStateChange, Owner, Subject};
+use keymesh_wire::body::{Body, KeyState, Owner, Subject};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::limits::ENDED_ACCESS_INTERVAL;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
+use super::destroy_many::{self, Doomed, MAX_KEYS};
 use crate::audit::reports::former_nodes;
 use crate::audit::reports::request_log::{Request, RequestFilter, RequestLog};
 use crate::audit::reports::sources::Sources;
 use crate::error::{AdminError, ErrorKind};
-use crate::plan::{Draft, Plan};
-use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::ChangeSet;
-use crate::session::connect::{FetchedTenant, NodeSelection};
+use crate::plan::Plan;
+use crate::session::connect::FetchedTenant;
 use crate::session::env::Env;
 use crate::session::{clock, names};
 use crate::text::Render;
@@ -30,8 +29,6 @@ use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::view::View;
 
-/// Maximum number of keys in one change, so that admins can still read it.
-const MAX_KEYS: usize = 200;
 /// Logs have to start this long before a key's first version, whose author chose its time.
 const CLOCK_MARGIN: Millis = Millis::seconds(3600);
 /// Time for which a volume can stay open after a refusal without another record, with a margin for the agent's pauses.
@@ -69,21 +66,8 @@ pub fn find(env: &Env, age: Millis, keyring: Option<&str>) -> Result<Orphans, Ad
 
 /// Proposes to destroy the keys that [`find`] returns.
 pub fn destroy(env: &Env, age: Millis, keyring: Option<&str>) -> Result<Plan, AdminError> {
-    let (found, FetchedTenant { held, doors }) = search(env, age, keyring)?;
-    if found.orphans.is_empty() {
-        return Ok(Plan::done(ChangeOutcome::new(SentReport::default(), found.describe("")).facts(found)));
-    }
-    let mut changes = ChangeSet::on(held, doors, env.signer()?);
-    for &Orphan { key, keyring, .. } in &found.orphans {
-        changes.add(env, &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }))?;
-    }
-    let loss = "A day after enough admins have agreed, nodes erase these keys. Stopped machines, disks and snapshots that need them \
-                are then lost. Until an hour before: keymesh key destroy KEY --cancel";
-    let draft = Draft::of(env, changes).warn(vec![found.describe("destroy"), loss.to_owned()]);
-    Ok(draft.send(NodeSelection::All, move |_, sent| {
-        let verb = if sent.is_effective() { "destroyed" } else { "proposed to destroy" };
-        sent.outcome(found.describe(verb)).line(loss).facts(found)
-    }))
+    let (found, tenant) = search(env, age, keyring)?;
+    destroy_many::propose(env, tenant, found)
 }
 
 fn search(env: &Env, age: Millis, keyring: Option<&str>) -> Result<(Orphans, FetchedTenant), AdminError> {
@@ -132,6 +116,14 @@ impl Orphans {
         orphans.truncate(MAX_KEYS);
         Self { orphans, remaining, kept }
     }
+}
+
+impl Doomed for Orphans {
+    const LOST: &str = "Stopped machines, disks and snapshots that need them";
+
+    fn keys(&self) -> Vec<(KeyId, KeyringId)> {
+        self.orphans.iter().map(|one| (one.key, one.keyring)).collect()
+    }
 
     fn describe(&self, verb: &str) -> String {
         let mut lines = vec![match self.orphans.len() {
@@ -142,9 +134,7 @@ impl Orphans {
         let orphan =
             |one: &Orphan| format!("  {}, of {}, gone since {}", one.path, one.owner.instance, moment(one.gone_since));
         lines.extend(self.orphans.iter().map(orphan));
-        lines.extend(
-            (self.remaining > 0).then(|| format!("for {} more, repeat this once these are destroyed", self.remaining)),
-        );
+        lines.extend(destroy_many::remaining(self.remaining));
         lines.extend(
             self.kept.iter().filter_map(|one| Some(format!("kept {}: {}", one.path, one.kept_because.as_ref()?))),
         );

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::paths::{joined, keyring_path};
 use keymesh_advisor::proposal::PolicyOrder;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::document::Pending;
@@ -15,6 +16,11 @@ use serde::{Deserialize, Serialize};
 use super::needs_document;
 use crate::PAGE_BYTES;
 
+/// The number of deleted keys after which nodes stop counting.
+pub const MAX_DELETED: usize = 1000;
+/// The number of deleted keys that are named for each keyring.
+const EXAMPLES: usize = 3;
+
 /// Everything in a tenant that waits for its admins.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InboxExcerpt {
@@ -26,6 +32,19 @@ pub struct InboxExcerpt {
     pub awaited_admins: Vec<String>,
     /// The first name of everyone who ever had a right.
     pub people: BTreeMap<PrincipalId, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted: Vec<DeletedInKeyring>,
+}
+
+/// The keys of one keyring that clients deleted, and that admins have not destroyed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedInKeyring {
+    /// The keyring's path.
+    pub keyring: String,
+    /// Their number. All keyrings together have at most [`MAX_DELETED`] here.
+    pub keys: usize,
+    /// The names of a few of them.
+    pub examples: Vec<String>,
 }
 
 /// A pending proposal.
@@ -59,6 +78,7 @@ impl InboxExcerpt {
             held: held(tenant).collect(),
             awaited_admins: tenant.awaited_denials(),
             people: people.collect(),
+            deleted: deleted(document),
         }
     }
 
@@ -81,6 +101,20 @@ pub fn held(tenant: &TenantState) -> impl Iterator<Item = String> {
     let agents = tenant.histories.iter().filter(|(_, history)| !history.forks.is_empty());
     let instances = agents.flat_map(|(agent, _)| tenant.enrolments_of(agent).map(move |(id, _)| (agent, id)));
     instances.filter(|(agent, id)| tenant.denial_of(agent, id).is_none()).map(|(_, id)| id.to_owned())
+}
+
+/// Returns the keys that clients deleted, by keyring.
+pub fn deleted(document: &Document) -> Vec<DeletedInKeyring> {
+    let Some(tenant) = document.tenant() else { return Vec::new() };
+    let mut keyrings = BTreeMap::new();
+    for key in document.deleted_keys().take(MAX_DELETED) {
+        let none = || DeletedInKeyring { keyring: keyring_path(tenant, &key.keyring), keys: 0, examples: Vec::new() };
+        let found = keyrings.entry(key.keyring).or_insert_with(none);
+        found.keys += 1;
+        let named = tenant.keys.get(&key.key).filter(|_| found.keys <= EXAMPLES);
+        found.examples.extend(named.map(|key| joined(&key.names)));
+    }
+    keyrings.into_values().collect()
 }
 
 /// Returns everyone whom a valid statement made an admin or gave a role. A person appears once for each such statement.

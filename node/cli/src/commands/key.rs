@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use keymesh_admin::error::AdminError;
+use keymesh_admin::key::deleted::Selection;
 use keymesh_admin::key::rotate::Which;
 use keymesh_admin::session::clock;
 use keymesh_admin::session::env::Env;
@@ -128,20 +129,27 @@ Examples:
   keymesh key destroy payments/volumes/web-1 --as ann.key --cancel  # until an hour before it is erased
   keymesh key destroy payments/volumes/web-1 --status               # the nodes that have erased it
   keymesh key destroy --orphaned 90d --dry-run                      # the keys of machines that are gone
+  keymesh key destroy --deleted 7d --as ann.key                     # those that clients deleted a week ago or earlier
 
 This needs endorsements. A day after the last one, nodes erase the ciphertexts and confirm it, and all data encrypted with
 the key is lost.")]
     Destroy {
         /// The key, by path or id
-        #[arg(required_unless_present = "orphaned")]
+        #[arg(required_unless_present_any = ["orphaned", "deleted"])]
         key: Option<String>,
         /// Destroy the keys whose owners have been ended or revoked for this long, and that no other machine ever received
         #[arg(long, value_name = "TIME", value_parser = parse_age, conflicts_with_all = ["key", "cancel", "status"])]
         orphaned: Option<Millis>,
-        /// With --orphaned: destroy only keys of this keyring
+        /// Destroy the keys that clients of gateways deleted at least this long ago; 0s for all
+        #[arg(long, value_name = "TIME", value_parser = parse_age, conflicts_with_all = ["key", "orphaned", "cancel", "status"])]
+        deleted: Option<Millis>,
+        /// With --deleted: include keys that were deleted through a gateway that is revoked now
+        #[arg(long, conflicts_with_all = ["key", "orphaned"])]
+        revoked_gateways: bool,
+        /// With --orphaned or --deleted: destroy only keys of this keyring
         #[arg(long, value_name = "PATH|ID", conflicts_with = "key")]
         keyring: Option<String>,
-        /// With --orphaned: only name the keys
+        /// With --orphaned or --deleted: only name the keys
         #[arg(long, conflicts_with = "key")]
         dry_run: bool,
         #[command(flatten)]
@@ -310,7 +318,16 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
             true => Ok(Output::summary(&key::orphans::find(env, age, keyring.as_deref())?)),
             false => consent.apply(env, key::orphans::destroy(env, age, keyring.as_deref())?),
         },
-        Command::Destroy { key: None, orphaned: None, .. } => unreachable!("the parser requires one of them"),
+        Command::Destroy { deleted: Some(age), keyring, revoked_gateways, dry_run, consent, .. } => {
+            let selection = Selection { age, keyring: keyring.as_deref(), trusts_revoked_gateways: revoked_gateways };
+            match dry_run {
+                true => Ok(Output::summary(&key::deleted::find(env, selection)?)),
+                false => consent.apply(env, key::deleted::destroy(env, selection)?),
+            }
+        }
+        Command::Destroy { key: None, orphaned: None, deleted: None, .. } => {
+            unreachable!("the parser requires one of them")
+        }
         Command::List { keyring, paging } => Ok(Output::summary(&key::list(env, keyring.as_deref(), &paging.into())?)),
     }
 }

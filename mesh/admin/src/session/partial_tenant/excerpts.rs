@@ -11,7 +11,7 @@ use keymesh_advisor::proposal::PolicyOrder;
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
 use keymesh_client::query::query;
-use keymesh_entries::excerpts::inbox::{InboxExcerpt, SignedProposal};
+use keymesh_entries::excerpts::inbox::{DeletedInKeyring, InboxExcerpt, SignedProposal};
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, MachineQuery, NameQuery};
 use keymesh_entries::excerpts::policies::PolicyExcerpt;
 use keymesh_entries::excerpts::summary::{MAX_STATEMENTS, Presence, PresenceQuery, Summary, SummaryQuery};
@@ -109,6 +109,7 @@ pub struct Undecided {
     pub held: Vec<String>,
     /// The admins for whose denials all releases wait after a restore.
     pub awaited_admins: Vec<String>,
+    pub deleted: Vec<DeletedInKeyring>,
     people: BTreeMap<PrincipalId, String>,
 }
 
@@ -124,7 +125,7 @@ impl Undecided {
     /// Returns `None` if a proposal is not a signed statement of this document.
     fn verify(
         document: DocumentId,
-        InboxExcerpt { proposals, held, people, awaited_admins }: InboxExcerpt,
+        InboxExcerpt { proposals, held, people, awaited_admins, deleted }: InboxExcerpt,
     ) -> Option<Self> {
         let verify = |SignedProposal { envelope, persons, required, order }| {
             let statement = CheckedStatement::from_bytes(&envelope).ok().filter(|one| one.document() == document)?;
@@ -137,6 +138,7 @@ impl Undecided {
             held,
             people,
             awaited_admins,
+            deleted,
         })
     }
 

@@ -1,0 +1,52 @@
+//! Proposes to destroy a list of keys as one change.
+
+use keymesh_wire::body::{Body, KeyState, KeyStateChange};
+use keymesh_wire::ids::{KeyId, KeyringId};
+use serde::Serialize;
+
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::change_set::ChangeSet;
+use crate::session::connect::{FetchedTenant, NodeSelection};
+use crate::session::env::Env;
+
+/// Maximum number of keys in one change, so that admins can still read it.
+pub(super) const MAX_KEYS: usize = 200;
+
+/// Keys that are no longer needed.
+pub(super) trait Doomed: Serialize + Send + 'static {
+    /// The data that is lost with them.
+    const LOST: &str;
+
+    fn keys(&self) -> Vec<(KeyId, KeyringId)>;
+
+    /// Lists them, after a line that starts with `verb`.
+    fn describe(&self, verb: &str) -> String;
+}
+
+pub(super) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> Result<Plan, AdminError> {
+    let keys = found.keys();
+    if keys.is_empty() {
+        return Ok(Plan::done(ChangeOutcome::new(SentReport::default(), found.describe("")).facts(found)));
+    }
+    let mut changes = ChangeSet::on(tenant.held, tenant.doors, env.signer()?);
+    for (key, keyring) in keys {
+        changes.add(env, &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }))?;
+    }
+    let loss = format!(
+        "A day after enough admins have agreed, nodes erase these keys. {} are then lost. Until an hour before: keymesh key \
+         destroy KEY --cancel",
+        D::LOST
+    );
+    let draft = Draft::of(env, changes).warn(vec![found.describe("destroy"), loss.clone()]);
+    Ok(draft.send(NodeSelection::All, move |_, sent| {
+        let verb = if sent.is_effective() { "destroyed" } else { "proposed to destroy" };
+        sent.outcome(found.describe(verb)).line(loss).facts(found)
+    }))
+}
+
+/// Returns the line about the keys that exceed [`MAX_KEYS`].
+pub(super) fn remaining(keys: usize) -> Option<String> {
+    (keys > 0).then(|| format!("for {keys} more, repeat this once these are destroyed"))
+}
