@@ -81,7 +81,7 @@ pub fn create(
         None => CustodyClass::Quorum,
     };
     changes.add(env, &Body::CreateKeyring(NewKeyring { nonce, namespace, name, root, class: class.clone() }))?;
-    Ok(Draft::of(env, changes).send(NodeSelection::First, move |_, sent| {
+    Ok(Draft::of(env, changes.raced()).send(NodeSelection::First, move |_, sent| {
         created(sent.report(), id, &whole, class_word(&class), lease, root, is_chosen).with(id)
     }))
 }

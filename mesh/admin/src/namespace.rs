@@ -127,7 +127,7 @@ fn create_in(env: &Env, part: PartialTenant, path: &str) -> Result<Plan, AdminEr
     names::ensure_free("namespace", path, twins.map(|(id, _)| id))?;
     let id = NamespaceId::from(changes.add(env, &Body::CreateNamespace(NewNamespace { parent, name }))?);
     let path = path.to_owned();
-    Ok(Draft::of(env, changes).send(NodeSelection::First, move |_, sent| {
+    Ok(Draft::of(env, changes.raced()).send(NodeSelection::First, move |_, sent| {
         sent.outcome(format!("namespace {path} is {id}")).facts(CreatedNamespace { namespace: id, path: &path })
     }))
 }

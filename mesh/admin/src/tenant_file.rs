@@ -69,14 +69,14 @@ impl Difference {
             if let Some(path) = uncreated.iter().find(is_needed) {
                 return entry.ended(State::WaitsForAdmins, format!("{path} does not exist yet"));
             }
-            let created = operation.created().map(str::to_owned);
-            let sent = operation.plan(env).and_then(|mut plan| agree(&mut plan).and_then(|()| plan.apply(env)));
+            let sent = operation.clone().plan(env).and_then(|mut plan| agree(&mut plan).and_then(|()| plan.apply(env)));
             match sent {
                 Ok(sent) => entry.sent(sent),
                 Err(error) if matches!(error.kind, ErrorKind::NotEntitled | ErrorKind::Hidden) => {
-                    uncreated.extend(created);
+                    uncreated.extend(operation.created().map(str::to_owned));
                     entry.ended(State::WaitsForAdmins, error.message)
                 }
+                Err(_) if operation.is_overtaken(env) => entry.ended(State::InEffect, "another command created it"),
                 Err(error) => {
                     has_failed = true;
                     entry.ended(State::Failed, error)

@@ -39,6 +39,7 @@ pub mod restored_backup;
 pub mod scenario_mesh;
 pub mod sealers;
 pub mod teams;
+pub mod tenant_file;
 pub mod turnover;
 pub mod upgrade;
 
@@ -134,6 +135,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<confidential::Confidential>(),
     Scenario::of::<clients::Clients>(),
     Scenario::of::<logins::Logins>(),
+    Scenario::of::<tenant_file::TenantFile>(),
     Scenario::of::<pods::Pods>(),
     Scenario::of::<keys_in_memory::KeysInMemory>(),
     Scenario::of::<sealers::Sealers>(),

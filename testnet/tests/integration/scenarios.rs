@@ -28,6 +28,7 @@ const TESTED: &[&str] = &[
     "post-quantum",
     "clients",
     "logins",
+    "tenant-file",
     "planned",
 ];
 
@@ -88,6 +89,11 @@ fn audit_records_of_a_lost_disk_are_shown_from_copies() {
 #[test]
 fn jobs_log_in_with_their_issuers_tokens() {
     assert_succeeds("logins");
+}
+
+#[test]
+fn a_ci_applies_its_file_around_a_change_by_hand_and_a_revocation() {
+    assert_succeeds("tenant-file");
 }
 
 #[test]

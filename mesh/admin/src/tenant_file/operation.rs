@@ -8,7 +8,7 @@ use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::setup::{Client, Fleet};
+use super::setup::{Client, Fleet, Present};
 use crate::client::add::Registration;
 use crate::client::login::LoginOptions;
 use crate::error::AdminError;
@@ -30,7 +30,7 @@ pub(super) enum Source {
     File(PathBuf),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Operation {
     CreateNamespace(String),
     CreateKeyring { path: String, lease: Option<Millis> },
@@ -52,6 +52,16 @@ impl Operation {
     /// Returns the path of the namespace or keyring that it creates.
     pub(super) fn created(&self) -> Option<&str> {
         if let Self::CreateNamespace(path) | Self::CreateKeyring { path, .. } = self { Some(path) } else { None }
+    }
+
+    /// Returns true if it creates a namespace or keyring that exists by now, because another run was faster.
+    pub(super) fn is_overtaken(&self, env: &Env) -> bool {
+        let present = || Present::read(env).map(|present| present.setup);
+        match self {
+            Self::CreateNamespace(path) => present().is_ok_and(|setup| setup.namespaces.contains(path)),
+            Self::CreateKeyring { path, lease } => present().is_ok_and(|setup| setup.keyrings.get(path) == Some(lease)),
+            _ => false,
+        }
     }
 
     /// Returns the paths at which it adds something.

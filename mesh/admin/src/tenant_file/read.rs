@@ -226,6 +226,9 @@ impl TenantFile {
             ..FleetOptions::default()
         };
         let (cloud, hourly, term) = self.value(entry, "fleets", |_| options.of_new_fleet(name, &account))?;
+        self.value(entry, "issuer", |_| {
+            cloud.rule().map_or(Ok(()), |rule| known_issuer(&rule.issuer, setup, present))
+        })?;
         let keyring = self.value(&file.keyring, "keyring", |path| quorum_keyring(path, setup, present))?;
         let scope = match &file.scope {
             Some(path) => self.value(path, "scope", |path| scope(path, setup, present))?,
@@ -258,6 +261,7 @@ impl TenantFile {
             let max_age = login.max_age.as_ref().map(|age| self.value(age, "max_age", |text| text.parse()));
             let tokens =
                 self.value(entry, "login", |_| issuer::rule::read(&login.issuer, &claim_options(&login.claims)))?;
+            self.value(entry, "login", |_| known_issuer(&tokens.issuer, setup, present))?;
             let (audience, max_age) =
                 (login.audience.trim().to_owned(), max_age.transpose()?.unwrap_or(DEFAULT_MAX_AGE));
             let rule = LoginRule { tokens, audience, max_age };
@@ -327,6 +331,19 @@ fn quorum_keyring(path: &str, setup: &Setup, present: &Present) -> Result<String
         }
         Some(None) | None => Ok(path.to_owned()),
     }
+}
+
+fn known_issuer(name: &str, setup: &Setup, present: &Present) -> Result<(), AdminError> {
+    // The tenant's fleets and clients can still name an issuer that was distrusted.
+    let of_fleets = present.setup.fleets.values().flatten().filter_map(|fleet| fleet.cloud.rule());
+    let of_clients = present.setup.clients.values().filter_map(|client| Some(&client.login.as_ref()?.tokens));
+    let in_use = of_fleets.chain(of_clients).map(|rule| &rule.issuer);
+    let mut known = setup.issuers.keys().chain(present.setup.issuers.keys()).chain(in_use);
+    if !present.is_whole() || known.any(|known| known == name) {
+        return Ok(());
+    }
+    let what = format!("neither the file nor the tenant has an issuer `{}`", printable(name));
+    Err(AdminError::usage(what).hint("add it to `issuers`"))
 }
 
 fn date(text: &str) -> Result<WallTime, String> {

@@ -135,6 +135,12 @@ fn errors_name_the_line_and_the_field() {
         (role("roles = [\"auditor\"]\nscope = \"dev\"\nuntil = \"30d\""), "line 8, until"),
         ("[evidence]\nclouds = [\"gcp\"]".to_owned(), "line 4, clouds"),
         ("[fleets.web]\naccount = \"aws:1\"\nkeyring = \"dev/disks\"".to_owned(), "line 4, account"),
+        (
+            "[fleets.web]\naccount = \"aws:123456789012\"\nkeyring = \"dev/disks\"\nissuer = \"typo\"\n\
+             claims = { sub = \"arn:aws:iam::123456789012:role/web\" }"
+                .to_owned(),
+            "line 3, issuer",
+        ),
     ] {
         let error = steps(&tenant().0, &format!("{START}{text}"), Extras::Keep).expect_err(&text);
         assert!(

@@ -1,4 +1,4 @@
-//! Admins and a CI keep a tenant in a file.
+//! Admins keep a tenant in a file.
 
 use std::fs;
 
@@ -38,6 +38,7 @@ impl Scene {
 fn the_file_of_the_manual_needs_one_approval() {
     let (scene, page) = (Scene::without_fleet(), include_str!("../../../../../docs/tenant-file.md"));
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
+    scene.admin("evidence trust --join-tokens");
     scene.admin("machine add gw-1 --no-key --out gw.join");
     ok(&scene.start(1), "join ../../gw.join");
     scene.write("tenant.toml", &file.replace("token.actions.githubusercontent.com", "127.0.0.1:1"));
@@ -62,36 +63,14 @@ fn the_file_of_the_manual_needs_one_approval() {
 }
 
 #[test]
-fn a_ci_applies_its_file_three_times_around_a_revocation_and_a_change_by_hand() {
+fn parallel_runs_create_each_keyring_once_and_all_succeed() {
     let scene = Scene::without_fleet();
-    let [ci, eve] = ["ci", "eve"].map(|name| scene.mesh.net.new_person(name).expect("a key"));
-    scene.admin("namespace create shop");
-    scene.admin(&format!("role grant ci={ci} namespace-admin policy-maker delegator key-maker --scope shop"));
-    let file = format!(
-        "version = 1\ntenant = 'acme'\n[keyrings.'shop/disks']\nclass = 'quorum'\n[policies.'shop/disks']\nfile = 'disks.cedar'\n\
-         [[roles]]\nname = 'eve'\nid = '{eve}'\nroles = ['key-maker']\nscope = 'shop/disks'\n"
-    );
-    scene.write("disks.cedar", "permit (principal, action, resource) when { context.launched_by == \"deploy\" };");
-    scene.write("shop.toml", &file);
-    assert_eq!(scene.apply("ci", "shop.toml", 0, "in-effect").len(), 3);
-
-    scene.write("other.cedar", "permit (principal, action, resource);");
-    scene.admin("policy set shop/disks --file other.cedar");
-    assert_eq!(scene.apply("ci", "shop.toml --check", 7, "differs"), ["policy of shop/disks"]);
-    scene.write("more.toml", &format!("{file}[quotas]\nshop = 5\n[evidence]\nclouds = ['azure']\n"));
-    assert_eq!(scene.apply("ci", "more.toml", 7, "waits-for-admins"), ["quota of shop", "roots of azure"]);
-    scene.apply("ci", "shop.toml --check", 0, "kept");
-
-    scene.admin(&format!(
-        "role grant pam={} policy-maker --scope shop",
-        scene.mesh.net.new_person("pam").expect("a key")
-    ));
-    scene.write("more.toml", &file.replace("shop/disks", "shop/new"));
-    assert_eq!(scene.apply("pam", "more.toml", 7, "waits-for-admins").len(), 3, "the others need the keyring");
-
-    scene.admin("role revoke eve key-maker --scope shop/disks");
-    for person in ["ci", "admin"] {
-        assert_eq!(scene.apply(person, "shop.toml", 1, "blocked"), ["role key-maker of eve in shop/disks"]);
-    }
-    assert!(!scene.admin("role list").to_string().contains("eve"));
+    let keyrings: String = (1..=3).map(|number| format!("'team-{number}/disks' = {{ class = 'quorum' }}\n")).collect();
+    scene.write("tenant.toml", &format!("version = 1\ntenant = 'acme'\n[keyrings]\n{keyrings}"));
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| scene.apply("admin", "tenant.toml", 0, "in-effect"));
+        }
+    });
+    assert_eq!(scene.apply("admin", "tenant.toml --check", 0, "differs"), [""; 0]);
 }
