@@ -8,7 +8,8 @@ pub fn defaults(protocol: ClientProtocol) -> (Vec<ClientOperation>, u32) {
     match protocol {
         ClientProtocol::KmsV2 => (vec![Encrypt, Decrypt], 1000),
         ClientProtocol::Kmip => (vec![Read, Write, Destroy, Encrypt, Decrypt], 1000),
-        ClientProtocol::Vault => (vec![Read, Write, Destroy, Encrypt, Decrypt], 10_000),
+        // Object stores decrypt once for each object that they read.
+        ClientProtocol::Vault => (vec![Read, Write, Destroy, Encrypt, Decrypt], 100_000),
         ClientProtocol::Tang => (vec![Exchange], 1000),
         ClientProtocol::Xks => (vec![Encrypt, Decrypt], 100_000),
         ClientProtocol::Other(_) => (Vec::new(), 1),

@@ -35,7 +35,7 @@ pub struct Add {
     #[arg(long, num_args = 1.., value_name = "OPERATION")]
     operations: Vec<OperationWord>,
     /// Limit how many keys and ciphertexts each custodian opens per hour. All custodians together open up to about twice as
-    /// many for the client [default: 1000; vault 10000, xks 100000]
+    /// many for the client [default: 1000; vault and xks 100000]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENT_HOURLY)))]
     hourly: Option<u32>,
     /// End the registration at a date such as 2027-06-30, or after a duration such as 90d
