@@ -12,6 +12,7 @@
 //! | How does it change, and what is the outcome of a change? | `creations.rs`, `changes.rs`; `parents.rs`, `submissions.rs` |
 //! | Which key encrypts attributes? | `records.rs`, `index_keys.rs` |
 //! | How do custodians use a key for this gateway? | `requests.rs`, `openings.rs`, `tang.rs` |
+//! | Which requests share a round to the custodians? | `rounds.rs`, `shared_unsealing.rs` |
 //! | How is data encrypted? | `encryption.rs`, `values.rs`, `current.rs`; for external key stores, `derived_keys.rs` |
 
 mod admins;
@@ -36,6 +37,8 @@ mod operations;
 mod parents;
 mod records;
 mod requests;
+mod rounds;
+mod shared_unsealing;
 mod stored;
 mod submissions;
 mod survey;
@@ -67,6 +70,7 @@ use self::encryption::Encryption;
 use self::health::HealthState;
 pub use self::hourly_use::Used;
 use self::objects::{LIST_AGE, Objects};
+use self::operations::Searches;
 use self::requests::Requests;
 use crate::logins::Logins;
 use crate::service::{
@@ -105,6 +109,7 @@ pub struct MeshService {
     objects: Arc<Objects>,
     encryption: Arc<Encryption>,
     derived: DerivedKeys,
+    searches: Searches,
     health: Mutex<HealthState>,
     turns: Semaphore,
 }
@@ -136,6 +141,7 @@ impl MeshService {
             objects,
             encryption,
             derived,
+            searches: Searches::default(),
             health: Mutex::new(HealthState::new()),
             turns: Semaphore::new(MAX_CALLS),
         })

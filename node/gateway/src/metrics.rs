@@ -243,7 +243,7 @@ mod tests {
         let (service, metrics) = (MemoryService::new(), Arc::new(Metrics::default()));
         let registered = client("array", ClientProtocol::Kmip);
         service.register(registered.clone());
-        let caller = Caller { client: Arc::new(registered), session: None, origin: None };
+        let caller = Caller { client: Arc::new(registered), session: None, origin: None, shares_from: None };
         let metered = MeteredService::new(service.clone(), metrics.clone());
         assert_eq!(metered.find(&caller, "disk").await, Ok(None));
         assert_eq!(metered.find(&caller, "disk").await, Ok(None));

@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,6 +157,9 @@ pub struct Caller {
     /// What the protocol says about the request, for the audit log: its id and the client's address. At most
     /// [`keymesh_wire::gateway::ORIGIN_BYTES`] are kept.
     pub origin: Option<String>,
+    /// The client's address, if the request may share an audit record with others from there. Its origin must then start with a
+    /// random id, because the record may keep only the first characters.
+    pub shares_from: Option<IpAddr>,
 }
 
 /// The session of a client that logged in.

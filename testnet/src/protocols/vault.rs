@@ -41,6 +41,10 @@ impl VaultClient {
         Self { token_login: Some(json!({ "role": role, "jwt": token })), ..self }
     }
 
+    pub fn server(&self) -> &TlsServer {
+        &self.server
+    }
+
     /// Verifies the gateway's certificate by a clock that is ahead of this machine's.
     pub fn set_clock_ahead(&mut self, ahead: Duration) {
         self.server.set_clock_ahead(ahead);
@@ -66,6 +70,15 @@ impl VaultClient {
         let bytes = decrypted["plaintext"].as_str().and_then(|text| BASE64.decode(text.as_bytes()).ok());
         let plaintext = bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         plaintext.ok_or_else(|| RequestError::unexpected("the decryption returned no plaintext"))
+    }
+
+    /// Decrypts in an existing session, and returns the whole answer.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn decrypt_in(&self, session: &str, ciphertext: &str) -> Result<Value, RequestError> {
+        let (path, body) = (format!("/v1/transit/decrypt/{TRANSIT_KEY}"), json!({ "ciphertext": ciphertext }));
+        succeeded(&self.send(("POST", &path), Some(session), Some(&body))?)
     }
 
     /// Gives the key of the transit engine a new version.
@@ -120,6 +133,15 @@ impl VaultClient {
         let read = self.use_secret("GET", path, None)?;
         let found = read["metadata"]["version"].as_u64().zip(read["data"]["password"].as_str().map(str::to_owned));
         found.ok_or_else(|| RequestError::unexpected("the secret has no password"))
+    }
+
+    /// Deletes a secret with all its versions.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub fn delete(&self, path: &str) -> Result<(), RequestError> {
+        succeeded(&self.send(("DELETE", &format!("/v1/secret/metadata/{path}")), Some(&self.log_in()?), None)?)
+            .map(drop)
     }
 
     /// Logs in, sends a request about a secret, and returns the data of the answer.

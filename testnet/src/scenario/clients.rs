@@ -2,6 +2,7 @@
 //! ever has its secrets, and a revocation ends its access.
 
 mod failures;
+mod storage;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -14,6 +15,7 @@ use keymesh_wire::ids::PrincipalId;
 use serde_json::Value;
 
 use self::failures::{MISSING, OWN_KEYS, RESTORED, UNKNOWN, WRONG_CLOCK};
+use self::storage::{BUSY, DELETED};
 use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::binaries;
@@ -51,6 +53,8 @@ impl ScenarioSteps for Clients {
         GATEWAYS,
         USED,
         AUDITED,
+        BUSY,
+        DELETED,
         OWN_KEYS,
         UNKNOWN,
         MISSING,

@@ -6,7 +6,7 @@ use keymesh_testnet::testnet::TIMEOUT;
 
 /// The steps are written out, because those of a seed change with every new step or weight.
 const LIVES: [&str; 2] = [
-    "replace-root:1 replace-node:2 ask-who:5 add-gateway:3 enrol-confidential-machine:4 hold-azure-issuer:6 \
+    "replace-root:1 replace-node:2 ask-who:5 add-gateway:3 destroy-deleted:9 enrol-confidential-machine:4 hold-azure-issuer:6 \
      exempt-platform:7 renew-certificate:8",
     "launch-fleet-machine:21 rotate-own-key:22 \
      add-machine:1 lose-node:2 replace-node:3 back-up:4 add-admin:5 revoke-machine:6 lose-everything:7 recover-roots:8 \

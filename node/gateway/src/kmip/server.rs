@@ -89,7 +89,7 @@ impl Server {
         };
         let address = address.map(|address| address.to_string());
         let origin: Vec<&str> = address.as_deref().into_iter().chain(request.correlation).collect();
-        let caller = Caller { client, session, origin: Some(origin.join(" ")) };
+        let caller = Caller { client, session, origin: Some(origin.join(" ")), shares_from: None };
         let mut context = Context {
             store: Store { service: &*self.service, locks: &self.locks, caller: &caller, now: seconds(now) },
             version: request.version,

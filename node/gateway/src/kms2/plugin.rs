@@ -121,7 +121,7 @@ impl Plugin {
         let clients = self.service.clients(ClientProtocol::KmsV2);
         let mut clients = clients.into_iter().filter(|client| client.name == *name);
         match (clients.next(), clients.next()) {
-            (Some(client), None) => Ok(Caller { client, session: None, origin: Some(origin) }),
+            (Some(client), None) => Ok(Caller { client, session: None, origin: Some(origin), shares_from: None }),
             (None, _) => Err(match unknown_clients::doubt(&*self.service) {
                 Some(reason) => {
                     Status::unavailable(format!("this gateway cannot look up the client `{name}`: {reason}"))

@@ -35,7 +35,7 @@ impl ApiServer {
         let mut registered = client("cluster", ClientProtocol::KmsV2);
         registered.objects = ["etcd".to_owned()].into();
         service.register(registered.clone());
-        let caller = Caller { client: Arc::new(registered), session: None, origin: None };
+        let caller = Caller { client: Arc::new(registered), session: None, origin: None, shares_from: None };
         let new = NewObject { name: "etcd".to_owned(), attributes: Vec::new(), value: random_value() };
         let key = service.create(&caller, new).await.expect("the key is new");
 

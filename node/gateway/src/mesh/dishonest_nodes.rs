@@ -282,7 +282,7 @@ async fn only_the_capsule_that_the_custodians_list_is_opened() {
     let wanted =
         WantedVersion { keyring: KEYRING, key: KEY, version: VERSION, root, capsule: Some(BlobHash::of(CAPSULE)) };
     let client = Arc::new(crate::memory::client("web", ClientProtocol::Vault));
-    let caller = Caller { client, session: None, origin: None };
+    let caller = Caller { client, session: None, origin: None, shares_from: None };
     let opened = async || {
         let task = GatewayTask::Open(ClientOperation::KNOWN[0]);
         let capsule = |reply: &keymesh_opening::Reply| Ok(reply.capsule.clone());

@@ -16,8 +16,9 @@ use keymesh_wire::secret::{Secret32, SecretBytes};
 
 use super::current::CurrentVersions;
 use super::custodians::Keyring;
-use super::objects::{Objects, TIMEOUT};
+use super::objects::Objects;
 use super::requests::WantedVersion;
+use super::shared_unsealing::SharedUnsealing;
 use super::survey::SurveyedVersion;
 use crate::cipher::sealed::{self, SealedData};
 use crate::service::{Caller, Encrypted, Item, ServiceError};
@@ -30,13 +31,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 pub struct Encryption {
     pub objects: Arc<Objects>,
     current: Arc<CurrentVersions>,
+    unsealing: SharedUnsealing,
     /// When newer versions were last looked for.
     checked: Mutex<BTreeMap<KeyId, Instant>>,
 }
 
 impl Encryption {
     pub fn new(objects: Arc<Objects>, current: Arc<CurrentVersions>) -> Self {
-        Self { objects, current, checked: Mutex::default() }
+        let unsealing = SharedUnsealing::new(objects.requests.clone());
+        Self { objects, current, unsealing, checked: Mutex::default() }
     }
 
     /// Returns the version that encrypts new data. If one is known, it does not wait for the mesh.
@@ -278,7 +281,7 @@ impl Encryption {
         let value = self.value(caller, wanted).await?;
         let parts = |place: &usize| SealedData::from_bytes(items[*place].data.expose_secret());
         let capsules = places.iter().filter_map(parts).map(|parts| parts.capsule.to_vec()).collect();
-        let secrets = self.objects.requests.unseal(caller, wanted, capsules, TIMEOUT).await?;
+        let secrets = self.unsealing.unseal(caller, wanted, capsules).await?;
         let open = |(place, secret): (&usize, Option<SecretBytes>)| {
             parts(place)?.open(&value, secret?.expose_secret(), &items[*place])
         };

@@ -130,7 +130,12 @@ impl MeshService {
     /// Lets custodians open a key for each of these clients. Returns the reason for the first failure.
     async fn try_reads(&self, clients: Vec<Arc<RegisteredClient>>) -> Option<String> {
         for client in clients {
-            let caller = Caller { client, session: None, origin: Some("health check of the gateway".to_owned()) };
+            let caller = Caller {
+                client,
+                session: None,
+                origin: Some("health check of the gateway".to_owned()),
+                shares_from: None,
+            };
             let result = self.objects.try_index(&caller).await;
             self.objects.requests.doubts.note(&caller.client, &result);
             if let Some(reason) = failure(&result) {

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use keymesh_wire::body::{ClientOperation, ClientProtocol, KeyState};
 use keymesh_wire::gateway::TangMachine;
-use keymesh_wire::ids::{KeyId, VersionId};
+use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, VersionId};
 use keymesh_wire::secret::SecretBytes;
 
 use super::MeshService;
+use super::custodians::Keyring;
 use super::objects::TIMEOUT;
+use super::rounds::Rounds;
 use super::stored::Stored;
 use crate::cipher::fixed::{ADDITIONAL_BYTES, Metadata, SelectedKey};
 use crate::service::{
@@ -18,11 +20,44 @@ use crate::service::{
     ServiceError, VALUE_BYTES, Value, check_length,
 };
 
+/// A search for a name, which the requests of one client and session share.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Search {
+    client: (KeyringId, String),
+    session: Option<PrincipalId>,
+    name: String,
+}
+
+pub(super) type Searches = Rounds<Search, (Caller, Arc<Keyring>), Vec<Arc<Stored>>>;
+
 impl MeshService {
+    /// Returns the objects with this name.
+    async fn search(
+        &self,
+        caller: &Caller,
+        keyring: Arc<Keyring>,
+        name: &str,
+    ) -> Result<Vec<Arc<Stored>>, ServiceError> {
+        let (objects, name) = (self.objects.clone(), name.to_owned());
+        let search = Search {
+            client: (keyring.id, caller.client.name.clone()),
+            session: caller.session.as_ref().map(|session| session.content.session),
+            name: name.clone(),
+        };
+        let run = move |waiting: Vec<(Caller, Arc<Keyring>)>| {
+            let (objects, name) = (objects.clone(), name.clone());
+            async move {
+                let (caller, keyring) = &waiting[0];
+                Ok(vec![objects.named(caller, keyring, &name).await?; waiting.len()])
+            }
+        };
+        self.searches.join(search, (caller.clone(), keyring), run).await
+    }
+
     pub(super) async fn find_for(&self, caller: &Caller, name: &str) -> Result<Option<Object>, ServiceError> {
         let keyring = self.permitted_keyring(caller, &[]).await?;
         let keys = self.clients.keys_of(&caller.client);
-        let found = self.objects.named(caller, &keyring, name).await?;
+        let found = self.search(caller, keyring, name).await?;
         let visible = found.iter().find(|stored| is_visible(caller, &keys, stored));
         match visible {
             Some(stored) => Ok(Some((*stored.object).clone())),

@@ -124,7 +124,12 @@ impl Tang {
             return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("use the method {method}")));
         }
         let origin = parts.extensions.get::<ClientAddress>().map(|address| address.0.ip().to_string());
-        Ok(MachineRequest { caller: Caller { client, session: None, origin }, token, machine, target })
+        Ok(MachineRequest {
+            caller: Caller { client, session: None, origin, shares_from: None },
+            token,
+            machine,
+            target,
+        })
     }
 
     /// Returns the client that has this token.

@@ -43,7 +43,7 @@ impl Gateway {
         let service = MemoryService::new();
         let mut client = client("disks", ClientProtocol::Tang);
         service.register(client.clone());
-        let caller = Caller { client: Arc::new(client.clone()), session: None, origin: None };
+        let caller = Caller { client: Arc::new(client.clone()), session: None, origin: None, shares_from: None };
         let value = NewValue::Key(SecretBytes::from_vec(vec![7; 32]));
         let new = NewObject { name: "tang".to_owned(), attributes: Vec::new(), value };
         service.create(&caller, new).await.expect("the name is free");
@@ -270,7 +270,7 @@ async fn a_client_needs_exactly_one_key() {
 
     let value = NewValue::Key(SecretBytes::from_vec(vec![8; 32]));
     let new = NewObject { name: "other".to_owned(), attributes: Vec::new(), value };
-    let caller = Caller { client: Arc::new(every_key), session: None, origin: None };
+    let caller = Caller { client: Arc::new(every_key), session: None, origin: None, shares_from: None };
     gateway.service.create(&caller, new).await.expect("the name is free");
     let restarted = Gateway { router: router(gateway.service.clone()), ..gateway };
     let (status, text) = restarted.get(&advertisement).await;

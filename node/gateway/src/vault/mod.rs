@@ -29,6 +29,7 @@ mod tests;
 mod token;
 mod transit;
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,10 +88,7 @@ async fn respond(
     body: Body,
 ) -> Response {
     let id = request_id();
-    let origin = match address {
-        Some(Extension(ClientAddress(address))) => format!("{id} from {address}"),
-        None => id.clone(),
-    };
+    let origin = RequestOrigin::of(&id, address.map(|Extension(ClientAddress(address))| address));
     let recognise = |token| vault.sessions.recognise(&*vault.service, token, wall());
     let refusal = token_of(&headers).ok_or_else(Failure::denied).and_then(recognise).err();
     let limit = if refusal.is_none() { BODY_BYTES } else { LOGIN_BYTES };
@@ -124,8 +122,28 @@ fn changes_secret(method: &Method, uri: &Uri) -> bool {
         && Path::parse(uri.path(), Verb::Read).map_or(true, is_for_secret)
 }
 
+/// The id and the sender of a request, for the audit log.
+struct RequestOrigin {
+    text: String,
+    address: Option<IpAddr>,
+}
+
+impl RequestOrigin {
+    fn of(id: &str, address: Option<SocketAddr>) -> Self {
+        let text = address.map_or_else(|| id.to_owned(), |address| format!("{id} from {address}"));
+        Self { text, address: address.map(|address| address.ip()) }
+    }
+}
+
 impl Vault {
-    async fn answer(&self, method: &Method, uri: &Uri, headers: &HeaderMap, body: &[u8], origin: String) -> Outcome {
+    async fn answer(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+        body: &[u8],
+        origin: RequestOrigin,
+    ) -> Outcome {
         let query = request::query(uri)?;
         let verb = Verb::of(method, &query)?;
         let path = Path::parse(uri.path(), verb)?;
@@ -151,7 +169,8 @@ impl Vault {
         let login = self.sessions.recognise(service, token, wall())?;
         check(&login.client)?;
         let session = Some(login.session.clone());
-        let caller = Caller { client: login.client.clone(), session, origin: Some(origin) };
+        let caller =
+            Caller { client: login.client.clone(), session, origin: Some(origin.text), shares_from: origin.address };
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { fields()? } else { Fields::default() };
         let (locks, known_keys) = (&self.locks, &self.known_keys);
         let call = Call { service, locks, known_keys, login, caller, verb, query, fields };

@@ -71,7 +71,8 @@ impl DayKeys {
     }
 
     async fn open(&self, client: Arc<RegisteredClient>, (secret, date): &Slot) -> Loaded {
-        let caller = Caller { client, session: None, origin: Some("signatures of AWS KMS".to_owned()) };
+        let caller =
+            Caller { client, session: None, origin: Some("signatures of AWS KMS".to_owned()), shares_from: None };
         let value = tokio::time::timeout(LOAD_TIMEOUT, self.service.read(&caller, *secret, None)).await;
         let value = value.unwrap_or_else(|_| Err(ServiceError::Unavailable("timeout".to_owned())))?;
         Ok(Arc::new(DayKey::new(&value.bytes, date)))

@@ -128,7 +128,7 @@ impl Proxy {
             address.as_deref().unwrap_or("unknown"),
         );
         tracing::debug!(client = %client.name, key = name, ?operation, ?origin, "a request of AWS KMS");
-        let caller = Caller { client, session: None, origin: Some(origin) };
+        let caller = Caller { client, session: None, origin: Some(origin), shares_from: None };
         let object = self.find(&caller, name).await?;
         match operation {
             Operation::Metadata => Ok(metadata_of(&object, &caller.client)),

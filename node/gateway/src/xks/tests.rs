@@ -32,7 +32,7 @@ impl Gateway {
         let service = MemoryService::new();
         let mut client = client("aws", ClientProtocol::Xks);
         service.register(client.clone());
-        let caller = Caller { client: Arc::new(client.clone()), session: None, origin: None };
+        let caller = Caller { client: Arc::new(client.clone()), session: None, origin: None, shares_from: None };
         let create = async |name: &str, value: Vec<u8>| {
             let value = NewValue::Key(SecretBytes::from_vec(value));
             let new = NewObject { name: name.to_owned(), attributes: Vec::new(), value };
@@ -199,7 +199,7 @@ async fn metadata_shows_what_a_key_permits() {
     let mut metadata = json!({"keySpec": "AES_256", "keyUsage": ["ENCRYPT", "DECRYPT"], "keyStatus": "ENABLED"});
     assert_eq!(gateway.post("keys/orders/metadata", json!({})).await, (StatusCode::OK, metadata.clone()));
 
-    let caller = Caller { client: Arc::new(gateway.client.clone()), session: None, origin: None };
+    let caller = Caller { client: Arc::new(gateway.client.clone()), session: None, origin: None, shares_from: None };
     let key = gateway.service.find(&caller, "orders").await.expect("the service works").expect("the key").key;
     gateway.service.set_state(&caller, key, KeyState::Suspended).await.expect("the key was active");
     metadata["keyStatus"] = "DISABLED".into();

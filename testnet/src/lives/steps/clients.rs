@@ -42,6 +42,25 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "destroy-deleted",
+        weight: |model| model.weight(model.has_clients, 2),
+        // The next check reads the secrets that were not deleted.
+        run: |life| {
+            let name = life.dice.name("deleted");
+            life.say(format!("a client of Vault's API writes and deletes {name}"));
+            life.soon(|| Ok(life.vault()?.write(&name, &name)?))?;
+            life.soon(|| Ok(life.vault()?.delete(&name)?))?;
+            let is_listed = |life: &Life| {
+                Ok::<_, Fault>(
+                    life.look("key destroy --deleted 0s --dry-run")?.value["deleted"].to_string().contains(&name),
+                )
+            };
+            life.soon(|| Check::Effect.require(is_listed(life)?, format!("{name} is not listed as deleted")))?;
+            life.must_agree("key destroy --deleted 0s")?;
+            life.soon(|| Check::Effect.require(!is_listed(life)?, format!("{name} is not destroyed")))
+        },
+    },
+    Step {
         name: "client-rotates",
         weight: |model| model.weight(model.has_clients, 3 + model.unfinished()),
         run: |life| {

@@ -95,7 +95,7 @@ async fn a_repeated_request_finishes_half_a_key_pair() {
         });
     };
     let mut client = Client::new(4);
-    let caller = Caller { client: appliance("appliance").into(), session: None, origin: None };
+    let caller = Caller { client: appliance("appliance").into(), session: None, origin: None, shares_from: None };
     let public_key = async |client: &Client| {
         let found = client.service.find(&caller, "backups (2)").await.expect("an answer").expect("the public key");
         client.service.read(&caller, found.key, None).await.expect("a value").bytes

@@ -370,7 +370,7 @@ async fn an_admins_decision_prevails() {
             (Activate, |ids, writer| id(writer, &ids[0]), FIRST),
         ])
         .await;
-    let caller = Caller { client: Arc::new(appliance("appliance")), session: None, origin: None };
+    let caller = Caller { client: Arc::new(appliance("appliance")), session: None, origin: None, shares_from: None };
     let key = client.service.find(&caller, "disk").await.expect("an answer").expect("a key").key;
     client.service.set_state(&caller, key, KeyState::Suspended).await.expect("changed");
     expect_state(&mut client, State::Deactivated).await;

@@ -68,7 +68,7 @@ async fn a_declared_mount_has_its_engine_on_every_gateway() {
 async fn only_new_names_with_two_meanings_are_refused() {
     let scene = Scene::new();
     let earlier = RegisteredClient { credentials: Vec::new(), ..registered("web", KEYRING, SECRET) };
-    let caller = Caller { client: Arc::new(earlier), session: None, origin: None };
+    let caller = Caller { client: Arc::new(earlier), session: None, origin: None, shares_from: None };
     let attributes = Record::Plain.to_bytes().expect("short attributes");
     let old = NewObject { name: "kv/kv/data/old".to_owned(), attributes, value: value("{}") };
     scene.service.create(&caller, old).await.expect("created");
