@@ -171,7 +171,7 @@ enum Command {
         #[arg(long, default_value_t = 30)]
         openings: usize,
     },
-    /// Compare releases with the reads of Vault or RustyVault, in turns
+    /// Compare releases with the reads of Vault or RustyVault, and transit decryptions with Vault's, in turns
     Peers {
         /// Use this Vault program, with raft storage and its file audit log
         #[arg(long, value_name = "PROGRAM", required_unless_present = "rvault")]

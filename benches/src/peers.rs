@@ -4,10 +4,14 @@
 //! return one secret to an authenticated client. A release also syncs its audit record first. Vault writes its records
 //! without a sync, and RustyVault writes none. Both servers run all the time, but only one is queried at a time. The
 //! short turns alternate, so that slow phases of the machine affect both.
+//!
+//! The same reads are compared with releases of a quorum key, for which three of five nodes each sync a record. Vault is also
+//! compared with a gateway, in [`transit`].
 
 pub(crate) mod load;
 mod rusty_vault;
 mod server;
+mod transit;
 mod vault;
 
 use std::path::PathBuf;
@@ -20,11 +24,13 @@ use serde::Serialize;
 
 use self::load::{Ask, Round, turn};
 use self::rusty_vault::RustyVault;
+use self::transit::Gateway;
 use self::vault::Vault;
 use crate::error::BenchError;
 use crate::figures::{Figures, Row, hundredth};
 use crate::live::Mesh;
 use crate::people::{Keys, Tenant};
+use crate::quorum::{key_request, release_once};
 use crate::release::wait_for_first_release;
 
 /// Numbers of kept connections, each with one request in flight.
@@ -60,8 +66,12 @@ pub struct PeerFigures {
     pub seconds: u64,
     /// The number of turns for each.
     pub rounds: usize,
-    /// A comparison for each way of connecting.
+    /// A comparison with a leased key for each way of connecting.
     pub sides: Vec<Sides>,
+    /// The same with a quorum key.
+    pub quorum: Vec<Sides>,
+    /// Decryptions with the transit engine; empty for RustyVault, which has none.
+    pub transit: Vec<Sides>,
 }
 
 /// The median turns with one number of connections.
@@ -72,9 +82,9 @@ pub struct Sides {
     /// True if each secret needs a new connection, with handshake and proof.
     #[serde(rename = "anew")]
     pub reconnects: bool,
-    /// The releases of keymesh.
+    /// The answers of keymesh.
     pub keymesh: Round,
-    /// The other key manager's reads.
+    /// Those of the other key manager.
     pub peer: Round,
 }
 
@@ -89,59 +99,81 @@ pub fn measure(
     length: Duration,
     rounds: usize,
 ) -> Result<PeerFigures, BenchError> {
-    let peer: &dyn Peer = match program {
-        Program::Vault(program) => &Vault::start(program, &mesh.net.dir)?,
-        Program::RustyVault(program) => &RustyVault::start(program, &mesh.net.dir)?,
+    let turns = Turns { length, rounds };
+    let compare_releases = |peer: &dyn Peer| -> Result<PeerFigures, BenchError> {
+        let node = mesh.nearest()?;
+        let (key, request) = (keys.leased, &key_request(&mut mesh.client(node)?, mesh, tenant, keys, agent)?);
+        wait_for_first_release(&mut mesh.session(node, agent, tenant)?, key)?;
+        let leased = || -> Result<Ask<'_>, BenchError> {
+            let mut session = mesh.session(node, agent, tenant)?;
+            Ok(Box::new(move || session.release(key, None).map(drop).map_err(BenchError::from)))
+        };
+        let leased_after_reconnect = || -> Result<Ask<'_>, BenchError> {
+            Ok(Box::new(move || {
+                let (_session, released) =
+                    mesh.client(node)?.open_session_with(agent, &request_for(tenant.id, key, None))?;
+                released.map(drop).map_err(BenchError::from)
+            }))
+        };
+        let quorum = || -> Result<Ask<'_>, BenchError> {
+            let mut client = mesh.client(node)?;
+            Ok(Box::new(move || release_once(&mut client, request, agent).map(drop)))
+        };
+        let quorum_after_reconnect = || -> Result<Ask<'_>, BenchError> {
+            Ok(Box::new(move || release_once(&mut mesh.client(node)?, request, agent).map(drop)))
+        };
+        Ok(PeerFigures {
+            peer: peer.version().to_owned(),
+            cpus: std::thread::available_parallelism().map_or(1, usize::from),
+            seconds: length.as_secs(),
+            rounds,
+            sides: turns.with_reads(&leased, &leased_after_reconnect, peer)?,
+            quorum: turns.with_reads(&quorum, &quorum_after_reconnect, peer)?,
+            transit: Vec::new(),
+        })
     };
-    let node = mesh.nearest()?;
-    wait_for_first_release(&mut mesh.session(node, agent, tenant)?, keys.leased)?;
-    let key = keys.leased;
-    let release = || -> Result<Ask<'_>, BenchError> {
-        let mut session = mesh.session(node, agent, tenant)?;
-        Ok(Box::new(move || session.release(key, None).map(drop).map_err(BenchError::from)))
-    };
-    let release_after_reconnect = || -> Result<Ask<'_>, BenchError> {
-        Ok(Box::new(move || {
-            let (_session, released) =
-                mesh.client(node)?.open_session_with(agent, &request_for(tenant.id, key, None))?;
-            released.map(drop).map_err(BenchError::from)
-        }))
-    };
-    let read = || peer.kept();
-    let read_after_reconnect = || -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.reconnect())) };
-    let mut sides = Vec::new();
-    for connections in KEPT {
-        let (keymesh, peer) = in_turns(connections, length, rounds, &release, &read)?;
-        sides.push(Sides { connections, reconnects: false, keymesh, peer });
+    match program {
+        Program::RustyVault(program) => compare_releases(&RustyVault::start(program, &mesh.net.dir)?),
+        Program::Vault(program) => {
+            let vault = Vault::start(program, &mesh.net.dir)?;
+            let figures = compare_releases(&vault)?;
+            let gateway = Gateway::start(mesh.net.binaries.clone())?;
+            Ok(PeerFigures { transit: turns.kept(&|| gateway.decryption(), &|| vault.decryption())?, ..figures })
+        }
     }
-    let (keymesh, other) =
-        in_turns(RECONNECTING_CLIENTS, length, rounds, &release_after_reconnect, &read_after_reconnect)?;
-    sides.push(Sides { connections: RECONNECTING_CLIENTS, reconnects: true, keymesh, peer: other });
-    Ok(PeerFigures {
-        peer: peer.version().to_owned(),
-        cpus: std::thread::available_parallelism().map_or(1, usize::from),
-        seconds: length.as_secs(),
-        rounds,
-        sides,
-    })
 }
 
 type Make<'m, 'a> = &'m dyn Fn() -> Result<Ask<'a>, BenchError>;
 
-/// Alternates between both, and returns the median turn of each.
-fn in_turns(
-    connections: usize,
+/// The length and the number of the turns that each side gets.
+#[derive(Debug, Clone, Copy)]
+struct Turns {
     length: Duration,
     rounds: usize,
-    ours: Make<'_, '_>,
-    theirs: Make<'_, '_>,
-) -> Result<(Round, Round), BenchError> {
-    let (mut our, mut their) = (Vec::new(), Vec::new());
-    for _ in 0..rounds.max(1) {
-        our.push(turn((0..connections).map(|_| ours()).collect::<Result<_, _>>()?, length)?);
-        their.push(turn((0..connections).map(|_| theirs()).collect::<Result<_, _>>()?, length)?);
+}
+
+impl Turns {
+    /// Compares releases with reads, on kept connections and on new ones.
+    fn with_reads(self, kept: Make<'_, '_>, new: Make<'_, '_>, peer: &dyn Peer) -> Result<Vec<Sides>, BenchError> {
+        let mut sides = self.kept(kept, &|| peer.kept())?;
+        let read_after_reconnect = || -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.reconnect())) };
+        sides.push(Sides { reconnects: true, ..self.alternate(RECONNECTING_CLIENTS, new, &read_after_reconnect)? });
+        Ok(sides)
     }
-    Ok((median(our), median(their)))
+
+    fn kept(self, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Vec<Sides>, BenchError> {
+        KEPT.into_iter().map(|connections| self.alternate(connections, ours, theirs)).collect()
+    }
+
+    /// Alternates between both, and returns the median turn of each.
+    fn alternate(self, connections: usize, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Sides, BenchError> {
+        let (mut our, mut their) = (Vec::new(), Vec::new());
+        for _ in 0..self.rounds.max(1) {
+            our.push(turn((0..connections).map(|_| ours()).collect::<Result<_, _>>()?, self.length)?);
+            their.push(turn((0..connections).map(|_| theirs()).collect::<Result<_, _>>()?, self.length)?);
+        }
+        Ok(Sides { connections, reconnects: false, keymesh: median(our), peer: median(their) })
+    }
 }
 
 fn median(mut turns: Vec<Round>) -> Round {
@@ -153,13 +185,16 @@ impl Figures for PeerFigures {
     fn rows(&self) -> Vec<Row> {
         let setting = format!("{} turns of {} s each, {} processors", self.rounds, self.seconds, self.cpus);
         let mut rows = vec![Row::new(format!("beside {}", self.peer), setting, "")];
-        for sides in &self.sides {
-            let how = if sides.reconnects { "connections, reopened each time" } else { "persistent connections" };
-            let what = |what: &str| format!("{what}, {} {how}", sides.connections);
-            rows.push(Row::new(what("releases"), sides.keymesh.to_string(), ""));
-            rows.push(Row::new(what("reads"), sides.peer.to_string(), ""));
-            let ratio = hundredth(sides.keymesh.per_s / sides.peer.per_s.max(f64::MIN_POSITIVE));
-            rows.push(Row::new("releases for each read", ratio.to_string(), "1.5"));
+        for (request, all) in
+            [("leased key", &self.sides), ("quorum key", &self.quorum), ("transit decrypt", &self.transit)]
+        {
+            for sides in all {
+                let how = if sides.reconnects { "connections, reopened each time" } else { "persistent connections" };
+                let ratio = hundredth(sides.keymesh.per_s / sides.peer.per_s.max(f64::MIN_POSITIVE));
+                rows.push(Row::new(format!("{request}, {} {how}", sides.connections), sides.keymesh.to_string(), ""));
+                rows.push(Row::new(format!("… {}", self.peer), sides.peer.to_string(), ""));
+                rows.push(Row::new("… keymesh's answers for each of these", ratio.to_string(), ""));
+            }
         }
         rows
     }

@@ -98,11 +98,15 @@ impl Server {
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut socket).map_err(failed)?;
         }
-        Ok(Connection { stream, host: self.address.to_string() })
+        Ok(Connection::over(stream, self.address))
     }
 }
 
 impl Connection {
+    pub(super) fn over(stream: StreamOwned<ClientConnection, TcpStream>, address: SocketAddr) -> Self {
+        Self { stream, host: address.to_string() }
+    }
+
     /// Reads the secret.
     pub(super) fn read(&mut self, token: Token<'_>) -> Result<(), BenchError> {
         text(&self.ask("GET", SECRET, token, &Value::Null)?["data"]["key"]).map(drop)

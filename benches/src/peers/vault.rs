@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::Peer;
 use super::load::Ask;
 use super::server::{Connection, NO_TOKEN, SECRET, Server, free_address, secret, text};
+use super::{Peer, transit};
 use crate::error::BenchError;
 
 /// The field of a request that contains the token.
-const TOKEN: &str = "X-Vault-Token";
+pub(super) const TOKEN: &str = "X-Vault-Token";
 /// Maximum time for an unsealed server to elect itself.
 const ELECTION: Duration = Duration::from_secs(60);
 const ROLE: &str = "/v1/auth/approle/role/machine";
@@ -27,6 +27,8 @@ pub(super) struct Vault {
     server: Server,
     /// The role's id and secret, with which a machine logs in.
     credentials: Value,
+    /// The token of all connections that decrypt.
+    token: String,
 }
 
 impl Vault {
@@ -42,11 +44,18 @@ impl Vault {
             }
             thread::sleep(Duration::from_millis(100));
         }
-        let policy = format!("path \"{}\" {{ capabilities = [\"read\"] }}", SECRET.trim_start_matches("/v1/"));
+        let policy = format!(
+            r#"path "{}" {{ capabilities = ["read"] }}
+               path "transit/+/{}" {{ capabilities = ["update"] }}"#,
+            SECRET.trim_start_matches("/v1/"),
+            transit::KEY
+        );
         for (path, body) in [
             ("/v1/sys/audit/file", json!({ "type": "file", "options": { "file_path": server.dir.join("audit.log") } })),
             ("/v1/sys/mounts/secret", json!({ "type": "kv" })),
             (SECRET, json!({ "key": secret() })),
+            ("/v1/sys/mounts/transit", json!({ "type": "transit" })),
+            (&format!("/v1/transit/keys/{}", transit::KEY), json!({})),
             ("/v1/sys/policies/acl/machine", json!({ "policy": policy })),
             ("/v1/sys/auth/approle", json!({ "type": "approle" })),
             (ROLE, json!({ "token_policies": ["machine"] })),
@@ -56,7 +65,12 @@ impl Vault {
         let role = connection.ask("GET", &format!("{ROLE}/role-id"), root, &Value::Null)?;
         let secret = connection.ask("POST", &format!("{ROLE}/secret-id"), root, &json!({}))?;
         let credentials = json!({ "role_id": role["data"]["role_id"], "secret_id": secret["data"]["secret_id"] });
-        Ok(Self { server, credentials })
+        let vault = Self { server, credentials, token: String::new() };
+        Ok(Self { token: vault.log_in()?.1, ..vault })
+    }
+
+    pub(super) fn decryption(&self) -> Result<Ask<'_>, BenchError> {
+        transit::decryption(self.server.connect()?, &self.token)
     }
 
     /// Connects and logs in. Returns the connection and the token.
