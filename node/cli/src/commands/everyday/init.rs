@@ -1,13 +1,14 @@
-//! `keymesh init`: creates the user's key, and a mesh with the user as its only operator.
+//! `keymesh init`: creates the user's key, and a mesh with the user as an operator.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::mesh::{self, NewMesh};
+use keymesh_admin::report::lockout::{Admins, Role};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::saved::absolute;
-use keymesh_admin::session::signer;
+use keymesh_admin::session::{names, signer};
 use keymesh_admin::text::format::path_text;
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
@@ -23,11 +24,12 @@ const GENESIS: &str = "mesh.genesis";
 /// Arguments of `keymesh init`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example:
+Examples:
   keymesh init ann --mesh demo
+  keymesh init ann --mesh demo --founder bob=who_51f0… --founder cleo=who_8a12…
 
-The command writes mesh.genesis for the nodes. You are the only operator, so a lost key ends all changes: add two more with
-`keymesh invite NAME --role operator`. To begin with several, and to let them check each other, use `keymesh mesh found`.")]
+The command writes mesh.genesis for the nodes. For real use, name two other operators, who get their ids from `keymesh person
+new`. Then one lost key does not end all changes, and one stolen key can admit no node.")]
 pub struct Init {
     /// Your name
     #[arg(value_parser = new_name)]
@@ -35,6 +37,12 @@ pub struct Init {
     /// Name the mesh
     #[arg(long, value_name = "NAME", default_value = "keymesh", value_parser = new_name)]
     mesh: String,
+    /// Add another operator, as NAME=ID or NAME=KEYFILE; repeatable
+    #[arg(long = "founder", value_name = "NAME=ID")]
+    founders: Vec<String>,
+    /// Require this many operators to admit a node, which cannot be changed later [default: 2, or 1 if you are alone]
+    #[arg(long, value_name = "M", requires = "founders")]
+    endorsements: Option<u8>,
     #[command(flatten)]
     key: OwnKey,
 }
@@ -93,27 +101,38 @@ pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
             .hint("for another mesh, name a new context with --context FILE"));
     }
     mesh::ensure_no_genesis(Path::new(GENESIS), "for a new mesh, run this in another directory")?;
+    let endorsements = init.endorsements.unwrap_or(if init.founders.is_empty() { 1 } else { 2 });
+    // A mistake in these options should not leave a new key behind.
+    let people = names::people(&init.founders)?.len() + 1;
+    names::ensure_endorsements(endorsements, people)?;
     let mut steps = Steps::default();
     let key = init.key.find_or_create(env, None, &init.name, &mut steps)?;
     let founder = format!("{}={}", init.name, signer::whose(&key)?.1);
     env.context.key = Some(key);
     let new = NewMesh {
         name: init.mesh.clone(),
-        founders: vec![founder],
-        endorsements: 1,
+        founders: [founder].into_iter().chain(init.founders.iter().cloned()).collect(),
+        endorsements,
         out: GENESIS.into(),
         allow_same_name: false,
     };
     let founded = mesh::found(env, new).and_then(|procedure| Consent::GIVEN.follow(env, procedure));
     let founded = founded.map_err(|error| steps.before(error))?;
+    steps.say(format!("mesh {} is {}", init.mesh, env.mesh()?));
+    if people == 1 {
+        steps.say(
+            "WARNING: you are its only operator. If your key is lost, no further changes are possible; once its nodes run, add \
+             two more: keymesh invite NAME --role operator",
+        );
+    } else {
+        steps.say(format!("It has {people} operators, and an admission needs {endorsements} of them."));
+        if let Some(warning) = Admins::new(people, Role::Operator).warning() {
+            steps.say(warning);
+        }
+    }
     steps.say(format!(
-        "mesh {} is {}\n\
-         WARNING: you are its only operator. If your key is lost, no further changes are possible; once its nodes run, add two \
-         more: keymesh invite NAME --role operator\n\
-         Next, copy {GENESIS} to the machines of at least three nodes, and run on each:\n  \
-         keymesh node join {GENESIS} --name NAME --zone PROVIDER/ZONE --listen IP",
-        init.mesh,
-        env.mesh()?
+        "Next, copy {GENESIS} to the machines of at least three nodes, and run on each:\n  \
+         keymesh node join {GENESIS} --name NAME --zone PROVIDER/ZONE --listen IP"
     ));
     steps.record("mesh", founded.json);
     Ok(steps.output())

@@ -1,6 +1,6 @@
 //! `keymesh node join` and `keymesh node add`: set up and start a node, then admit it and place the tenant on it.
 
-use std::net::{AddrParseError, IpAddr, SocketAddr};
+use std::net::{AddrParseError, IpAddr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,10 +14,11 @@ use keymesh_admin::node::invite::{START_TIMEOUT, read_invite};
 use keymesh_admin::node::place::{Placing, place};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::view::Detail;
-use keymesh_server::config::{Addresses, Config, Zone};
+use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
 
+use super::protect::{Method, SecretArgs};
 use super::{InitArgs, directory};
 use crate::commands::context::invitation;
 use crate::commands::everyday::Steps;
@@ -31,15 +32,19 @@ const PORT: u16 = 7400;
 /// The directory of the node that the package's service runs.
 const OF_SERVICE: &str = "/var/lib/keymesh/node";
 
+/// The heading of the options that most nodes do not need.
+const PROTECTION: &str = "Protection of the node's key";
+
 /// A node to set up and start.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --listen 10.0.0.4
   keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --listen 10.0.0.4 --service
+  keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --advertise n4.example.com --service    # behind NAT
 
 Then give the file invite.json in its directory to an operator, who runs `keymesh node add`. The same command starts the node
-again. For other addresses, firewalls and an encrypted key, see `keymesh node init`.")]
+again. For other ports and for firewalls, see `keymesh node init`.")]
 pub struct Join {
     /// Read the mesh from this file: mesh.genesis, or an invitation from `keymesh node add`
     #[arg(value_name = "FILE")]
@@ -51,14 +56,25 @@ pub struct Join {
     #[arg(long)]
     zone: Zone,
     /// Listen at this address for other nodes, and at the next port for machines and users [default port: 7400]
-    #[arg(long, value_name = "IP[:PORT]", value_parser = address)]
-    listen: SocketAddr,
+    #[arg(long, value_name = "IP[:PORT]", value_parser = address, required_unless_present = "advertise")]
+    listen: Option<SocketAddr>,
+    /// Let others reach both ports at this address or name, as behind NAT; without --listen, the node listens on all addresses
+    #[arg(long, value_name = "HOST")]
+    advertise: Option<AdvertisedHost>,
+    /// Also advertise both ports at this address or name, such as the node's private address
+    #[arg(long, value_name = "HOST")]
+    also_advertise: Option<AdvertisedHost>,
     /// Keep its files in this directory [default: NAME]
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Only set it up, in /var/lib/keymesh/node, for the package's service
     #[arg(long, conflicts_with = "dir")]
     service: bool,
+    /// Encrypt the node's key from the beginning, as `keymesh node protect --with` does later; needs --service
+    #[arg(long, value_name = "METHOD", requires = "service", help_heading = PROTECTION)]
+    protect_with: Option<Method>,
+    #[command(flatten, next_help_heading = PROTECTION)]
+    secret: SecretArgs,
 }
 
 /// Nodes to add.
@@ -90,13 +106,22 @@ fn address(text: &str) -> Result<SocketAddr, String> {
         .ok_or_else(|| "write the address at which others reach this machine, such as 10.0.0.4".into())
 }
 
+/// Returns a host with a port, as `node.toml` has it.
+fn with_port(host: &AdvertisedHost, port: u16) -> String {
+    match host {
+        AdvertisedHost::Address(address) => SocketAddr::new(*address, port).to_string(),
+        AdvertisedHost::Name(name) => format!("{name}:{port}"),
+    }
+}
+
 /// Sets up the node unless it exists, and becomes `keymesh run`.
 pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
-    let Join { mesh, name, zone, listen, dir, service } = join;
+    let Join { mesh, name, zone, listen, advertise, also_advertise, dir, service, protect_with, secret } = join;
     let is_invitation = invitation::resembles(&mesh);
     let genesis = if is_invitation { invitation::read(&mesh)?.statement } else { read_genesis(&mesh)? };
     let dir = dir.unwrap_or_else(|| if service { OF_SERVICE } else { &name }.into());
     let (config, invite) = (dir.join("node.toml"), dir.join("invite.json"));
+    let listen = listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into());
     let listen = Addresses { mesh: listen, door: (listen.ip(), listen.port() + 1).into() };
     let mut output = Output::new("", serde_json::json!({"config": config.to_string_lossy()}));
     directory::finish_interrupted(&dir)?;
@@ -111,8 +136,21 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
             ))
             .hint("start that one with `keymesh run --config FILE`, or name another directory with --dir"));
         }
+        if advertise.is_some() || also_advertise.is_some() || protect_with.is_some() {
+            env.progress(format_args!(
+                "NOTE: {} exists, so its advertised addresses and the protection of its key stay as they are",
+                config.display()
+            ));
+        }
     } else {
-        let init = InitArgs::plain(dir, name, zone, listen);
+        let init = InitArgs {
+            mesh_advertise: advertise.as_ref().map(|host| with_port(host, listen.mesh.port())),
+            door_advertise: advertise.as_ref().map(|host| with_port(host, listen.door.port())),
+            also_advertise,
+            protect_with,
+            secret,
+            ..InitArgs::plain(dir, name, zone, listen)
+        };
         output = Output::of(&directory::create(env, &init, &genesis)?, Detail::Summary);
     }
     let next = format!("If it is new, an operator adds it: keymesh node add {}", invite.display());
@@ -172,7 +210,36 @@ fn written_invite(path: &Path, until: Instant) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::commands::node::tests::n1;
+    use crate::input::flags::Flags;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        join: Join,
+    }
+
+    #[test]
+    fn a_node_behind_nat_listens_everywhere_and_advertises_its_host() {
+        let parent = tempfile::tempdir().expect("a directory");
+        let file = parent.path().join("mesh.genesis");
+        fs::write(&file, n1(parent.path()).1.bytes()).expect("written");
+        let line = "join - --name n1 --zone aws/a --advertise 2001:db8::5 --also-advertise 10.0.0.5 --service";
+        let parsed = Line::try_parse_from(line.split(' ')).expect("valid").join;
+        let context = Some(parent.path().join("context.toml"));
+        let env = Flags { context, json: true, ..Flags::default() }.open().expect("a context");
+        join(&env, Join { mesh: file, dir: Some(parent.path().join("n1")), ..parsed }).expect("set up");
+
+        let config = Config::load(&parent.path().join("n1/node.toml")).expect("a configuration");
+        let texts = |addresses: Addresses| [addresses.mesh, addresses.door].map(|address| address.to_string());
+        assert_eq!(texts(config.listen), ["[::]:7400", "[::]:7401"]);
+        assert_eq!(texts(config.advertise), ["[2001:db8::5]:7400", "[2001:db8::5]:7401"]);
+        assert_eq!(config.also, Some(AdvertisedHost::Address([10, 0, 0, 5].into())));
+        assert!(Line::try_parse_from("join - --name n1 --zone aws/a".split(' ')).is_err(), "an address is needed");
+    }
 
     #[test]
     fn an_address_needs_a_host_and_room_for_the_door() {
