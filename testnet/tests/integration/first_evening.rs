@@ -71,15 +71,13 @@ fn script_of(step: &Value, number: usize) -> String {
         let command = command
             .replace(" --passphrase", "")
             .replace("=who_…", "=admin-2.key")
-            .replace("stm_…", "$(proposals)")
-            .replace("invite.json --as admin-1.key", "invite.json")
+            .replace("keymesh approve", "keymesh endorse $(proposals)")
             .replace("--wait=5m", "--wait")
-            .replace("/var/lib/keymesh/node", place)
-            .replace("[::]", &format!("10.0.0.{number}"))
+            .replace("--service", &format!("--listen 10.0.0.{number} 2> {place}.log &"))
             .replace(&format!("{place}.keymesh.example"), &format!("10.0.0.{number}"))
-            .replace("systemctl start keymesh", &format!("keymesh run --config {place}/node.toml 2> {place}.log &"))
+            .replace("systemctl start keymesh", "true")
             .replace("keymesh-agent ", "keymesh-agent --config agent.toml ");
-        format!("as {}\n{command}\n", if place == "everyone else" { person } else { place }.replace(' ', "-"))
+        format!("as {}\n{command}\n", if place == "the invited people" { person } else { place }.replace(' ', "-"))
     };
     step["commands"].as_array().expect("commands").iter().map(line).collect()
 }

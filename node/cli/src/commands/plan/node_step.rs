@@ -10,10 +10,7 @@ pub const DIR: &str = "/var/lib/keymesh/node";
 pub fn start(plan: &Plan, node: &PlannedNode) -> Step {
     let PlannedNode { name, zone, .. } = node;
     let host = format!("{name}.{}", plan.answers.domain);
-    let init = format!(
-        "keymesh node init --dir {DIR} --genesis mesh.genesis --name {name} --zone {zone} --mesh-listen \"[::]:7400\" \
-         --door-listen \"[::]:7401\" --mesh-advertise {host}:7400 --door-advertise {host}:7401"
-    );
+    let join = format!("keymesh node join mesh.genesis --name {name} --zone {zone} --advertise {host} --service");
     let (before, protection, after) = match plan.answers.hardware {
         Hardware::None => (Vec::new(), String::new(), Vec::new()),
         Hardware::Tpm => (
@@ -48,7 +45,7 @@ pub fn start(plan: &Plan, node: &PlannedNode) -> Step {
         Hardware::Tpm => format!(" Then move /run/{name}.unlock to a safe place outside of this machine."),
         Hardware::Hsm => " Insert the module, the token and the PIN file of your HSM.".to_owned(),
     };
-    let commands = [before, vec![init + &protection], after, vec!["systemctl start keymesh".to_owned()]].concat();
+    let commands = [before, vec![join + &protection], after, vec!["systemctl start keymesh".to_owned()]].concat();
     let purpose = format!(
         "Install the package, copy mesh.genesis, open ports 7400 and 7401, and let {host} resolve to this machine. Run the \
          commands as root, and send {DIR}/invite.json to the person who admits the nodes.{hint}"
@@ -56,7 +53,7 @@ pub fn start(plan: &Plan, node: &PlannedNode) -> Step {
     Step { place: name.clone(), purpose, commands, node_toml: Some(node_toml(node, &host)) }
 }
 
-/// Returns the configuration that `keymesh node init` writes, without the id of the mesh and the comments.
+/// Returns the configuration that `keymesh node join` writes, without the id of the mesh and the comments.
 fn node_toml(node: &PlannedNode, host: &str) -> String {
     format!(
         "version = 1\ndata_dir = \"data\"\nname = \"{}\"\nzone = \"{}\"\nnew_tenants = \"operators\"\n\n\

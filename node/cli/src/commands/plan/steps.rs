@@ -31,13 +31,9 @@ impl Group {
         &self.names[0]
     }
 
-    /// Names everyone in a command that the first of them signs.
-    fn flags(&self, flag: &str) -> String {
-        let person = |name: &String| {
-            let key = if *name == self.names[0] { format!("{name}.key") } else { "who_…".to_owned() };
-            format!(" {flag} {name}={key}")
-        };
-        self.names.iter().map(person).collect()
+    /// Returns this flag for each person except the first, whose ids the reader has to fill in.
+    fn others(&self, flag: &str) -> String {
+        self.names[1..].iter().map(|name| format!(" {flag} {name}=who_…")).collect()
     }
 
     /// Returns the step in which others endorse a guarded change of the first person, if that is needed.
@@ -53,11 +49,9 @@ impl Group {
 
 /// Returns the step in which each of these people endorses the proposals of the previous one.
 fn endorsement(people: &[String], what: &str) -> Option<Step> {
-    let purpose = format!(
-        "Agrees to {what}; the next step fails without that. Read what the first command shows, and replace `stm_…` by the \
-         ids of all its proposals. Or run `keymesh approve`, which asks about each."
-    );
-    let commands = vec!["keymesh pending".to_owned(), "keymesh endorse stm_…".to_owned()];
+    let purpose =
+        format!("Agrees to {what}; the next step fails without that. The command shows each change, and asks.");
+    let commands = vec!["keymesh approve".to_owned()];
     (!people.is_empty()).then(|| step(list_words(people), purpose, commands))
 }
 
@@ -72,21 +66,22 @@ pub fn steps(plan: &Plan) -> Vec<Step> {
     let mut steps = vec![keys(&admins, operators.as_ref()), found(name, founders)];
     steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node)));
     steps.push(admit(plan, founders));
-    steps.extend((founders.names.len() > 1 || is_hosted).then(|| invite(name, founders, &admins)));
+    steps.extend(invite(founders.first(), &founders.names[1..], " --role operator").into_iter().flatten());
     steps.extend(founders.endorse("the admission of the nodes"));
     steps.push(tenant(plan, &admins, operators.as_ref()));
     if is_hosted {
+        steps.extend(invite(founders.first(), &admins.names, "").into_iter().flatten());
         // The operator is one of the admins until then, and has agreed.
         let needed = majority(admins.names.len() + 1) - 1;
         steps.extend(endorsement(&admins.names[..needed], "the removal of the operator"));
     }
     if let Some(provider) = &plan.accepted_provider {
-        steps.push(accept(name, provider, &admins));
+        steps.push(accept(provider, &admins));
         steps.extend(admins.endorse_by_majority(&format!("the acceptance of {provider}")));
     }
     steps.push(root(plan, &admins));
     steps.extend(admins.endorse_by_majority("the root"));
-    steps.extend([keyring(name, &admins), holder_keys(), holders(&admins)]);
+    steps.extend([check_root(&admins), holder_keys(), holders(&admins)]);
     steps.extend(admins.endorse_by_majority("the recovery holders"));
     steps.push(add_machine(&admins));
     steps.extend(admins.endorse("the changes for the first machine"));
@@ -107,41 +102,35 @@ fn keys(admins: &Group, operators: Option<&Group>) -> Step {
 }
 
 fn found(mesh: &str, founders: &Group) -> Step {
-    let (first, flags, approvals) = (founders.first(), founders.flags("--founder"), founders.approvals);
-    let found = format!(
-        "keymesh mesh found --name {mesh}{flags} --endorsements {approvals} --as {first}.key --out mesh.genesis"
-    );
-    let purpose = "Founds the mesh. Replace each `who_…` by the id of that person, here and below. To start the nodes with \
-                   cloud-init instead of the next steps, then run `keymesh plan` with --genesis mesh.genesis.";
-    step(first, purpose, vec![found, format!("keymesh context set --key {first}.key")])
+    let (first, mut others) = (founders.first(), founders.others("--founder"));
+    if !others.is_empty() {
+        others = format!("{others} --endorsements {}", founders.approvals);
+    }
+    let purpose = "Founds the mesh, and writes mesh.genesis. Replace each `who_…` by the id of that person, here and below. To \
+                   start the nodes with cloud-init instead of the next steps, then run `keymesh plan` with --genesis \
+                   mesh.genesis.";
+    step(first, purpose, vec![format!("keymesh init {first} --as {first}.key --mesh {mesh}{others}")])
 }
 
 fn admit(plan: &Plan, founders: &Group) -> Step {
     let invites: String = plan.nodes.iter().map(|node| format!(" {}/invite.json", node.name)).collect();
-    let name = &plan.answers.name;
-    let commands = vec![
-        format!("keymesh node admit{invites} --as {}.key", founders.first()),
-        format!("keymesh context invite --out {name}.json"),
-    ];
-    step(
-        founders.first(),
-        "Admits the nodes, once all of them run, and writes an invitation for other people.",
-        commands,
-    )
+    step(founders.first(), "Admits the nodes, once all of them run.", vec![format!("keymesh node add{invites}")])
 }
 
-/// Returns the commands with which the others get to know the mesh.
-fn invite(mesh: &str, founders: &Group, admins: &Group) -> Step {
-    let known = founders.first();
-    let mut others: Vec<&String> = Vec::new();
-    for name in founders.names.iter().chain(&admins.names) {
-        if name != known && !others.contains(&name) {
-            others.push(name);
-        }
-    }
-    let set = |name: &String| format!("keymesh context set --invitation {mesh}.json --key {name}.key");
-    let purpose = format!("Everyone else gets {mesh}.json from {known}, and runs one of these lines.");
-    step("everyone else", purpose, others.into_iter().map(set).collect())
+/// Returns the steps in which `inviter` tells other people where the mesh is. They have their rights already.
+fn invite(inviter: &str, people: &[String], options: &str) -> Option<[Step; 2]> {
+    let write = people.iter().map(|name| format!("keymesh invite {name}{options}")).collect();
+    let join = people.iter().map(|name| format!("keymesh join {name}.invitation --as {name}.key")).collect();
+    let purpose = format!(
+        "Each of them runs one of these lines, and compares the mesh's id with {inviter}. They have their rights already, so \
+         they need not send the printed answer back."
+    );
+    (!people.is_empty()).then(|| {
+        [
+            step(inviter, format!("Writes invitations for {}. Send these to them.", list_words(people)), write),
+            step("the invited people", purpose, join),
+        ]
+    })
 }
 
 fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
@@ -149,27 +138,25 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
     let nodes: String = plan.nodes.iter().map(|node| format!(" {}", node.name)).collect();
     let own: String = plan.nodes.iter().filter(|node| node.own).map(|node| format!(" {}", node.name)).collect();
     let own = if own.is_empty() { own } else { format!(" --own{own}") };
-    let create = |people: &str, signer: &str| {
+    let create = |signer: &str, others: &str| {
         let approvals = admins.approvals;
-        format!("keymesh tenant create {name}{people} --endorsements {approvals} --nodes{nodes}{own} --as {signer}.key")
+        format!(
+            "keymesh tenant create {name} --admin {signer}={signer}.key{others} --endorsements {approvals} --nodes{nodes}{own}"
+        )
     };
     let Some(operators) = operators else {
-        let commands = vec![create(&admins.flags("--admin"), admins.first()), "keymesh status".to_owned()];
+        let commands = vec![create(admins.first(), &admins.others("--admin")), "keymesh status".to_owned()];
         return step(admins.first(), "Creates the tenant on all nodes.", commands);
     };
     let operator = operators.first();
     let customers: String = admins.names.iter().map(|name| format!(" --admin {name}=who_…")).collect();
-    let commands = vec![
-        create(&format!(" --admin {operator}={operator}.key{customers}"), operator),
-        format!("keymesh admin remove {operator} --tenant {name} --as {operator}.key"),
-    ];
+    let commands = vec![create(operator, &customers), format!("keymesh admin remove {operator} --tenant {name}")];
     step(operator, "Creates the tenant for its admins, and proposes to leave it.", commands)
 }
 
-fn accept(tenant: &str, provider: &str, admins: &Group) -> Step {
+fn accept(provider: &str, admins: &Group) -> Step {
     let purpose = format!("Accepts that one provider has all nodes. {}", provider_power(provider));
-    let accept = format!("keymesh root accept-provider {provider} --tenant {tenant} --as {}.key", admins.first());
-    step(admins.first(), purpose, vec![accept])
+    step(admins.first(), purpose, vec![format!("keymesh root accept-provider {provider}")])
 }
 
 fn root(plan: &Plan, admins: &Group) -> Step {
@@ -183,22 +170,13 @@ fn root(plan: &Plan, admins: &Group) -> Step {
         };
         format!(" --committee \"{prefix}{committee}\"")
     };
-    let (committees, tenant) = (plan.committees.iter().map(committee).collect::<String>(), &plan.answers.name);
-    let create = format!("keymesh root create{committees} --tenant {tenant} --as {}.key", admins.first());
+    let create = format!("keymesh root create{}", plan.committees.iter().map(committee).collect::<String>());
     step(admins.first(), "Lets the custodians create the root key together.", vec![create])
 }
 
-fn keyring(tenant: &str, admins: &Group) -> Step {
-    let commands = vec![
-        format!("keymesh context set --default-tenant {tenant}"),
-        "keymesh root status --wait=5m".to_owned(),
-        format!("keymesh tenant trust-report {tenant}"),
-        "keymesh namespace create machines".to_owned(),
-        "keymesh keyring create machines/volumes --class quorum".to_owned(),
-    ];
-    let purpose = "Checks the root, and creates a keyring whose keys no node can read. With `--class leased`, the nearest node \
-                   releases them alone and faster, but can read them. The class is permanent.";
-    step(admins.first(), purpose, commands)
+fn check_root(admins: &Group) -> Step {
+    let commands = vec!["keymesh root status --wait=5m".to_owned(), "keymesh tenant trust-report".to_owned()];
+    step(admins.first(), "Waits for the root, and shows who could open it and how many nodes can fail.", commands)
 }
 
 fn holder_keys() -> Step {
@@ -216,8 +194,9 @@ fn holders(admins: &Group) -> Step {
 }
 
 fn add_machine(admins: &Group) -> Step {
-    let purpose = "Creates a key, permits it to the first machine, and writes the secret file first.join, which works for an hour.";
-    step(admins.first(), purpose, vec!["keymesh machine add first --key machines/volumes/first".to_owned()])
+    let purpose = "Creates a key that no node can read, permits it to the first machine, and writes the secret file \
+                   first.join, which works for an hour.";
+    step(admins.first(), purpose, vec!["keymesh machine add first".to_owned()])
 }
 
 fn join_machine() -> Step {
@@ -271,7 +250,7 @@ mod tests {
                     panic!("{command}: {error}");
                 }
             }
-            for needed in ["mesh found", "node admit", "tenant create", "root create", "keyring create"] {
+            for needed in ["init", "node join", "node add", "tenant create", "root create", "machine add"] {
                 assert!(commands.iter().any(|command| command.starts_with(&format!("keymesh {needed}"))), "{needed}");
             }
         }
@@ -289,7 +268,8 @@ mod tests {
                 assert_eq!((config.name, config.provider), (node.name.clone(), node.provider.clone()));
                 let door = config.advertised_names.door.expect("a name");
                 assert_eq!(door, format!("{}.keymesh.example:7401", node.name));
-                assert!(step.commands.iter().any(|command| command.contains(&format!("--door-advertise {door}"))));
+                let advertises = format!("--advertise {}.keymesh.example ", node.name);
+                assert!(step.commands.iter().any(|command| command.contains(&advertises)));
             }
         }
     }
@@ -302,13 +282,9 @@ mod tests {
         let endorsers = |command: &str| {
             let proposes = steps.iter().position(|step| step.commands.iter().any(|line| line.contains(command)));
             let later = &steps[proposes.expect(command)..];
-            later
-                .iter()
-                .take(3)
-                .find(|step| step.commands.iter().any(|line| line.contains("endorse stm")))
-                .map(|step| &*step.place)
+            later.iter().take(4).find(|step| step.commands == ["keymesh approve"]).map(|step| &*step.place)
         };
-        for command in ["node admit", "machine add"] {
+        for command in ["node add", "machine add"] {
             assert_eq!(endorsers(command), Some("admin-2"), "{command}");
         }
         for command in ["root accept-provider aws", "root create", "root holders"] {
@@ -322,9 +298,10 @@ mod tests {
         let commands: Vec<String> = steps(&hosted).into_iter().flat_map(|step| step.commands).collect();
         let create = commands.iter().find(|command| command.starts_with("keymesh tenant create")).expect("one");
         assert!(create.contains("--admin operator-1=operator-1.key --admin admin-1=who_…"), "{create}");
-        assert!(create.contains("--own bank-1 bank-2 bank-3 --as operator-1.key"), "{create}");
+        assert!(create.ends_with("--own bank-1 bank-2 bank-3"), "{create}");
         let root = commands.iter().find(|command| command.starts_with("keymesh root create")).expect("one");
         assert!(root.contains("--committee \"hoster: 2 of hoster-1 hoster-2 hoster-3, faults 0\""), "{root}");
-        assert!(commands.contains(&"keymesh admin remove operator-1 --tenant acme --as operator-1.key".to_owned()));
+        assert!(commands.contains(&"keymesh admin remove operator-1 --tenant acme".to_owned()));
+        assert!(commands.contains(&"keymesh join admin-1.invitation --as admin-1.key".to_owned()));
     }
 }

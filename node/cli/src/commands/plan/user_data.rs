@@ -29,7 +29,7 @@ retry() {
 /// The options for user data.
 #[derive(Debug, Default, Args)]
 pub struct UserData {
-    /// Also write cloud-init user data for each node, as NODE.yaml, with this file from `keymesh mesh found`
+    /// Also write cloud-init user data for each node, as NODE.yaml, with this file from `keymesh init`
     #[arg(long, value_name = "FILE", requires = "out")]
     genesis: Option<PathBuf>,
     /// Let the user data install this .deb or .rpm package [default: the image has the package]
@@ -89,11 +89,11 @@ runcmd:
         lines.extend(["keymesh --version", "private=$(hostname -I | cut -d ' ' -f 1)"].map(str::to_owned));
         let mut is_set_up = false;
         for command in node_step::start(plan, node).commands {
-            lines.push(match command.strip_prefix("keymesh node init ") {
+            lines.push(match command.strip_prefix("keymesh node join ") {
                 Some(options) => {
                     is_set_up = true;
                     let also = "${private:+--also-advertise=$private}";
-                    format!("init() {{ keymesh node init {also} {options}; }}\n[ -e {DIR}/node.toml ] || retry init")
+                    format!("init() {{ keymesh node join {also} {options}; }}\n[ -e {DIR}/node.toml ] || retry init")
                 }
                 None if is_set_up => command,
                 // A new credential would not open an existing key.
