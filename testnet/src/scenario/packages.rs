@@ -1,7 +1,8 @@
 //! Three machines with Debian 13 and the packages become a mesh with a volume and a gateway, as in the manual.
 //!
 //! The first node is set up by hand, and the others by cloud-init from the planner's user data. Their network has no
-//! connection to any other. 192.0.2.0/24 stands for public addresses in it.
+//! connection to any other. It is a bridge in a network namespace, because QEMU's `restrict=on` would also block DNS and
+//! QUIC between them. 192.0.2.0/24 stands for public addresses in it.
 
 use std::net::Ipv4Addr;
 use std::time::Instant;
@@ -29,6 +30,10 @@ const SERVERS: &str = "install -D keymesh_*.deb /srv/files/keymesh.deb
 busybox httpd -h /srv/files
 dnsmasq --user=root --no-resolv --no-hosts --local=/#/ --host-record=files.example.com,10.0.0.1 \
     --host-record=gcp-1.keymesh.example,192.0.2.2 --host-record=azure-1.keymesh.example,192.0.2.3";
+
+/// Replaces Bob's `keymesh approve`, which needs a terminal.
+const APPROVE: &str =
+    r#"keymesh endorse --as bob.key $(keymesh --json pending | sed -n 's/.*"statement": "\(stm_[0-9a-f]*\).*/\1/p')"#;
 
 /// Lets Bob agree to what each command proposes.
 const AGREED: &str = r#"keymesh() {
@@ -154,13 +159,14 @@ const NODES: Step<Packages> = Step {
 
 const MESH: Step<Packages> = Step {
     name: "mesh",
-    title: "An operator admits the nodes and creates a tenant with a root key, a key and a policy",
+    title: "Two operators add the nodes, a tenant with a root key, and a machine",
     run: |scenario, report| {
         for number in 0..scenario.machines.len() {
             let invite = scenario.machines[number].read("/var/lib/keymesh/node/invite.json")?;
             scenario.machines[0].write(&format!("n{}.json", number + 1), &invite)?;
         }
         let commands = block("planning.md", SECTION, 2)?.replace("n1 n2 n3", "n1 gcp-1 azure-1");
+        let commands = commands.replace("keymesh approve --as bob.key", APPROVE);
         follow(&mut scenario.machines[0], &commands, report)
     },
 };
@@ -187,10 +193,8 @@ const GATEWAY: Step<Packages> = Step {
     title: "The second machine becomes a gateway, which runs as its own user and keeps a client's secret",
     run: |scenario, report| {
         let [admin, gateway, _] = &mut scenario.machines[..] else { unreachable!("there are three addresses") };
-        // The volume has the manual's namespace, and one gateway is enough.
-        let agreed = |commands: String| {
-            format!("{AGREED}\n{}", commands.replace("payments", "shop").replace("gw-1 gw-2", "gw-1"))
-        };
+        // One gateway is enough.
+        let agreed = |commands: String| format!("{AGREED}\n{}", commands.replace("gw-1 gw-2", "gw-1"));
         follow(admin, &agreed(block("gateways.md", "Set up", 0)?), report)?;
         gateway.write("gw-1.join", &admin.read("gw-1.join")?)?;
         follow(gateway, &block("gateways.md", "Set up", 1)?, report)?;

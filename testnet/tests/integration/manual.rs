@@ -15,7 +15,9 @@ keymesh() {
         exec keymesh "$@"
     fi
     case "$1 ${2-}" in
-        "node join") exec keymesh "$@" ;;
+        "node join")
+            echo "$BASHPID" > "$5.pid"
+            exec keymesh "$@" ;;
         "node add" | "node admit" | "backup activate") wait_for_doors "${@:3}" ;;
         "node replace") wait_for_doors "${@:5}"; set -- "$@" --wait=10m ;;
     esac
@@ -25,7 +27,7 @@ keymesh-agent() { command keymesh-agent --wait=120 "$@"; }
 # Waits until the nodes with these invites accept connections. Skips other arguments.
 wait_for_doors() {
     for invite; do
-        [ -e "${invite%/*}/node.toml" ] || continue
+        [[ $invite = */invite.json ]] || continue
         for _ in {1..180}; do
             door=$(sed -n 's/^door = "\(.*\):\(.*\)"/\1\/\2/p' "${invite%/*}/node.toml" | head -n 1)
             if (: < "/dev/tcp/$door") 2>/dev/null; then break; fi
@@ -49,7 +51,6 @@ pub fn run(network: u8, script: &str) -> String {
         .replace("/tmp/keymesh", &folder.path().display().to_string())
         .replace("127.0.0.1:", &format!("127.0.{network}.1:"))
         .replace("10.0.0.", &format!("127.0.{network}."))
-        .replace("--wait=30s", "--wait")
         .replace("--wait", "--wait=10m");
     // Always end the nodes, and show when each command started, in seconds.
     let begin = "set -eu\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\nPS4='+ ${SECONDS} s: '\nset -x";

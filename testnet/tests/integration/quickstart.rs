@@ -2,16 +2,8 @@
 
 use crate::manual;
 
-/// Repeats the command until the revocation is effective, for at most three minutes.
-const EFFECTIVE: &str = r#"for _ in {1..180}; do
-    status=$(keymesh revocation status)
-    if [[ $status = *EFFECTIVE* ]]; then break; fi
-    sleep 1
-done
-echo "$status""#;
-
 #[test]
-fn nine_commands_lead_to_an_encrypted_volume() {
+fn the_quickstart_leads_to_an_encrypted_volume_and_a_fleet() {
     let page = manual::read("quickstart.md");
     let blocks = manual::commands(&page, "Nine commands");
     let is_one_command = |line: &str| line.starts_with("keymesh") && !line.contains([';', '|']) && !line.contains("&&");
@@ -24,25 +16,16 @@ fn nine_commands_lead_to_an_encrypted_volume() {
         eval \"$advice=10m\"
         keymesh machine add db-1 --key logs
         keymesh-agent --config db-1/agent.toml join db-1.join --disk db-1/logs.img";
-    let said = manual::run(4, &[blocks[0], blocks[1], opens, growth, opens, blocks[2]].join("\n"));
+    let [fleet, stop] = ["A fleet", "Stop"].map(|heading| manual::commands(&page, heading).join("\n"));
+    let said = manual::run(4, &[blocks[0], blocks[1], opens, growth, opens, blocks[2], &fleet, &stop].join("\n"));
     for expected in [
         "class    quorum",
         "opens db-1/data.img",
         "4 custodians",
         "formatted db-1/logs.img",
         "refused, as it should be",
+        "formatted web-1/data.img",
     ] {
-        assert!(said.contains(expected), "the quickstart did not print `{expected}`:\n{said}");
-    }
-}
-
-#[test]
-fn the_quickstart_works_as_written() {
-    let page = manual::read("quickstart.md");
-    // The nodes confirm the revocation soon after the command.
-    let script = manual::commands(&page, "By hand").join("\n").replace("keymesh revocation status", EFFECTIVE);
-    let said = manual::run(3, &script);
-    for expected in ["live", "opens data.img", "release    allowed", "EFFECTIVE", "refused, as it should be"] {
         assert!(said.contains(expected), "the quickstart did not print `{expected}`:\n{said}");
     }
 }

@@ -41,10 +41,10 @@ fn nightly_backup() -> String {
     format!("back_up() {{\n{}\n}}\nmkdir backups", commands.join("\n"))
 }
 
-/// Returns the first blocks of the quickstart, which set up the mesh.
-fn quickstart(blocks: usize) -> String {
+/// Returns the commands of the quickstart up to its encrypted disk.
+fn quickstart() -> String {
     let page = manual::read("quickstart.md");
-    format!("{MACHINES}\n{}", manual::commands(&page, "By hand")[..blocks].join("\n"))
+    format!("{MACHINES}\n{}", manual::commands(&page, "Nine commands")[..2].join("\n"))
 }
 
 #[test]
@@ -58,18 +58,21 @@ fn every_case_is_tested() {
 #[test]
 fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
     // The mesh, the tenant and its root, with five nodes instead of three.
-    let mesh = quickstart(4)
-        .replace("3:azure/westeurope-1", "3:azure/westeurope-1 4:aws/eu-west-1b 5:gcp/europe-west4-a")
-        .replace("n3/invite.json", "n3/invite.json n4/invite.json n5/invite.json")
-        .replace("n1 n2 n3", "n1 n2 n3 n4 n5")
-        .replace("--threshold 2", "--threshold 3");
+    let more = "keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 2> n4.log &
+        keymesh node join mesh.genesis --name n5 --zone gcp/europe-west4-a --listen 127.0.0.1:7550 2> n5.log &
+        keymesh node add n4/invite.json n5/invite.json";
+    let mesh = quickstart().replace("keymesh node add", more);
+    let (mesh, _) = mesh.split_once("keymesh root create").expect("a root");
+    let mesh =
+        format!("{mesh}keymesh root create --custodians n1 n2 n3 n4 n5 --threshold 3; keymesh root status --wait");
     let after = |lost: &str, heading: &str| format!("{lost}\n{}", case(heading).join("\n"));
     let said = manual::run(
         1,
         &[
             mesh,
             after("crash n5; rm -r n5/data; machine=n5", "One disk"),
-            after("crash n5; rm -r n5; machine=n6", REPLACE_A_NODE),
+            // The node runs in the background instead of as the service.
+            after("crash n5; rm -r n5", REPLACE_A_NODE).replace("--service\nsystemctl start keymesh", "2> n6.log &"),
             // These changes wait for a block, after which n6 votes instead of n5.
             "keymesh mesh voters --auto; keymesh tenant set --endorsements 1".to_owned(),
             after("crash n4 n5; rm -r n4 n5", "Several custodians").replace("n5", "n6"),
@@ -85,8 +88,12 @@ fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
 
 #[test]
 fn a_lost_mesh_is_restored_as_written() {
-    let [restore, activate, inform_machines, show_history]: [String; 4] =
-        case("All nodes").try_into().expect("four blocks");
+    let [restore, activate, inform_machines, update_header, show_history]: [String; 5] =
+        case("All nodes").try_into().expect("five blocks");
+    let unlock = |disk: &str| format!("keymesh-agent --config db-1/agent.toml volume unlock --file db-1/{disk} --test");
+    let leased_disk = "keymesh keyring create fast --class leased
+        keymesh machine add db-1 --key default/fast/logs
+        keymesh-agent --config db-1/agent.toml join db-1.join --disk db-1/logs.img";
     let restore_as = |(name, zone, address): (&str, &str, &str)| {
         let block = restore.replace("r1", name).replace("aws/eu-west-1a", zone).replace("10.0.0.11", address);
         format!("machine={name}\n{block}")
@@ -99,7 +106,8 @@ fn a_lost_mesh_is_restored_as_written() {
     let said = manual::run(
         2,
         &[
-            quickstart(7),
+            quickstart(),
+            leased_disk.to_owned(),
             case("Prepare").join("\n"),
             nightly_backup(),
             "back_up; sleep 1; back_up; [ $(ls backups | wc -l) = 2 ]".to_owned(),
@@ -107,9 +115,16 @@ fn a_lost_mesh_is_restored_as_written() {
             new.map(restore_as).join("\n"),
             format!("{{\n{activate}\n}} 2> >(tee activate.log >&2)"),
             case("Recover a root").join("\n"),
-            inform_machines,
+            format!("(cd db-1\n{inform_machines})"),
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),
-            "keymesh-agent --config agent.toml volume unlock --file data.img --test".to_owned(),
+            ["data.img", "logs.img"].map(unlock).join("\n"),
+            // The lost nodes had ports from 7510 on.
+            "cryptsetup luksDump --dump-json-metadata db-1/data.img > header; grep :7511 header".to_owned(),
+            update_header
+                .replace("volume rotate --file DISK", "--config db-1/agent.toml volume rotate --file db-1/data.img"),
+            "cryptsetup luksDump --dump-json-metadata db-1/data.img > header; if grep :7511 header; then exit 1; fi"
+                .to_owned(),
+            unlock("data.img"),
             "if grep unconfirmed activate.log; then exit 1; fi".to_owned(),
         ]
         .join("\n"),
