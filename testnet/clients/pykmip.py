@@ -71,6 +71,18 @@ with mine, other:
     password = mine.register(SecretData(b"correct horse", enums.SecretDataType.PASSWORD))
     assert mine.get(password).value == b"correct horse"
 
+    # ceph-csi sends its own initialisation vector.
+    cbc = {
+        "cryptographic_algorithm": enums.CryptographicAlgorithm.AES,
+        "block_cipher_mode": enums.BlockCipherMode.CBC,
+        "padding_method": enums.PaddingMethod.PKCS5,
+    }
+    iv = os.urandom(16)
+    wrapped, _ = mine.encrypt(b"passphrase", key, cbc, iv)
+    assert mine.decrypt(wrapped, key, cbc, iv) == b"passphrase"
+    assert refusal(mine.decrypt, wrapped, key, cbc, bytes(16)) == enums.ResultReason.CRYPTOGRAPHIC_FAILURE
+    assert mine.get(key).value == value, "it stays readable"
+
     assert refusal(mine.destroy, key) == enums.ResultReason.PERMISSION_DENIED, "it is active"
     mine.revoke(enums.RevocationReasonCode.CESSATION_OF_OPERATION, key)
     mine.destroy(key)
