@@ -1,5 +1,6 @@
 //! Entry point and command line.
 
+mod import_vault;
 mod wiping;
 
 use std::io::{self, Write as _};
@@ -34,6 +35,7 @@ const GUESSES: Guesses = Guesses {
     meanings: &[
         ("status, health, test, validate, verify", "check"),
         ("run, start, serve", "--config FILE"),
+        ("import, migrate, copy", "import-vault"),
         ("version", "--version"),
     ],
     destructive: &[],
@@ -59,6 +61,9 @@ enum Command {
     /// Check the configuration, and whether custodians serve this gateway
     #[command(after_help = "Example:\n  keymesh-gateway check --config /etc/keymesh/gateway.toml")]
     Check,
+    /// Copy secrets or transit keys from a Vault server to a gateway, and compare them
+    #[command(after_help = import_vault::HELP)]
+    ImportVault(Box<import_vault::ImportVault>),
     /// Print the script with which a shell completes commands and options
     #[command(after_help = "Example:\n  source <(keymesh-gateway completions bash)")]
     Completions {
@@ -83,6 +88,7 @@ fn main() -> ExitCode {
                 Err(error) => fail(5, &error),
             };
         }
+        Some(Command::ImportVault(import)) => return import.run(),
         Some(Command::Check) => true,
         None => false,
     };

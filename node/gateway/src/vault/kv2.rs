@@ -79,7 +79,7 @@ async fn answer_for_secret(call: &Call<'_>, area: &str, name: String) -> Outcome
     }
 }
 
-async fn find(call: &Call<'_>, name: &str) -> Result<Option<Secret>, Failure> {
+pub(super) async fn find(call: &Call<'_>, name: &str) -> Result<Option<Secret>, Failure> {
     call.find(name).await?.map(|object| Secret::of(&object)).transpose()
 }
 
@@ -234,7 +234,7 @@ async fn change_settings(call: &Call<'_>, name: &str) -> Outcome {
 }
 
 /// Returns the settings with the request's changes. A patch keeps custom fields that it does not name.
-fn changed_settings(mut settings: Settings, call: &Call<'_>) -> Result<Settings, Failure> {
+pub(super) fn changed_settings(mut settings: Settings, call: &Call<'_>) -> Result<Settings, Failure> {
     if let Some(number) = call.fields.number("max_versions")? {
         if number > MAX_VERSIONS {
             return Err(Failure::invalid(format!("max_versions is at most {MAX_VERSIONS}")));

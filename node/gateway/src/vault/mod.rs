@@ -1,7 +1,8 @@
 //! The HTTP API of HashiCorp Vault and OpenBao: key-value secrets, and encryption under hidden keys.
 //!
 //! `request.rs` parses the path, `sessions.rs` finds the client by its token, `mounts.rs` finds the mount, and
-//! `engines.rs` lets its engine answer: `kv1.rs`, `kv2.rs` or `transit.rs`.
+//! `engines.rs` lets its engine answer: `kv1.rs`, `kv2.rs` or `transit.rs`. [`importer`] copies mounts from Vault, with the
+//! help of `imports.rs`.
 //!
 //! Guarantees: every request except logins and health checks needs a token, and custodians verify each use of a key
 //! themselves. A 404 without an error text means that enough custodians agree; if too few answer, the status is 503.
@@ -14,6 +15,8 @@ mod call;
 mod declarations;
 mod engines;
 mod fields;
+pub mod importer;
+mod imports;
 mod kv1;
 mod kv2;
 mod merge;
@@ -176,6 +179,7 @@ impl Vault {
         let call = Call { service, locks, known_keys, login, caller, verb, query, fields };
         match &path[..] {
             ["auth", path @ ..] => auth::answer(&call, &self.sessions, token, path),
+            ["sys", "import", path @ ..] => imports::answer(&call, path).await,
             ["sys", path @ ..] => sys::answer(&call, headers, path).await,
             ["identity" | "cubbyhole", ..] => Err(Failure::unknown_path("unsupported path")),
             path => engines::answer(&call, path).await,

@@ -34,6 +34,6 @@ fn names_one(headers: &HeaderMap) -> bool {
 
 fn replaces_nothing(verb: Verb, path: &[&str]) -> bool {
     matches!(verb, Verb::Read | Verb::List)
-        || matches!(path, ["auth" | "sys", ..])
+        || (matches!(path, ["auth" | "sys", ..]) && !matches!(path, ["sys", "import", ..]))
         || matches!(mounts::split(path), Some((Engine::Transit, _, [area, ..])) if *area != "keys")
 }

@@ -100,6 +100,50 @@ pub(super) struct TransitKey {
     /// The number that the client set. New data is always encrypted under the newest version.
     #[n(4)]
     pub(super) min_encryption: u32,
+    /// Earlier releases refuse attributes with this field, so they cannot drop it.
+    #[n(5)]
+    pub(super) imported: Option<Imported>,
+}
+
+/// The versions of a transit key that Vault exported.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Imported {
+    /// The number of the newest one.
+    #[n(0)]
+    pub(super) latest: u32,
+    /// A hash of the newest one, so that a later import can show that it has the same key.
+    #[n(1)]
+    #[cbor(with = "minicbor::bytes")]
+    pub(super) check: Vec<u8>,
+    /// The oldest one that decrypts, unless the key's own setting excludes them all.
+    #[n(2)]
+    pub(super) min_decryption: u32,
+    /// Together they have no gap, and end with `latest`. Empty until the first import is complete.
+    #[n(3)]
+    pub(super) bundles: Vec<Bundle>,
+}
+
+/// Consecutive versions, encrypted as `transit/imported.rs` describes.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Bundle {
+    #[n(0)]
+    pub(super) first: u32,
+    #[n(1)]
+    pub(super) last: u32,
+    /// The key that encrypts `keys`, as sealed data.
+    #[n(2)]
+    #[cbor(with = "minicbor::bytes")]
+    pub(super) sealed: Vec<u8>,
+    #[n(3)]
+    #[cbor(with = "minicbor::bytes")]
+    pub(super) keys: Vec<u8>,
+}
+
+impl Imported {
+    /// Returns the number of the oldest version that is stored, or the one after `latest`.
+    pub(super) fn oldest(&self) -> u32 {
+        self.bundles.iter().map(|bundle| bundle.first).min().unwrap_or(self.latest.saturating_add(1))
+    }
 }
 
 impl Record {
@@ -164,6 +208,8 @@ mod tests {
             updated: WallTime(1000),
         };
         let key = TransitKey { kind: "aes256-gcm96".to_owned(), min_decryption: Some(id), ..TransitKey::default() };
+        let bundles = vec![Bundle { first: 1, last: 2, sealed: vec![0xbb], keys: vec![0xcc] }];
+        let imported = Some(Imported { latest: 2, check: vec![0xdd], min_decryption: 0, bundles });
         let aa = "aa".repeat(16);
         for (record, bytes) in [
             (Record::Plain, "820080".to_owned()),
@@ -171,12 +217,25 @@ mod tests {
                 Record::Versioned(versioned),
                 format!("8201818402828382008150{aa}f6f48382018150{aa}f6f48405f5183ca01903e8"),
             ),
+            (
+                Record::Key(TransitKey { imported, ..key.clone() }),
+                format!("820281866c6165733235362d67636d3936f4f450{aa}00840241dd008184010241bb41cc"),
+            ),
             (Record::Key(key), format!("820281856c6165733235362d67636d3936f4f450{aa}00")),
         ] {
             assert_eq!(record.to_bytes().map(|bytes| HEXLOWER.encode(&bytes)), Ok(bytes.clone()));
             let stored = HEXLOWER.decode(bytes.as_bytes()).expect("hexadecimal digits");
             assert_eq!(Record::of(&object(stored)), Ok(record));
         }
+    }
+
+    /// Earlier releases rely on this for imported keys.
+    #[test]
+    fn a_key_with_an_unknown_field_is_refused() {
+        let known = HEXLOWER.decode(b"8202818560f4f4f600").expect("hexadecimal digits");
+        assert!(Record::of(&object(known)).is_ok());
+        let unknown = HEXLOWER.decode(b"8202818760f4f4f600f601").expect("hexadecimal digits");
+        assert!(Record::of(&object(unknown)).is_err());
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl Secret {
         Ok(Self { key, created, updated, settings, latest, newest, versions })
     }
 
-    /// Returns the attributes of a new object whose value is version `number`: 1, or 0 for a placeholder.
+    /// Returns the attributes of a new object whose value is version `number`; 0 for a placeholder.
     pub(super) fn first_record(number: u32, settings: Settings, now: WallTime) -> Versioned {
         let version = record::Version { value: ValueRef::First, deleted: deletion(&settings, now), destroyed: false };
         Versioned { latest: number, versions: vec![version], settings, updated: now }

@@ -3,6 +3,8 @@
 mod clients;
 mod declarations;
 mod failures;
+mod importer;
+mod imports;
 mod logins;
 mod mounts;
 mod paths;

@@ -2,9 +2,11 @@
 
 mod batch;
 mod data;
+mod imported;
 mod keys;
 mod tools;
 
+pub(super) use self::imported::{Cipher, MAX_KEY_VERSIONS, import};
 pub(super) use self::keys::KnownKeys;
 use super::answer::{Failure, Outcome};
 use super::call::Call;

@@ -11,6 +11,7 @@ use rand_core::Rng as _;
 use serde_json::{Map, Value};
 
 use super::batch::{Batch, ItemResult, reunite, separate};
+use super::imported;
 use super::keys::{Key, new_settings};
 use crate::cipher::sealed::SealedData;
 use crate::service::{Encrypted, Item, ServiceError};
@@ -126,7 +127,10 @@ async fn encrypt_items(
 async fn decrypt_items(call: &Call<'_>, key: &Key, fields: &[Fields]) -> Result<Vec<ItemResult<SecretBytes>>, Failure> {
     let input = |fields: &Fields| {
         let ciphertext = text(fields, "ciphertext")?.ok_or("missing ciphertext to decrypt")?;
-        item(key, fields, sealed_data(key, &ciphertext)?)
+        match imported::item_for(key, &ciphertext)? {
+            Some(item) => Ok(item),
+            None => item(key, fields, sealed_data(key, &ciphertext)?),
+        }
     };
     let (items, errors) = separate(fields.iter().map(input).collect());
     let decrypted =
@@ -143,7 +147,7 @@ async fn decrypt_items(call: &Call<'_>, key: &Key, fields: &[Fields]) -> Result<
             Err(error) => return Err(error.into()),
         });
     }
-    Ok(reunite(results, errors))
+    Ok(imported::finish(key, fields, reunite(results, errors)))
 }
 
 /// Returns the data in a ciphertext's text.
@@ -162,7 +166,7 @@ fn sealed_data(key: &Key, ciphertext: &str) -> Result<SecretBytes, String> {
 }
 
 /// Returns an item with the context and associated data of these fields. Keys that are not derived ignore the context.
-fn item(key: &Key, fields: &Fields, data: SecretBytes) -> ItemResult<Item> {
+pub(super) fn item(key: &Key, fields: &Fields, data: SecretBytes) -> ItemResult<Item> {
     let decoded = |name| match text(fields, name)? {
         Some(text) => match base64(&text) {
             Some(bytes) => Ok(bytes.expose_secret().to_vec()),
@@ -177,7 +181,7 @@ fn item(key: &Key, fields: &Fields, data: SecretBytes) -> ItemResult<Item> {
     Ok(Item { context, additional: decoded("associated_data")?, data })
 }
 
-fn text(fields: &Fields, name: &'static str) -> ItemResult<Option<String>> {
+pub(super) fn text(fields: &Fields, name: &'static str) -> ItemResult<Option<String>> {
     fields.text(name).map_err(|error| error.to_string())
 }
 

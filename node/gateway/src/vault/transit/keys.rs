@@ -1,7 +1,7 @@
 //! Creates, reads and changes keys.
 //!
 //! The number of a version is its place among the key's versions. It is only for display: ciphertexts contain the version's
-//! id.
+//! id. In a key that was [imported](super::imported), Vault's versions come first.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -82,16 +82,23 @@ impl Key {
 
     /// Returns the number of the newest version.
     pub(super) fn latest(&self) -> usize {
-        self.object.versions.len()
+        self.imported_numbers() + self.object.versions.len()
+    }
+
+    /// Returns the count of the numbers that belong to Vault's versions.
+    fn imported_numbers(&self) -> usize {
+        self.settings.imported.as_ref().map_or(0, |imported| imported.latest as usize)
     }
 
     /// Returns the number of a version.
     pub(super) fn number(&self, version: VersionId) -> Option<usize> {
-        self.object.versions.iter().position(|known| known.version == version).map(|place| place + 1)
+        let place = self.object.versions.iter().position(|known| known.version == version)?;
+        Some(self.imported_numbers() + place + 1)
     }
 
-    fn min_decryption(&self) -> usize {
-        self.settings.min_decryption.and_then(|version| self.number(version)).unwrap_or(1)
+    pub(super) fn min_decryption(&self) -> usize {
+        let imported = self.settings.imported.as_ref().map(|imported| imported.oldest().max(imported.min_decryption));
+        self.settings.min_decryption.and_then(|version| self.number(version)).unwrap_or(imported.unwrap_or(1) as usize)
     }
 
     /// Returns true if no version can ever have had this number.
@@ -104,8 +111,8 @@ impl Key {
         self.number(version).is_some_and(|number| number < self.min_decryption())
     }
 
-    fn describe(&self, name: &str) -> Value {
-        let versions = self.object.versions.iter().zip(1_usize..);
+    pub(super) fn describe(&self, name: &str) -> Value {
+        let versions = self.object.versions.iter().zip(self.imported_numbers() + 1..);
         let versions = versions.map(|(version, number)| (number.to_string(), Value::from(version.created.0 / 1000)));
         let settings = &self.settings;
         let mut description = json!({
@@ -124,12 +131,19 @@ impl Key {
             "supports_signing": false,
             "supports_derivation": true,
             "auto_rotate_period": 0,
-            "imported_key": false,
+            "imported_key": settings.imported.is_some(),
             "keys": versions.collect::<Map<_, _>>(),
         });
         if settings.derived {
             description["kdf"] = "hkdf_sha256".into();
             description["convergent_encryption"] = false.into();
+        }
+        if let Some(imported) = &settings.imported {
+            let numbers = imported.oldest()..=imported.latest;
+            for number in numbers.clone() {
+                description["keys"][number.to_string()] = (self.object.created.0 / 1000).into();
+            }
+            description["imported_versions"] = numbers.collect();
         }
         description
     }
@@ -163,7 +177,7 @@ pub(super) enum Origin {
     Existing,
 }
 
-fn object_name(mount: &str, name: &str) -> String {
+pub(super) fn object_name(mount: &str, name: &str) -> String {
     format!("transit/{mount}/{name}")
 }
 
@@ -260,8 +274,11 @@ pub(super) async fn configure(call: &Call<'_>, mount: &str, name: &str) -> Outco
     };
     if let Some(number) = fields.number("min_decryption_version")? {
         check("decryption", number)?;
-        let place = number.checked_sub(1).map(|place| place as usize);
+        let place = (number as usize).checked_sub(key.imported_numbers() + 1);
         key.settings.min_decryption = place.map(|place| key.object.versions[place].version);
+        if let Some(imported) = &mut key.settings.imported {
+            imported.min_decryption = number.min(imported.latest + 1);
+        }
     }
     if let Some(number) = fields.number("min_encryption_version")? {
         check("encryption", number)?;
