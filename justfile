@@ -24,6 +24,11 @@ deps:
     @if command -v cargo-deny >/dev/null; then cargo deny check bans licenses sources; fi
     .ci/advisories
 
+# Lint and test keymesh-rescue, the Python program that gets keys from a backup
+rescue *ARGS:
+    cargo build --bins
+    rescue/check.sh {{ARGS}}
+
 # Show the main features on real nodes
 demo *ARGS:
     cargo run -p keymesh-testnet -- demo {{ARGS}}

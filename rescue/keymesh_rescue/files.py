@@ -1,0 +1,92 @@
+"""Reading and writing files. Keys go only to a new private file, or to a descriptor that is no terminal."""
+
+import base64
+import io
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from . import container
+from .encoding import InvalidError, RescueError, require
+from .holder import HolderKey, Recipient
+
+MAX_KEY_FILE = 16 << 10
+MAX_MESSAGE = 64 << 20
+
+
+@contextmanager
+def about(path: object, advice: str = "") -> Iterator[None]:
+    """Adds the file's name to errors, and `advice` to those about invalid content."""
+    try:
+        yield
+    except OSError as error:
+        raise RescueError(f"{path}: {error.strerror or error}; check the name, the permissions and the disk") from None
+    except RescueError as error:
+        raise RescueError(
+            f"{path}: {error}" + (f"; {advice}" if advice and isinstance(error, InvalidError) else "")
+        ) from None
+
+
+def _read_text(path: Path, limit: int) -> str:
+    """Reads text, even if an editor has added a byte order mark."""
+    with path.open("rb") as stream:
+        data = stream.read(limit + 1)
+    require(len(data) <= limit, f"the file has more than {limit} bytes, so it is the wrong one")
+    return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", errors="replace")
+
+
+def read_key(path: Path) -> HolderKey:
+    with about(path):
+        return HolderKey.parse(_read_text(path, MAX_KEY_FILE))
+
+
+def read_message(kind: container.Kind, path: Path, key: HolderKey) -> list[bytes]:
+    title, _, rest = _read_text(path, MAX_MESSAGE).strip().partition("\n")
+    require(title.strip() == f"keymesh {kind}", f"the file is not a {kind} of keymesh")
+    try:
+        data = base64.b64decode("".join(rest.split()), validate=True)
+    except ValueError:
+        raise InvalidError("the file is damaged or incomplete") from None
+    return list(container.unseal(kind, io.BytesIO(data), key))
+
+
+def write_message(kind: container.Kind, path: Path, recipients: Sequence[Recipient], parts: list[bytes]) -> None:
+    """Writes a request or an answer as text, which survives mail programs and editors."""
+    text = f"keymesh {kind}\n".encode() + base64.encodebytes(container.seal(kind, recipients, parts))
+    write_new(path, text, is_secret=False)
+
+
+def refuse_existing(path: Path) -> None:
+    if os.path.lexists(path):
+        raise RescueError(f"{path} exists; remove it, or choose another name with --out")
+
+
+def write_new(path: Path, data: bytes, *, is_secret: bool = True) -> None:
+    refuse_existing(path)
+    with about(path), open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as stream:
+        try:
+            if is_secret and os.fstat(stream.fileno()).st_mode & 0o077:
+                raise RescueError("this file system cannot keep a file private; write to another one")
+            stream.write(data)
+            stream.flush()
+            os.fsync(stream.fileno())
+        except BaseException:
+            path.unlink()
+            raise
+
+
+def check_descriptor(descriptor: int) -> None:
+    """Call this before opening any file, because that file could get the number of a closed descriptor."""
+    try:
+        os.fstat(descriptor)
+    except (OSError, OverflowError):
+        raise RescueError(f"descriptor {descriptor} is not open; redirect it, or use --out") from None
+    if os.isatty(descriptor):
+        raise RescueError(f"descriptor {descriptor} is a terminal and would display the key; use a pipe, or --out")
+
+
+def write_descriptor(descriptor: int, data: bytes) -> None:
+    check_descriptor(descriptor)
+    with about(f"descriptor {descriptor}"), open(descriptor, "wb", closefd=False) as stream:
+        stream.write(data)
