@@ -123,10 +123,10 @@ impl Render for DeletedKeys {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_documents::{NODES, blob, vote, who};
+    use keymesh_documents::{NODES, blob, grant, vote, who};
     use keymesh_entries::excerpts::inbox::InboxExcerpt;
     use keymesh_wire::body::{
-        Body, ClientOperation, ClientProtocol, KeyState, KeyStateChange, NewAttributes, NewClient, Subject,
+        Body, ClientOperation, ClientProtocol, KeyState, KeyStateChange, NewAttributes, NewClient, Role, Scope, Subject,
     };
 
     use super::*;
@@ -136,6 +136,7 @@ mod tests {
     fn with_gateway() -> TestFleet {
         let mut tenant = TestFleet::new();
         NODES.iter().for_each(|node| _ = tenant.builder.sign(node, &vote("gateway", "join:gateway")));
+        tenant.decide(&grant("gateway", Role::KeyMaker, Scope::Keyring(tenant.web.keyring)));
         tenant.decide(&Body::AddClient(NewClient {
             keyring: tenant.web.keyring,
             name: "csi".into(),
