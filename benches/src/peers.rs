@@ -84,7 +84,7 @@ pub struct Sides {
     pub reconnects: bool,
     /// The answers of keymesh.
     pub keymesh: Round,
-    /// Those of the other key manager.
+    /// The other key manager's answers.
     pub peer: Round,
 }
 

@@ -18,6 +18,9 @@ use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::view::View;
 
+const NONE_FOUND: &str = "found no key that a client deleted this long ago; this leaves out keys whose state a person changed, \
+                          and destructions that were cancelled or interrupted by a restore";
+
 /// The deleted keys that a command is about.
 #[derive(Debug, Clone, Copy)]
 pub struct Selection<'a> {
@@ -100,7 +103,7 @@ impl Doomed for DeletedKeys {
     fn describe(&self, verb: &str) -> String {
         let line = |one: &Entry| format!("  {}, deleted at {}", one.path, moment(one.deleted));
         let mut lines = vec![match self.deleted.len() {
-            0 if self.kept.is_empty() => "no key that a client deleted this long ago is left".to_owned(),
+            0 if self.kept.is_empty() => NONE_FOUND.to_owned(),
             0 => "nothing to destroy".to_owned(),
             keys => format!("{verb} {} that clients deleted:", count(keys, "key")),
         }];

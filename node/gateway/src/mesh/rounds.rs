@@ -1,6 +1,6 @@
 //! Lets equal requests that wait at the same time share one round to the custodians.
 //!
-//! A request never joins a round that has begun, so its answer is as recent as that of a round of its own. A request that is alone
+//! A request never joins a round that has begun, so its answer is as recent as without sharing. A request that is alone
 //! does not wait.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -58,7 +58,7 @@ impl<K: Ord + Clone + Send + 'static, I: Send + 'static, O: Send + 'static> Roun
             is_first
         };
         if is_first {
-            // A task of its own continues for the others if this caller gives up.
+            // A separate task continues for the others if this caller gives up.
             tokio::spawn(Self(self.0.clone()).run_all(kind, run));
         }
         output.await.unwrap_or_else(|_| Err(ServiceError::Unavailable("the request ended without a result".to_owned())))

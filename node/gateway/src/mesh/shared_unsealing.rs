@@ -13,7 +13,7 @@ use super::requests::{Requests, WantedVersion};
 use super::rounds::Rounds;
 use crate::service::{Caller, ServiceError};
 
-/// The number of characters of its id by which a record names each further request.
+/// A record names each further request with this many characters of its id.
 const ID_CHARACTERS: usize = 8;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
