@@ -72,6 +72,10 @@ struct State {
     objects: BTreeMap<KeyId, Stored>,
     health: Health,
     failure: Option<ServiceError>,
+    /// The only method that fails; absent for all.
+    failing: Option<&'static str>,
+    /// The results of the next searches for their names.
+    found_next: Vec<Object>,
     requests: Vec<String>,
     /// True if the outcome of the next creation is unknown.
     leaves_creation_open: bool,
@@ -97,6 +101,8 @@ impl MemoryService {
             objects: BTreeMap::new(),
             health: Health::Serving,
             failure: None,
+            failing: None,
+            found_next: Vec::new(),
             requests: Vec::new(),
             leaves_creation_open: false,
             open_creation: None,
@@ -126,7 +132,24 @@ impl MemoryService {
 
     /// Makes all later calls fail with this error, until it is called with `None`.
     pub fn fail(&self, failure: Option<ServiceError>) {
-        self.lock().failure = failure;
+        let mut state = self.lock();
+        (state.failure, state.failing) = (failure, None);
+    }
+
+    /// Like [`MemoryService::fail`], for the calls of one method.
+    pub fn fail_only(&self, method: &'static str, failure: ServiceError) {
+        let mut state = self.lock();
+        (state.failure, state.failing) = (Some(failure), Some(method));
+    }
+
+    /// Returns the object with this name.
+    pub fn object(&self, name: &str) -> Option<Object> {
+        self.lock().objects.values().map(|stored| &stored.object).find(|object| object.name == name).cloned()
+    }
+
+    /// Makes one more search for an object return this earlier state, as if another gateway changed it just afterwards.
+    pub fn find_next(&self, earlier: Object) {
+        self.lock().found_next.push(earlier);
     }
 
     /// Makes the next creation succeed, but end with [`ServiceError::OutcomeUnknown`].
@@ -154,7 +177,9 @@ impl MemoryService {
     fn begin(&self, call: &str, argument: impl Display, caller: &Caller) -> Answer<MutexGuard<'_, State>> {
         let mut state = self.lock();
         state.requests.push(format!("{call} {argument}"));
-        if let Some(failure) = &state.failure {
+        if let Some(failure) = &state.failure
+            && state.failing.is_none_or(|method| method == call)
+        {
             return Err(failure.clone());
         }
         let client = &caller.client;
@@ -401,9 +426,10 @@ impl KeyService for MemoryService {
     }
 
     fn find<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>> {
-        reply(self.begin("find", name, caller).and_then(|state| {
+        reply(self.begin("find", name, caller).and_then(|mut state| {
             let is_permitted = caller.client.may_use(name);
-            let found = state.objects_of(caller).find(|object| object.name == name).cloned();
+            let earlier = state.found_next.pop_if(|earlier| earlier.name == name);
+            let found = earlier.or_else(|| state.objects_of(caller).find(|object| object.name == name).cloned());
             if is_permitted { Ok(found) } else { Err(ServiceError::Refused) }
         }))
     }

@@ -67,7 +67,7 @@ impl Counter {
 
 fn outcome(error: &ServiceError) -> &'static str {
     match error {
-        ServiceError::Refused => "refused",
+        ServiceError::Refused | ServiceError::QuotaFull => "refused",
         ServiceError::Throttled => "throttled",
         ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) => "unavailable",
         ServiceError::OutcomeUnknown(_) => "unknown",

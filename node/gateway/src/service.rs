@@ -56,6 +56,12 @@ pub enum ServiceError {
         "access denied; `keymesh client show` lists the client's rights, and `keymesh audit` the custodians' reasons"
     )]
     Refused,
+    /// Custodians refuse a new object because of a quota.
+    #[error(
+        "the quota of keys is full; admins can raise it with `keymesh namespace quota`, or destroy the keys that clients \
+         deleted with `keymesh key destroy --deleted 7d`"
+    )]
+    QuotaFull,
     /// The client's rate is exhausted.
     #[error("the client has used up its hourly limit")]
     Throttled,
@@ -373,7 +379,7 @@ pub trait KeyService: Send + Sync + 'static {
     /// Creates an object.
     ///
     /// # Errors
-    /// [`ServiceError::NameTaken`].
+    /// [`ServiceError::NameTaken`], [`ServiceError::QuotaFull`].
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object>;
 
     /// Returns an object whose creation for this client ended with [`ServiceError::OutcomeUnknown`], if it exists now and

@@ -42,7 +42,9 @@ impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let reason = match error {
             ServiceError::NotFound => ResultReason::ItemNotFound,
-            ServiceError::Refused | ServiceError::NotActive(_) => ResultReason::PermissionDenied,
+            ServiceError::Refused | ServiceError::QuotaFull | ServiceError::NotActive(_) => {
+                ResultReason::PermissionDenied
+            }
             ServiceError::Invalid(_) | ServiceError::TooLarge { .. } | ServiceError::NameTaken => {
                 ResultReason::InvalidField
             }

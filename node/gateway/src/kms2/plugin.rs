@@ -182,7 +182,7 @@ impl Plugin {
         }
         let message = format!("keymesh client `{}`: {error}", self.client);
         match error {
-            ServiceError::Refused => Status::permission_denied(message),
+            ServiceError::Refused | ServiceError::QuotaFull => Status::permission_denied(message),
             ServiceError::Throttled => Status::resource_exhausted(message),
             ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
                 Status::unavailable(message)

@@ -70,7 +70,7 @@ impl Objects {
     /// Creates an object.
     ///
     /// # Errors
-    /// [`ServiceError::NameTaken`], [`ServiceError::Refused`], [`ServiceError::Unavailable`],
+    /// [`ServiceError::NameTaken`], [`ServiceError::Refused`], [`ServiceError::QuotaFull`], [`ServiceError::Unavailable`],
     /// [`ServiceError::OutcomeUnknown`].
     pub async fn create(
         &self,

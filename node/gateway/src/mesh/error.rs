@@ -43,6 +43,12 @@ impl RequestError {
     pub fn is_refusal(&self) -> bool {
         matches!(self.code(), Some(Code::Refused | Code::NotAuthorised | Code::SessionInvalid))
     }
+
+    /// Returns true if the node refuses a new key because of a quota. Only its text says so.
+    pub fn is_full_quota(&self) -> bool {
+        matches!(self, Self::Node(ClientError::Wire { source, .. })
+            if source.code == Code::NotAuthorised && source.message.ends_with("ask for a higher quota"))
+    }
 }
 
 impl From<RequestError> for ServiceError {

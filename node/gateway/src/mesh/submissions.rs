@@ -113,7 +113,7 @@ impl Submissions {
     /// Stores the first statements of a change.
     ///
     /// # Errors
-    /// [`ServiceError::OutcomeUnknown`]. After [`ServiceError::Refused`] and [`ServiceError::Unavailable`], no node has them.
+    /// [`ServiceError::OutcomeUnknown`]. After all other errors, no node has them.
     pub async fn begin(&self, keyring: &Keyring, changes: Changes) -> Result<(), ServiceError> {
         let parents = self.parents_if_writable(keyring).await?;
         self.store(keyring, parents, changes).await
@@ -222,7 +222,8 @@ fn outcome(answers: &Answers<Submitted>, quorums: &RootQuorums) -> Result<(), Se
     if enough(&answers.nodes()) {
         Ok(())
     } else if declining(answers) == members {
-        Err(answers.error(&members, enough))
+        let full = answers.failed.iter().filter(|(_, error)| error.is_full_quota()).map(|(node, _)| *node);
+        Err(if quorums.can_vouch(&full.collect()) { ServiceError::QuotaFull } else { answers.error(&members, enough) })
     } else {
         Err(ServiceError::OutcomeUnknown(answers.failures()))
     }
@@ -274,17 +275,30 @@ mod tests {
 
     /// Returns the outcome if the first of five custodians answer like this, and the others not at all.
     fn outcome_of(results: &[Result<(), Code>]) -> Result<(), ServiceError> {
+        outcome_with(results.iter().map(|result| result.map_err(|code| WireError::new(code, "text"))))
+    }
+
+    fn outcome_with(results: impl Iterator<Item = Result<(), WireError>>) -> Result<(), ServiceError> {
         let members: Vec<NodeId> = (0..5).map(|byte| NodeId::from_bytes([byte; 32])).collect();
         let mut answers = Answers { shown: Default::default(), failed: Default::default() };
         for (node, result) in members.iter().zip(results) {
             let address = "127.0.0.1:1".parse().expect("an address");
-            let error = |code| RequestError::from(ClientError::Wire { address, source: WireError::new(code, "text") });
+            let error = |source| RequestError::from(ClientError::Wire { address, source });
             match result {
                 Ok(()) => drop(answers.shown.insert(*node, Submitted { statements: Vec::new() })),
-                Err(code) => drop(answers.failed.insert(*node, error(*code))),
+                Err(source) => drop(answers.failed.insert(*node, error(source))),
             }
         }
         outcome(&answers, &RootQuorums::new(vec![CommitteeSpec { members, threshold: 3, faults: 1 }]).expect("sound"))
+    }
+
+    #[test]
+    fn a_quota_is_full_only_if_an_honest_custodian_says_so() {
+        let full = "the tenant may hold 5 keys and has 5; destroy some, or ask for a higher quota";
+        for (count, error) in [(5, ServiceError::QuotaFull), (2, ServiceError::QuotaFull), (1, ServiceError::Refused)] {
+            let refusal = |node| Err(WireError::new(Code::NotAuthorised, if node < count { full } else { "text" }));
+            assert_eq!(outcome_with((0..5).map(refusal)), Err(error));
+        }
     }
 
     #[test]

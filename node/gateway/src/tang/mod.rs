@@ -265,7 +265,7 @@ impl Failure {
 impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let status = match error {
-            ServiceError::Refused | ServiceError::NotActive(_) => StatusCode::FORBIDDEN,
+            ServiceError::Refused | ServiceError::QuotaFull | ServiceError::NotActive(_) => StatusCode::FORBIDDEN,
             ServiceError::Throttled => StatusCode::TOO_MANY_REQUESTS,
             ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
                 StatusCode::SERVICE_UNAVAILABLE

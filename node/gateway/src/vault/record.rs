@@ -115,12 +115,25 @@ pub(super) struct Imported {
     #[n(1)]
     #[cbor(with = "minicbor::bytes")]
     pub(super) check: Vec<u8>,
-    /// The oldest one that decrypts, unless the key's own setting excludes them all.
+    /// The lowest number that decrypts, as the client set it.
     #[n(2)]
     pub(super) min_decryption: u32,
     /// Together they have no gap, and end with `latest`. Empty until the first import is complete.
     #[n(3)]
     pub(super) bundles: Vec<Bundle>,
+    /// One for each import, so that a later one changes no number.
+    #[n(4)]
+    pub(super) starts: Vec<Start>,
+}
+
+/// The lowest number of the own version that an import added.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Start {
+    /// The version before it; absent for the key's first version.
+    #[n(0)]
+    pub(super) after: Option<VersionId>,
+    #[n(1)]
+    pub(super) number: u32,
 }
 
 /// Consecutive versions, encrypted as `transit/imported.rs` describes.
@@ -209,7 +222,8 @@ mod tests {
         };
         let key = TransitKey { kind: "aes256-gcm96".to_owned(), min_decryption: Some(id), ..TransitKey::default() };
         let bundles = vec![Bundle { first: 1, last: 2, sealed: vec![0xbb], keys: vec![0xcc] }];
-        let imported = Some(Imported { latest: 2, check: vec![0xdd], min_decryption: 0, bundles });
+        let starts = vec![Start { after: None, number: 3 }];
+        let imported = Some(Imported { latest: 2, check: vec![0xdd], min_decryption: 0, bundles, starts });
         let aa = "aa".repeat(16);
         for (record, bytes) in [
             (Record::Plain, "820080".to_owned()),
@@ -219,7 +233,7 @@ mod tests {
             ),
             (
                 Record::Key(TransitKey { imported, ..key.clone() }),
-                format!("820281866c6165733235362d67636d3936f4f450{aa}00840241dd008184010241bb41cc"),
+                format!("820281866c6165733235362d67636d3936f4f450{aa}00850241dd008184010241bb41cc8182f603"),
             ),
             (Record::Key(key), format!("820281856c6165733235362d67636d3936f4f450{aa}00")),
         ] {

@@ -7,6 +7,7 @@ mod importer;
 mod imports;
 mod logins;
 mod mounts;
+mod outages;
 mod paths;
 mod refusals;
 mod versions;

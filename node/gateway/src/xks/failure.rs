@@ -70,7 +70,7 @@ impl From<Unauthenticated> for Failure {
 impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let name = match &error {
-            ServiceError::Refused => ErrorName::AccessDenied,
+            ServiceError::Refused | ServiceError::QuotaFull => ErrorName::AccessDenied,
             ServiceError::Throttled => ErrorName::Throttling,
             ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {
                 ErrorName::DependencyTimeout

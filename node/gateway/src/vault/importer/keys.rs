@@ -71,15 +71,17 @@ impl Run<'_> {
             findings.notes.insert("Vault rotates this key automatically, but the gateway does not".to_owned());
         }
         let samples = self.samples(name, &key, cipher, &keys).await?;
-        let present = match gateway.read::<Described>(&format!("{to_mount}/keys/{name}")).await? {
-            None => Vec::new(),
+        let copy_path = format!("{to_mount}/keys/{name}");
+        let (present, oldest) = match gateway.read::<Described>(&copy_path).await? {
+            None => (Vec::new(), 0),
             Some(copy) => {
-                if copy.min_decryption_version < key.min_decryption_version {
-                    let oldest = copy.min_decryption_version;
+                let oldest = copy.min_decryption_version;
+                if oldest < key.min_decryption_version {
                     findings.notes.insert(format!("the gateway still decrypts from version {oldest} on"));
                 }
                 let is_alike = (&copy.kind, copy.derived) == (&key.kind, key.derived);
-                copy.imported_versions.filter(|_| is_alike).ok_or_else(|| differs("the gateway has another key"))?
+                let present = copy.imported_versions.filter(|_| is_alike);
+                (present.ok_or_else(|| differs("the gateway has another key"))?, oldest)
             }
         };
         if present.last().is_some_and(|newest| !keys.contains_key(newest)) {
@@ -87,17 +89,20 @@ impl Run<'_> {
         }
         let (old, new): (Vec<Sample>, Vec<Sample>) =
             samples.into_iter().partition(|sample| present.contains(&sample.number));
-        self.compare_key(name, &old).await?;
+        self.compare_key(name, &old, oldest, findings).await?;
         findings.was_missing |= !new.is_empty();
-        if new.is_empty() || self.import.is_dry_run {
+        // If no version could be tested, the request still makes the gateway compare the newest one.
+        let is_tested = old.iter().any(|sample| sample.number >= oldest);
+        if (new.is_empty() && is_tested) || self.import.is_dry_run {
             return Ok(());
         }
         let fields = json!({ "type": key.kind, "derived": key.derived, "keys": keys });
         gateway.write(&format!("sys/import/{to_mount}/keys/{name}"), &fields).await?;
-        self.compare_key(name, &new).await
+        let copy: Described = gateway.read_existing(&copy_path).await?;
+        self.compare_key(name, &new, copy.min_decryption_version, findings).await
     }
 
-    /// Returns a ciphertext of each version. Vault encrypts it, unless `min_encryption_version` forbids that.
+    /// Returns a ciphertext of each version, oldest first. Vault encrypts it, unless `min_encryption_version` forbids that.
     async fn samples(
         &self,
         name: &str,
@@ -139,7 +144,21 @@ impl Run<'_> {
         Ok(samples)
     }
 
-    async fn compare_key(&self, name: &str, samples: &[Sample]) -> Result<(), ImportError> {
+    /// Lets the gateway decrypt the samples from its `oldest` version on.
+    async fn compare_key(
+        &self,
+        name: &str,
+        samples: &[Sample],
+        oldest: u32,
+        findings: &mut Findings,
+    ) -> Result<(), ImportError> {
+        let (excluded, samples) = samples.split_at(samples.partition_point(|sample| sample.number < oldest));
+        if !excluded.is_empty() {
+            findings.notes.insert(format!(
+                "versions before {oldest} are not tested, because they do not decrypt unless you lower \
+                 min_decryption_version at the gateway"
+            ));
+        }
         if samples.is_empty() {
             return Ok(());
         }

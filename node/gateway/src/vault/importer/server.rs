@@ -29,6 +29,7 @@ use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 
 use super::ImportError;
+use crate::service::ServiceError;
 
 /// Time limit for a request. A gateway answers within 25 seconds.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -198,9 +199,10 @@ impl Server {
             (409, Role::Gateway) => ImportError::Differs(text),
             (412 | 429 | 502..=504, _) => ImportError::Unavailable(text),
             (403, Role::Vault) => ImportError::Failed(format!("{text}; check the token and its policy")),
-            (403, Role::Gateway) => ImportError::Failed(format!(
-                "{text}; check the token, `keymesh client show`, the keyring's policy and the namespace's quota"
-            )),
+            (403, Role::Gateway) if errors.contains(&ServiceError::QuotaFull.to_string()) => ImportError::Failed(text),
+            (403, Role::Gateway) => {
+                ImportError::Failed(format!("{text}; check the token, `keymesh client show` and the keyring's policy"))
+            }
             (300..=399, _) => ImportError::Failed(format!("{text}; name the active server, which does not redirect")),
             _ => ImportError::Failed(text),
         }

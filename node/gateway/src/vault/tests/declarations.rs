@@ -89,6 +89,26 @@ async fn only_new_names_with_two_meanings_are_refused() {
 }
 
 #[tokio::test]
+async fn a_secret_that_was_written_during_the_declaration_of_another_engine_stays_readable() {
+    let found = json!({ "data": { "data": { "key": "one" } } });
+    for (mount, engine, path) in
+        [("kv", &b"kv2"[..], "kv/app"), ("rook", b"kv1", "rook/data/app"), ("sops", b"transit", "sops/data/app")]
+    {
+        let scene = Scene::new();
+        let (write, read) = (format!("POST /v1/{path}"), format!("GET /v1/{path}"));
+        assert!(scene.send(&write, &first("one")).await.0 < 300);
+        let client = RegisteredClient { credentials: Vec::new(), ..registered("web", KEYRING, SECRET) };
+        let caller = Caller { client: Arc::new(client), session: None, origin: None, shares_from: None };
+        let declaration = NewObject { name: format!("mount/{mount}"), attributes: engine.to_vec(), value: value("{}") };
+        scene.service.create(&caller, declaration).await.expect("created");
+        // Version 1 stores another secret under the same path.
+        let status = if mount == "rook" { 204 } else { 403 };
+        assert_eq!(scene.send(&write, &first("two")).await.0, status);
+        scene.talk(&[(&read, NONE, 200, found.clone())]).await;
+    }
+}
+
+#[tokio::test]
 async fn declarations_have_limits() {
     let scene = Scene::new();
     scene

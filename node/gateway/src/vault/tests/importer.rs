@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::Scene;
-use super::imports::{AES, SECOND, hello, of};
+use super::imports::{AES, SECOND, hello, of, versions};
 use crate::service::ServiceError;
 use crate::vault::importer::Status::{Copied, Differs, Equal, Failed, Missing, Unsupported};
 use crate::vault::importer::{Address, Import, ImportError, Server, Status};
@@ -204,6 +204,26 @@ async fn a_key_counts_as_copied_only_if_the_gateway_decrypts_each_version() {
     for (from, to) in [(&other, &to), (&other, &Scene::new()), (&from, &taken)] {
         assert_eq!(statuses(&import(from, to, "transit").await).await, [Differs]);
     }
+}
+
+#[tokio::test]
+async fn versions_that_the_gateway_excludes_are_no_difference() {
+    let from = transit_server(json!({}), 0);
+    for (oldest, status) in [(2, Equal), (3, Equal), (3, Copied)] {
+        let to = Scene::new();
+        to.put("sys/import/transit/keys/app", versions(if status == Copied { &[1] } else { &[1, 2] })).await;
+        to.put("transit/keys/app/rotate", Value::Null).await;
+        to.put("transit/keys/app/config", json!({ "min_decryption_version": oldest })).await;
+        let report = import(&from, &to, "transit").await.run(|_, _, _| {}).await.expect("a report");
+        assert_eq!(report.entries[0].status, status, "{report}");
+        assert!(report.to_string().contains(&format!("versions before {oldest} are not tested")), "{report}");
+    }
+    let other = Scene::new();
+    other
+        .put("sys/import/transit/keys/app", json!({ "type": "aes256-gcm96", "keys": { "2": AES[2], "1": AES[2] } }))
+        .await;
+    other.put("transit/keys/app/config", json!({ "min_decryption_version": 3 })).await;
+    assert_eq!(statuses(&import(&from, &other, "transit").await).await, [Differs]);
 }
 
 #[tokio::test]

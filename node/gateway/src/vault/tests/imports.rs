@@ -19,12 +19,16 @@ pub(super) const SECOND: &str = "vault:v2:WPXrwovu5ynoPR4Gz1ZCf3T/Fk7y91HJFiJ0i/
 /// `hello`, without associated data.
 const THIRD: &str = "vault:v3:+BUoVos6pA641EmvCXiwMcFNa+E07US3wbyvnq6+tZy5";
 
-const IMPORT: &str = "POST /v1/sys/import/transit/keys/app";
+pub(super) const IMPORT: &str = "POST /v1/sys/import/transit/keys/app";
 const DECRYPT: &str = "POST /v1/transit/decrypt/app";
+const ROTATE: &str = "POST /v1/transit/keys/app/rotate";
+const CONFIG: &str = "POST /v1/transit/keys/app/config";
+const OBJECT: &str = "transit/transit/app";
+const INCOMPLETE: &str = "the import of this key is incomplete; repeat `keymesh-gateway import-vault`";
 const TOO_OLD: &str = "ciphertext or signature version is disallowed by policy (too old)";
 const ALTERED: &str = "cipher: message authentication failed";
 
-fn versions(numbers: &[usize]) -> Value {
+pub(super) fn versions(numbers: &[usize]) -> Value {
     let keys: Value = numbers.iter().map(|number| (number.to_string(), AES[number - 1])).collect();
     json!({ "type": "aes256-gcm96", "keys": keys })
 }
@@ -87,22 +91,86 @@ async fn new_ciphertexts_use_another_version_and_survive_a_later_import() {
     let batch = json!({ "batch_input": [of(&rewrapped), of("vault:v9:AAAA"), of(SECOND)] });
     let plain = json!({ "plaintext": "aGVsbG8=", "reference": "" });
     let results = json!([plain, { "error": "invalid ciphertext: version is too new", "reference": "" }, plain]);
-    let config = "POST /v1/transit/keys/app/config";
     let steps = [
         (IMPORT, versions(&[1, 2, 3]), 200, all.clone()),
         (IMPORT, versions(&[2, 3]), 200, all),
         (DECRYPT, batch, 400, json!({ "data": { "batch_results": results } })),
-        ("POST /v1/transit/keys/app/rotate", Value::Null, 200, json!({ "data": { "latest_version": 5 } })),
-        (config, json!({ "min_decryption_version": 3 }), 200, json!({ "data": { "min_decryption_version": 3 } })),
+        (ROTATE, Value::Null, 200, json!({ "data": { "latest_version": 5 } })),
+        (CONFIG, json!({ "min_decryption_version": 3 }), 200, json!({ "data": { "min_decryption_version": 3 } })),
+        (DECRYPT, of(&rewrapped), 200, hello()),
         (DECRYPT, of(SECOND), 400, errors(TOO_OLD)),
         (DECRYPT, json!({ "ciphertext": THIRD }), 200, hello()),
-        (config, json!({ "min_decryption_version": 4 }), 200, json!({ "data": { "min_decryption_version": 4 } })),
+        (CONFIG, json!({ "min_decryption_version": 4 }), 200, json!({ "data": { "min_decryption_version": 4 } })),
         (DECRYPT, json!({ "ciphertext": THIRD }), 400, errors(TOO_OLD)),
-        (DECRYPT, of(&rewrapped), 200, hello()),
-        (config, json!({ "min_decryption_version": 1 }), 200, json!({})),
+        (DECRYPT, of(&rewrapped), 400, errors(TOO_OLD)),
+        (CONFIG, json!({ "min_decryption_version": 1 }), 200, json!({})),
         (DECRYPT, of(SECOND), 200, hello()),
+        (DECRYPT, of(&rewrapped), 200, hello()),
     ];
     scene.talk(&steps).await;
+}
+
+#[tokio::test]
+async fn a_later_import_changes_neither_numbers_nor_the_oldest_version_that_decrypts() {
+    let scene = Scene::new();
+    let encrypt = async |number: u32| {
+        let input = json!({ "plaintext": "aGVsbG8=", "associated_data": "YWFk" });
+        let ciphertext = text(&scene.send("POST /v1/transit/encrypt/app", &input).await.1, "/data/ciphertext");
+        assert!(ciphertext.starts_with(&format!("vault:v{number}:")), "{ciphertext}");
+        (number, of(&ciphertext))
+    };
+    let oldest = |number: u32| json!({ "min_decryption_version": number });
+    scene.talk(&[(IMPORT, versions(&[1]), 200, json!({}))]).await;
+    let mut all = vec![encrypt(2).await, (2, of(SECOND)), (3, json!({ "ciphertext": THIRD }))];
+    let later = (IMPORT, versions(&[1, 2, 3]), 200, json!({ "data": oldest(2) }));
+    scene.talk(&[(CONFIG, oldest(2), 200, json!({})), later]).await;
+    all.push(encrypt(4).await);
+    scene.talk(&[(ROTATE, Value::Null, 200, json!({}))]).await;
+    all.push(encrypt(5).await);
+    for limit in (1..=5).rev() {
+        scene.talk(&[(CONFIG, oldest(limit), 200, json!({ "data": oldest(limit) }))]).await;
+        for (number, item) in &all {
+            let (status, answer) = if *number < limit { (400, errors(TOO_OLD)) } else { (200, hello()) };
+            scene.talk(&[(DECRYPT, item.clone(), status, answer)]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rotation_or_import_at_another_gateway_keeps_the_versions_of_a_later_import() {
+    for (request, body, status) in [(ROTATE, Value::Null, 200), (IMPORT, versions(&[1, 2]), 503)] {
+        let scene = Scene::new();
+        scene.talk(&[(IMPORT, versions(&[1]), 200, json!({}))]).await;
+        let earlier = scene.service.object(OBJECT).expect("the key");
+        scene.talk(&[(IMPORT, versions(&[1, 2, 3]), 200, json!({}))]).await;
+        // An import searches twice.
+        scene.service.find_next(earlier.clone());
+        scene.service.find_next(earlier);
+        let steps = [(request, body, status, json!({})), (DECRYPT, json!({ "ciphertext": THIRD }), 200, hello())];
+        scene.talk(&steps).await;
+    }
+}
+
+#[tokio::test]
+async fn a_change_at_another_gateway_keeps_the_versions_of_the_first_import() {
+    let scene = Scene::new();
+    scene.service.leave_next_creation_open();
+    scene.talk(&[(IMPORT, versions(&[2]), 503, json!({}))]).await;
+    let incomplete = scene.service.object(OBJECT).expect("the key");
+    scene.talk(&[(IMPORT, versions(&[2]), 200, json!({}))]).await;
+    for request in [ROTATE, CONFIG] {
+        scene.service.find_next(incomplete.clone());
+        scene.talk(&[(request, Value::Null, 400, errors(INCOMPLETE)), (DECRYPT, of(SECOND), 200, hello())]).await;
+    }
+}
+
+#[tokio::test]
+async fn rewrapped_ciphertexts_do_not_need_the_imported_versions() {
+    let scene = Scene::new();
+    scene.talk(&[(IMPORT, versions(&[2]), 200, json!({}))]).await;
+    let rewrapped = text(&scene.send("POST /v1/transit/rewrap/app", &of(SECOND)).await.1, "/data/ciphertext");
+    scene.service.lose_attributes(OBJECT);
+    scene.talk(&[(DECRYPT, of(SECOND), 400, json!({})), (DECRYPT, of(&rewrapped), 200, hello())]).await;
 }
 
 #[tokio::test]
@@ -144,10 +212,9 @@ async fn imports_and_their_ciphertexts_need_the_usual_operations() {
 async fn a_repetition_completes_an_interrupted_import() {
     let scene = Scene::new();
     scene.service.leave_next_creation_open();
-    let incomplete = errors("the import of this key is incomplete; repeat `keymesh-gateway import-vault`");
     let steps = [
         (IMPORT, versions(&[1, 2]), 503, json!({})),
-        (DECRYPT, of(SECOND), 400, incomplete),
+        (DECRYPT, of(SECOND), 400, errors(INCOMPLETE)),
         (IMPORT, json!({ "type": "aes256-gcm96", "keys": { "2": AES[0] } }), 409, json!({})),
         (IMPORT, versions(&[1, 2]), 200, json!({ "data": { "imported_versions": [1, 2] } })),
         (DECRYPT, of(SECOND), 200, hello()),

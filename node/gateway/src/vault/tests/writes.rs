@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Scene;
+use super::{Scene, text};
 use crate::service::ServiceError;
 
 #[tokio::test]
@@ -30,4 +30,14 @@ async fn a_secret_that_is_not_stored_gets_a_status_that_no_client_takes_for_succ
     scene.service.fail(None);
     scene.headers = vec![("x-vault-namespace", "openstack")];
     scene.talk(&[("POST /v1/secret/data/0a1b", key(2), 403, json!({}))]).await;
+}
+
+#[tokio::test]
+async fn a_full_quota_is_named() {
+    let scene = Scene::new();
+    scene.service.fail_only("create", ServiceError::QuotaFull);
+    for request in ["POST /v1/secret/data/app", "POST /v1/kv/app", "POST /v1/transit/keys/app"] {
+        let (status, answer) = scene.send(request, &json!({ "data": {} })).await;
+        assert!(status == 403 && text(&answer, "/errors/0").contains("keymesh namespace quota"), "{status} {answer}");
+    }
 }

@@ -154,12 +154,17 @@ async fn decrypt_items(call: &Call<'_>, key: &Key, fields: &[Fields]) -> Result<
 fn sealed_data(key: &Key, ciphertext: &str) -> Result<SecretBytes, String> {
     let text = ciphertext.strip_prefix("vault:v").ok_or("invalid ciphertext: no prefix")?;
     let (number, encoded) = text.split_once(':').ok_or("invalid ciphertext: wrong number of fields")?;
-    if key.is_too_new(number.parse().map_err(|_| "invalid ciphertext: version number could not be decoded")?) {
+    let number = number.parse().map_err(|_| "invalid ciphertext: version number could not be decoded")?;
+    let data = base64(encoded);
+    let version = data.as_ref().and_then(|data| Some(SealedData::from_bytes(data.expose_secret())?.version));
+    // The numbers of an imported key are lost with its attributes, but its own versions still decrypt.
+    let may_lack_numbers = key.object.gaps.attributes || key.settings.imported.is_some();
+    let is_own = version.and_then(|version| key.number(version)).is_some();
+    if key.is_too_new(number) && !(may_lack_numbers && is_own) {
         return Err("invalid ciphertext: version is too new".to_owned());
     }
-    let data = base64(encoded).ok_or("invalid ciphertext: could not decode base64")?;
-    let version = SealedData::from_bytes(data.expose_secret()).ok_or("invalid ciphertext: not from keymesh")?.version;
-    if key.is_too_old(version) {
+    let data = data.ok_or("invalid ciphertext: could not decode base64")?;
+    if key.is_too_old(version.ok_or("invalid ciphertext: not from keymesh")?) {
         return Err("ciphertext or signature version is disallowed by policy (too old)".to_owned());
     }
     Ok(data)

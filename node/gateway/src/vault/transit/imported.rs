@@ -11,6 +11,9 @@
 //!
 //! So custodians open W for each of Vault's ciphertexts, and check, count and record this like any decryption. If Vault's keys
 //! were values of versions, the gateway of a client that may only encrypt could open them.
+//!
+//! No number ever changes. A later import adds an own version, whose number follows all others. So an earlier own version can
+//! share its number with one of Vault's, and `min_decryption_version` applies to both alike.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,10 +36,12 @@ use crate::vault::answer::{Answer, Failure, Outcome};
 use crate::vault::call::{Call, too_many_conflicts};
 use crate::vault::fields::Fields;
 use crate::vault::imports::MAX_NUMBER;
-use crate::vault::record::{Bundle, Imported, Record, TransitKey};
+use crate::vault::record::{Bundle, Imported, Start, TransitKey};
 
 /// The maximum number of versions in an import, because attributes are limited.
 pub(in crate::vault) const MAX_KEY_VERSIONS: usize = 200;
+
+pub(super) const INCOMPLETE: &str = "the import of this key is incomplete; repeat `keymesh-gateway import-vault`";
 
 const LABEL: &[u8] = b"keymesh imported keys v1";
 
@@ -106,7 +111,13 @@ pub(in crate::vault) async fn import(call: &Call<'_>, mount: &str, name: &str) -
     let derived = call.fields.flag("derived")?.unwrap_or_default();
     let (numbers, versions) = exported(&call.fields, Cipher::of(&kind, derived).map_err(Failure::invalid)?)?;
     let (first, last) = numbers.into_inner();
-    let pending = Imported { latest: last, check: check(&versions[&last]), min_decryption: 0, bundles: Vec::new() };
+    let pending = Imported {
+        latest: last,
+        check: check(&versions[&last]),
+        min_decryption: 0,
+        bundles: Vec::new(),
+        starts: vec![Start { after: None, number: last + 1 }],
+    };
     let new = TransitKey { kind: kind.clone(), derived, imported: Some(pending.clone()), ..TransitKey::default() };
     Key::find_or_create(call, mount, name, new).await?;
 
@@ -124,12 +135,19 @@ pub(in crate::vault) async fn import(call: &Call<'_>, mount: &str, name: &str) -
     };
     let missing = [first..=imported.oldest() - 1, imported.latest + 1..=last];
     if missing.iter().any(|numbers| !numbers.is_empty()) {
+        let is_later = !imported.bundles.is_empty() || last > imported.latest;
+        if is_later {
+            imported.starts.push(Start { after: key.newest(), number: last + 1 });
+        }
         for numbers in missing.into_iter().filter(|numbers| !numbers.is_empty()) {
             imported.bundles.push(bundle(call, &key, numbers, &versions).await?);
         }
         key.settings.imported = Some(Imported { latest: last, check: pending.check, ..imported });
-        let attributes = Record::Key(key.settings.clone()).to_bytes()?;
-        key.object = call.service.set_attributes(&call.caller, key.object.key, attributes).await?;
+        if !is_later {
+            key.store(call).await?;
+        } else if !key.store_with_new_version(call).await? {
+            return Err(too_many_conflicts());
+        }
     }
     Answer::data(&key.describe(name))
 }
@@ -205,14 +223,14 @@ impl<'k> FromVault<'k> {
         let parts = parts.and_then(|(number, encoded)| Some((number.parse::<u32>().ok()?, encoded)));
         let Some((number, encoded)) = parts.filter(|(number, _)| *number <= imported.latest) else { return Ok(None) };
         let Some(data) = base64(encoded) else { return Ok(None) };
-        // A later import takes numbers that the key's own versions had before.
+        // An own version can have the same number.
         if SealedData::from_bytes(data.expose_secret()).is_some_and(|parts| key.number(parts.version).is_some()) {
             return Ok(None);
         }
         // The first releases of Vault counted from zero.
         let number = number.max(1);
         if imported.bundles.is_empty() {
-            return Err("the import of this key is incomplete; repeat `keymesh-gateway import-vault`".to_owned());
+            return Err(INCOMPLETE.to_owned());
         }
         match imported.bundles.iter().find(|bundle| (bundle.first..=bundle.last).contains(&number)) {
             Some(bundle) if number as usize >= key.min_decryption() => Ok(Some(Self { number, bundle, data })),

@@ -1,7 +1,7 @@
 //! Creates, reads and changes keys.
 //!
 //! The number of a version is its place among the key's versions. It is only for display: ciphertexts contain the version's
-//! id. In a key that was [imported](super::imported), Vault's versions come first.
+//! id. A key that was [imported](super::imported) skips numbers, which belong to Vault's versions.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +12,8 @@ use keymesh_wire::ids::{KeyringId, VersionId};
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use serde_json::{Map, Value, json};
 
-use crate::service::{NewObject, NewValue, Object, ServiceError};
+use super::imported::INCOMPLETE;
+use crate::service::{NewObject, NewValue, Object, ObjectVersion, ServiceError};
 use crate::vault::answer::{Answer, Failure, Outcome};
 use crate::vault::call::{ATTEMPTS, Call, too_many_conflicts};
 use crate::vault::record::{Record, TransitKey, wrong_kind};
@@ -33,12 +34,18 @@ pub(super) struct Key {
 impl Key {
     /// Returns the key with this name.
     pub(super) async fn find(call: &Call<'_>, mount: &str, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(object) = call.find(&object_name(mount, name)).await? else { return Ok(None) };
+        let name = object_name(mount, name);
+        let key = call.find(&name).await?.map(Self::of).transpose()?;
+        remember(call, &name, key.as_ref());
+        Ok(key)
+    }
+
+    fn of(object: Object) -> Result<Self, Failure> {
         if object.gaps.attributes {
-            return Ok(Some(Self { object, settings: new_settings(None)? }));
+            return Ok(Self { object, settings: new_settings(None)? });
         }
         match Record::of(&object)? {
-            Record::Key(settings) => Ok(Some(Self { object, settings })),
+            Record::Key(settings) => Ok(Self { object, settings }),
             Record::Plain | Record::Versioned(_) => Err(wrong_kind(&object)),
         }
     }
@@ -47,12 +54,8 @@ impl Key {
     pub(super) async fn find_to_encrypt(call: &Call<'_>, mount: &str, name: &str) -> Result<Option<Self>, Failure> {
         let id = (call.caller.client.keyring, object_name(mount, name));
         match Self::find(call, mount, name).await {
-            Ok(found) => {
-                call.known_keys.remember(id, found.as_ref());
-                Ok(found)
-            }
             Err(failure) if failure.is_unavailable() => call.known_keys.get(&id).map(Some).ok_or(failure),
-            Err(failure) => Err(failure),
+            found => found,
         }
     }
 
@@ -72,7 +75,11 @@ impl Key {
             }
             let new = NewObject { name: object_name.clone(), attributes: attributes.clone(), value: new_value() };
             match call.service.create(&call.caller, new).await {
-                Ok(object) => return Ok((Self { object, settings }, Origin::New)),
+                Ok(object) => {
+                    let key = Self { object, settings };
+                    remember(call, &object_name, Some(&key));
+                    return Ok((key, Origin::New));
+                }
                 Err(ServiceError::NameTaken) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -80,25 +87,59 @@ impl Key {
         Err(too_many_conflicts())
     }
 
-    /// Returns the number of the newest version.
-    pub(super) fn latest(&self) -> usize {
-        self.imported_numbers() + self.object.versions.len()
+    /// Stores the settings. They replace those that another gateway stores at the same time.
+    pub(super) async fn store(&mut self, call: &Call<'_>) -> Result<(), Failure> {
+        let attributes = Record::Key(self.settings.clone()).to_bytes()?;
+        self.object = call.service.set_attributes(&call.caller, self.object.key, attributes).await?;
+        remember(call, &self.object.name, Some(self));
+        Ok(())
     }
 
-    /// Returns the count of the numbers that belong to Vault's versions.
-    fn imported_numbers(&self) -> usize {
-        self.settings.imported.as_ref().map_or(0, |imported| imported.latest as usize)
+    /// Adds a version and stores the settings. Returns false, and changes nothing, if another gateway added a version first.
+    pub(super) async fn store_with_new_version(&mut self, call: &Call<'_>) -> Result<bool, Failure> {
+        let attributes = Record::Key(self.settings.clone()).to_bytes()?;
+        match call.service.add_version(&call.caller, self.object.key, self.newest(), new_value(), attributes).await {
+            Err(ServiceError::Conflict) => return Ok(false),
+            added => self.object = added?,
+        }
+        remember(call, &self.object.name, Some(self));
+        Ok(true)
+    }
+
+    pub(super) fn newest(&self) -> Option<VersionId> {
+        self.object.versions.last().map(|newest| newest.version)
+    }
+
+    /// Returns the key's own versions with their numbers, oldest first.
+    fn numbered(&self) -> impl Iterator<Item = (usize, &ObjectVersion)> {
+        let starts = self.settings.imported.as_ref().map_or(&[][..], |imported| &imported.starts);
+        let (mut number, mut previous) = (0, None);
+        self.object.versions.iter().map(move |known| {
+            let start = starts.iter().find(|start| start.after == previous).map_or(0, |start| start.number as usize);
+            (number, previous) = (start.max(number + 1), Some(known.version));
+            (number, known)
+        })
+    }
+
+    /// Returns the number of the newest version.
+    pub(super) fn latest(&self) -> usize {
+        self.numbered().last().map_or(0, |(number, _)| number)
     }
 
     /// Returns the number of a version.
     pub(super) fn number(&self, version: VersionId) -> Option<usize> {
-        let place = self.object.versions.iter().position(|known| known.version == version)?;
-        Some(self.imported_numbers() + place + 1)
+        self.numbered().find(|(_, known)| known.version == version).map(|(number, _)| number)
     }
 
     pub(super) fn min_decryption(&self) -> usize {
-        let imported = self.settings.imported.as_ref().map(|imported| imported.oldest().max(imported.min_decryption));
-        self.settings.min_decryption.and_then(|version| self.number(version)).unwrap_or(imported.unwrap_or(1) as usize)
+        match &self.settings.imported {
+            Some(imported) => imported.oldest().max(imported.min_decryption) as usize,
+            None => self.min_own_decryption(),
+        }
+    }
+
+    fn min_own_decryption(&self) -> usize {
+        self.settings.min_decryption.and_then(|version| self.number(version)).unwrap_or(1)
     }
 
     /// Returns true if no version can ever have had this number.
@@ -108,12 +149,12 @@ impl Key {
 
     /// Returns true if a version is too old to decrypt.
     pub(super) fn is_too_old(&self, version: VersionId) -> bool {
-        self.number(version).is_some_and(|number| number < self.min_decryption())
+        self.number(version).is_some_and(|number| number < self.min_own_decryption())
     }
 
     pub(super) fn describe(&self, name: &str) -> Value {
-        let versions = self.object.versions.iter().zip(self.imported_numbers() + 1..);
-        let versions = versions.map(|(version, number)| (number.to_string(), Value::from(version.created.0 / 1000)));
+        let versions = self.numbered();
+        let versions = versions.map(|(number, version)| (number.to_string(), Value::from(version.created.0 / 1000)));
         let settings = &self.settings;
         let mut description = json!({
             "name": name,
@@ -149,7 +190,7 @@ impl Key {
     }
 }
 
-/// The keys under which clients of this gateway encrypted, by keyring and name.
+/// The active keys as this gateway last read or wrote them, by keyring and name.
 #[derive(Default)]
 pub(in crate::vault) struct KnownKeys(Mutex<BTreeMap<(KeyringId, String), Key>>);
 
@@ -157,16 +198,18 @@ impl KnownKeys {
     fn get(&self, id: &(KeyringId, String)) -> Option<Key> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned()
     }
+}
 
-    fn remember(&self, id: (KeyringId, String), key: Option<&Key>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+/// Notes the key that has the name of this object, or that there is none.
+fn remember(call: &Call<'_>, object_name: &str, key: Option<&Key>) {
+    let id = (call.caller.client.keyring, object_name.to_owned());
+    let mut known = call.known_keys.0.lock().unwrap_or_else(PoisonError::into_inner);
+    known.remove(&id);
+    if let Some(key) = key.filter(|key| key.object.state == KeyState::Active) {
         if known.len() >= MAX_KNOWN_KEYS {
-            known.clear();
+            known.pop_first();
         }
-        match key {
-            Some(key) => known.insert(id, key.clone()),
-            None => known.remove(&id),
-        };
+        known.insert(id, key.clone());
     }
 }
 
@@ -231,14 +274,24 @@ fn refuse_unsupported(call: &Call<'_>) -> Result<(), Failure> {
 /// Returns a key to change.
 async fn existing(call: &Call<'_>, mount: &str, name: &str) -> Result<Key, Failure> {
     let missing = || Failure::invalid(format!("no existing key named {name} could be found"));
-    Key::find(call, mount, name).await?.ok_or_else(missing)
+    let key = Key::find(call, mount, name).await?.ok_or_else(missing)?;
+    // The change could replace the versions that another gateway is just storing.
+    if key.settings.imported.as_ref().is_some_and(|imported| imported.bundles.is_empty()) {
+        return Err(Failure::invalid(INCOMPLETE));
+    }
+    Ok(key)
 }
 
 pub(super) async fn delete(call: &Call<'_>, mount: &str, name: &str) -> Outcome {
     let _lock = call.lock(&object_name(mount, name)).await;
     let problem = match Key::find(call, mount, name).await? {
         Some(key) if key.settings.deletion_allowed => {
-            call.service.set_state(&call.caller, key.object.key, KeyState::Destroyed).await?;
+            // Data under a key that may be deleted would be lost, so forget it even if this request is cancelled.
+            remember(call, &key.object.name, None);
+            let deleted = call.service.set_state(&call.caller, key.object.key, KeyState::Destroyed).await;
+            let is_kept = !matches!(deleted, Ok(()) | Err(ServiceError::OutcomeUnknown(_) | ServiceError::NotFound));
+            remember(call, &key.object.name, is_kept.then_some(&key));
+            deleted?;
             return Ok(Answer::done());
         }
         Some(_) => "deletion is not allowed for this key",
@@ -250,13 +303,9 @@ pub(super) async fn delete(call: &Call<'_>, mount: &str, name: &str) -> Outcome 
 pub(super) async fn rotate(call: &Call<'_>, mount: &str, name: &str) -> Outcome {
     let _lock = call.lock(&object_name(mount, name)).await;
     for _ in 0..ATTEMPTS {
-        let Key { object, settings } = existing(call, mount, name).await?;
-        let last = object.versions.last().map(|version| version.version);
-        let attributes = Record::Key(settings.clone()).to_bytes()?;
-        match call.service.add_version(&call.caller, object.key, last, new_value(), attributes).await {
-            Ok(object) => return Answer::data(&Key { object, settings }.describe(name)),
-            Err(ServiceError::Conflict) => {}
-            Err(error) => return Err(error.into()),
+        let mut key = existing(call, mount, name).await?;
+        if key.store_with_new_version(call).await? {
+            return Answer::data(&key.describe(name));
         }
     }
     Err(too_many_conflicts())
@@ -274,10 +323,10 @@ pub(super) async fn configure(call: &Call<'_>, mount: &str, name: &str) -> Outco
     };
     if let Some(number) = fields.number("min_decryption_version")? {
         check("decryption", number)?;
-        let place = (number as usize).checked_sub(key.imported_numbers() + 1);
-        key.settings.min_decryption = place.map(|place| key.object.versions[place].version);
+        let oldest = key.numbered().find(|(own, _)| *own >= number as usize).map(|(_, known)| known.version);
+        key.settings.min_decryption = oldest.filter(|_| number > 0);
         if let Some(imported) = &mut key.settings.imported {
-            imported.min_decryption = number.min(imported.latest + 1);
+            imported.min_decryption = number;
         }
     }
     if let Some(number) = fields.number("min_encryption_version")? {
@@ -294,7 +343,6 @@ pub(super) async fn configure(call: &Call<'_>, mount: &str, name: &str) -> Outco
     if let Some(is_allowed) = fields.flag("deletion_allowed")? {
         key.settings.deletion_allowed = is_allowed;
     }
-    let attributes = Record::Key(key.settings.clone()).to_bytes()?;
-    key.object = call.service.set_attributes(&call.caller, key.object.key, attributes).await?;
+    key.store(call).await?;
     Answer::data(&key.describe(name))
 }
