@@ -81,6 +81,7 @@ class Secret:
                 if key.name == stored_as or name in (kmip_identifier(key), f"key_{key.id.hex()}")
             ),
             f"secret {printable(name)}",
+            "" if name.startswith("kv/") else "write a Vault secret as kv/MOUNT/PATH, ",
         )
         self._name = name if self.key.name == stored_as else None
         if self.key.name.startswith("transit-") and name.startswith("transit/"):

@@ -232,12 +232,12 @@ def _generation_source(ring: Keyring, statement: Statement) -> Source:
     return Source(statement, root, fields.id(2), envelope, [[0, [generation.number, generation.public]]], generation)
 
 
-def only_key(candidates: Iterable[tuple[Tenant, Key]], name: str) -> tuple[Tenant, Key]:
-    """Returns the one key with versions, and never chooses among several."""
+def only_key(candidates: Iterable[tuple[Tenant, Key]], name: str, advice: str = "") -> tuple[Tenant, Key]:
+    """Returns the one key with versions, and never chooses among several. `advice` says how a name is written."""
     found = list(candidates)
     usable = [(tenant, key) for tenant, key in found if key.versions]
     if not found:
-        raise RescueError(f"the backup has no {name}; see `keymesh-rescue list`, or use a newer backup")
+        raise RescueError(f"the backup has no {name}; {advice}see `keymesh-rescue list`, or use a newer backup")
     if not usable:
         raise RescueError(f"the backup has no ciphertext of {name}, as after a destruction; use an older backup")
     if len(usable) > 1:
@@ -251,7 +251,8 @@ def find_key(tenants: list[Tenant], name: str) -> tuple[Tenant, Key]:
     if re.fullmatch("key_[0-9a-f]{64}", name):
         return only_key(((tenant, key) for tenant, key in keys if key.id.hex() == name[4:]), name)
     present = [(tenant, key) for tenant, key in keys if tenant.has_path(key, name, earlier=False)]
-    return only_key(present or [(t, key) for t, key in keys if t.has_path(key, name, earlier=True)], f"key {name}")
+    found = present or [(t, key) for t, key in keys if t.has_path(key, name, earlier=True)]
+    return only_key(found, f"key {name}", "write its path as NAMESPACE/KEYRING/KEY, " if name.count("/") < 2 else "")
 
 
 def find_version(key: Key, name: str | None) -> Version:

@@ -49,6 +49,8 @@ def test_wrong_keys_and_names(rescue: Rescue) -> None:
     assert "No such file" in run("list", rescue.backup, "--backup-key", rescue.key_file("missing")).failed()
     assert "the wrong one" in run("list", rescue.backup, "--backup-key", rescue.backup).failed()
     assert "has no key app/typo" in rescue.request("--key", "app/typo").failed()
+    assert "NAMESPACE/KEYRING/KEY" in rescue.request("--key", "db-1").failed()
+    assert "kv/MOUNT/PATH" in rescue.request("--secret", "secret/app").failed()
     assert "no recovery holders" in rescue.request("--key", "web/disks/www").failed()
     assert "several tenants" in rescue.request(*KEY, "--key", "payments/vault/db-1").failed()
     assert "no readable LUKS2 header" in rescue.request("--volume", rescue.backup).failed()
