@@ -212,7 +212,7 @@ impl Render for AgentConfig {
             ));
         }
         if previous.is_none() {
-            lines.push(format!("Next: keymesh-agent --config {config} identity new"));
+            lines.push(format!("On a machine without a key: keymesh-agent --config {config} identity new"));
         }
         lines.join("\n")
     }

@@ -333,7 +333,7 @@ fn decide_in(env: &Env, mut part: PartialTenant, word: &DecisionRequest, effect:
     ensure_final_rights(env, part.tenant())?;
     let overview = ApprovalOverview::with_keys(env, &mut part, Some(&word.instance))?;
     let key = word.key.as_deref().map(|text| part.find_key(text)).transpose()?;
-    let meant = requests_meant(&overview, &word.instance, key)?;
+    let meant = requests_meant(&overview, &word.instance, key, effect)?;
     let is_disputed = |entry: &AwaitedEntry| overview.disputed.contains(&(entry.agent, entry.key));
     if effect == Effect::Approve && word.uses.is_none() && meant.iter().any(is_disputed) {
         let what =
@@ -396,20 +396,22 @@ fn with_denials(outcome: ChangeOutcome, denials: &[String]) -> ChangeOutcome {
 }
 
 /// Returns the requests of an instance about which to decide: those that wait, or that for the named key even if the
-/// machine got it since.
+/// machine got it since. If none waits, a denial is about the keys that the machine got.
 fn requests_meant(
     overview: &ApprovalOverview,
     instance: &str,
     key: Option<KeyId>,
+    effect: Effect,
 ) -> Result<Vec<AwaitedEntry>, AdminError> {
     let waiting = of_instance(overview.waiting.clone(), instance);
     let received = of_instance(overview.received.clone(), instance).unwrap_or_default();
     let Some(key) = key else {
-        return waiting.map_err(|error| match received.is_empty() {
-            true => error,
-            false => {
+        return waiting.or_else(|error| match effect {
+            _ if received.is_empty() => Err(error),
+            Effect::Deny => Ok(received),
+            Effect::Approve | Effect::ApproveAny => {
                 let what = format!("{instance} does not wait: it got the keys that it requested");
-                AdminError::usage(what).hint("to decide about its next request for a key, name the key with --key")
+                Err(AdminError::usage(what).hint("to approve its next request for a key, name the key with --key"))
             }
         });
     };

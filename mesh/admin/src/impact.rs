@@ -46,7 +46,16 @@ pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<Stri
 pub fn of_permanent_with(env: &Env, changes: &ChangeSet, proposal: &Body, read: &Releases) -> Vec<String> {
     match proposal {
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => {
-            of_key(env, changes, &change.key, change.state, read)
+            // One line for each deleted key, so that any other key in a long list stands out.
+            match changes.held.document.deleted_key(change.key).filter(|deleted| !deleted.is_doubtful) {
+                Some(deleted) => printed(vec![format!(
+                    "A client deleted key {} at {}. It is erased a day after enough admins have agreed, and snapshots that need \
+                     it are then lost.",
+                    key_path(changes.held.tenant(), &change.key),
+                    moment(deleted.time)
+                )]),
+                None => of_key(env, changes, &change.key, change.state, read),
+            }
         }
         Body::AcceptProvider(provider) => vec![
             format!("Roots may then have enough shares at {provider} alone. With these, {}", provider_power(provider)),
@@ -148,12 +157,12 @@ pub fn of_subject(
     let mut lines = vec![subject_words(subject)];
     for claim in seen.iter().flat_map(|entry| &entry.claims).filter(meant) {
         let facts = &claim.facts;
+        let image = if facts.image.is_empty() { String::new() } else { format!(", image {}", facts.image) };
         lines.push(format!(
-            "  instance {}, agent who_{}, in {}, image {}, launched by {}",
+            "  instance {}, agent who_{}, in {}{image}, launched by {}",
             facts.instance,
             claim.agent.short(),
             facts.zone,
-            facts.image,
             facts.launched_by
         ));
     }

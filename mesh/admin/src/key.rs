@@ -256,10 +256,10 @@ pub fn restrict(env: &Env, text: &str, state: KeyState) -> Result<Plan, AdminErr
 fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let id = changes.held.find_key(text)?;
-    let Some((keyring, now)) = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state)) else {
-        unreachable!("a key that was found is there")
-    };
-    if now == state {
+    let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.attributes.is_some()));
+    let Some((keyring, now, is_of_client)) = known else { unreachable!("a key that was found is there") };
+    // A client's deletion deactivates a key, too. A person's statement keeps it out of `key destroy --deleted`.
+    if now == state && !(is_of_client && state == KeyState::Deactivated) {
         let erased = changes.held.tenant().keys.get(&id).and_then(|key| key.erase_after);
         return Ok(Plan::done(changed(SentReport::default(), text, id, state, erased)));
     }

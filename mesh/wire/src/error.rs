@@ -102,6 +102,9 @@ impl Code {
 /// so it never changes. Others use [`WireError::cause`].
 pub const AWAITS_APPROVAL: &str = "people have to approve this release first";
 
+/// The end of the error message if a new key would exceed a quota. Gateways recognise it by this text, so it never changes.
+pub const FULL_QUOTA: &str = "destroy some, or ask for a higher quota";
+
 /// An error that is sent over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message} [{code:?}]")]

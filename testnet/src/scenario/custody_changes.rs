@@ -166,7 +166,7 @@ const REFUSED: Step<CustodyChanges> = Step {
         let empty = net.create_tenant("empty", &["admin-9"], &["aws/eu-west-1a"])?;
         let answer = net.cli_as("admin-9").with(["--tenant", &empty.id]).run(["root", "refresh"])?;
         let error = answer.error();
-        promised!(error["kind"] == "no-root", "a tenant without a root: {error}");
+        promised!(error["message"].to_string().contains("has no live root"), "a tenant without a root: {error}");
         report.say(format!("a tenant without a root: {}", error["message"]));
         let shown = scenario.mesh.run_as_admin(&["root", "status"])?;
         promised!(shown.value["roots"][0]["changes"] == json!([]), "a change is pending: {}", shown.value);

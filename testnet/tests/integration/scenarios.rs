@@ -14,6 +14,7 @@ const TESTED: &[&str] = &[
     "lost-audit",
     "altered-audit",
     "teams",
+    "approvals",
     "copies",
     "evidence",
     "confidential",
@@ -43,7 +44,6 @@ const COVERED: &[(&str, &str)] = &[
     ("lost-custodians", "testnet/tests/integration/operators/custodians.rs"),
     ("recovery", "sim/tests/integration/recovery.rs"),
     ("long-cut", "sim/tests/integration/seeds.rs"),
-    ("approvals", "testnet/tests/integration/operators/approvals.rs"),
     ("pods", "testnet/src/scenario/logins.rs"),
     ("sealers", "node/server/src/node_key/tests.rs"),
     ("hardware-root", "mesh/src/leases/request/tests/hardware.rs"),
@@ -104,6 +104,11 @@ fn altered_audit_logs_are_detected() {
 #[test]
 fn a_team_manages_its_own_namespace() {
     assert_succeeds("teams");
+}
+
+#[test]
+fn a_machine_waits_for_approvals_and_one_denial_outweighs_them() {
+    assert_succeeds("approvals");
 }
 
 #[test]

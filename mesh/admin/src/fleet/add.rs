@@ -42,7 +42,8 @@ pub fn add(env: &Env, name: &str, options: &FleetOptions, out: Option<&Path>) ->
     Ok(checked.plan(env)?.and_then(|_, outcome| {
         let hint = format!("the fleet is {}; repeat this with another --out", state_word(outcome.sent.is_effective()));
         let written = file.write().map_err(|error| error.hint(hint))?;
-        Ok(outcome.line(&written).facts(written))
+        let waits = (!outcome.sent.is_effective()).then_some("Machines can join only once enough admins have agreed.");
+        Ok(outcome.line(&written).lines(waits).facts(written))
     }))
 }
 

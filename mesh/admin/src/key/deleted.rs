@@ -19,7 +19,7 @@ use crate::text::time::moment;
 use crate::text::view::View;
 
 const NONE_FOUND: &str = "found no key that a client deleted this long ago; this leaves out keys whose state a person changed, \
-                          and destructions that were cancelled or interrupted by a restore";
+                          or whose destruction was cancelled";
 
 /// The deleted keys that a command is about.
 #[derive(Debug, Clone, Copy)]
@@ -126,8 +126,11 @@ impl Render for DeletedKeys {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use keymesh_documents::{NODES, blob, grant, vote, who};
     use keymesh_entries::excerpts::inbox::InboxExcerpt;
+    use keymesh_mesh::state::document::RestoreRules;
     use keymesh_wire::body::{
         Body, ClientOperation, ClientProtocol, KeyState, KeyStateChange, NewAttributes, NewClient, Role, Scope, Subject,
     };
@@ -190,6 +193,43 @@ mod tests {
         tenant.decide(&Body::SetKeyState(KeyStateChange { key: deleted, keyring, state: KeyState::Destroyed }));
         assert_eq!(counts(&tenant, 6, false), (0, 0));
         assert_eq!(InboxExcerpt::of(&tenant.document()).deleted, []);
+    }
+
+    fn destruction(tenant: &TestFleet, key: KeyId) -> Body {
+        Body::SetKeyState(KeyStateChange { key, keyring: tenant.web.keyring, state: KeyState::Destroyed })
+    }
+
+    #[test]
+    fn a_key_counts_as_deleted_again_if_a_restore_interrupts_its_destruction() {
+        let mut tenant = with_gateway();
+        let [interrupted, cancelled] =
+            ["interrupted", "cancelled"].map(|name| store(&mut tenant, name, &[("gateway", KeyState::Deactivated)]));
+        let undone = tenant.builder.sign("ann", &destruction(&tenant, cancelled));
+        tenant.decide(&destruction(&tenant, interrupted));
+        tenant.decide(&Body::Lift(vec![undone]));
+        assert_eq!(counts(&tenant, 1, false), (0, 0));
+        let restored = tenant.document().after_restore(RestoreRules::Newest, day(3)).expect("a restored tenant");
+        assert_eq!(DeletedKeys::of(&restored, None, day(3), false).keys(), [(interrupted, tenant.web.keyring)]);
+    }
+
+    #[test]
+    fn the_second_of_two_admins_who_destroy_the_same_keys_at_once_has_to_repeat() {
+        let destroy = |admin: &str, numbers: Range<usize>| {
+            let mut tenant = with_gateway();
+            let keys = ["a", "b", "c"].map(|name| store(&mut tenant, name, &[("gateway", KeyState::Deactivated)]));
+            tenant.decide(&Body::SetEndorsements(2));
+            keys[numbers].iter().for_each(|key| _ = tenant.builder.sign(admin, &destruction(&tenant, *key)));
+            tenant
+        };
+        let document = destroy("ann", 0..2).document();
+        let conflict = |numbers| {
+            let bob = destroy("bob", numbers);
+            let new = bob.builder.statements().iter().filter(|statement| !document.graph().contains(&statement.id()));
+            document.conflict(&new.collect::<Vec<_>>())
+        };
+        assert_eq!(conflict(0..2).as_deref(), Some("proposed the same"));
+        assert_eq!(conflict(0..3), None, "no one has proposed the third one");
+        assert_eq!(conflict(1..2), None, "a single destruction is never refused");
     }
 
     #[test]

@@ -39,6 +39,8 @@ pub(super) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> 
          destroy KEY --cancel",
         D::LOST
     );
+    // A single proposal needs no order, because the signatures under equal ones add up.
+    let changes = if changes.unsent().count() > 1 { changes.raced() } else { changes };
     let draft = Draft::of(env, changes).warn(vec![found.describe("destroy"), loss.clone()]);
     Ok(draft.send(NodeSelection::All, move |_, sent| {
         let verb = if sent.is_effective() { "destroyed" } else { "proposed to destroy" };

@@ -478,11 +478,15 @@ impl RecoveryReport {
             true => format!("root {root} is recovered: all new custodians have their shares"),
             false => format!("{have} of {needed} holders dealt to the new custodians; submit more answers"),
         };
+        let wrong = self.answers.iter().filter(|answer| answer.problem.is_some()).count();
+        let is_in_vain = wrong > 0 && wrong == self.answers.len();
+        let advice = "None of these answers counts. If they are for another root, name its request with --request";
         ChangeOutcome::with_own_status(sent, what)
             .lines(self.answers.iter().map(|answer| format!("  {}", answer.describe())))
+            .lines(is_in_vain.then_some(advice))
             .unreached()
             .facts(self)
-            .bad_if(!self.recovered && self.answers.iter().any(|answer| answer.problem.is_some()))
+            .bad_if(is_in_vain || (wrong > 0 && !self.recovered))
     }
 }
 
@@ -492,6 +496,8 @@ mod tests {
     use crate::report::outcome::StatementStatus;
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;
+    use crate::text::Render as _;
+    use crate::text::view::{Detail, View};
 
     #[test]
     fn recoveries() {
@@ -524,5 +530,14 @@ mod tests {
         let dealt = || sent("deal-for-recovery", StatementStatus::Effective);
         assert_matches("root-recover-waits", &report(&["dan"], false).outcome(dealt()));
         assert_matches("root-recover", &report(&["dan", "eve"], true).outcome(dealt()));
+    }
+
+    #[test]
+    fn answers_for_another_root_are_no_success_if_this_one_is_recovered() {
+        let answers = vec![AnswerReport { holder: "dan".into(), problem: Some("it is for another request".into()) }];
+        let root = RootId::from_bytes([2; 32]);
+        let report = RecoveryReport { root, answers, dealt: Vec::new(), threshold: 2, recovered: true };
+        let outcome = report.outcome(SentReport::default());
+        assert!(outcome.is_bad() && outcome.text(&View { width: None, detail: Detail::Summary }).contains("--request"));
     }
 }

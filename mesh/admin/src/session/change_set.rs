@@ -19,7 +19,7 @@ use keymesh_mesh::masks::Sealed;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Admin, Root};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, MaskScope};
+use keymesh_wire::body::{Body, KeyState, MaskScope};
 use keymesh_wire::entries::Stage;
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::kinds::EndorsementRule;
@@ -324,6 +324,8 @@ impl<G: BaseState> ChangeSet<G> {
         match body {
             // A definition is in the state only once it is final.
             Body::SetFleet(new) => self.held.tenant().fleets.contains_key(&new.name),
+            // Only lists of unused keys are raced. If a node refuses one, admins can still destroy each key by its name.
+            Body::SetKeyState(change) if change.state == KeyState::Destroyed => false,
             other => denial_journal::is_denial(other),
         }
     }

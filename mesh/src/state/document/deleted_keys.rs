@@ -3,8 +3,8 @@
 //! The record that hides such a key from clients is encrypted. But gateways deactivate a key for no other reason, so the author
 //! of the deactivation distinguishes it from a key that a person ended on purpose.
 
-use keymesh_wire::body::Body;
-use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
+use keymesh_wire::body::{Body, KeyState};
+use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 
 use super::Document;
@@ -22,24 +22,31 @@ pub struct DeletedKey {
 }
 
 impl Document {
-    /// Returns the keys that clients deleted, ordered by id. Leaves out every key whose state a person changed, too.
+    /// Returns the keys that clients deleted, ordered by id. Leaves out every key whose state a person changed, too, except by a
+    /// destruction that a restore interrupted.
     pub fn deleted_keys(&self) -> impl Iterator<Item = DeletedKey> {
-        let deleted_in =
-            move |tenant| TenantState::deactivated_keys(tenant).filter_map(move |id| self.deletion_of(tenant, id));
-        self.tenant().into_iter().flat_map(deleted_in)
+        self.tenant().into_iter().flat_map(TenantState::deactivated_keys).filter_map(|id| self.deleted_key(id))
     }
 
-    fn deletion_of(&self, tenant: &TenantState, id: KeyId) -> Option<DeletedKey> {
-        let keyring = tenant.keys.get(&id).filter(|key| key.attributes.is_some())?.keyring;
+    /// Returns a key if it is among [`Document::deleted_keys`].
+    pub fn deleted_key(&self, id: KeyId) -> Option<DeletedKey> {
+        let tenant = self.tenant()?;
+        let key = tenant.keys.get(&id).filter(|key| key.state == KeyState::Deactivated && key.attributes.is_some())?;
+        let keyring = key.keyring;
         let authority = self.authority();
         let counts = |index: &usize| self.judgement.is_valid(*index) && authority.is_effective(*index);
         let change = |index| {
             self.graph.entries().visit(index, |entry| {
                 let statement = &entry.statement;
-                matches!(statement.body(), Some(Body::SetKeyState(_))).then(|| (statement.author(), statement.time()))
+                matches!(statement.body(), Some(Body::SetKeyState(_)))
+                    .then(|| (statement.id(), (statement.author(), statement.time())))
             })
         };
-        let changes: Vec<_> = self.fold_cache.statements_of_key(&id).filter(counts).filter_map(change).collect();
+        let is_moot = |id: &StatementId| {
+            self.is_interrupted_destruction(id) && !self.fold_cache.lifts_of(id).any(|lift| counts(&lift))
+        };
+        let changes = self.fold_cache.statements_of_key(&id).filter(counts).filter_map(change);
+        let changes: Vec<_> = changes.filter(|(id, _)| !is_moot(id)).map(|(_, change)| change).collect();
         if !changes.iter().all(|(author, _)| tenant.is_gateway_of(&keyring, author)) {
             return None;
         }

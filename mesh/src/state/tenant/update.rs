@@ -70,6 +70,11 @@ impl FoldCache {
         self.statement_index.of_key(key).into_iter()
     }
 
+    /// Returns the statements that undo another one, whether they are in effect or not.
+    pub(in crate::state) fn lifts_of(&self, statement: &StatementId) -> impl Iterator<Item = Index> + use<> {
+        self.statement_index.lifts_of(statement).into_iter()
+    }
+
     /// Returns the reason why an accusation was rejected.
     pub(in crate::state) fn doubt(&self, id: &StatementId) -> Option<&AccusationRejected> {
         self.rejected_accusations.get(id)

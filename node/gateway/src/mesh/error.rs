@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keymesh_access::NodePoolError;
 use keymesh_client::error::ClientError;
-use keymesh_wire::error::Code;
+use keymesh_wire::error::{Code, FULL_QUOTA};
 use keymesh_wire::ids::NodeId;
 
 use crate::service::ServiceError;
@@ -47,7 +47,7 @@ impl RequestError {
     /// Returns true if the node refuses a new key because of a quota. Only its text says so.
     pub fn is_full_quota(&self) -> bool {
         matches!(self, Self::Node(ClientError::Wire { source, .. })
-            if source.code == Code::NotAuthorised && source.message.ends_with("ask for a higher quota"))
+            if source.code == Code::NotAuthorised && source.message.ends_with(FULL_QUOTA))
     }
 }
 

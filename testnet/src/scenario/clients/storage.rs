@@ -52,9 +52,15 @@ pub(super) const DELETED: Step<Clients> = Step {
     title: "The inbox lists the keys that a client deleted, and one command destroys them",
     run: |scenario, report| {
         let (client, mesh) = (scenario.site()?.settings.vault_client()?, &scenario.mesh);
-        for name in ["volume-1", "volume-2", "volume-3"] {
+        for name in ["volume-1", "volume-2", "volume-3", "spared"] {
             client.write(name, name)?;
         }
+        client.delete("spared")?;
+        mesh.net.wait_equal(&mesh.net.all(), EQUAL)?;
+        let found =
+            mesh.run_as_admin(&["key", "destroy", "--deleted", "0s", "--keyring", "payments/shop", "--dry-run"])?;
+        let spared = found.value["deleted"][0]["key"].as_str().unwrap_or_default();
+        mesh.run_as_admin(&["key", "deactivate", spared, "--yes"])?;
         client.delete("volume-1")?;
         client.delete("volume-2")?;
         mesh.run_as_admin(&["key", "create", "payments/shop/kept"])?;

@@ -184,7 +184,8 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     let is_admitted = admitted.sent.is_effective();
     steps.add("admission", planned_output(&admitted, &consequences));
     if env.context.tenant.is_none() && env.tenant_flag().is_none() {
-        steps.say("To create a tenant on the nodes: keymesh tenant create NAME");
+        let when = if is_admitted { "To" } else { "Once the nodes are admitted," };
+        steps.say(format!("{when} create a tenant on the nodes: keymesh tenant create NAME"));
     } else if is_admitted {
         let Placing { plan, advice } = place(env, cards).map_err(|error| steps.before(error))?;
         if let Some(plan) = plan {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use keymesh_admin::report::layout::provider_power;
 use keymesh_admin::report::plan::Step;
 use keymesh_admin::text::format::list_words;
-use keymesh_advisor::planner::{Plan, PlannedCommittee};
+use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode};
 use keymesh_wire::quorum::majority;
 
 use super::node_step;
@@ -136,12 +136,19 @@ fn invite(inviter: &str, people: &[String], options: &str) -> Option<[Step; 2]> 
 fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
     let name = &plan.answers.name;
     let nodes: String = plan.nodes.iter().map(|node| format!(" {}", node.name)).collect();
-    let own: String = plan.nodes.iter().filter(|node| node.own).map(|node| format!(" {}", node.name)).collect();
-    let own = if own.is_empty() { own } else { format!(" --own{own}") };
+    let option = |flag: &str, is_meant: &dyn Fn(&PlannedNode) -> bool| {
+        let names: String =
+            plan.nodes.iter().filter(|node| is_meant(node)).map(|node| format!(" {}", node.name)).collect();
+        if names.is_empty() { names } else { format!(" {flag}{names}") }
+    };
+    let own = option("--own", &|node| node.own);
+    // A service provider could read the keys that its nodes lease.
+    let hosted = &plan.answers.service_provider;
+    let lessees = option("--lessee-only", &|node| !hosted.is_empty() && !hosted.contains(&node.zone));
     let create = |signer: &str, others: &str| {
         let approvals = admins.approvals;
         format!(
-            "keymesh tenant create {name} --admin {signer}={signer}.key{others} --endorsements {approvals} --nodes{nodes}{own}"
+            "keymesh tenant create {name} --admin {signer}={signer}.key{others} --endorsements {approvals} --nodes{nodes}{own}{lessees}"
         )
     };
     let Some(operators) = operators else {
@@ -298,7 +305,7 @@ mod tests {
         let commands: Vec<String> = steps(&hosted).into_iter().flat_map(|step| step.commands).collect();
         let create = commands.iter().find(|command| command.starts_with("keymesh tenant create")).expect("one");
         assert!(create.contains("--admin operator-1=operator-1.key --admin admin-1=who_…"), "{create}");
-        assert!(create.ends_with("--own bank-1 bank-2 bank-3"), "{create}");
+        assert!(create.ends_with("--own bank-1 bank-2 bank-3 --lessee-only bank-1 bank-2 bank-3"), "{create}");
         let root = commands.iter().find(|command| command.starts_with("keymesh root create")).expect("one");
         assert!(root.contains("--committee \"hoster: 2 of hoster-1 hoster-2 hoster-3, faults 0\""), "{root}");
         assert!(commands.contains(&"keymesh admin remove operator-1 --tenant acme".to_owned()));
