@@ -47,7 +47,12 @@ pub fn of_permanent_with(env: &Env, changes: &ChangeSet, proposal: &Body, read: 
     match proposal {
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => {
             // One line for each deleted key, so that any other key in a long list stands out.
-            match changes.held.document.deleted_key(change.key).filter(|deleted| !deleted.is_doubtful) {
+            match changes.held.document.deleted_key(change.key) {
+                Some(deleted) if deleted.is_doubtful => printed(vec![format!(
+                    "WARNING: key {} was deleted through a gateway that is revoked now, perhaps by a thief. It is erased a day \
+                     after enough admins have agreed, and data encrypted with it is then lost.",
+                    key_path(changes.held.tenant(), &change.key)
+                )]),
                 Some(deleted) => printed(vec![format!(
                     "A client deleted key {} at {}. It is erased a day after enough admins have agreed, and snapshots that need \
                      it are then lost.",

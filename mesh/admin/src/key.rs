@@ -256,6 +256,9 @@ pub fn restrict(env: &Env, text: &str, state: KeyState) -> Result<Plan, AdminErr
 fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let id = changes.held.find_key(text)?;
+    if state == KeyState::Deactivated && changes.held.tenant().keys.get(&id).is_some_and(|key| key.state == state) {
+        changes.held.load_owner(&id)?;
+    }
     let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.attributes.is_some()));
     let Some((keyring, now, is_of_client)) = known else { unreachable!("a key that was found is there") };
     // A client's deletion deactivates a key, too. A person's statement keeps it out of `key destroy --deleted`.

@@ -2,8 +2,8 @@
 //!
 //! The fold keeps both sides of a conflict: two objects share a name, and two policies both have to permit. That is necessary
 //! after a partition, but parallel commands can simply be repeated. Statements that can take something away never count as
-//! a conflict, and neither do those that are submitted with them (I4). The exception is a list of destructions that another admin
-//! has just proposed, because the repeated command endorses these.
+//! a conflict, and neither do those that are submitted with them (I4). The exception is a list of destructions, some of which
+//! another admin has just proposed, because the repeated command endorses these.
 
 use cedar_policy::Effect;
 use keymesh_wire::body::{Body, KeyState, NewKey, NewPolicy, Role};
@@ -26,7 +26,7 @@ impl Document {
         let repeats = |one: &New<'_>| (new.len() > 1 && one.has_twin()).then(|| "proposed the same".to_owned());
         let conflict =
             new.iter().find_map(|one| one.conflict().or_else(|| repeats(one)).filter(|_| is_entitled(one)))?;
-        new.iter().all(|one| one.only_gives() || one.is_pending_destruction()).then_some(conflict)
+        (new.iter().all(New::only_gives) || new.iter().all(New::is_destruction)).then_some(conflict)
     }
 }
 
@@ -97,22 +97,21 @@ impl New<'_> {
     /// That happens if two admins run a command with several proposals at once, because each builds on the previous one.
     fn has_twin(&self) -> bool {
         let graph = self.document.graph();
-        self.equal_proposals()
-            .any(|index| !(graph.is_in(index, &self.past) || graph.is_aside(index)) && *graph.past(index) != self.past)
-    }
-
-    /// Returns true if the statement destroys a key whose destruction another admin has proposed.
-    fn is_pending_destruction(&self) -> bool {
-        matches!(self.statement.body(), Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed)
-            && self.equal_proposals().next().is_some()
-    }
-
-    /// Returns the pending proposals of other admins that have the same content.
-    fn equal_proposals(&self) -> impl Iterator<Item = Index> {
-        let graph = self.document.graph();
         let of_others = self.tenant.pending.iter().filter(|pending| pending.author != self.statement.author());
-        let all = of_others.filter_map(|pending| graph.index(&pending.statement));
-        all.filter(|index| graph.entries()[*index].statement.body() == self.statement.body())
+        of_others.filter_map(|pending| graph.index(&pending.statement)).any(|index| {
+            graph.entries()[index].statement.body() == self.statement.body()
+                && !(graph.is_in(index, &self.past) || graph.is_aside(index))
+                && *graph.past(index) != self.past
+        })
+    }
+
+    /// Returns true if the statement proposes or endorses the destruction of a key.
+    fn is_destruction(&self) -> bool {
+        let body = match self.statement.body() {
+            Some(Body::Endorse(proposal)) => self.document.graph().get(proposal).and_then(CheckedStatement::body),
+            other => other,
+        };
+        matches!(body, Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed)
     }
 
     fn proposals(&self, is_selected: impl Fn(&Body) -> bool) -> impl Iterator<Item = (Index, &CheckedStatement)> {

@@ -137,6 +137,7 @@ mod tests {
 
     use super::*;
     use crate::fleet::test_fleet::{TestFleet, day};
+    use crate::session::equal_proposal;
 
     /// Returns a tenant whose keyring has a client on the machine `gateway`.
     fn with_gateway() -> TestFleet {
@@ -195,6 +196,12 @@ mod tests {
         assert_eq!(InboxExcerpt::of(&tenant.document()).deleted, []);
     }
 
+    fn need_two_admins(tenant: &mut TestFleet) {
+        tenant.builder.propose_and_endorse(&["ann", "bob", "cem"], &Body::SetEndorsements(2));
+        tenant.continue_on(0);
+        assert_eq!(tenant.state().endorsements, 2);
+    }
+
     fn destruction(tenant: &TestFleet, key: KeyId) -> Body {
         Body::SetKeyState(KeyStateChange { key, keyring: tenant.web.keyring, state: KeyState::Destroyed })
     }
@@ -217,7 +224,7 @@ mod tests {
         let destroy = |admin: &str, numbers: Range<usize>| {
             let mut tenant = with_gateway();
             let keys = ["a", "b", "c"].map(|name| store(&mut tenant, name, &[("gateway", KeyState::Deactivated)]));
-            tenant.decide(&Body::SetEndorsements(2));
+            need_two_admins(&mut tenant);
             keys[numbers].iter().for_each(|key| _ = tenant.builder.sign(admin, &destruction(&tenant, *key)));
             tenant
         };
@@ -228,8 +235,41 @@ mod tests {
             document.conflict(&new.collect::<Vec<_>>())
         };
         assert_eq!(conflict(0..2).as_deref(), Some("proposed the same"));
-        assert_eq!(conflict(0..3), None, "no one has proposed the third one");
+        assert!(conflict(0..3).is_some(), "the repeated command also proposes the third one");
         assert_eq!(conflict(1..2), None, "a single destruction is never refused");
+    }
+
+    #[test]
+    fn a_list_conflicts_even_if_it_endorses_an_earlier_destruction() {
+        let destroy = |admin: &str| {
+            let mut tenant = with_gateway();
+            let keys = ["a", "b", "c"].map(|name| store(&mut tenant, name, &[("gateway", KeyState::Deactivated)]));
+            need_two_admins(&mut tenant);
+            let earlier = tenant.builder.sign("bob", &destruction(&tenant, keys[0]));
+            if admin == "ann" {
+                tenant.builder.sign(admin, &Body::Endorse(earlier));
+            }
+            keys[1..].iter().for_each(|key| _ = tenant.builder.sign(admin, &destruction(&tenant, *key)));
+            tenant
+        };
+        let (document, ann) = (destroy("bob").document(), destroy("ann"));
+        let new = ann.builder.statements().iter().filter(|statement| !document.graph().contains(&statement.id()));
+        assert_eq!(document.conflict(&new.collect::<Vec<_>>()).as_deref(), Some("proposed the same"));
+    }
+
+    #[test]
+    fn a_destruction_is_proposed_again_after_a_restore_because_the_earlier_one_would_only_suspend() {
+        let mut tenant = with_gateway();
+        let key = store(&mut tenant, "deleted", &[("gateway", KeyState::Deactivated)]);
+        need_two_admins(&mut tenant);
+        let body = destruction(&tenant, key);
+        tenant.decide(&body);
+        assert!(equal_proposal::find(&tenant.document(), &who("bob"), &body).is_some());
+        let restore = tenant.document().restore_on(&NODES.map(who).into(), RestoreRules::Newest).expect("final rights");
+        tenant.builder.propose_and_endorse(&["ann", "bob", "cem"], &Body::Restore(restore));
+        tenant.continue_on(0);
+        assert_eq!(tenant.state().pending.len(), 1);
+        assert!(equal_proposal::find(&tenant.document(), &who("bob"), &body).is_none());
     }
 
     #[test]

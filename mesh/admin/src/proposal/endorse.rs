@@ -8,7 +8,7 @@ use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use serde::ser::SerializeMap as _;
@@ -76,7 +76,11 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
             ensure_not_overridden(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
-            losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
+            match warn_of_outdated_destruction(&changes.held.document, target) {
+                Some(warning) => losses.push(warning),
+                None => losses
+                    .extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases))),
+            }
             owners.extend(
                 body.zip(changes.held.document.tenant())
                     .and_then(|(body, tenant)| impact::of_present_owner(tenant, body, env.now())),
@@ -155,6 +159,19 @@ fn ensure_not_overridden(document: &Document, id: &StatementId) -> Result<(), Ad
         "{id} would have no effect, because that person was removed or suspended since it was made"
     ))
     .hint(format!("propose it again, or let its author run: keymesh pending withdraw {id}")))
+}
+
+/// Returns a warning if a proposal to destroy a key is older than a restore, or was cancelled.
+fn warn_of_outdated_destruction(document: &Document, id: &StatementId) -> Option<String> {
+    let proposal = document.graph().get(id)?;
+    let destroys = matches!(proposal.body()?, Body::SetKeyState(change) if change.state == KeyState::Destroyed);
+    (destroys && is_outdated(document, proposal)).then(|| {
+        format!(
+            "WARNING: {} was proposed before a restore, or cancelled, so it may only suspend its key or do nothing. To destroy \
+             the key, propose that again.",
+            short(id)
+        )
+    })
 }
 
 /// Shows a proposal that is about to be endorsed, before an SSH agent asks for confirmation.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{Authority, Rule};
 use keymesh_mesh::state::document::Pending;
-use keymesh_wire::body::{Body, Forgetting, Issuer};
+use keymesh_wire::body::{Body, Forgetting, Issuer, KeyState};
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
@@ -186,6 +186,8 @@ fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
             person.principal == *who
         }
         (Body::LiftSuspension(who), Body::SuspendAdmin(other)) => who == other,
+        // A destruction from before a restore only suspends its key.
+        (Body::SetKeyState(change), Body::Restore(_)) => change.state == KeyState::Destroyed,
         (Body::SetEndorsements(_), Body::SetEndorsements(_))
         | (Body::NameVoters(_), Body::NameVoters(_))
         | (Body::TrustEvidence(_), Body::DistrustEvidence(_))
