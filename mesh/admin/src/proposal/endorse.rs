@@ -76,11 +76,8 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
             ensure_not_overridden(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
-            match warn_of_outdated_destruction(&changes.held.document, target) {
-                Some(warning) => losses.push(warning),
-                None => losses
-                    .extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases))),
-            }
+            losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
+            losses.extend(warn_of_outdated_destruction(&changes.held.document, target));
             owners.extend(
                 body.zip(changes.held.document.tenant())
                     .and_then(|(body, tenant)| impact::of_present_owner(tenant, body, env.now())),
