@@ -118,11 +118,8 @@ impl Figures for CommandFigures {
     fn rows(&self) -> Vec<Row> {
         let [short, long] = self.statements;
         let row = |CommandTimes { command, median_ms: [before, after], factor }: &CommandTimes| {
-            Row::new(*command, format!("{before} ms, {after} ms: × {factor}"), "× 1.5")
+            Row::new(*command, format!("{before} ms, {after} ms: × {factor}"))
         };
-        [Row::new("statements", format!("{short}, {long}"), "")]
-            .into_iter()
-            .chain(self.commands.iter().map(row))
-            .collect()
+        [Row::new("statements", format!("{short}, {long}"))].into_iter().chain(self.commands.iter().map(row)).collect()
     }
 }

@@ -35,8 +35,8 @@ pub fn measure(mesh: &Mesh, times: usize) -> Result<DkgFigures, BenchError> {
 impl Figures for DkgFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("root of five by DKG, p50", format!("{} ms", self.p50_ms), "< 500 ms"),
-            Row::new("root of five by DKG, longest", format!("{} ms", self.max_ms), ""),
+            Row::new("root of five by DKG, p50", format!("{} ms", self.p50_ms)),
+            Row::new("root of five by DKG, longest", format!("{} ms", self.max_ms)),
         ]
     }
 }

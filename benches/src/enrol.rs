@@ -98,10 +98,10 @@ fn rate(times: &[Duration], from: usize, to: usize) -> f64 {
 impl Figures for EnrolFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("agents enrolled", self.agents.to_string(), ""),
-            Row::new("the first hundred", format!("{} a second", self.per_s_first), ""),
-            Row::new("the last hundred", format!("{} a second", self.per_s_last), "as the first"),
-            Row::new("processor time of all nodes for one", format!("{} ms", self.cpu_ms_each), ""),
+            Row::new("agents enrolled", self.agents.to_string()),
+            Row::new("the first hundred", format!("{} a second", self.per_s_first)),
+            Row::new("the last hundred", format!("{} a second", self.per_s_last)),
+            Row::new("processor time of all nodes for one", format!("{} ms", self.cpu_ms_each)),
         ]
     }
 }

@@ -149,9 +149,9 @@ pub(crate) fn wait(
 impl Figures for ReshareFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("reshare between 5 of 9 and 6 of 11, agreed, p50", format!("{} ms", self.agreed_p50_ms), ""),
-            Row::new("all new shares held, p50", format!("{} ms", self.held_p50_ms), "< 1000 ms"),
-            Row::new("all new shares held, longest", format!("{} ms", self.held_max_ms), ""),
+            Row::new("reshare between 5 of 9 and 6 of 11, agreed, p50", format!("{} ms", self.agreed_p50_ms)),
+            Row::new("all new shares held, p50", format!("{} ms", self.held_p50_ms)),
+            Row::new("all new shares held, longest", format!("{} ms", self.held_max_ms)),
         ]
     }
 }

@@ -1,4 +1,4 @@
-//! Figures: quantiles of samples, as one line of JSON for scripts, or as a table with the targets.
+//! Figures: quantiles of samples, as one line of JSON for scripts, or as a table.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -72,13 +72,11 @@ pub struct Row {
     pub what: String,
     /// The measured value.
     pub figure: String,
-    /// The target, or empty if there is none.
-    pub target: String,
 }
 
 impl Row {
-    pub fn new(what: impl Into<String>, figure: impl Into<String>, target: impl Into<String>) -> Self {
-        Self { what: what.into(), figure: figure.into(), target: target.into() }
+    pub fn new(what: impl Into<String>, figure: impl Into<String>) -> Self {
+        Self { what: what.into(), figure: figure.into() }
     }
 }
 
@@ -90,13 +88,13 @@ pub trait Figures: Serialize {
 
 /// Formats the rows as a table with aligned columns.
 pub fn table(rows: &[Row]) -> String {
-    let head = Row::new("MEASURED", "FIGURE", "TARGET");
+    let head = Row::new("MEASURED", "FIGURE");
     let width = |column: fn(&Row) -> &str| {
         rows.iter().chain([&head]).map(|row| column(row).chars().count()).max().unwrap_or_default()
     };
     let (what, figure) = (width(|row| &row.what), width(|row| &row.figure));
-    let line = |row: &Row| format!("{:what$}  {:>figure$}  {}", row.what, row.figure, row.target).trim_end().to_owned();
-    [&head].into_iter().chain(rows).map(|row| line(row) + "\n").collect()
+    let line = |row: &Row| format!("{:what$}  {:>figure$}\n", row.what, row.figure);
+    [&head].into_iter().chain(rows).map(line).collect()
 }
 
 /// Prints figures. If `json` is `-`, prints one line of JSON to standard output. If it is a file, writes that line to
@@ -138,7 +136,7 @@ mod tests {
 
     #[test]
     fn aligns_the_columns_of_a_table() {
-        let text = table(&[Row::new("p50", "0.4 ms", "< 1 ms"), Row::new("a longer name", "12", "")]);
-        assert_eq!(text, "MEASURED       FIGURE  TARGET\np50            0.4 ms  < 1 ms\na longer name      12\n");
+        let text = table(&[Row::new("p50", "0.4 ms"), Row::new("a longer name", "12")]);
+        assert_eq!(text, "MEASURED       FIGURE\np50            0.4 ms\na longer name      12\n");
     }
 }

@@ -165,12 +165,8 @@ impl Machine {
 impl Figures for FleetFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new(
-                format!("{} new machines have their keys", self.machines),
-                format!("{} s", self.all_s),
-                "<= 60 s for 1000",
-            ),
-            Row::new("processor time of all nodes for one", format!("{} ms", self.cpu_ms_each), ""),
+            Row::new(format!("{} new machines have their keys", self.machines), format!("{} s", self.all_s)),
+            Row::new("processor time of all nodes for one", format!("{} ms", self.cpu_ms_each)),
         ]
     }
 }
@@ -178,9 +174,9 @@ impl Figures for FleetFigures {
 impl Figures for RoundTrips {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("round trips for the enrolment", self.enrolment.to_string(), ""),
-            Row::new("round trips for the key", self.key.to_string(), ""),
-            Row::new("together", tenth(self.enrolment + self.key).to_string(), "<= 4"),
+            Row::new("round trips for the enrolment", self.enrolment.to_string()),
+            Row::new("round trips for the key", self.key.to_string()),
+            Row::new("together", tenth(self.enrolment + self.key).to_string()),
         ]
     }
 }

@@ -251,14 +251,14 @@ fn first_answer<T>(
 impl Figures for GatewayFigures {
     fn rows(&self) -> Vec<Row> {
         let setting = format!("{} s each, {} processors", self.seconds, self.cpus);
-        let mut rows = vec![Row::new(format!("{} clients in parallel", self.connections), setting, "")];
+        let mut rows = vec![Row::new(format!("{} clients in parallel", self.connections), setting)];
         for protocol in &self.protocols {
             let how = if protocol.reconnects { "new connection each" } else { "persistent connections" };
-            rows.push(Row::new(format!("{}, {how}", protocol.request), protocol.gateway.to_string(), ""));
+            rows.push(Row::new(format!("{}, {how}", protocol.request), protocol.gateway.to_string()));
             let cpu = format!("gateway {} µs, nodes {} µs", protocol.gateway_cpu_us, protocol.nodes_cpu_us);
-            rows.push(Row::new("… processor time per request", cpu, ""));
+            rows.push(Row::new("… processor time per request", cpu));
             if let Some(peer) = &protocol.peer {
-                rows.push(Row::new(format!("… {}", peer.name), peer.answers.to_string(), ""));
+                rows.push(Row::new(format!("… {}", peer.name), peer.answers.to_string()));
             }
         }
         rows

@@ -187,13 +187,13 @@ pub(crate) fn largest(mesh: &Mesh) -> Result<f64, BenchError> {
 impl Figures for GrowFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("keys", self.keys.to_string(), ""),
-            Row::new("processor time of all nodes for one", format!("{} ms", self.create_cpu_ms_each), ""),
-            Row::new("one more key, acknowledged", format!("{} ms", self.one_more_ms), ""),
-            Row::new("one more key, on all five nodes", format!("{} ms", self.on_all_ms), ""),
-            Row::new("node start until it releases", format!("{} s", self.restart_s), ""),
-            Row::new("largest node, resident memory", format!("{} MB", self.rss_mb), ""),
-            Row::new("release, p50 on one connection", format!("{} µs", self.release_p50_us), ""),
+            Row::new("keys", self.keys.to_string()),
+            Row::new("processor time of all nodes for one", format!("{} ms", self.create_cpu_ms_each)),
+            Row::new("one more key, acknowledged", format!("{} ms", self.one_more_ms)),
+            Row::new("one more key, on all five nodes", format!("{} ms", self.on_all_ms)),
+            Row::new("node start until it releases", format!("{} s", self.restart_s)),
+            Row::new("largest node, resident memory", format!("{} MB", self.rss_mb)),
+            Row::new("release, p50 on one connection", format!("{} µs", self.release_p50_us)),
         ]
     }
 }

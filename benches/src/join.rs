@@ -193,11 +193,11 @@ impl History<'_> {
 impl Figures for JoinFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("retired machines", self.machines.to_string(), ""),
-            Row::new("statements", self.statements.to_string(), ""),
-            Row::new("a new node has the tenant after", format!("{} s", self.join_s), ""),
-            Row::new("its peak memory", format!("{} MB", self.peak_mb), "< 500 MB with 1,000,000"),
-            Row::new("its memory at the end", format!("{} MB", self.end_mb), ""),
+            Row::new("retired machines", self.machines.to_string()),
+            Row::new("statements", self.statements.to_string()),
+            Row::new("a new node has the tenant after", format!("{} s", self.join_s)),
+            Row::new("its peak memory", format!("{} MB", self.peak_mb)),
+            Row::new("its memory at the end", format!("{} MB", self.end_mb)),
         ]
     }
 }

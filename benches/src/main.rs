@@ -210,7 +210,7 @@ enum Command {
         #[arg(long, default_value = "docs/measurements/size.svg", value_name = "FILE")]
         svg: PathBuf,
     },
-    /// Measure everything that does not need root, and show it in one table with the targets
+    /// Measure everything that does not need root, and show it in one table
     All,
 }
 

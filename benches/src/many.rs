@@ -246,12 +246,12 @@ fn card(node: &Identity, number: u8) -> NodeCard {
 impl Figures for ManyFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("keys", self.keys.to_string(), ""),
-            Row::new("node start until it responds", format!("{} s", self.start_s), "< 10 s with 1,000,000"),
-            Row::new("the same without an archive", format!("{} s", self.first_start_s), ""),
-            Row::new("memory for each key", format!("{} B", self.bytes_per_key), "< 1000 B"),
-            Row::new("one more key, acknowledged", format!("{} ms", self.one_more_ms), ""),
-            Row::new("peak memory for each key during the start", format!("{} B", self.peak_per_key), ""),
+            Row::new("keys", self.keys.to_string()),
+            Row::new("node start until it responds", format!("{} s", self.start_s)),
+            Row::new("the same without an archive", format!("{} s", self.first_start_s)),
+            Row::new("memory for each key", format!("{} B", self.bytes_per_key)),
+            Row::new("one more key, acknowledged", format!("{} ms", self.one_more_ms)),
+            Row::new("peak memory for each key during the start", format!("{} B", self.peak_per_key)),
         ]
     }
 }

@@ -184,16 +184,16 @@ fn median(mut turns: Vec<Round>) -> Round {
 impl Figures for PeerFigures {
     fn rows(&self) -> Vec<Row> {
         let setting = format!("{} turns of {} s each, {} processors", self.rounds, self.seconds, self.cpus);
-        let mut rows = vec![Row::new(format!("beside {}", self.peer), setting, "")];
+        let mut rows = vec![Row::new(format!("beside {}", self.peer), setting)];
         for (request, all) in
             [("leased key", &self.sides), ("quorum key", &self.quorum), ("transit decrypt", &self.transit)]
         {
             for sides in all {
                 let how = if sides.reconnects { "connections, reopened each time" } else { "persistent connections" };
                 let ratio = hundredth(sides.keymesh.per_s / sides.peer.per_s.max(f64::MIN_POSITIVE));
-                rows.push(Row::new(format!("{request}, {} {how}", sides.connections), sides.keymesh.to_string(), ""));
-                rows.push(Row::new(format!("… {}", self.peer), sides.peer.to_string(), ""));
-                rows.push(Row::new("… keymesh's answers for each of these", ratio.to_string(), ""));
+                rows.push(Row::new(format!("{request}, {} {how}", sides.connections), sides.keymesh.to_string()));
+                rows.push(Row::new(format!("… {}", self.peer), sides.peer.to_string()));
+                rows.push(Row::new("… keymesh's answers for each of these", ratio.to_string()));
             }
         }
         rows

@@ -162,16 +162,9 @@ impl Figures for QuorumFigures {
     fn rows(&self) -> Vec<Row> {
         let n = self.connections;
         vec![
-            Row::new(format!("blind releases a second, {n} connections"), format!("{:.0}", self.per_s), ""),
-            Row::new(
-                format!("blind release p50, {n} connections"),
-                format!("{} ms", self.p50_ms),
-                match n {
-                    1 => "< 10 ms",
-                    _ => "",
-                },
-            ),
-            Row::new(format!("blind release p99, {n} connections"), format!("{} ms", self.p99_ms), ""),
+            Row::new(format!("blind releases a second, {n} connections"), format!("{:.0}", self.per_s)),
+            Row::new(format!("blind release p50, {n} connections"), format!("{} ms", self.p50_ms)),
+            Row::new(format!("blind release p99, {n} connections"), format!("{} ms", self.p99_ms)),
         ]
     }
 }

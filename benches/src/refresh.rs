@@ -205,37 +205,23 @@ impl Figures for RefreshFigures {
         let percent = |part: f64| format!("{:.0} %", 100.0 * part);
         let times = |part: f64| format!("{part:.2}");
         vec![
-            Row::new("roots, each refreshed twice", self.tenants.to_string(), ""),
-            Row::new(
-                format!("all at once, with {} requests per second", self.per_s),
-                format!("{} s", self.all_s),
-                "1000 in < 90 s",
-            ),
-            Row::new("  releases per second during the refresh", format!("{:.1}", once.busy.per_s), ""),
-            Row::new("  p50, p99 before it", quantiles(&once.before), ""),
-            Row::new("  p50, p99 during it", quantiles(&once.busy), ""),
-            Row::new("  p50, p99 after it", quantiles(&once.after), ""),
-            Row::new("  processor time of all nodes for one root", format!("{} ms", self.root_cpu_ms), ""),
-            Row::new(
-                format!("{TURN} at a time, while an agent keeps requesting keys"),
-                self.turns.len().to_string(),
-                "",
-            ),
+            Row::new("roots, each refreshed twice", self.tenants.to_string()),
+            Row::new(format!("all at once, with {} requests per second", self.per_s), format!("{} s", self.all_s)),
+            Row::new("  releases per second during the refresh", format!("{:.1}", once.busy.per_s)),
+            Row::new("  p50, p99 before it", quantiles(&once.before)),
+            Row::new("  p50, p99 during it", quantiles(&once.busy)),
+            Row::new("  p50, p99 after it", quantiles(&once.after)),
+            Row::new("  processor time of all nodes for one root", format!("{} ms", self.root_cpu_ms)),
+            Row::new(format!("{TURN} at a time, while an agent keeps requesting keys"), self.turns.len().to_string()),
             Row::new(
                 "  releases per second, median turn",
                 median(&self.turns, |turn| turn.busy.per_s, |rate| format!("{rate:.0}")),
-                "",
             ),
             Row::new(
                 "  relative to the rate without a refresh",
                 median(&self.turns, DuringRefresh::remaining_rate, percent),
-                "> 80 %",
             ),
-            Row::new(
-                "  p50, relative to that without a refresh",
-                median(&self.turns, DuringRefresh::slowdown, times),
-                "< 1.2",
-            ),
+            Row::new("  p50, relative to that without a refresh", median(&self.turns, DuringRefresh::slowdown, times)),
         ]
     }
 }

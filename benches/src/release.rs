@@ -219,30 +219,15 @@ fn recorded(
 impl Figures for ReleaseFigures {
     fn rows(&self) -> Vec<Row> {
         let n = self.connections;
-        let p50 = format!("< 1000 us, or fdatasync + 600 = {:.0} us", self.fdatasync_p50_us + 600.0);
         let shared = self.releases as f64 / self.audit_syncs.max(1) as f64;
         vec![
-            Row::new(
-                format!("releases a second, {n} connections"),
-                format!("{:.0}", self.per_s),
-                match n {
-                    8 => "> 5000",
-                    _ => "",
-                },
-            ),
-            Row::new(
-                format!("release p50, {n} connections"),
-                format!("{} us", self.p50_us),
-                match n {
-                    1 => p50.as_str(),
-                    _ => "",
-                },
-            ),
-            Row::new(format!("release p99, {n} connections"), format!("{} us", self.p99_us), ""),
-            Row::new("fdatasync p50 without load", format!("{} us", self.fdatasync_p50_us), ""),
-            Row::new("processor time of a release", format!("{} us", self.node_cpu_us), ""),
-            Row::new("releases that shared one fdatasync", format!("{shared:.1}"), ""),
-            Row::new("audit records after SIGKILL", self.audit_records.to_string(), format!(">= {}", self.releases)),
+            Row::new(format!("releases a second, {n} connections"), format!("{:.0}", self.per_s)),
+            Row::new(format!("release p50, {n} connections"), format!("{} us", self.p50_us)),
+            Row::new(format!("release p99, {n} connections"), format!("{} us", self.p99_us)),
+            Row::new("fdatasync p50 without load", format!("{} us", self.fdatasync_p50_us)),
+            Row::new("processor time of a release", format!("{} us", self.node_cpu_us)),
+            Row::new("releases that shared one fdatasync", format!("{shared:.1}")),
+            Row::new("audit records after SIGKILL", format!("{} for {} releases", self.audit_records, self.releases)),
         ]
     }
 }

@@ -49,8 +49,8 @@ pub fn measure(mesh: &Mesh, statements: usize) -> Result<SpreadFigures, BenchErr
 impl Figures for SpreadFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("statement on all five nodes, p50", format!("{} ms", self.p50_ms), ""),
-            Row::new("statement on all five nodes, p99", format!("{} ms", self.p99_ms), "< 50 ms"),
+            Row::new("statement on all five nodes, p50", format!("{} ms", self.p50_ms)),
+            Row::new("statement on all five nodes, p99", format!("{} ms", self.p99_ms)),
         ]
     }
 }

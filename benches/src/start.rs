@@ -72,9 +72,9 @@ pub(crate) fn resident(pid: u32, which: &str) -> Result<u64, BenchError> {
 impl Figures for StartFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("node start until healthy, p50", format!("{} ms", self.p50_ms), "< 2000 ms"),
-            Row::new("node start until healthy, longest", format!("{} ms", self.max_ms), ""),
-            Row::new("idle node, resident memory", format!("{} MB", self.idle_rss_mb), "< 80 MB"),
+            Row::new("node start until healthy, p50", format!("{} ms", self.p50_ms)),
+            Row::new("node start until healthy, longest", format!("{} ms", self.max_ms)),
+            Row::new("idle node, resident memory", format!("{} MB", self.idle_rss_mb)),
         ]
     }
 }

@@ -175,14 +175,14 @@ impl Machine {
 impl Figures for StormFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("agents that start simultaneously", self.agents.to_string(), ""),
-            Row::new("nodes that they query", self.nodes.to_string(), ""),
-            Row::new("new connection, proof and release", format!("{} a second", self.per_s), ""),
-            Row::new("from the start until the key, p50", format!("{} ms", self.p50_ms), ""),
-            Row::new("from the start until the key, p99", format!("{} ms", self.p99_ms), ""),
-            Row::new("agents without a key after a minute", self.refused.to_string(), "0"),
-            Row::new("repeated attempts", self.repeated.to_string(), ""),
-            Row::new("largest of these nodes, peak memory", format!("{} MB", self.peak_rss_mb), ""),
+            Row::new("agents that start simultaneously", self.agents.to_string()),
+            Row::new("nodes that they query", self.nodes.to_string()),
+            Row::new("new connection, proof and release", format!("{} a second", self.per_s)),
+            Row::new("from the start until the key, p50", format!("{} ms", self.p50_ms)),
+            Row::new("from the start until the key, p99", format!("{} ms", self.p99_ms)),
+            Row::new("agents without a key after a minute", self.refused.to_string()),
+            Row::new("repeated attempts", self.repeated.to_string()),
+            Row::new("largest of these nodes, peak memory", format!("{} MB", self.peak_rss_mb)),
         ]
     }
 }

@@ -79,11 +79,11 @@ fn restart(mesh: &Mesh) -> Result<Duration, BenchError> {
 impl Figures for TenantsFigures {
     fn rows(&self) -> Vec<Row> {
         vec![
-            Row::new("tenants", self.tenants.to_string(), ""),
-            Row::new("processor time of all nodes for one", format!("{} ms", self.create_cpu_ms_each), ""),
-            Row::new("one more tenant, on all five nodes", format!("{} ms", self.one_more_ms), ""),
-            Row::new("node start until it responds", format!("{} s", self.restart_s), ""),
-            Row::new("largest node, resident memory", format!("{} MB", self.rss_mb), ""),
+            Row::new("tenants", self.tenants.to_string()),
+            Row::new("processor time of all nodes for one", format!("{} ms", self.create_cpu_ms_each)),
+            Row::new("one more tenant, on all five nodes", format!("{} ms", self.one_more_ms)),
+            Row::new("node start until it responds", format!("{} s", self.restart_s)),
+            Row::new("largest node, resident memory", format!("{} MB", self.rss_mb)),
         ]
     }
 }

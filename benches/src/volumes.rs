@@ -1,9 +1,11 @@
-//! Measures volumes: what the agent adds to the time of `cryptsetup`, very many volumes right after all nodes
+//! Measures volumes: the times of the agent and of `cryptsetup` alone, very many volumes right after all nodes
 //! restarted, and the agent's size and memory.
 //!
 //! Volumes are image files, and their keys are tested without device-mapper (`volume unlock --test`), so this runs
 //! anywhere. Times are those of whole processes. Key derivation is cheap, because the mesh's random keys need no
 //! expensive one. All agents, their `cryptsetup` and all nodes share this machine.
+//!
+//! The agent's test also checks both key slots for damage, so it takes longer than opening the volume.
 
 use std::fs;
 use std::io::Write as _;
@@ -243,24 +245,17 @@ fn after_restart(mesh: &Mesh, machines: &[Machine<'_>]) -> Result<(usize, Durati
 
 impl Figures for VolumesFigures {
     fn rows(&self) -> Vec<Row> {
-        let more = tenth(self.agent_ms - self.cryptsetup_ms);
         vec![
-            Row::new("testing a volume's key with only cryptsetup, p50", format!("{} ms", self.cryptsetup_ms), ""),
-            Row::new("testing it with the agent and the mesh, p50", format!("{} ms", self.agent_ms), ""),
-            Row::new("overhead of the agent", format!("{more} ms"), "< 20 ms"),
+            Row::new("testing one key slot with only cryptsetup, p50", format!("{} ms", self.cryptsetup_ms)),
+            Row::new("testing both slots with the agent and the mesh, p50", format!("{} ms", self.agent_ms)),
             Row::new(
                 "volumes opened after all nodes restarted",
-                (self.volumes - self.failed).to_string(),
-                self.volumes.to_string(),
+                format!("{} of {}", self.volumes - self.failed, self.volumes),
             ),
-            Row::new(
-                format!("by {} agents at once, until the last", self.agents),
-                format!("{} s", self.all_open_s),
-                "",
-            ),
-            Row::new("agent, size of the program", format!("{} MB", self.program_mb), "< 6 MB"),
-            Row::new("agent's service, resident memory", format!("{} MB", self.service_rss_mb), "< 10 MB"),
-            Row::new("agent's service, peak memory", format!("{} MB", self.service_peak_mb), ""),
+            Row::new(format!("by {} agents at once, until the last", self.agents), format!("{} s", self.all_open_s)),
+            Row::new("agent, size of the program", format!("{} MB", self.program_mb)),
+            Row::new("agent's service, resident memory", format!("{} MB", self.service_rss_mb)),
+            Row::new("agent's service, peak memory", format!("{} MB", self.service_peak_mb)),
         ]
     }
 }

@@ -41,8 +41,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 const HANDSHAKES: usize = 9;
 /// Timeout of a handshake.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time of a release in addition to the round trip, in milliseconds.
-const MORE_MS: f64 = 5.0;
 /// The ports of all nodes. They can be the same, because every host has its own address.
 const MESH_PORT: u16 = 7400;
 const DOOR_PORT: u16 = 7401;
@@ -238,23 +236,21 @@ fn round_trip(to: SocketAddr) -> Result<Samples, BenchError> {
 
 impl Figures for WanFigures {
     fn rows(&self) -> Vec<Row> {
-        let target = format!("<= {:.2} ms, the round trip and {MORE_MS}", self.round_trip_ms + MORE_MS);
         let nth = self.threshold;
         let mut rows = vec![
-            Row::new("round trip to the node", format!("{} ms", self.to_node_ms), ""),
+            Row::new("round trip to the node", format!("{} ms", self.to_node_ms)),
             Row::new(
                 format!("round trip to the custodian needed as number {nth}"),
                 format!("{} ms", self.round_trip_ms),
-                "",
             ),
         ];
-        for (what, took, target) in [
-            ("blind release", &self.blind, target.as_str()),
-            ("release that opens a lease", &self.opening, target.as_str()),
-            ("release under a lease", &self.served, ""),
+        for (what, took) in [
+            ("blind release", &self.blind),
+            ("release that opens a lease", &self.opening),
+            ("release under a lease", &self.served),
         ] {
-            rows.push(Row::new(format!("{what} p50"), format!("{} ms", took.p50_ms), target));
-            rows.push(Row::new(format!("{what} p90"), format!("{} ms", took.p90_ms), ""));
+            rows.push(Row::new(format!("{what} p50"), format!("{} ms", took.p50_ms)));
+            rows.push(Row::new(format!("{what} p90"), format!("{} ms", took.p90_ms)));
         }
         rows
     }
