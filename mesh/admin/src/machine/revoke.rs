@@ -168,7 +168,8 @@ struct RevokedMachine {
 
 impl RevokedMachine {
     fn describe(&self) -> String {
-        printable(&format!("  {}, in {}, image {}", subject_words(&self.subject), self.zone, self.image))
+        let image = if self.image.is_empty() { String::new() } else { format!(", image {}", self.image) };
+        printable(&format!("  {}, in {}{image}", subject_words(&self.subject), self.zone))
     }
 }
 
@@ -491,6 +492,15 @@ pub(crate) mod tests {
         let notes = ["deploy can still launch others".to_owned()];
         let launched = revoked_of(revoke(), "deploy", "key copied", &[machine], &notes);
         assert_matches("instance-revoke-launched-by", &launched);
+    }
+
+    #[test]
+    fn a_machine_without_an_image_is_described_without_one() {
+        let instance = "own:hall-1:db-1".to_owned();
+        let subject = Subject::Instance(instance.clone());
+        let (zone, image) = ("own/hall-1".into(), String::new());
+        let text = RevokedMachine { revocation: REVOCATION, subject, instance, zone, image }.describe();
+        assert!(text.ends_with("in own/hall-1"), "{text}");
     }
 
     #[test]

@@ -307,10 +307,11 @@ struct EndorsedProposal {
 #[cfg(test)]
 mod tests {
     use keymesh_snapshots::assert_snapshot;
-    use keymesh_wire::body::Person;
+    use keymesh_wire::body::{KeyStateChange, Person, Restore};
+    use keymesh_wire::ids::{KeyId, KeyringId};
 
     use super::*;
-    use crate::testing::document::{TestDocument, person};
+    use crate::testing::document::{TestDocument, key_of, person};
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;
 
@@ -351,6 +352,22 @@ mod tests {
         assert_eq!([stale, fresh].map(|id| ensure_not_overridden(&tenant.document, &id).is_ok()), [false, true]);
         let warnings = admins::revived_signatures(&tenant.document, &addition);
         assert!(matches!(&warnings[..], [only] if only.contains(&short(&revenge))), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_destruction_from_before_a_restore_gets_a_warning() {
+        let mut tenant = TestDocument::tenant(2);
+        tenant.make_block();
+        let (key, keyring) = (KeyId::from_bytes([2; 32]), KeyringId::from_bytes([3; 32]));
+        let destruction = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed });
+        let (block, nodes) = (tenant.heads()[0], vec![key_of("n1").principal()]);
+        let stale = tenant.sign("ann", &destruction);
+        assert_eq!(warn_of_outdated_destruction(&tenant.document, &stale), None);
+        let restore = tenant.sign("ann", &Body::Restore(Restore { block, nodes, heads: None }));
+        tenant.sign("bob", &Body::Endorse(restore));
+        let fresh = tenant.sign("ann", &destruction);
+        let is_warned = [stale, fresh].map(|id| warn_of_outdated_destruction(&tenant.document, &id).is_some());
+        assert_eq!(is_warned, [true, false]);
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl RequestError {
         matches!(self.code(), Some(Code::Refused | Code::NotAuthorised | Code::SessionInvalid))
     }
 
-    /// Returns true if the node refuses a new key because of a quota. Only its text says so.
+    /// Returns true if the node refuses a new key because of a quota. The error has no code of its own for this.
     pub fn is_full_quota(&self) -> bool {
         matches!(self, Self::Node(ClientError::Wire { source, .. })
             if source.code == Code::NotAuthorised && source.message.ends_with(FULL_QUOTA))
