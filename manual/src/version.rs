@@ -11,7 +11,7 @@ pub fn commit() -> Option<&'static str> {
     option_env!("KEYMESH_COMMIT").filter(|commit| !commit.is_empty())
 }
 
-/// Returns the version and the commit, such as `0.2.0 (51f0a2c4d3e1)`.
+/// Returns the version and the commit, such as `0.3.0 (51f0a2c4d3e1)`.
 pub fn short() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| match commit() {
         Some(commit) => format!("{NUMBER} ({commit})"),
