@@ -237,6 +237,14 @@ impl CustodianQuorum {
         Ok(())
     }
 
+    /// Returns the kinds of the proposals that any member shows now, and that the overview lacks.
+    pub fn kinds_of_new_proposals(&mut self) -> Result<BTreeSet<String>, AdminError> {
+        let now: Vec<TenantOverview> = self.ask("/frame")?;
+        let known: BTreeSet<_> = self.overview().pending.iter().map(|proposal| proposal.statement).collect();
+        let pending = now.into_iter().flat_map(|overview| overview.pending);
+        Ok(pending.filter(|proposal| !known.contains(&proposal.statement)).map(|proposal| proposal.kind).collect())
+    }
+
     /// Returns the overview that most members return.
     pub fn overview(&self) -> &TenantOverview {
         let overviews: Vec<&TenantOverview> = self.overviews().collect();

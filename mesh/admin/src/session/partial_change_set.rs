@@ -23,6 +23,24 @@ use super::right::Right;
 use crate::error::AdminError;
 use crate::report::outcome::StatementStatus;
 
+impl PartialTenant {
+    /// Returns true if a proposal of this kind arrived after the overview was read. The parents are chosen first: a new proposal
+    /// that builds on an equal one is no conflict for the nodes, and the signatures of the two do not add up.
+    fn may_have_missed(&mut self, body: &Body) -> Result<bool, AdminError> {
+        let has_colleagues = Self::tenant(self).admins.len() > 1;
+        if let Source::Quorum(quorum) = &mut self.source
+            && has_colleagues
+            && self.late_kinds.is_none()
+        {
+            if self.parents.is_none() {
+                self.parents = Some(quorum.parents()?);
+            }
+            self.late_kinds = Some(quorum.kinds_of_new_proposals()?);
+        }
+        Ok(self.late_kinds.as_ref().is_some_and(|kinds| kinds.contains(body.kind())))
+    }
+}
+
 impl BaseState for PartialTenant {
     fn id(&self) -> DocumentId {
         Self::tenant(self).tenant.into()
@@ -134,7 +152,8 @@ impl BaseState for PartialTenant {
                 Some(proposals) => proposals.iter().any(|proposal| proposal.body() == Some(body)),
                 None => quorum.overview().pending.iter().any(|proposal| proposal.kind == body.kind()),
             };
-            if !may_endorse || !(is_pending() || Self::tenant(self).shows(body) == Some(true)) {
+            let may_be_equal = may_endorse && (is_pending() || Self::tenant(self).shows(body) == Some(true));
+            if !(may_be_equal || may_endorse && self.may_have_missed(body).unwrap_or(true)) {
                 return None;
             }
             let tenant = Self::tenant(self).tenant.to_string();

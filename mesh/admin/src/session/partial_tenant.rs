@@ -66,6 +66,8 @@ pub struct PartialTenant {
     has_clients: bool,
     /// The pending proposals, if they were requested.
     pub(super) proposals: Option<Vec<CheckedStatement>>,
+    /// The kinds of the proposals that arrived between the overview and the choice of the parents, if they were requested.
+    pub(super) late_kinds: Option<BTreeSet<String>>,
     /// The proposals that were endorsed on it, with the signer.
     pub(super) endorsed: BTreeMap<StatementId, PrincipalId>,
 }
@@ -140,6 +142,7 @@ impl PartialTenant {
             sees_machines,
             has_clients: false,
             proposals: None,
+            late_kinds: None,
             endorsed: BTreeMap::new(),
         })
     }
@@ -160,6 +163,7 @@ impl PartialTenant {
             sees_machines: true,
             has_clients: true,
             proposals: None,
+            late_kinds: None,
             endorsed: BTreeMap::new(),
         }
     }
@@ -238,7 +242,7 @@ impl PartialTenant {
 
     /// Reads the tenant again, to see what has changed since. Keys that were loaded stay as they were.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        self.parents = None;
+        (self.parents, self.late_kinds) = (None, None);
         match &mut self.source {
             Source::Quorum(quorum) => {
                 quorum.refresh()?;

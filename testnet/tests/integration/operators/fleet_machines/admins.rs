@@ -1,12 +1,20 @@
 //! Admins define, explain and revoke fleets, and destroy the keys of machines that are gone.
 
+use std::sync::Arc;
 use std::{fs, thread};
 
+use keymesh_admin::session::change_set::ChangeSet;
+use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::{Env, Options, Unattended};
+use keymesh_mesh::evidence::join;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::fleet::Account;
 use keymesh_testnet::metadata::Authority;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
+use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
+use keymesh_wire::time::Millis;
 use serde_json::{Value, json};
 
 use super::{Scene, TEST, aws, fails, ok, text};
@@ -223,6 +231,24 @@ fn two_admins_who_trust_a_cloud_at_once_leave_no_duplicates() {
         }
     });
     net.wait_equal(&net.all(), TIMEOUT).expect("one state");
+    assert_eq!(scene.count("pending", "pending"), 0);
+}
+
+#[test]
+fn a_proposal_that_arrives_after_a_command_read_the_tenant_is_endorsed() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    scene.add_bob();
+    let (context, key) = (Some(scene.mesh.net.dir.join("context.toml")), Some(scene.mesh.net.key_of("admin")));
+    let options = Options { context, key, timeout: Millis::seconds(60), ..Options::default() };
+    let env = Env::open(options, Arc::new(Unattended)).expect("a context");
+    let part = PartialTenant::for_sealing(&env).expect("the tenant");
+
+    scene.typed("bob", "evidence trust --join-tokens", "y\n", 0, "1 of 2");
+    let root = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
+    let mut changes = ChangeSet::on_part(&env, part).expect("a signer");
+    changes.add(&env, &Body::TrustEvidence(root)).expect("an admin");
+    assert!(changes.send(&env, NodeSelection::All).expect("it is sent").is_effective());
     assert_eq!(scene.count("pending", "pending"), 0);
 }
 
