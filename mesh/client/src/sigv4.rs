@@ -8,7 +8,7 @@
 
 use data_encoding::HEXLOWER;
 use hkdf::HkdfExtract;
-use keymesh_wire::secret::{Secret32, SecretBytes};
+use keymesh_wire::secret::{Secret32, SecretBytes, wipe_stack_after};
 use sha2::{Digest as _, Sha256};
 
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -77,8 +77,10 @@ impl DayKey {
 }
 
 fn hmac(key: &[u8], text: &str) -> Secret32 {
-    // The first step of HKDF is an HMAC (RFC 5869, section 2.2).
-    let mut hmac = HkdfExtract::<Sha256>::new(Some(key));
-    hmac.input_ikm(text.as_bytes());
-    Secret32::build(|out| out.copy_from_slice(&hmac.finalize().0))
+    wipe_stack_after(|| {
+        // The first step of HKDF is an HMAC (RFC 5869, section 2.2).
+        let mut hmac = HkdfExtract::<Sha256>::new(Some(key));
+        hmac.input_ikm(text.as_bytes());
+        Secret32::build(|out| out.copy_from_slice(&hmac.finalize().0))
+    })
 }

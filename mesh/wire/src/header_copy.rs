@@ -15,7 +15,7 @@ use crate::codec::base64;
 use crate::envelope::{EnvelopeError, Signable, Verified};
 use crate::ids::{BlobHash, KeyId, PrincipalId, TenantId, VersionId};
 use crate::sealing::{self, SealError};
-use crate::secret::{Secret32, SecretBytes};
+use crate::secret::{Secret32, SecretBytes, wipe_stack_after};
 use crate::sign::{Identity, SIGNATURE_BYTES};
 use crate::time::WallTime;
 
@@ -141,7 +141,8 @@ fn content_key(key: &KeyId, data_key: &[u8]) -> Secret32 {
 
 fn derive(secret: &[u8], label: &[u8], key: &KeyId) -> Secret32 {
     Secret32::build(|bytes| {
-        let expanded = Hkdf::<Sha256>::new(None, secret).expand_multi_info(&[label, key.as_bytes()], bytes);
+        let expanded =
+            wipe_stack_after(|| Hkdf::<Sha256>::new(None, secret).expand_multi_info(&[label, key.as_bytes()], bytes));
         assert!(expanded.is_ok(), "HKDF can expand to 32 bytes");
     })
 }

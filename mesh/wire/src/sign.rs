@@ -17,7 +17,7 @@ use crate::ids::PrincipalId;
 #[doc(hidden)]
 pub use crate::released::sign::*;
 use crate::sealing::SealingSecret;
-use crate::secret::Secret32;
+use crate::secret::{Secret32, wipe_stack_after};
 
 /// A signature's length in bytes.
 pub const SIGNATURE_BYTES: usize = 64;
@@ -86,7 +86,8 @@ impl Identity {
     /// Derives another secret of this principal, separated by `label` (HKDF-SHA256).
     pub fn derive(&self, label: &[u8]) -> Secret32 {
         Secret32::build(|bytes| {
-            let expanded = Hkdf::<Sha256>::new(None, self.seed.expose_secret()).expand(label, bytes);
+            let expanded =
+                wipe_stack_after(|| Hkdf::<Sha256>::new(None, self.seed.expose_secret()).expand(label, bytes));
             assert!(expanded.is_ok(), "HKDF can expand to 32 bytes");
         })
     }

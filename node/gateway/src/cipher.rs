@@ -8,25 +8,34 @@
 
 pub mod fixed;
 pub mod sealed;
+#[cfg(test)]
+mod traces;
 
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
 use hkdf::{Hkdf, HkdfExtract};
 use keymesh_wire::secret::{Secret64, SecretBytes, wipe_stack_after};
-use sha2::Sha256;
+use sha2::{Digest as _, Sha256};
 
 /// The number of bytes by which AES-GCM extends data.
 const TAG_BYTES: usize = 16;
 
+/// Returns the SHA-256 of a secret, and wipes the copy that the hash keeps of its last block.
+pub(crate) fn hash(secret: &[u8]) -> [u8; 32] {
+    wipe_stack_after(|| Sha256::digest(secret).into())
+}
+
 /// Writes the HMAC-SHA-256 of `parts` to `out`. Each part is preceded by its length, so no two lists of parts are equal.
 pub(crate) fn mac(key: &[u8], parts: &[&[u8]], out: &mut [u8; 32]) {
-    // The first step of HKDF is an HMAC (RFC 5869, section 2.2).
-    let mut hmac = HkdfExtract::<Sha256>::new(Some(key));
-    for part in parts {
-        hmac.input_ikm(&(part.len() as u64).to_be_bytes());
-        hmac.input_ikm(part);
-    }
-    out.copy_from_slice(&hmac.finalize().0);
+    wipe_stack_after(|| {
+        // The first step of HKDF is an HMAC (RFC 5869, section 2.2).
+        let mut hmac = HkdfExtract::<Sha256>::new(Some(key));
+        for part in parts {
+            hmac.input_ikm(&(part.len() as u64).to_be_bytes());
+            hmac.input_ikm(part);
+        }
+        out.copy_from_slice(&hmac.finalize().0);
+    });
 }
 
 /// Derives key material for the use that `info` describes (HKDF-SHA-256).
@@ -36,7 +45,7 @@ pub(crate) fn derive(salt: &[u8], secret: &[u8], info: &[&[u8]], out: &mut [u8])
         framed.extend((part.len() as u64).to_be_bytes());
         framed.extend_from_slice(part);
     }
-    let expanded = Hkdf::<Sha256>::new(Some(salt), secret).expand(&framed, out);
+    let expanded = wipe_stack_after(|| Hkdf::<Sha256>::new(Some(salt), secret).expand(&framed, out));
     assert!(expanded.is_ok(), "HKDF can expand to a few keys");
 }
 

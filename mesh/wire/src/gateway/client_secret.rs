@@ -4,7 +4,7 @@ use data_encoding::BASE64URL_NOPAD;
 use sha2::{Digest, Sha256};
 
 use crate::ids::{KeyringId, TenantId};
-use crate::secret::{Secret, SecretBytes};
+use crate::secret::{Secret, SecretBytes, wipe_stack_after};
 use crate::sign::Identity;
 
 /// The start of every token of Vault's API, by which scanners for leaked secrets recognise them.
@@ -15,14 +15,17 @@ const CLIENT_TOKEN: u8 = 2;
 /// Returns the signing key that a client derives from its secret. The secret must be generated and have at least 32
 /// bytes, because its public half is in the tenant's document, where it could confirm guesses.
 pub fn client_identity(secret: &[u8], tenant: &TenantId, keyring: &KeyringId, client: &str) -> Identity {
-    let mut hash = Sha256::new();
-    for part in [b"keymesh client key v1".as_slice(), tenant.as_bytes(), keyring.as_bytes(), client.as_bytes(), secret]
-    {
-        hash.update((part.len() as u64).to_be_bytes());
-        hash.update(part);
-    }
-    let mut seed: [u8; 32] = hash.finalize().into();
-    Identity::from_seed(Secret::from_array(&mut seed))
+    wipe_stack_after(|| {
+        let mut hash = Sha256::new();
+        for part in
+            [b"keymesh client key v1".as_slice(), tenant.as_bytes(), keyring.as_bytes(), client.as_bytes(), secret]
+        {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+        let mut seed: [u8; 32] = hash.finalize().into();
+        Identity::from_seed(Secret::from_array(&mut seed))
+    })
 }
 
 /// A token of Vault's API that contains a client's secret. It is for clients that cannot log in, and ends with the

@@ -15,7 +15,6 @@ use keymesh_wire::codec;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::secret::SecretBytes;
 use minicbor::{Decode, Encode};
-use sha2::{Digest as _, Sha256};
 
 use super::attributes::{self, Attribute, Attributes};
 use super::enums::{CryptographicAlgorithm, LinkType, ObjectType, SHA_256, State};
@@ -23,6 +22,7 @@ use super::failure::Failure;
 use super::message::{Version, seconds};
 use super::tags;
 use super::ttlv::{Value, Writer};
+use crate::cipher;
 use crate::service::{ATTRIBUTE_BYTES, Object};
 
 /// The first bytes of a record, which other protocols' attributes lack.
@@ -169,7 +169,7 @@ impl Record {
         let mut fields = Writer::default();
         fields.structure(tags::ATTRIBUTE_VALUE, |writer| {
             writer.enumeration(tags::HASHING_ALGORITHM, SHA_256);
-            writer.bytes(tags::DIGEST_VALUE, &Sha256::digest(value.expose_secret()));
+            writer.bytes(tags::DIGEST_VALUE, &cipher::hash(value.expose_secret()));
         });
         self.attributes.replace(Attribute::from_item(attributes::DIGEST, &fields));
     }

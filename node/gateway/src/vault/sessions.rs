@@ -13,12 +13,11 @@ use keymesh_wire::ids::{PrincipalId, TenantId};
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::{Millis, WallTime};
-use sha2::{Digest as _, Sha256};
 
 use super::answer::Failure;
 use super::token::Token;
 use crate::service::{CallerSession, KeyService, RegisteredClient};
-use crate::unknown_clients;
+use crate::{cipher, unknown_clients};
 
 /// The duration of a session.
 pub(super) const SESSION_DURATION: Millis = Millis::seconds(24 * 3600);
@@ -87,7 +86,7 @@ impl Sessions {
     /// # Errors
     /// The same failure for tokens that are unknown, altered, expired or revoked.
     pub(super) fn recognise(&self, service: &dyn KeyService, token: &str, now: WallTime) -> Result<Login, Failure> {
-        let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
+        let digest = cipher::hash(token.as_bytes());
         let clients = service.clients(ClientProtocol::Vault);
         let client_of = |content: &ClientSession| clients.iter().find(|client| client.accepts(content, now)).cloned();
         let cached = lock(&self.cache).get(&digest).filter(|login| login.is_usable(now)).cloned();

@@ -10,7 +10,6 @@ use keymesh_client::sigv4::{ALGORITHM, Covered, TERMINATOR};
 use keymesh_wire::rfc3339;
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::time::{Millis, WallTime};
-use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 /// The maximum difference between the clocks.
@@ -115,7 +114,7 @@ impl<'r> Authorization<'r> {
     }
 
     fn expected_signature(&self, request: SignedRequest<'_>, key: &DayKey) -> Result<Secret32, Unauthenticated> {
-        let body_hash = HEXLOWER.encode(&Sha256::digest(request.body));
+        let body_hash = HEXLOWER.encode(&crate::cipher::hash(request.body));
         // Clients can write here that they did not sign the body.
         let mut declared = request.headers.get_all("x-amz-content-sha256").iter();
         if declared.any(|declared| declared.as_bytes() != body_hash.as_bytes()) {

@@ -2,7 +2,7 @@
 
 use data_encoding::{BASE64, HEXLOWER};
 use keymesh_client::system::randomness;
-use keymesh_wire::secret::SecretBytes;
+use keymesh_wire::secret::{SecretBytes, wipe_stack_after};
 use rand_core::Rng as _;
 use serde_json::json;
 use sha2::{Digest as _, Sha224, Sha256, Sha384, Sha512};
@@ -41,13 +41,13 @@ pub(super) fn hash(fields: &Fields, parameters: &[&str]) -> Outcome {
     let input = fields.text("input")?.and_then(|input| base64(&input));
     let input = input.ok_or_else(|| Failure::invalid("unable to decode input as base64"))?;
     let input = input.expose_secret();
-    let sum = match algorithm.as_deref() {
-        Some("sha2-224") => Sha224::digest(input).to_vec(),
-        None | Some("sha2-256") => Sha256::digest(input).to_vec(),
-        Some("sha2-384") => Sha384::digest(input).to_vec(),
-        Some("sha2-512") => Sha512::digest(input).to_vec(),
-        Some(other) => return Err(Failure::invalid(format!("unsupported algorithm {other}"))),
-    };
+    let sum = wipe_stack_after(|| match algorithm.as_deref() {
+        Some("sha2-224") => Ok(Sha224::digest(input).to_vec()),
+        None | Some("sha2-256") => Ok(Sha256::digest(input).to_vec()),
+        Some("sha2-384") => Ok(Sha384::digest(input).to_vec()),
+        Some("sha2-512") => Ok(Sha512::digest(input).to_vec()),
+        Some(other) => Err(Failure::invalid(format!("unsupported algorithm {other}"))),
+    })?;
     let text = encode(fields, "hex", &sum)?;
     Answer::data(&json!({ "sum": text }))
 }
