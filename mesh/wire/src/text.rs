@@ -291,7 +291,7 @@ pub fn toml_error_without_values(message: &str, span: Option<Range<usize>>, text
     let quotes_value =
         ["invalid type", "invalid value", "unknown variant"].iter().any(|start| message.starts_with(start));
     let problem = match message.rsplit_once(", expected ") {
-        Some((_, expected)) if quotes_value => format!("invalid value, expected {expected}"),
+        Some((_, expected)) if quotes_value => format!("invalid value, expected {}", in_toml_terms(expected)),
         _ => message.replace('\n', ", "),
     };
     // Fields have short names in lower case, unlike base64 text that ends with `=`.
@@ -302,6 +302,21 @@ pub fn toml_error_without_values(message: &str, span: Option<Range<usize>>, text
     let field = before.split_once('=').map(|(name, _)| name.trim()).filter(is_field);
     let field = field.map(|name| format!(", {name}")).unwrap_or_default();
     format!("line {}{field}: {}", line_of(text, at), explain_parse_error(&problem, text, at))
+}
+
+/// Translates serde's name for a type into the terms of TOML. Other descriptions stay as they are.
+fn in_toml_terms(expected: &str) -> &str {
+    match expected {
+        "u8" => "a whole number from 0 to 255, without quotes",
+        "u16" => "a whole number from 0 to 65535, without quotes",
+        "u32" => "a whole number from 0 to 4294967295, without quotes",
+        "u64" | "usize" => "a whole number that is not negative, without quotes",
+        "a boolean" => "true or false, without quotes",
+        "a string" | "path string" => "a string in quotes",
+        "a sequence" => "an array in [brackets]",
+        _ if expected == "a map" || expected.starts_with("struct ") => "a table",
+        _ => expected,
+    }
 }
 
 /// Advice for a binary file for which [`was_mangled`] returns true.

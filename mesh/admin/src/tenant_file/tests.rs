@@ -153,6 +153,22 @@ fn errors_name_the_line_and_the_field() {
 }
 
 #[test]
+fn errors_name_the_expected_kind_of_value_as_toml_does() {
+    for (text, expected) in [
+        ("[quotas]\ndev = \"5\"", "a whole number that is not negative, without quotes"),
+        ("[fleets.web]\nhourly = -1", "a whole number from 0 to 4294967295, without quotes"),
+        ("[evidence]\njoin_tokens = \"yes\"", "true or false, without quotes"),
+        ("[policies.dev]\nfile = 5", "a string in quotes"),
+        ("namespaces = \"dev\"", "an array in [brackets]"),
+        ("quotas = 5", "a table"),
+        ("evidence = true", "a table"),
+    ] {
+        let error = steps(&tenant().0, &format!("{START}{text}"), Extras::Keep).expect_err(text);
+        assert!(error.message.ends_with(&format!("expected {expected}")), "{error}");
+    }
+}
+
+#[test]
 fn the_schema_has_the_fields_and_values_of_the_format() {
     fn names(all: &[impl ToString]) -> Value {
         all.iter().map(ToString::to_string).collect()
