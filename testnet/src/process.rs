@@ -15,7 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_agent::metadata::NO_DEFAULT_ADDRESSES;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
@@ -137,6 +137,15 @@ impl Process {
         running.remove(&self.child.id());
     }
 
+    /// Like [`Process::kill`], but also kills the processes that it started, unless they left its group.
+    pub fn kill_with_children(&mut self) {
+        // The group has the id of the child, which the kernel can reuse once the child is reaped.
+        if let (None, Ok(group)) = (self.ended(), i32::try_from(self.child.id())) {
+            let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
+        }
+        self.kill();
+    }
+
     /// Sends `SIGTERM` and waits; kills the process after `within`. Returns true if it ended in time.
     pub fn stop(&mut self, within: Duration) -> bool {
         self.resume();
@@ -224,6 +233,14 @@ mod tests {
         state.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
     }
 
+    fn eventually(condition: impl Fn() -> bool) -> bool {
+        let until = Instant::now() + TIMEOUT;
+        while !condition() && Instant::now() < until {
+            thread::sleep(Duration::from_millis(5));
+        }
+        condition()
+    }
+
     #[test]
     fn a_dropped_process_is_gone() {
         let folder = tempfile::tempdir().expect("a directory");
@@ -244,11 +261,20 @@ mod tests {
             process.pid()
         });
         let pid = thread.join().expect("a pid");
-        let until = Instant::now() + TIMEOUT;
-        while runs(pid) && Instant::now() < until {
-            thread::sleep(Duration::from_millis(5));
-        }
-        assert!(!runs(pid));
+        assert!(eventually(|| !runs(pid)));
+    }
+
+    #[test]
+    fn a_process_can_be_killed_with_its_children() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("sleep {} & echo $!; wait", 2 * TIMEOUT.as_secs())]);
+        let mut parent = Process::spawn("parent", command, &folder.path().join("log")).expect("started");
+        assert!(eventually(|| !tail(parent.log()).is_empty()));
+        let child = tail(parent.log()).parse().expect("a pid");
+        assert!(runs(child));
+        parent.kill_with_children();
+        assert!(eventually(|| !runs(child)));
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use keymesh_testnet::clients::ClientSettings;
 use keymesh_testnet::error::TestnetError;
@@ -79,8 +78,8 @@ impl PyKmip {
 }
 
 impl Drop for PyKmip {
-    /// Lets the server end the processes that it started, which would otherwise outlive it.
+    /// Also ends the processes that the server started, which would otherwise outlive it.
     fn drop(&mut self) {
-        self.process.stop(Duration::from_secs(5));
+        self.process.kill_with_children();
     }
 }
