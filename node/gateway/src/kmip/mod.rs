@@ -12,7 +12,7 @@ pub mod failure;
 pub mod message;
 pub mod objects;
 mod operations;
-mod rsa;
+pub(crate) mod rsa;
 pub mod server;
 mod store;
 pub mod tags;
