@@ -16,11 +16,13 @@ use std::path::Path;
 pub use self::difference::Extras;
 use self::difference::{Action, Step};
 pub use self::export::{Exported, export};
+use self::report::Entry;
 pub use self::report::{Applied, State};
 use self::setup::Present;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::Plan;
 use crate::report::outcome::SentReport;
+use crate::session::crossed_proposals;
 use crate::session::env::Env;
 
 /// The steps that bring a tenant to what a file says. Nothing is signed yet.
@@ -83,7 +85,12 @@ impl Difference {
                 }
             }
         };
-        Applied::new(&self.tenant, self.steps.into_iter().map(take).collect())
+        let mut entries: Vec<Entry> = self.steps.into_iter().map(take).collect();
+        // An endorsement is safe after a failed step, too, because the signer has proposed the same already.
+        if let Err(error) = crossed_proposals::settle(env, entries.iter_mut().flat_map(Entry::statements)) {
+            env.progress(format_args!("note: cannot combine the proposals with equal ones of other admins: {error}"));
+        }
+        Applied::new(&self.tenant, entries.into_iter().map(Entry::updated).collect())
     }
 }
 

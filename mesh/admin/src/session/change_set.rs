@@ -38,9 +38,7 @@ use super::partial_tenant::PartialTenant;
 use super::right::Right;
 use super::spread::AwaitedChange;
 use crate::error::{AdminError, ErrorKind};
-use crate::report::outcome::{
-    ChangeOutcome, SentReport, SentStatement, StatementStatus, SupportedProposal, Unconfirmed,
-};
+use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 
@@ -456,18 +454,13 @@ impl<G: BaseState> ChangeSet<G> {
     fn sent(self, delivery: Delivery, unconfirmed: Option<Unconfirmed>) -> SubmitReport<G> {
         let me = self.signer.principal();
         let report = |change: &Change| {
-            let statement = change.statement()?;
+            let (statement, endorsement) = (change.statement()?, change.signed.as_ref().map(CheckedStatement::id));
             Some(SentStatement {
                 statement: statement.id(),
                 kind: statement.body().map_or("unknown", Body::kind),
                 status: self.held.status(statement),
                 provisional: self.held.is_provisional(statement),
-                supported: change.equal.as_ref().map(|equal| SupportedProposal {
-                    proposed_by: equal.by.clone(),
-                    endorsement: change.signed.as_ref().map(CheckedStatement::id),
-                    is_own: equal.statement.author() == me,
-                    support: (equal.persons.len() + usize::from(change.signed.is_some()), equal.required),
-                }),
+                supported: change.equal.as_ref().map(|equal| equal.as_supported(&me, endorsement)),
             })
         };
         let statements = self.changes.iter().filter_map(report).collect();

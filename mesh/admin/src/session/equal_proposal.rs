@@ -8,11 +8,12 @@ use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{Authority, Rule};
 use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::{Body, Forgetting, Issuer, KeyState};
-use keymesh_wire::ids::{BlobHash, PrincipalId};
+use keymesh_wire::ids::{BlobHash, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
 
 use super::author::with_former;
+use crate::report::outcome::SupportedProposal;
 use crate::text::names::Names;
 
 /// A proposal with the content of a new one. It is pending or in effect.
@@ -27,6 +28,18 @@ pub struct EqualProposal {
     pub required: usize,
     /// True if it is in effect, so that nothing is left to sign.
     pub is_done: bool,
+}
+
+impl EqualProposal {
+    /// Describes it for the report of `who`, with the endorsement that `who` added since it was found.
+    pub(super) fn as_supported(&self, who: &PrincipalId, endorsement: Option<StatementId>) -> SupportedProposal {
+        SupportedProposal {
+            proposed_by: self.by.clone(),
+            endorsement,
+            is_own: self.statement.author() == *who,
+            support: (self.persons.len() + usize::from(endorsement.is_some()), self.required),
+        }
+    }
 }
 
 /// Returns the proposal that `who` can support instead of proposing `body`, or that already had this effect.
@@ -220,7 +233,7 @@ fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
 #[cfg(test)]
 mod tests {
     use keymesh_wire::body::{NewPolicy, Scope};
-    use keymesh_wire::ids::{NodeId, StatementId};
+    use keymesh_wire::ids::NodeId;
 
     use super::*;
     use crate::testing::document::{TestDocument, key_of, person};

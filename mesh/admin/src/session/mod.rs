@@ -13,6 +13,7 @@ pub mod committee;
 pub mod confirmation;
 pub mod connect;
 pub mod context;
+pub(crate) mod crossed_proposals;
 pub mod custodian_quorum;
 pub mod denial_journal;
 pub mod door_flag;

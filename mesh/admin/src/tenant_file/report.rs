@@ -5,7 +5,7 @@ use std::fmt::Display;
 use serde::Serialize;
 
 use super::difference::{Action, Direction, Step};
-use crate::report::outcome::SentReport;
+use crate::report::outcome::{SentReport, SentStatement};
 use crate::text::Render;
 use crate::text::format::{count, printable};
 use crate::text::view::View;
@@ -74,6 +74,15 @@ impl Entry {
             (0, unconfirmed) => (State::WaitsForNodes, unconfirmed.map(|unconfirmed| unconfirmed.to_string())),
         };
         Self { state, reason, sent: Some(sent), ..self }
+    }
+
+    pub(super) fn statements(&mut self) -> impl Iterator<Item = &mut SentStatement> {
+        self.sent.iter_mut().flat_map(|sent| &mut sent.statements)
+    }
+
+    /// Derives the state again, after the status of its statements has changed.
+    pub(super) fn updated(mut self) -> Self {
+        self.sent.take().into_iter().fold(self, Self::sent)
     }
 
     fn lines(&self) -> Vec<String> {

@@ -6,6 +6,7 @@ use std::{fs, thread};
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::partial_tenant::PartialTenant;
+use keymesh_admin::tenant_file::{self, Extras, State};
 use keymesh_admin::{Env, Options, Unattended};
 use keymesh_mesh::evidence::join;
 use keymesh_testnet::binaries::Binaries;
@@ -234,14 +235,49 @@ fn two_admins_who_trust_a_cloud_at_once_leave_no_duplicates() {
     assert_eq!(scene.count("pending", "pending"), 0);
 }
 
+/// Opens the library as a person, so that a test can act between the phases of a command.
+fn library_of(scene: &Scene, person: &str) -> Env {
+    let (context, key) = (Some(scene.mesh.net.dir.join("context.toml")), Some(scene.mesh.net.key_of(person)));
+    let options = Options { context, key, timeout: Millis::seconds(60), ..Options::default() };
+    Env::open(options, Arc::new(Unattended)).expect("a context")
+}
+
+#[test]
+fn two_admins_who_apply_a_file_at_once_do_not_wait_for_each_other() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    let (net, file) = (&scene.mesh.net, scene.mesh.net.dir.join("tenant.toml"));
+    scene.add_bob();
+    scene.admin("namespace create shop");
+    let eve = net.new_person("eve").expect("a key");
+    let entries = [
+        format!("[[roles]]\nname = 'eve'\nid = '{eve}'\nroles = ['auditor']\nscope = 'shop'"),
+        "[quotas]\nshop = 5".to_owned(),
+        "[policies.shop]\ntext = 'forbid (principal, action, resource);'".to_owned(),
+    ];
+    for (round, entry) in entries.iter().enumerate() {
+        fs::write(&file, format!("version = 1\ntenant = 'acme'\n{entry}")).expect("written");
+        let env = library_of(&scene, "admin");
+        // Bob proposes the same after the other run has signed it. He has seen one more change, as after an earlier step.
+        let overtake = |_: &mut _| {
+            scene.typed("bob", &format!("namespace create other-{round}"), "", 0, "in effect");
+            scene.typed("bob", "apply tenant.toml", "y\n", 7, "needs 1 more endorsement");
+            Ok(())
+        };
+        let applied = tenant_file::compare(&env, &file, Extras::Keep).expect("a valid file").apply(&env, overtake);
+        assert_eq!(applied.state, State::InEffect, "{:#?}", applied.lines());
+        net.wait_equal(&net.all(), TIMEOUT).expect("one state");
+        assert_eq!(scene.count("pending", "pending"), 0, "{entry}");
+        scene.typed("bob", "apply tenant.toml --check", "", 0, "everything in the file is in effect");
+    }
+}
+
 #[test]
 fn a_proposal_that_arrives_after_a_command_read_the_tenant_is_endorsed() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let scene = Scene { mesh, account: Account::Gcp };
     scene.add_bob();
-    let (context, key) = (Some(scene.mesh.net.dir.join("context.toml")), Some(scene.mesh.net.key_of("admin")));
-    let options = Options { context, key, timeout: Millis::seconds(60), ..Options::default() };
-    let env = Env::open(options, Arc::new(Unattended)).expect("a context");
+    let env = library_of(&scene, "admin");
     let part = PartialTenant::for_sealing(&env).expect("the tenant");
 
     scene.typed("bob", "evidence trust --join-tokens", "y\n", 0, "1 of 2");

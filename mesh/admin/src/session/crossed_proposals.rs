@@ -1,0 +1,78 @@
+//! Equal proposals that two admins made at the same time, each without having seen the other's.
+//!
+//! Their signatures add up only if both authors had seen the same state. That is unlikely if two admins run a command with several
+//! steps at once, so both would wait for each other. Such a command therefore looks again after its last step. Of two runs, at
+//! least one then sees all proposals of the other.
+
+use std::collections::BTreeMap;
+
+use keymesh_mesh::state::Document;
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{PrincipalId, StatementId};
+use keymesh_wire::statement::CheckedStatement;
+
+use super::change_set::{ChangeSet, SubmitReport, status_of};
+use super::connect::NodeSelection;
+use super::env::Env;
+use super::equal_proposal::{self, EqualProposal};
+use crate::error::AdminError;
+use crate::report::outcome::{SentStatement, StatementStatus};
+
+/// Endorses the proposals of other admins that equal those of `sent` that wait, and updates the reports. Withdraws the signer's
+/// own proposals that this makes unnecessary.
+pub fn settle<'s>(env: &Env, sent: impl Iterator<Item = &'s mut SentStatement>) -> Result<(), AdminError> {
+    let waiting: Vec<_> = sent.filter(|sent| sent.status.missing_endorsements() > 0).collect();
+    if waiting.is_empty() {
+        return Ok(());
+    }
+    let mut changes = ChangeSet::on_tenant(env)?;
+    let (me, mut has_progress) = (changes.signer.principal(), false);
+    for sent in &waiting {
+        let Some(equal) = equal_to(&changes.held.document, &me, &sent.statement) else { continue };
+        let is_useful = !equal.persons.contains(&me) || equal.persons.len() >= equal.required;
+        if let Some(body) = equal.statement.body().filter(|_| is_useful) {
+            changes.add(env, body)?;
+            has_progress = true;
+        }
+    }
+    let mut endorsements = BTreeMap::new();
+    if has_progress {
+        // Without a new endorsement, this only waits until the nodes have confirmed what the admins agreed on.
+        let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
+        let SubmitReport { statements, held, .. } = changes.send(env, NodeSelection::First)?;
+        endorsements.extend(statements.into_iter().filter_map(|one| Some((one.statement, one.supported?))));
+        changes = ChangeSet::on(held, doors, signer);
+    }
+
+    let (document, mut unnecessary) = (&changes.held.document, Vec::new());
+    for sent in waiting.into_iter().filter(|sent| document.graph().contains(&sent.statement)) {
+        if let Some(equal) = equal_to(document, &me, &sent.statement) {
+            // If both admins withdrew theirs before one is final, neither would take effect.
+            unnecessary.extend(Some(sent.statement).filter(|own| equal.is_done && can_withdraw(document, &me, own)));
+            if equal.statement.id() != sent.statement {
+                sent.statement = equal.statement.id();
+                sent.supported = endorsements.remove(&sent.statement).or_else(|| Some(equal.as_supported(&me, None)));
+            }
+        }
+        sent.status = status_of(document, &sent.statement);
+    }
+    if !unnecessary.is_empty() {
+        for proposal in unnecessary {
+            changes.add(env, &Body::Withdraw(proposal))?;
+        }
+        changes.send(env, NodeSelection::First)?;
+    }
+    Ok(())
+}
+
+/// Returns the best proposal with the content of this one, which can be this one itself.
+fn equal_to(document: &Document, who: &PrincipalId, proposal: &StatementId) -> Option<EqualProposal> {
+    equal_proposal::find(document, who, document.graph().get(proposal)?.body()?)
+}
+
+fn can_withdraw(document: &Document, who: &PrincipalId, proposal: &StatementId) -> bool {
+    let is_own = |made: &CheckedStatement| made.author() == *who && made.body().is_some_and(Body::can_be_withdrawn);
+    document.tenant().is_some_and(|tenant| tenant.is_at_level_3())
+        && document.graph().get(proposal).is_some_and(is_own)
+        && matches!(status_of(document, proposal), StatementStatus::Waits { .. })
+}
