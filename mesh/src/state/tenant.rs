@@ -179,6 +179,15 @@ pub struct PolicyHead {
     pub waits: bool,
 }
 
+impl PolicyHead {
+    /// Returns true if the policies of a scope differ, so that a release needs a permit from each. Equal ones come from admins who
+    /// proposed the same at once, and one that waits for a block is about to replace the others.
+    pub fn are_in_conflict(heads: &[Self]) -> bool {
+        let mut texts = heads.iter().filter(|head| !head.waits).map(|head| &head.text);
+        texts.next().is_some_and(|first| texts.any(|text| text != first))
+    }
+}
+
 /// The instances that used a launch ticket, with the custodians who voted for them.
 pub type TicketUsers = BTreeMap<String, BTreeSet<NodeId>>;
 

@@ -4,6 +4,8 @@
 use std::path::Path;
 
 use keymesh_advisor::policy::history::{State, Version, history};
+use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::PolicyHead;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
@@ -27,7 +29,7 @@ use crate::text::view::{Detail, View};
 pub struct PolicyHistory {
     /// Sorted by scope, the newest last.
     policies: Vec<VersionReport>,
-    /// Scopes with several policies in force.
+    /// Scopes with different policies in force.
     conflicts: Vec<Scope>,
 }
 
@@ -55,16 +57,16 @@ pub fn list(env: &Env, scope: Option<&str>) -> Result<PolicyHistory, AdminError>
         endorsers: names.list(version.endorsements.iter().map(|endorsement| &endorsement.who)),
         version,
     };
-    let policies = history(&read.held.document, only).into_iter().map(report).collect();
-    Ok(PolicyHistory::new(policies))
+    let policies: Vec<_> = history(&read.held.document, only).into_iter().map(report).collect();
+    let scopes = by_scope(&policies).map(|versions| versions[0].version.scope);
+    let conflicts = scopes.filter(|scope| conflicting(tenant, scope) > 0).collect();
+    Ok(PolicyHistory { policies, conflicts })
 }
 
-impl PolicyHistory {
-    fn new(policies: Vec<VersionReport>) -> Self {
-        let in_conflict = by_scope(&policies).filter(|versions| in_force(versions).count() > 1);
-        let conflicts = in_conflict.map(|versions| versions[0].version.scope).collect();
-        Self { policies, conflicts }
-    }
+/// Returns the number of a scope's policies that are in conflict.
+fn conflicting(tenant: &TenantState, scope: &Scope) -> usize {
+    let heads = tenant.policies.get(scope).filter(|heads| PolicyHead::are_in_conflict(heads));
+    heads.into_iter().flatten().filter(|head| !head.waits).count()
 }
 
 fn by_scope(policies: &[VersionReport]) -> impl Iterator<Item = &[VersionReport]> {
@@ -84,7 +86,7 @@ impl Render for PolicyHistory {
                 let text = if has_texts { format!("\n{}", indented(&report.version.text)) } else { String::new() };
                 parts.push(format!("{}  {}{text}", report.path, report.describe()));
             }
-            parts.extend(conflict(versions));
+            parts.extend(self.conflicts.contains(&versions[0].version.scope).then(|| conflict(versions)));
         }
         match parts.is_empty() {
             true => "no policy was ever set here".to_owned(),
@@ -94,14 +96,11 @@ impl Render for PolicyHistory {
 }
 
 /// Explains what to do about policies that were set on both sides of a partition.
-fn conflict(versions: &[VersionReport]) -> Option<String> {
+fn conflict(versions: &[VersionReport]) -> String {
     let who =
         in_force(versions).map(|report| format!("{} by {}", short(&report.version.statement), report.author_name));
     let who: Vec<String> = who.collect();
-    if who.len() < 2 {
-        return None;
-    }
-    Some(format!("{}\n  in force: {}", advice(&versions[0].path, who.len()), list_words(&who)))
+    format!("{}\n  in force: {}", advice(&versions[0].path, who.len()), list_words(&who))
 }
 
 /// Explains the effect of several policies in force for one scope, and how to resolve the conflict.
@@ -163,9 +162,9 @@ pub struct PolicyDiff {
     same: bool,
     /// In the format of `diff -u`.
     diff: String,
-    /// True if several policies are in force.
+    /// True if different policies are in force.
     conflict: bool,
-    /// Number of policies in force.
+    /// Number of policies in conflict.
     #[serde(skip)]
     heads: usize,
 }
@@ -202,7 +201,8 @@ pub fn diff(env: &Env, scope: &str, from: Option<&str>, to: Option<&str>) -> Res
             Err(error) => Err(error),
         }
     };
-    let heads: Vec<&Version> = versions.iter().filter(|version| version.state == State::InForce).collect();
+    let mut heads: Vec<&Version> = versions.iter().filter(|version| version.state == State::InForce).collect();
+    heads.dedup_by_key(|head| &head.text);
     let (from, to) = match (from, to, heads.as_slice()) {
         (Some(from), Some(to), _) => (find(from)?, find(to)?),
         // Compare a proposal with the policy that it would replace.
@@ -223,7 +223,7 @@ pub fn diff(env: &Env, scope: &str, from: Option<&str>, to: Option<&str>) -> Res
         }
         (None, _, [first, .., last]) => (side(first), side(last)),
     };
-    Ok(PolicyDiff::new(scope, path, from, to, heads.len()))
+    Ok(PolicyDiff::new(scope, path, from, to, conflicting(tenant, &scope)))
 }
 
 /// Compares a file with the policy in force, for a user whose roles show one namespace and no history.
@@ -239,7 +239,7 @@ fn diff_unseen(env: &Env, scope: &str, file: &Path) -> Result<PolicyDiff, AdminE
             statement: Some(head.statement),
         });
         let new = Side { name: file.display().to_string(), text: text.clone(), statement: None };
-        let diff = PolicyDiff::new(place, scope_path(tenant, &place), old, new, heads.len());
+        let diff = PolicyDiff::new(place, scope_path(tenant, &place), old, new, conflicting(tenant, &place));
         Ok(diff)
     })
 }
@@ -249,7 +249,7 @@ fn nothing() -> Side {
 }
 
 impl PolicyDiff {
-    /// Compares two policies of a scope, which has `heads` policies in force.
+    /// Compares two policies of a scope, which has `heads` policies in conflict.
     fn new(scope: Scope, path: String, from: Side, to: Side, heads: usize) -> Self {
         let (old, new) = (ended(&from.text), ended(&to.text));
         let changes = TextDiff::from_lines(&old, &new);
@@ -307,7 +307,8 @@ mod tests {
     #[test]
     fn past_and_present_policies() {
         let states = [State::Replaced, State::InForce, State::InForce, State::Waits];
-        let history = PolicyHistory::new((1..).zip(states).map(|(number, state)| version(number, state)).collect());
+        let policies = (1..).zip(states).map(|(number, state)| version(number, state)).collect();
+        let history = PolicyHistory { policies, conflicts: vec![Scope::Tenant] };
         assert_matches("policy-history", &history);
         let text = history.text(&View { width: None, detail: Detail::All });
         assert_eq!(text.matches("\n    permit (principal, action, resource);\n\n").count(), 4, "{text}");

@@ -1,6 +1,6 @@
 //! Formats an explanation as text: which rule and facts decided, and what would change the result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::policy::explain::{Change, Condition, Explanation, Fact, PolicyAnswer, PolicyExplanation, Rule};
 use keymesh_mesh::state::TenantState;
@@ -56,7 +56,10 @@ impl EvaluationContext {
     /// Warns of the permits that give a key to machines other than its owner. `keys` names it.
     pub fn wider_permits(&self, explanation: &Explanation, keys: &str) -> Option<String> {
         let wider = explanation.wider_permits().take(MAX_PERMITS);
-        let lines: Vec<String> = wider.map(|(policy, rule)| self.line(policy, rule.line)).collect();
+        let mut lines: Vec<String> = wider.map(|(policy, rule)| self.line(policy, rule.line)).collect();
+        // A scope can have equal policies.
+        let mut named = BTreeSet::new();
+        lines.retain(|line| named.insert(line.clone()));
         (!lines.is_empty()).then(|| {
             format!(
                 "WARNING: other machines may get {keys}, too, by {}; a permit that requires context.owns is only for a \

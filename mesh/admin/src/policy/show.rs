@@ -1,6 +1,7 @@
 //! The policies in force.
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::PolicyHead;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
@@ -21,7 +22,7 @@ use crate::text::view::View;
 pub struct PolicyList {
     /// Sorted by scope.
     policies: Vec<PolicyReport>,
-    /// Scopes with several policies.
+    /// Scopes with different policies.
     conflicts: Vec<Scope>,
     /// True if policies that are not listed can apply, too: those around the selected scope, or hidden ones.
     #[serde(skip)]
@@ -56,7 +57,7 @@ fn list(tenant: &TenantState, scope: Option<&str>) -> Result<PolicyList, AdminEr
     let only = scope.map(|text| names::scope(tenant, text)).transpose()?;
     let mut list = PolicyList { policies: Vec::new(), conflicts: Vec::new(), is_partial: only.is_some() };
     for (scope, heads) in tenant.policies.iter().filter(|(scope, _)| only.is_none_or(|only| only == **scope)) {
-        if heads.iter().filter(|head| !head.waits).count() > 1 {
+        if PolicyHead::are_in_conflict(heads) {
             list.conflicts.push(*scope);
         }
         // An empty one stands for the lack of a policy until the first is final.

@@ -86,8 +86,8 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
         (Body::DeclareLost(nodes), _, Some(tenant)) => nodes.iter().all(|node| tenant.lost.contains(node)),
         (Body::SetPolicy(new), _, Some(tenant)) => {
-            let heads = tenant.policies.get(&new.scope).map(Vec::as_slice);
-            matches!(heads, Some([only]) if only.text == new.text && !only.waits)
+            let heads = tenant.policies.get(&new.scope).filter(|heads| !heads.is_empty());
+            heads.is_some_and(|heads| heads.iter().all(|head| head.text == new.text && !head.waits))
         }
         (Body::SetFleet(new), _, Some(tenant)) => {
             tenant.fleets.get(&new.name).is_some_and(|fleet| fleet.definition == *new && fleet.conflicts.is_empty())

@@ -77,14 +77,9 @@ pub(super) fn frozen(root: &Root, around: &Surroundings) -> Option<String> {
     Some(format!("custodians: {}", around.name_all(&committee.spec.members)))
 }
 
-/// Scopes in which a release needs a permit from each of several policies. One that waits for a block is about to replace
-/// the others.
+/// Scopes in which a release needs a permit from each of several policies.
 pub(super) fn conflicting_policies(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    let differ = |heads: &[PolicyHead]| {
-        let mut texts = heads.iter().filter(|head| !head.waits).map(|head| &head.text);
-        texts.next().is_some_and(|first| texts.any(|text| text != first))
-    };
-    let conflicts = tenant.policies.iter().filter(|(_, heads)| differ(heads));
+    let conflicts = tenant.policies.iter().filter(|(_, heads)| PolicyHead::are_in_conflict(heads));
     some_of(conflicts.map(|(scope, _)| scope_path(tenant, scope)).collect())
 }
 

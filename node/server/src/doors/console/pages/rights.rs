@@ -106,23 +106,25 @@ fn policies(state: &TenantState, is_whole: bool) -> Markup {
         } @else {
             ul #policies .cards {
                 @for (path, heads) in scopes.iter().take(MAX_SCOPES) {
-                    @for head in heads.iter() { (policy(path, head, heads.len())) }
+                    @for head in heads.iter() { (policy(path, head, heads)) }
                 }
             }
         }
     }
 }
 
-/// Shows one of the policies of a scope, which has `of_scope` of them.
-fn policy(path: &str, head: &PolicyHead, of_scope: usize) -> Markup {
+/// Shows one of the policies of a scope.
+fn policy(path: &str, head: &PolicyHead, of_scope: &[PolicyHead]) -> Markup {
+    let is_in_conflict = PolicyHead::are_in_conflict(of_scope) && !head.waits;
+    let number = of_scope.iter().filter(|head| !head.waits).count();
     html! {
         li.card {
             h3 {
                 @if path == "/" { "The whole tenant" } @else { (name(path)) }
-                @if of_scope > 1 { " " (badge("conflict", Tone::Bad)) }
+                @if is_in_conflict { " " (badge("conflict", Tone::Bad)) }
             }
             p.meta { "Set by statement " (words::short(&head.statement)) }
-            @if of_scope > 1 { p.bad { "This scope has " (of_scope) " policies, which were set at the same time." } }
+            @if is_in_conflict { p.bad { "This scope has " (number) " policies, which were set at the same time." } }
             @if head.waits { p.warn { "It is not final yet. Until then, it refuses requests, but permits none." } }
             pre.details { @for line in head.text.lines() { (exact(line)) "\n" } }
         }

@@ -222,10 +222,19 @@ fn names_and_policies_stay_text_on_the_page_of_rights() {
         until: Some(NOW),
         sponsor: Some(id(4)),
     });
-    let head =
-        |byte| PolicyHead { statement: StatementId::from_bytes([byte; 32]), text: format!("// {WRONG}"), waits: false };
-    state.policies.insert(scope, vec![head(1), head(2)]);
-    let shown = harmless(rights::content(&state, &rows(&rights::ROLES, "", rights::rows(&state)), true, NOW));
+    let head = |byte, line, waits| PolicyHead {
+        statement: StatementId::from_bytes([byte; 32]),
+        text: format!("// {WRONG} {line}"),
+        waits,
+    };
+    let mut page_with = |second| {
+        state.policies.insert(scope, vec![head(1, "one", false), second]);
+        harmless(rights::content(&state, &rows(&rights::ROLES, "", rights::rows(&state)), true, NOW))
+    };
+    for equal_or_successor in [head(2, "one", false), head(2, "other", true)] {
+        assert!(!page_with(equal_or_successor).contains(">conflict<"));
+    }
+    let shown = page_with(head(2, "other", false));
     for part in [">suspended<", ">auditor<", ">conflict<", "stm_02020202", "\\u{202e}"] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
