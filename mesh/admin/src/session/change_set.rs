@@ -362,7 +362,12 @@ impl<G: BaseState> ChangeSet<G> {
                 _ => None,
             };
             let proposal = endorsed.unwrap_or(signed);
-            if self.is_journaled && proposal.body().is_some_and(denial_journal::is_recorded) {
+            // A node may refuse a new fleet. After a restore, it would count as a lost change of the one that won.
+            let is_new_fleet =
+                |body: &Body| self.is_raced && matches!(body, Body::SetFleet(_)) && !self.takes_away(body);
+            if self.is_journaled
+                && proposal.body().is_some_and(|body| denial_journal::is_recorded(body) && !is_new_fleet(body))
+            {
                 denials.extend(
                     self.held.whole_document().into_iter().flat_map(|whole| replay::background(whole, proposal)),
                 );

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::{fs, thread};
 
+use keymesh_admin::fleet::{self, FleetOptions};
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::NodeSelection;
+use keymesh_admin::session::denial_journal::Journal;
 use keymesh_admin::session::partial_tenant::PartialTenant;
 use keymesh_admin::tenant_file::{self, Extras, State};
-use keymesh_admin::{Env, Options, Unattended};
+use keymesh_admin::{Env, Options, Unattended, policy};
 use keymesh_mesh::evidence::join;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::fleet::Account;
@@ -19,6 +21,8 @@ use keymesh_wire::time::Millis;
 use serde_json::{Value, json};
 
 use super::{Scene, TEST, aws, fails, ok, text};
+
+const SUBSCRIPTION: &str = "azure:d2641bed-875c-4493-bd37-a530734c7ff0";
 
 impl Scene {
     /// Runs a command that has to end with this status, and whose text has to contain `part`. The person types `answers`.
@@ -270,6 +274,58 @@ fn two_admins_who_apply_a_file_at_once_do_not_wait_for_each_other() {
         assert_eq!(scene.count("pending", "pending"), 0, "{entry}");
         scene.typed("bob", "apply tenant.toml --check", "", 0, "everything in the file is in effect");
     }
+}
+
+#[test]
+fn two_admins_who_set_the_same_policy_at_once_cause_no_conflict() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    scene.add_bob();
+    scene.admin("namespace create shop");
+    let (net, file) = (&scene.mesh.net, scene.mesh.net.dir.join("all.cedar"));
+    fs::write(&file, "permit (principal, action, resource);\n").expect("written");
+    let admins = ["admin", "bob"].map(|person| library_of(&scene, person));
+    let plans = admins.each_ref().map(|env| policy::set(env, "shop", Some(&file)).expect("a plan"));
+    plans.into_iter().zip(&admins).for_each(|(plan, env)| drop(plan.apply(env).expect("it is sent")));
+    let is_final = || Ok((scene.count("pending", "pending") == 0).then_some(()).ok_or("a proposal waits".to_owned()));
+    net.wait("the signatures add up", TIMEOUT, is_final).expect("final");
+    assert_eq!(scene.count("policy show shop", "policies"), 2);
+    for command in ["show", "history", "diff"] {
+        let said = scene.typed("bob", &format!("policy {command} shop"), "", 0, "");
+        assert!(!said.contains("CONFLICT"), "{command}");
+    }
+    scene.typed("bob", "policy set shop --file all.cedar", "y\n", 0, "in effect");
+    let said = scene.typed(
+        "bob",
+        &format!("fleet add web --account {SUBSCRIPTION} --whole-subscription --keyring shop/web --permit"),
+        "y\n",
+        0,
+        "other machines may get",
+    );
+    assert!(!said.contains("shop and line 1"));
+}
+
+#[test]
+fn a_new_fleet_that_the_nodes_refused_does_not_return_after_a_restore() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    scene.add_bob();
+    scene.admin("namespace create shop");
+    scene.admin("keyring create shop/web --class quorum");
+    let env = library_of(&scene, "admin");
+    let (account, keyring) = (SUBSCRIPTION.parse().ok(), Some("shop/web".to_owned()));
+    let options = FleetOptions { account, keyring, whole_subscription: true, ..FleetOptions::default() };
+    let plan = fleet::add(&env, "web", &options, Some(&scene.mesh.net.dir.join("other.join"))).expect("a plan");
+    scene.typed(
+        "bob",
+        &format!("fleet add web --account {SUBSCRIPTION} --whole-subscription --keyring shop/web --hourly 5"),
+        "y\n",
+        0,
+        "proposed",
+    );
+    assert!(plan.apply(&env).expect_err("a conflict").to_string().contains("repeat yours"));
+    let journal = Journal::read(&scene.mesh.net.dir.join("context.toml"), &env.signer().expect("a key").principal());
+    assert!(!journal.expect("a journal").decisions.iter().any(|decision| matches!(decision.body, Body::SetFleet(_))));
 }
 
 #[test]
