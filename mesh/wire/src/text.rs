@@ -288,11 +288,9 @@ pub fn json_error_without_values(error: &serde_json::Error) -> String {
 /// value, which are secret if the user named another file, such as a ticket.
 pub fn toml_error_without_values(message: &str, span: Option<Range<usize>>, text: &str) -> String {
     let at = span.map_or(0, |span| span.start);
-    let quotes_value =
-        ["invalid type", "invalid value", "unknown variant"].iter().any(|start| message.starts_with(start));
-    let problem = match message.rsplit_once(", expected ") {
-        Some((_, expected)) if quotes_value => format!("invalid value, expected {}", in_toml_terms(expected)),
-        _ => message.replace('\n', ", "),
+    let problem = match expected_value(message) {
+        Some(expected) => format!("invalid value, expected {}", in_toml_terms(expected)),
+        None => message.replace('\n', ", "),
     };
     // Fields have short names in lower case, unlike base64 text that ends with `=`.
     let is_field = |name: &&str| {
@@ -302,6 +300,17 @@ pub fn toml_error_without_values(message: &str, span: Option<Range<usize>>, text
     let field = before.split_once('=').map(|(name, _)| name.trim()).filter(is_field);
     let field = field.map(|name| format!(", {name}")).unwrap_or_default();
     format!("line {}{field}: {}", line_of(text, at), explain_parse_error(&problem, text, at))
+}
+
+/// Returns what the parser expected, if its message is about a value.
+fn expected_value(message: &str) -> Option<&str> {
+    let starts = ["invalid type", "invalid value", "invalid length", "unknown variant"];
+    match message.rsplit_once(", expected ") {
+        // The parser passes a date on as a table with this field.
+        Some((found, _)) if found.contains("$__toml_private_datetime") => Some("a map"),
+        Some((found, expected)) => starts.iter().any(|start| found.starts_with(start)).then_some(expected),
+        None => (message == "wanted string or table").then_some("a string"),
+    }
 }
 
 /// Translates serde's name for a type into the terms of TOML. Other descriptions stay as they are.
@@ -314,7 +323,8 @@ fn in_toml_terms(expected: &str) -> &str {
         "a boolean" => "true or false, without quotes",
         "a string" | "path string" => "a string in quotes",
         "a sequence" => "an array in [brackets]",
-        _ if expected == "a map" || expected.starts_with("struct ") => "a table",
+        "a map" | "a spanned value" => "a table",
+        _ if expected.starts_with("struct ") => "a table",
         _ => expected,
     }
 }
