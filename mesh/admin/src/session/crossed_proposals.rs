@@ -18,7 +18,7 @@ use super::equal_proposal::{self, EqualProposal};
 use crate::error::AdminError;
 use crate::report::outcome::{SentStatement, StatementStatus};
 
-/// Endorses the proposals of other admins that equal those of `sent` that wait, and updates the reports. Withdraws the signer's
+/// For each sent proposal that still waits, endorses an equal one of another admin, and updates the report. Withdraws the signer's
 /// own proposals that this makes unnecessary.
 pub fn settle<'s>(env: &Env, sent: impl Iterator<Item = &'s mut SentStatement>) -> Result<(), AdminError> {
     let waiting: Vec<_> = sent.filter(|sent| sent.status.missing_endorsements() > 0).collect();

@@ -138,7 +138,7 @@ impl Render for Applied {
             State::Differs => format!("tenant {tenant} differs from the file; nothing was changed"),
             State::Blocked => format!("tenant {tenant} differs from the file in ways that `apply` does not change"),
             State::Failed => {
-                format!("a step failed in tenant {tenant}; the earlier ones remain, and the same command continues")
+                format!("a step failed in tenant {tenant}, and the earlier ones remain; correct the cause, and repeat the command")
             }
         });
         if self.steps.iter().any(|step| step.state == State::WaitsForAdmins && step.sent.is_some()) {

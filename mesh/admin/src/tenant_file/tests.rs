@@ -8,6 +8,7 @@ use keymesh_wire::body::{
 use keymesh_wire::ids::BlobHash;
 use serde_json::Value;
 
+use super::difference::Direction;
 use super::*;
 use crate::fleet::test_fleet::issuer;
 use crate::machine::permits::FOR_OWNERS;
@@ -16,6 +17,8 @@ use crate::session::context::Context;
 use crate::session::env::Options;
 use crate::session::partial_tenant::PartialTenant;
 use crate::testing::document::{TestDocument, key_of};
+use crate::text::Render as _;
+use crate::text::view::{Detail, View};
 
 const START: &str = "version = 1\ntenant = \"acme\"\n";
 
@@ -162,10 +165,23 @@ fn errors_name_the_expected_kind_of_value_as_toml_does() {
         ("namespaces = \"dev\"", "an array in [brackets]"),
         ("quotas = 5", "a table"),
         ("evidence = true", "a table"),
+        ("[keyrings.a]\nclass = 5", "a string in quotes"),
+        ("[policies]\ndev = [\"a\"]", "a table"),
+        ("keyrings = 2026-12-29", "a table"),
+        ("evidence = 2026-12-29", "a table"),
     ] {
         let error = steps(&tenant().0, &format!("{START}{text}"), Extras::Keep).expect_err(text);
         assert!(error.message.ends_with(&format!("expected {expected}")), "{error}");
     }
+}
+
+#[test]
+fn a_failed_step_may_need_more_than_a_repetition() {
+    let action = Action::Blocked(String::new());
+    let step = Step { subject: "keyring a/b".into(), direction: Direction::Add, details: Vec::new(), action };
+    let applied = Applied::new("acme", vec![report::planned(&step).ended(State::Failed, "`a` is ambiguous")]);
+    let text = applied.text(&View { width: None, detail: Detail::All });
+    assert!(applied.is_bad() && text.ends_with("correct the cause, and repeat the command"), "{text}");
 }
 
 #[test]
