@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::PolicyHead;
 use keymesh_wire::body::Subject;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::sign::Signer;
@@ -26,7 +27,6 @@ pub use self::replacement::OldAgent;
 use self::replacement::{Replacement, enrolled_agents};
 use self::retry::repeated;
 use self::rights::{Needs, Rights};
-use super::permits;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::outcome::ChangeOutcome;
@@ -313,8 +313,8 @@ fn send(
     steps.changes = Some(sent.outcome(format!("this {}", words.join("\nthis "))));
     needs.note_sent();
     // Nodes of earlier versions accept conflicting policies. The next attempt merges them.
-    if sent.is_effective() && policies.iter().any(|scope| permits::final_policies(sent.held.tenant(), scope).len() > 1)
-    {
+    let mut changed = policies.iter().filter_map(|scope| sent.held.tenant().policies.get(scope));
+    if sent.is_effective() && changed.any(|heads| PolicyHead::are_in_conflict(heads)) {
         let what = "another command changed the policy at the same time";
         return Err(AdminError::new(ErrorKind::Overtaken, what).hint("repeat this one"));
     }

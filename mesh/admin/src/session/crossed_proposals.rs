@@ -1,8 +1,10 @@
 //! Equal proposals that two admins made at the same time, each without having seen the other's.
 //!
 //! Their signatures add up only if both authors had seen the same state. That is unlikely if two admins run a command with several
-//! steps at once, so both would wait for each other. Such a command therefore looks again after its last step. Of two runs, at
-//! least one then sees all proposals of the other.
+//! steps at once, so both would wait for each other. Such a command therefore looks again after its last step. While the nodes
+//! are connected, the later of two runs then sees all proposals of the other.
+//!
+//! Nodes cannot refuse the second proposal instead, because a policy or a quota can take something away (I4).
 
 use std::collections::BTreeMap;
 

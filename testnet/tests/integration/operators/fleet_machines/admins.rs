@@ -306,7 +306,7 @@ fn two_admins_who_set_the_same_policy_at_once_cause_no_conflict() {
 }
 
 #[test]
-fn a_new_fleet_that_the_nodes_refused_does_not_return_after_a_restore() {
+fn a_new_fleet_that_the_nodes_refused_is_not_in_the_journal() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let scene = Scene { mesh, account: Account::Gcp };
     scene.add_bob();
