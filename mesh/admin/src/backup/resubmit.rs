@@ -237,7 +237,7 @@ fn sign_again(
             }
         }
     }
-    let dropped = journal.in_document(changes.document()).filter(|one| replay::is_dropped(&changes.held.document, one));
+    let dropped = journal.in_document(changes.document()).filter(|one| journal.is_dropped(&changes.held.document, one));
     denials.not_repeated = dropped
         .filter_map(|decision| match &decision.body {
             Body::SetOwner(change) => Some(format!("the owner of {}", change.key)),

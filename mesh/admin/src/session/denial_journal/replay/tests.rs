@@ -68,8 +68,17 @@ impl Past {
         tenant.state().clone()
     }
 
+    fn journal(&self, admin: &str) -> Journal {
+        Journal::of(self.journals.get(admin).cloned().unwrap_or_default(), &key_of(admin).principal())
+    }
+
+    fn reports_dropped(&self, tenant: &TestDocument, admin: &str) -> bool {
+        let journal = self.journal(admin);
+        journal.decisions.iter().any(|decision| journal.is_dropped(&tenant.document, decision))
+    }
+
     fn replay(&self, tenant: &mut TestDocument, admin: &str) {
-        let journal = Journal::of(self.journals.get(admin).cloned().unwrap_or_default(), &key_of(admin).principal());
+        let journal = self.journal(admin);
         let sign = |tenant: &mut TestDocument, step: Step| match step {
             Step::Sign(body) => {
                 let equal = crate::session::equal_proposal::find(&tenant.document, &key_of(admin).principal(), &body);
@@ -226,11 +235,76 @@ fn an_assignment_that_a_later_proposal_hides_is_reported() {
         let owner = Some(Owner { instance: instance.into(), launcher: "ci".into() });
         past.decide(admins, &Body::SetOwner(OwnerChange { key: past.key, owner }));
     }
-    let journal = Journal::of(past.journals["ann"].clone(), &key_of("ann").principal());
     for order in [ADMINS, ["cem", "ann", "bob"]] {
         let mut tenant = TestDocument { document: past.backup.clone() };
         order.iter().for_each(|admin| past.replay(&mut tenant, admin));
-        let is_reported = journal.decisions.iter().any(|decision| is_dropped(&tenant.document, decision));
+        let is_reported = past.reports_dropped(&tenant, "ann");
         assert_eq!([is_reported, tenant.state().keys[&past.key].owner.is_none()], [order[0] == "cem"; 2]);
     }
+}
+
+/// Returns a past whose backup has the fleet `web`, and a definition of it for each hourly limit.
+fn with_fleet(endorsements: u8) -> (Past, impl Fn(u32) -> Body) {
+    let mut tenant = TestDocument::tenant(endorsements);
+    tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
+    let mut past = Past::of(tenant);
+    let keyring = past.keyring;
+    let fleet = move |hourly| Body::SetFleet(NewFleet { hourly, ..web(keyring) });
+    past.decide(&ADMINS, &fleet(9));
+    past.backup = past.tenant.document.clone();
+    (past, fleet)
+}
+
+fn hourly(tenant: &TenantState) -> u32 {
+    tenant.fleets["web"].definition.hourly
+}
+
+#[test]
+fn a_change_that_admins_proposed_at_once_returns_with_all_signatures() {
+    let races: [(u8, &[&[&str]]); 3] =
+        [(2, &[&["ann"], &["bob"]]), (2, &[&["ann"], &["bob"], &["cem"]]), (3, &[&["ann"], &["bob", "cem"]])];
+    for (endorsements, proposers) in races {
+        let (mut past, fleet) = with_fleet(endorsements);
+        let owner = Some(Owner { instance: "i-1".into(), launcher: "ci".into() });
+        let revoked = past.decide(&["ann"], &revocation());
+        if endorsements == 3 {
+            // Otherwise, the revocation can return between the signatures of its lift, which then needs a second round.
+            past.backup = past.tenant.document.clone();
+        }
+        for body in [fleet(1), Body::SetOwner(OwnerChange { key: past.key, owner }), Body::Lift(vec![revoked])] {
+            proposers.iter().for_each(|admins| _ = past.decide(admins, &body));
+        }
+        let state = |tenant: &TenantState| (hourly(tenant), tenant.keys[&past.key].owner.is_some());
+        assert_eq!(past.result(state), (1, true), "{proposers:?}");
+
+        let mut tenant = TestDocument { document: past.backup.clone() };
+        ADMINS.iter().for_each(|admin| past.replay(&mut tenant, admin));
+        assert_eq!((tenant.state().denials.len(), tenant.state().pending.len()), (0, 0), "{proposers:?}");
+        assert!(!ADMINS.iter().any(|admin| past.reports_dropped(&tenant, admin)), "{proposers:?}");
+    }
+}
+
+#[test]
+fn a_change_and_its_repetition_after_another_one_are_not_one_change() {
+    let (mut past, fleet) = with_fleet(2);
+    past.decide(&["ann", "bob"], &fleet(1));
+    past.decide(&["bob", "cem"], &fleet(9));
+    assert_eq!(past.result(hourly), 9, "the backup's definition is equal, but older");
+
+    let (mut past, fleet) = with_fleet(2);
+    past.decide(&["ann", "bob"], &fleet(1));
+    past.decide(&["bob", "cem"], &fleet(2));
+    past.decide(&["cem"], &fleet(1));
+    for order in [ADMINS, ["cem", "ann", "bob"], ["cem", "bob", "ann"], ["bob", "cem", "ann"]] {
+        assert_eq!(hourly(&past.replayed(&order)), 2, "{order:?}");
+    }
+}
+
+#[test]
+fn equal_proposals_that_are_far_apart_stay_separate() {
+    let (mut past, fleet) = with_fleet(2);
+    past.decide(&["ann"], &fleet(1));
+    past.time += 60_000;
+    past.decide(&["bob"], &fleet(1));
+    assert_eq!(past.result(hourly), 9);
 }
