@@ -1,4 +1,4 @@
-//! Equal proposals that two admins made at the same time, each without having seen the other's.
+//! Equal proposals that two commands made at the same time, each without having seen the other's.
 //!
 //! Their signatures add up only if both authors had seen the same state. That is unlikely if two admins run a command with several
 //! steps at once, so both would wait for each other. Such a command therefore looks again after its last step. While the nodes
@@ -6,7 +6,7 @@
 //!
 //! Nodes cannot refuse the second proposal instead, because a policy or a quota can take something away (I4).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
@@ -46,11 +46,12 @@ pub fn settle<'s>(env: &Env, sent: impl Iterator<Item = &'s mut SentStatement>) 
         changes = ChangeSet::on(held, doors, signer);
     }
 
-    let (document, mut unnecessary) = (&changes.held.document, Vec::new());
+    let (document, mut unnecessary) = (&changes.held.document, BTreeSet::new());
     for sent in waiting.into_iter().filter(|sent| document.graph().contains(&sent.statement)) {
         if let Some(equal) = equal_to(document, &me, &sent.statement) {
             // If both admins withdrew theirs before one is final, neither would take effect.
             unnecessary.extend(Some(sent.statement).filter(|own| equal.is_done && can_withdraw(document, &me, own)));
+            unnecessary.extend(repetitions(document, &me, &equal.statement));
             if equal.statement.id() != sent.statement {
                 sent.statement = equal.statement.id();
                 sent.supported = endorsements.remove(&sent.statement).or_else(|| Some(equal.as_supported(&me, None)));
@@ -70,6 +71,18 @@ pub fn settle<'s>(env: &Env, sent: impl Iterator<Item = &'s mut SentStatement>) 
 /// Returns the best proposal with the content of this one, which can be this one itself.
 fn equal_to(document: &Document, who: &PrincipalId, proposal: &StatementId) -> Option<EqualProposal> {
     equal_proposal::find(document, who, document.graph().get(proposal)?.body()?)
+}
+
+/// Returns the later proposals with which `who` repeated one of its own, and that no other admin supports. The earliest one always
+/// stays, whatever each command has seen.
+fn repetitions(document: &Document, who: &PrincipalId, first: &CheckedStatement) -> Vec<StatementId> {
+    let Some(tenant) = document.tenant().filter(|_| first.author() == *who) else { return Vec::new() };
+    let unsupported = tenant.pending.iter().filter(|pending| pending.persons == [*who]);
+    let repeats = |other: &&CheckedStatement| {
+        other.body() == first.body() && (other.time(), other.id()) > (first.time(), first.id())
+    };
+    let repeated = unsupported.filter_map(|pending| document.graph().get(&pending.statement)).filter(repeats);
+    repeated.map(CheckedStatement::id).filter(|id| can_withdraw(document, who, id)).collect()
 }
 
 fn can_withdraw(document: &Document, who: &PrincipalId, proposal: &StatementId) -> bool {

@@ -141,7 +141,7 @@ fn is_corrected(document: &Document, reshare: &CheckedStatement) -> bool {
 }
 
 /// Returns the pending proposal that `who` can support instead of proposing `body`. If there are several, returns the
-/// one that would have the most support.
+/// one that would have the most support, and of these the earliest.
 fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualProposal> {
     let (admins, pending) = match (document.mesh(), document.tenant()) {
         (Some(mesh), _) => (&mesh.admins, &mesh.pending),
@@ -162,10 +162,11 @@ fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualP
     let best = pending.iter().filter(is_equal).max_by_key(|proposal| {
         // Each proposal creates a root of its own, so authors who endorsed each other's would create two.
         if matches!(body, Body::ProposeRoot(_)) {
-            return (proposal.persons.len(), false, Reverse(proposal.statement));
+            return (proposal.persons.len(), false, Reverse((None, proposal.statement)));
         }
         let is_supported = proposal.persons.contains(who);
-        (proposal.persons.len() + usize::from(!is_supported), is_supported, Reverse(proposal.statement))
+        let time = document.graph().get(&proposal.statement).map(CheckedStatement::time);
+        (proposal.persons.len() + usize::from(!is_supported), is_supported, Reverse((time, proposal.statement)))
     })?;
     Some(EqualProposal {
         statement: document.graph().get(&best.statement)?.clone(),

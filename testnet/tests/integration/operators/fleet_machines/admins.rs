@@ -277,6 +277,29 @@ fn two_admins_who_apply_a_file_at_once_do_not_wait_for_each_other() {
 }
 
 #[test]
+fn an_admin_who_applies_a_file_twice_at_once_leaves_one_proposal() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let scene = Scene { mesh, account: Account::Gcp };
+    let (net, file) = (&scene.mesh.net, scene.mesh.net.dir.join("tenant.toml"));
+    scene.add_bob();
+    scene.admin("namespace create shop");
+    fs::write(&file, "version = 1\ntenant = 'acme'\n[quotas]\nshop = 5").expect("written");
+    let env = library_of(&scene, "admin");
+    let overtake = |_: &mut _| {
+        scene.says("apply tenant.toml", 7, "needs 1 more endorsement");
+        Ok(())
+    };
+    let applied = tenant_file::compare(&env, &file, Extras::Keep).expect("a valid file").apply(&env, overtake);
+    assert_eq!(applied.state, State::WaitsForAdmins, "{:#?}", applied.lines());
+    net.wait_equal(&net.all(), TIMEOUT).expect("one state");
+    let pending = scene.admin("pending")["pending"].clone();
+    assert_eq!(pending.as_array().map(Vec::len), Some(1), "{pending}");
+    assert!(json!(applied).to_string().contains(text(&pending[0]["statement"])), "the report names the remaining one");
+    scene.typed("bob", "apply tenant.toml", "y\n", 0, "everything in the file is in effect");
+    assert_eq!(scene.count("pending", "pending"), 0);
+}
+
+#[test]
 fn two_admins_who_set_the_same_policy_at_once_cause_no_conflict() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let scene = Scene { mesh, account: Account::Gcp };
