@@ -11,11 +11,11 @@ use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
-use super::NO_REQUEST;
+use super::{NO_REQUEST, credential};
 use crate::fleets::who_can_enrol;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
-use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short};
+use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short, shorten_ids};
 
 /// Summarises what a proposal would do in one line. For the full content, see [`details`](super::details).
 pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String {
@@ -142,7 +142,9 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         }
         Body::AddClient(new) => {
             let (place, gateways) = (scope(&Scope::Keyring(new.keyring)), count(new.gateways.len(), "gateway"));
-            format!("let {} client {} use keys of {place} through {gateways}", new.protocol, new.name)
+            let credentials: Vec<String> = new.credentials.iter().map(|one| shorten_ids(&credential(one))).collect();
+            let with = if credentials.is_empty() { String::new() } else { format!(" ({})", credentials.join("; ")) };
+            format!("let {} client {}{with} use keys of {place} through {gateways}", new.protocol, new.name)
         }
         Body::RevokeClient(gone) => {
             let machine = gone.machine.as_ref().map(|machine| format!("machine {} of ", exact(machine)));

@@ -118,6 +118,29 @@ fn a_client_is_shown_next_to_the_registration_that_it_replaces() {
 }
 
 #[test]
+fn registrations_with_different_credentials_have_different_summaries() {
+    let mut tenant = TestDocument::tenant(1);
+    tenant.make_block();
+    let keyring = tenant.keyring();
+    let summaries = ["first", "second"].map(|secret| {
+        let client = NewClient {
+            keyring,
+            name: "app".into(),
+            protocol: ClientProtocol::Vault,
+            credentials: vec![Credential::Secret(key_of(secret).principal())],
+            gateways: vec![key_of("gateway").principal()],
+            keys: Vec::new(),
+            operations: vec![ClientOperation::Read],
+            hourly: 100,
+            until: None,
+            index: None,
+        };
+        shown(&mut tenant, &Body::AddClient(client)).0
+    });
+    assert_ne!(summaries[0], summaries[1]);
+}
+
+#[test]
 fn voters_and_lost_nodes_of_the_mesh_are_shown() {
     let [first, second] = ["n1", "v2"].map(|name| key_of(name).principal());
     let mut mesh = TestDocument::mesh();
