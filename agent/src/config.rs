@@ -34,6 +34,7 @@ use keymesh_wire::ids::{IdError, KeyId, MeshId, TenantId};
 use keymesh_wire::name;
 use keymesh_wire::spelling::nearest;
 use keymesh_wire::text::{self, TextFileError};
+use keymesh_wire::toml_file;
 use serde::Deserialize;
 
 use crate::confidential::{Confidential, REPORTS, Technology};
@@ -289,9 +290,7 @@ impl Config {
     /// [`ConfigError::Form`].
     pub fn parse(path: &Path, toml_text: &str) -> Result<Self, ConfigError> {
         let form = |what: String| ConfigError::Form { path: path.to_owned(), what };
-        let raw: Raw = toml::from_str(toml_text).map_err(|error: toml::de::Error| {
-            form(text::toml_error_without_values(error.message(), error.span(), toml_text))
-        })?;
+        let raw: Raw = toml_file::parse(toml_text).map_err(form)?;
         if raw.version != VERSION {
             return Err(form(format!("version is {}; this program reads version {VERSION}", raw.version)));
         }
@@ -485,6 +484,12 @@ mod tests {
             assert!(error.contains("line 1") && !error.contains("SECRET"), "{error}");
         }
         assert!(parse("version = 1\nzone = 3\n").expect_err("a refusal").contains("line 2, zone: invalid value"));
+    }
+
+    #[test]
+    fn an_error_says_where_a_table_belongs() {
+        let error = parse("version = 1\nkeys = 1987-06-05\n").expect_err("a date");
+        assert!(error.ends_with("line 2, keys: invalid value, expected a table"), "{error}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `keymesh.toml`: the fields of `node.toml`, and those that only the appliance has.
 
-use keymesh_wire::text::toml_error_without_values;
+use keymesh_wire::toml_file;
 use toml::{Table, Value};
 
 use crate::network::Network;
@@ -26,8 +26,7 @@ impl ApplianceConfig {
     /// # Errors
     /// The problem, with the field.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut node: Table =
-            toml::from_str(text).map_err(|error| toml_error_without_values(error.message(), error.span(), text))?;
+        let mut node: Table = toml_file::parse_released(text)?;
         if let Some(field) = UNSUPPORTED.iter().find(|field| node.contains_key(**field)) {
             return Err(format!("remove the field `{field}`, which has no use in the appliance"));
         }
@@ -38,9 +37,10 @@ impl ApplianceConfig {
         }
         let network = match node.remove("network") {
             Some(section) => {
-                let network: Network = section.try_into().map_err(|error| format!("[network]: {error}"))?;
-                network.check()?;
-                network
+                let is_table = section.is_table();
+                let network = section.try_into().map_err(|error| format!("[network]: {error}"));
+                let network = network.and_then(|network: Network| network.check().map(|()| network));
+                network.map_err(|problem| if is_table { problem } else { "[network]: expected a table".to_owned() })?
             }
             None => Network::default(),
         };
@@ -114,6 +114,9 @@ mod tests {
             ("genesis = 3", "`genesis`"),
             ("image = \"0.2*\\ntimeout 9\"", "`image`"),
             ("[network]\naddress = \"10.0.0.1/24\"", "`address`"),
+            ("network = [1]", "[network]: expected a table"),
+            ("network = [\"10.0.0.1/24\"]", "[network]: expected a table"),
+            ("network = 1987-06-05", "[network]: expected a table"),
             ("name = ", "line 1"),
         ] {
             let error = ApplianceConfig::parse(text).expect_err("refused");

@@ -8,7 +8,7 @@
 //! - [`sealing`] encrypts to public keys, and [`quorum`] says how many custodians are enough.
 //! - [`token`] verifies the tokens of OIDC issuers.
 //! - [`error`] and [`limits`] list all error codes and size limits, and [`reason`] the reasons for refusals.
-//! - [`ids`], [`name`], [`duration`], [`moment`], [`hash`], [`text`] and [`carried`] parse what users type or save.
+//! - [`ids`], [`name`], [`duration`], [`moment`], [`hash`], [`text`], [`toml_file`] and [`carried`] parse what users type or save.
 
 pub mod addresses;
 pub mod api;
@@ -56,6 +56,7 @@ pub mod text;
 pub mod ticket;
 pub mod time;
 pub mod token;
+pub mod toml_file;
 pub mod tpm;
 
 #[doc(hidden)]

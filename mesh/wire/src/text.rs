@@ -9,7 +9,6 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD};
@@ -281,51 +280,6 @@ pub fn json_error_without_values(error: &serde_json::Error) -> String {
         }
         Some((found, expected)) if found.starts_with("unknown field") => format!("unknown field, expected {expected}"),
         _ => format!("invalid value {at}"),
-    }
-}
-
-/// Describes an error in a TOML file, from the parser's `message()` and `span()`. The parser's own text quotes the line and the
-/// value, which are secret if the user named another file, such as a ticket.
-pub fn toml_error_without_values(message: &str, span: Option<Range<usize>>, text: &str) -> String {
-    let at = span.map_or(0, |span| span.start);
-    let problem = match expected_value(message) {
-        Some(expected) => format!("invalid value, expected {}", in_toml_terms(expected)),
-        None => message.replace('\n', ", "),
-    };
-    // Fields have short names in lower case, unlike base64 text that ends with `=`.
-    let is_field = |name: &&str| {
-        (1..=24).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
-    };
-    let before = text.get(..at).and_then(|before| before.rsplit('\n').next()).unwrap_or_default();
-    let field = before.split_once('=').map(|(name, _)| name.trim()).filter(is_field);
-    let field = field.map(|name| format!(", {name}")).unwrap_or_default();
-    format!("line {}{field}: {}", line_of(text, at), explain_parse_error(&problem, text, at))
-}
-
-/// Returns what the parser expected, if its message is about a value.
-fn expected_value(message: &str) -> Option<&str> {
-    let starts = ["invalid type", "invalid value", "invalid length", "unknown variant"];
-    match message.rsplit_once(", expected ") {
-        // The parser passes a date on as a table with this field.
-        Some((found, _)) if found.contains("$__toml_private_datetime") => Some("a map"),
-        Some((found, expected)) => starts.iter().any(|start| found.starts_with(start)).then_some(expected),
-        None => (message == "wanted string or table").then_some("a string"),
-    }
-}
-
-/// Translates serde's name for a type into the terms of TOML. Other descriptions stay as they are.
-fn in_toml_terms(expected: &str) -> &str {
-    match expected {
-        "u8" => "a whole number from 0 to 255, without quotes",
-        "u16" => "a whole number from 0 to 65535, without quotes",
-        "u32" => "a whole number from 0 to 4294967295, without quotes",
-        "u64" | "usize" => "a whole number that is not negative, without quotes",
-        "a boolean" => "true or false, without quotes",
-        "a string" | "path string" => "a string in quotes",
-        "a sequence" => "an array in [brackets]",
-        "a map" | "a spanned value" => "a table",
-        _ if expected.starts_with("struct ") => "a table",
-        _ => expected,
     }
 }
 

@@ -20,6 +20,7 @@ use keymesh_client::names::{Candidate, NodeName};
 use keymesh_fetcher::FetchSettings;
 use keymesh_wire::ids::{MeshId, TenantId};
 use keymesh_wire::text::{self, TextFileError};
+use keymesh_wire::toml_file;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
@@ -273,9 +274,7 @@ impl Config {
         read_agent: impl FnOnce() -> Result<agent::Config, agent::ConfigError>,
     ) -> Result<Self, ConfigError> {
         let form = |what: String| ConfigError::Form { path: path.to_owned(), what };
-        let raw: Raw = toml::from_str(toml_text).map_err(|error: toml::de::Error| {
-            form(text::toml_error_without_values(error.message(), error.span(), toml_text))
-        })?;
+        let raw: Raw = toml_file::parse_released(toml_text).map_err(form)?;
         if raw.version != VERSION {
             return Err(form(format!("version is {}; this program reads version {VERSION}", raw.version)));
         }
@@ -445,6 +444,15 @@ mod tests {
             refusal("version = 1\n[kms-v2]\nsocket = \"s\"\nclient = \"c\"\nmode = \"rw\"\n"),
             refusal("version = 1\nnodes = [\"10.0.0.1:7443\",\n \"node\"]\n[tang]\nlisten = \"0.0.0.0:80\"\n")
         );
+    }
+
+    #[test]
+    fn an_error_says_where_a_table_belongs() {
+        let with = |field: &str| parse(&format!("version = 1\n{field}\n[tang]\nlisten = '0.0.0.0:80'"));
+        for field in ["issuers = ['x']", "monitoring = [1]", "vault = [[]]", "vault = 1987-06-05"] {
+            assert!(with(field).expect_err(field).ends_with("expected a table"), "{field}");
+        }
+        assert!(with("monitoring = ['127.0.0.1:9464']").is_ok(), "version 0.2.0 accepts it");
     }
 
     #[test]

@@ -110,10 +110,22 @@ pub fn file(
     partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, path, &file))
 }
 
-/// Returns the kind of a file, and its entries as a tenant stores them.
+/// Returns the kind of a file that a tenant's file names, and its entries as a tenant stores them.
 pub(crate) fn entries_in(path: &Path) -> Result<(EvidenceKind, Vec<Vec<u8>>), AdminError> {
-    let file = CertificateFile::read(path, None, None)?;
-    Ok((file.kind, file.roots.into_iter().map(|(root, _)| root).collect()))
+    let bytes = text::read_bytes(path, MAX_BYTES)?;
+    let entries = recognise(&bytes).and_then(|kind| Ok((kind, read_trusted(kind, &bytes, None)?)));
+    let (kind, roots) = entries.map_err(|problem| match problem {
+        CertificateError::Unrecognised { .. } | CertificateError::KeySet | CertificateError::NoDomain => invalid(
+            path, &problem,
+        )
+        .hint(
+            "only `keymesh evidence trust --cert` has that option, so trust the file with it, and replace this entry \
+                 with the fingerprints in `keep` that `keymesh export` then shows",
+        ),
+        _ => invalid(path, &problem),
+    })?;
+    roots.iter().try_for_each(|root| describe(kind, root).map(drop)).map_err(|problem| invalid(path, &problem))?;
+    Ok((kind, roots))
 }
 
 /// Like [`file`], but fails if the file lowers Intel's ratings while the current edition lasts, so that admins have time

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::ids::{MeshId, NodeId, TenantId};
 use keymesh_wire::text::{self, TextFileError};
+use keymesh_wire::toml_file;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
@@ -88,9 +89,7 @@ impl Context {
 
     fn parse(path: &Path, text: &str) -> Result<Self, AdminError> {
         let wrong = |what: String| AdminError::content(path, "a keymesh context", what);
-        let context: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
-            wrong(text::toml_error_without_values(error.message(), error.span(), text))
-        })?;
+        let context: Self = toml_file::parse_released(text).map_err(wrong)?;
         if context.version != VERSION {
             return Err(wrong(format!("version {}, but this program supports version {VERSION}", context.version)));
         }
@@ -196,6 +195,14 @@ mod tests {
     fn an_error_quotes_nothing_of_another_file() {
         let error = Context::parse(Path::new("app.env"), "VAULT_TOKEN=SECRET\n").expect_err("no context");
         assert!(error.message.contains("line 1") && !error.message.contains("SECRET"), "{error}");
+    }
+
+    #[test]
+    fn an_error_says_where_a_table_belongs() {
+        for field in ["nodes = [[]]", "nodes = [[1]]", "tenants = 1987-06-05"] {
+            let error = Context::parse(Path::new("c.toml"), &format!("version = 1\n{field}")).expect_err(field);
+            assert!(error.message.contains("line 2") && error.message.contains("expected a table"), "{error}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use keymesh_wire::body::{ClientOperation, ClientProtocol, EvidenceKind, Issuer, 
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::{Millis, WallTime};
-use keymesh_wire::{hash, limits, text};
+use keymesh_wire::{hash, limits, text, toml_file};
 use toml::Spanned;
 
 use super::format::{self, Class, VERSION};
@@ -25,9 +25,20 @@ use crate::issuer::{self, NewIssuer};
 use crate::policy::evaluation_context;
 use crate::session::env::Env;
 use crate::session::names;
-use crate::text::format::printable;
+use crate::text::format::{list_words, printable};
 
 const MAX_BYTES: usize = 8 * 1024 * 1024;
+
+/// The options of commands that errors can name, and what stands for them in the file.
+const FIELDS: [(&str, &str); 7] = [
+    ("--lease", "lease"),
+    ("--hourly", "hourly"),
+    ("--term", "term"),
+    ("--issuer", "issuer"),
+    ("--claim", "claims"),
+    ("--iss", "iss"),
+    ("--whole-subscription", "whole_subscription = true"),
+];
 
 /// The setup that a file describes.
 #[derive(Debug, Default)]
@@ -51,10 +62,8 @@ pub(super) struct TenantFile {
 
 pub(super) fn file(path: &Path) -> Result<TenantFile, AdminError> {
     let text = text::read(path, MAX_BYTES).map_err(|error| AdminError::unreadable(error, "a tenant's file"))?;
-    let content = toml::from_str(&text).map_err(|error: toml::de::Error| {
-        let problem = text::toml_error_without_values(error.message(), error.span(), &text);
-        AdminError::new(ErrorKind::Content, format!("{}, {problem}", path.display()))
-    })?;
+    let content = toml_file::parse(&text)
+        .map_err(|problem| AdminError::new(ErrorKind::Content, format!("{}, {problem}", path.display())))?;
     let file = TenantFile { path: path.to_owned(), text, content };
     file.value(&file.content.version, "version", |version| {
         (*version == VERSION).then_some(()).ok_or(format!("this program reads only version {VERSION}"))
@@ -295,9 +304,17 @@ impl TenantFile {
     }
 
     fn fault<T>(&self, at: &Spanned<T>, field: &str, problem: impl Display) -> AdminError {
-        let line = text::line_of(&self.text, at.span().start);
+        let (line, problem) = (text::line_of(&self.text, at.span().start), with_fields(problem.to_string()));
         AdminError::new(ErrorKind::Content, format!("{}, line {line}, {field}: {problem}", self.path.display()))
     }
+}
+
+/// Adds the fields for the options that a problem names, because the file shares its checks with the commands.
+fn with_fields(problem: String) -> String {
+    let words = || problem.split(|letter: char| !letter.is_ascii_lowercase() && letter != '-');
+    let named = FIELDS.iter().filter(|(option, _)| words().any(|word| word == *option));
+    let named: Vec<String> = named.map(|(option, field)| format!("{option} is `{field}`")).collect();
+    if named.is_empty() { problem } else { format!("{problem} (in this file, {})", list_words(&named)) }
 }
 
 /// Accepts a name only as the tenant would store it, because the next run compares the two.

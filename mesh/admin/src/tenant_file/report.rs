@@ -5,7 +5,7 @@ use std::fmt::Display;
 use serde::Serialize;
 
 use super::difference::{Action, Direction, Step};
-use crate::report::outcome::{SentReport, SentStatement};
+use crate::report::outcome::{SentReport, SentStatement, StatementStatus};
 use crate::text::Render;
 use crate::text::format::{count, printable};
 use crate::text::view::View;
@@ -67,6 +67,9 @@ impl Entry {
     pub(super) fn sent(self, sent: SentReport) -> Self {
         let missing = sent.statements.iter().map(|one| one.status.missing_endorsements()).max().unwrap_or(0);
         let (state, reason) = match (missing, sent.unconfirmed) {
+            _ if sent.statements.iter().any(|one| one.status == StatementStatus::Void) => {
+                (State::Failed, Some("it has no effect, because rights changed at the same time".to_owned()))
+            }
             (1.., _) => {
                 (State::WaitsForAdmins, Some(format!("proposed; needs {}", count(missing, "more endorsement"))))
             }

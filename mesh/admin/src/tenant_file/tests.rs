@@ -1,17 +1,18 @@
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keymesh_client::platform::System;
 use keymesh_wire::body::{
     Body, ClientOperation, ClientProtocol, EvidenceKind, EvidenceRoot, NewPolicy, NewRoles, Role, RoleRevocation, Scope,
 };
-use keymesh_wire::ids::BlobHash;
+use keymesh_wire::ids::{BlobHash, StatementId};
 use serde_json::Value;
 
 use super::difference::Direction;
 use super::*;
 use crate::fleet::test_fleet::issuer;
 use crate::machine::permits::FOR_OWNERS;
+use crate::report::outcome::{SentStatement, StatementStatus};
 use crate::session::connect::{FetchedDocument, FetchedTenant};
 use crate::session::context::Context;
 use crate::session::env::Options;
@@ -169,10 +170,50 @@ fn errors_name_the_expected_kind_of_value_as_toml_does() {
         ("[policies]\ndev = [\"a\"]", "a table"),
         ("keyrings = 2026-12-29", "a table"),
         ("evidence = 2026-12-29", "a table"),
+        ("evidence = [\"x\"]", "a table"),
+        ("evidence = []", "a table"),
+        ("keyrings.\"dev/a\" = [\"leased\", \"10m\"]", "a table"),
+        ("roles = [[]]", "a table"),
+        ("[clients.a]\nlogin = [\"ci\"]", "a table"),
+        ("[fleets.web]\nclaims = 2026-12-29", "a table"),
     ] {
         let error = steps(&tenant().0, &format!("{START}{text}"), Extras::Keep).expect_err(text);
         assert!(error.message.ends_with(&format!("expected {expected}")), "{error}");
     }
+}
+
+#[test]
+fn advice_about_options_says_what_to_write_in_the_file() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = |name: &str, content: &str| {
+        std::fs::write(folder.path().join(name), content).expect("written");
+        format!("[evidence]\nfiles = ['{}']", folder.path().join(name).display())
+    };
+    let unknown = rcgen::generate_simple_self_signed(["example.com".to_owned()]).expect("a certificate").cert.pem();
+    let fleet = |rest: &str| {
+        format!("[fleets.web]\naccount = 'azure:d2641bed-875c-4493-bd37-a530734c7ff0'\nkeyring = 'dev/disks'\n{rest}")
+    };
+    for (text, advice) in [
+        (file("unknown.pem", &unknown), "`keep`"),
+        (file("keys.json", r#"{"keys": [{"use": "sig"}]}"#), "`keep`"),
+        (file("bundle.json", r#"{"keys": [{"use": "jwt-svid"}]}"#), "`keep`"),
+        (fleet(""), "`whole_subscription = true`"),
+        (fleet("hourly = 0"), "`hourly`"),
+        (fleet("issuer = 'ci'"), "`claims`"),
+    ] {
+        let error = steps(&tenant().0, &format!("{START}{text}"), Extras::Keep).expect_err(&text);
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn a_proposal_that_became_void_has_failed() {
+    let action = Action::Blocked(String::new());
+    let step = Step { subject: "quota of dev".into(), direction: Direction::Add, details: Vec::new(), action };
+    let (statement, status) = (StatementId::from_bytes([1; 32]), StatementStatus::Void);
+    let statements = vec![SentStatement { statement, kind: "set-quota", status, provisional: false, supported: None }];
+    let sent = SentReport { statements, accepted_by: Vec::new(), not_reached: BTreeMap::new(), unconfirmed: None };
+    assert_eq!(Applied::new("acme", vec![report::planned(&step).sent(sent)]).state, State::Failed);
 }
 
 #[test]
