@@ -115,12 +115,10 @@ pub(crate) fn entries_in(path: &Path) -> Result<(EvidenceKind, Vec<Vec<u8>>), Ad
     let bytes = text::read_bytes(path, MAX_BYTES)?;
     let entries = recognise(&bytes).and_then(|kind| Ok((kind, read_trusted(kind, &bytes, None)?)));
     let (kind, roots) = entries.map_err(|problem| match problem {
-        CertificateError::Unrecognised { .. } | CertificateError::KeySet | CertificateError::NoDomain => invalid(
-            path, &problem,
-        )
-        .hint(
-            "only `keymesh evidence trust --cert` has that option, so trust the file with it, and replace this entry \
-                 with the fingerprints in `keep` that `keymesh export` then shows",
+        CertificateError::KeySet => invalid(path, &problem).hint("in this file, an issuer belongs under `issuers`"),
+        CertificateError::Unrecognised { .. } | CertificateError::NoDomain => invalid(path, &problem).hint(
+            "only `keymesh evidence trust` has that option, so trust the file with it, and replace this entry with the \
+             fingerprints in `keep` that `keymesh export` then shows",
         ),
         _ => invalid(path, &problem),
     })?;

@@ -30,13 +30,16 @@ use crate::text::format::{list_words, printable};
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 
 /// The options of commands that errors can name, and what stands for them in the file.
-const FIELDS: [(&str, &str); 7] = [
+const FIELDS: [(&str, &str); 10] = [
     ("--lease", "lease"),
     ("--hourly", "hourly"),
     ("--term", "term"),
     ("--issuer", "issuer"),
     ("--claim", "claims"),
     ("--iss", "iss"),
+    ("--keys", "keys"),
+    ("--authority", "authority"),
+    ("--cert", "files"),
     ("--whole-subscription", "whole_subscription = true"),
 ];
 

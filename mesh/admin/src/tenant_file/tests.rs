@@ -195,8 +195,10 @@ fn advice_about_options_says_what_to_write_in_the_file() {
     };
     for (text, advice) in [
         (file("unknown.pem", &unknown), "`keep`"),
-        (file("keys.json", r#"{"keys": [{"use": "sig"}]}"#), "`keep`"),
+        (file("keys.json", r#"{"keys": [{"use": "sig"}]}"#), "`issuers`"),
         (file("bundle.json", r#"{"keys": [{"use": "jwt-svid"}]}"#), "`keep`"),
+        ("[evidence]\nclouds = ['gcp']".to_owned(), "`files`"),
+        ("[issuers.ci]\niss = 'https://ci.example'\nkeys = 'http://ci.example'".to_owned(), "`keys`"),
         (fleet(""), "`whole_subscription = true`"),
         (fleet("hourly = 0"), "`hourly`"),
         (fleet("issuer = 'ci'"), "`claims`"),
