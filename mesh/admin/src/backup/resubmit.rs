@@ -14,6 +14,7 @@ use crate::report::proposal::summary::describe;
 use crate::report::resubmitted::{LaterAdmin, ResubmitReport, ResubmittedDenials, SuspendedKey};
 use crate::session::change_set::{BaseState, ChangeSet, name_of};
 use crate::session::connect::NodeSelection;
+use crate::session::denial_journal::replay::proposals::PendingTwins;
 use crate::session::denial_journal::replay::{self, Step};
 use crate::session::denial_journal::{self, Decision, Journal};
 use crate::session::env::Env;
@@ -237,6 +238,13 @@ fn sign_again(
             }
         }
     }
+    let PendingTwins { waiting, obsolete } = journal.pending_twins(&changes.held.document);
+    denials.waiting = waiting.len();
+    for twin in obsolete {
+        if sign(env, changes, &Step::Sign(Body::Withdraw(twin)))?.is_some() {
+            denials.withdrawn.push(describe(&changes.held.document, &twin, names));
+        }
+    }
     let dropped = journal.in_document(changes.document()).filter(|one| journal.is_dropped(&changes.held.document, one));
     denials.not_repeated = dropped
         .filter_map(|decision| match &decision.body {
@@ -245,6 +253,8 @@ fn sign_again(
             _ => None,
         })
         .collect();
+    denials.not_repeated.sort();
+    denials.not_repeated.dedup();
     if denials.has_statements() || awaits_confirmation(&changes.held.document, &changes.signer.principal()).is_some() {
         denials.not_destroyed = not_destroyed(env, changes, journal)?;
     }

@@ -41,6 +41,11 @@ pub struct ResubmittedDenials {
     /// Descriptions of the lifts of denials that were signed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lifted: Vec<String>,
+    /// The number of lifts and other proposals that the key has signed again, now or before, and that lack endorsements.
+    pub waiting: usize,
+    /// Descriptions of the proposals that the key signed again before, and withdraws because others replace them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<String>,
     /// Descriptions of the new admins whom the key proposed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proposed: Vec<String>,
@@ -88,13 +93,17 @@ impl ResubmittedDenials {
 
     /// Returns true if the key signs anything.
     pub fn has_statements(&self) -> bool {
-        self.confirmed || [&self.again, &self.lifted, &self.proposed, &self.waived].iter().any(|all| !all.is_empty())
+        self.confirmed
+            || [&self.again, &self.lifted, &self.proposed, &self.withdrawn, &self.waived]
+                .iter()
+                .any(|all| !all.is_empty())
     }
 
     /// Returns true if there is nothing to report.
     pub fn is_empty(&self) -> bool {
         !self.has_statements()
             && self.without_effect == 0
+            && self.waiting == 0
             && self.not_signed.is_empty()
             && self.not_repeated.is_empty()
             && self.later_admins.is_empty()
@@ -107,7 +116,8 @@ impl ResubmittedDenials {
         let confirmed = self.confirmed.then(|| confirmed.to_owned());
         let waived = self.waived.iter().map(|admin| risk(admin));
         let again = self.again.iter().chain(&self.lifted).chain(&self.proposed).cloned();
-        again.chain(confirmed).chain(waived).map(|what| format!("{}: {what}", self.name))
+        let withdrawn = self.withdrawn.iter().map(|what| format!("withdraw the obsolete proposal to {what}"));
+        again.chain(withdrawn).chain(confirmed).chain(waived).map(|what| format!("{}: {what}", self.name))
     }
 }
 
@@ -144,16 +154,25 @@ impl Render for ResubmitReport {
 
 fn describe(denials: &ResubmittedDenials) -> String {
     let what = match denials.again.len() {
-        0 if denials.not_signed.is_empty() && denials.not_repeated.is_empty() => "no denial was missing".to_owned(),
+        0 if denials.not_signed.is_empty() && denials.not_repeated.is_empty() && denials.waiting == 0 => {
+            "no denial was missing".to_owned()
+        }
         0 => "signed no denial again".to_owned(),
         again => format!("signed {} again", count(again, "denial")),
     };
     let mut text = denials.sent.below(&format!("{}: {what}", denials.name));
     if !denials.lifted.is_empty() {
         let lifts = count(denials.lifted.len(), "lift");
+        text.push_str(&format!("\n  signed {lifts} of denials again; each needs the same endorsements as before"));
+    }
+    if !denials.withdrawn.is_empty() {
+        text.push_str(&format!("\n  withdrew {}", count(denials.withdrawn.len(), "obsolete proposal")));
+    }
+    if denials.waiting > 0 {
         text.push_str(&format!(
-            "\n  signed {lifts} of denials again; each needs the same endorsements as before. If one still \
-             waits after everyone has run this command, run it once more"
+            "\n  other admins still have to agree to {}. Let all admins run this command in turn until it signs nothing more. \
+             Approve by hand only what waits then, because some proposals may be outdated before",
+            count(denials.waiting, "proposal")
         ));
     }
     for LaterAdmin { name, is_awaited, .. } in &denials.later_admins {
@@ -190,8 +209,8 @@ fn describe(denials: &ResubmittedDenials) -> String {
     }
     for what in &denials.not_repeated {
         text.push_str(&format!(
-            "\n  WARNING: your change of {what} did not return, because a later proposal waits or its keyring is lost. Decide again \
-             with `keymesh key assign` or `keymesh fleet add`"
+            "\n  WARNING: your change of {what} has not returned, because a later proposal waits or its keyring is lost. Repeat \
+             this command after all admins have run it. If this warning stays, decide again with `keymesh key assign` or `keymesh fleet add`"
         ));
     }
     for admin in &denials.waived {

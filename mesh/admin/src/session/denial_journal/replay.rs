@@ -2,7 +2,7 @@
 //!
 //! The original statements cannot return, because their parents are lost. People sign *twins* of them instead, in any order and
 //! without each other's journals. A twin of a denial that can be lifted, or of a lift, has the time of the original, by which
-//! the others recognise it. Admins who proposed the same at once have different originals, but share one twin.
+//! the others recognise it.
 //!
 //! - A denial returns, unless the document shows that enough admins had lifted it. So deny wins in doubt.
 //! - A lift returns as a proposal, and needs the same endorsements again. It names the original denials and their twins.
@@ -12,23 +12,22 @@
 //! - An admin who is newer than the backup returns only as a proposal, which makes the document wait for this person's denials.
 //!   Endorsing it is a new decision, because one more admin can raise the majority that the rest of the restore needs.
 
+pub mod proposals;
+
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, KeyState, KeyStateChange, Verdict};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use keymesh_wire::{limits, rfc3339};
 
+use self::proposals::support;
 use super::{Decision, Journal};
 
 /// Maximum number of denials that the journal takes over from one removed admin, so that its owner's own ones keep their space.
 const MAX_INHERITED: usize = 2000;
-
-/// Maximum time between equal proposals that count as one. It is short, because no journal may show what other admins decided
-/// between the two.
-const RACE_SPAN: Millis = Millis::seconds(30);
 
 /// A statement to sign for a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,24 +156,43 @@ impl Journal {
         if graph.contains(&decision.signature.id()) {
             return Vec::new();
         }
-        let denials = self.known.iter().filter(|denial| ends(document, lift, denial));
-        let returned: BTreeSet<StatementId> = denials.flat_map(|denial| twins(document, denial)).collect();
-        if let Body::Lift(originals) = &decision.body {
-            let targets: Vec<StatementId> = originals.iter().chain(&returned).copied().collect();
-            let lifts = targets.chunks(limits::LIFT_TARGETS).map(|targets| Body::Lift(targets.to_vec()));
-            let step = |body| support(document, decision, self.twin_time(document, decision, &body), body, |_| true);
-            return lifts.filter_map(step).collect();
+        if let Some(lifts) = self.with_returned_targets(document, decision) {
+            let step = |body| support(document, decision, &body, self.twins_of(document, decision, &body));
+            return lifts.into_iter().filter_map(step).collect();
         }
-        // The other lifts end everything that their author has seen, so one with another time could end another denial.
+        // The other lifts end everything that their author has seen.
+        let returned = self.returned_denials(document, lift);
         let is_later = |denial: &&CheckedStatement| denial.time() > lift.time() && !returned.contains(&denial.id());
         let concerned = frame(document).filter(|denial| concerns(document, lift, denial));
         if concerned.filter(is_later).any(|denial| document.is_in_effect(&denial.id())) {
             return Vec::new();
         }
+        support(document, decision, &decision.body, self.twins_after_denials(document, decision)).into_iter().collect()
+    }
+
+    /// Returns the content with which a lift returns, if it names its denials. Their twins can need a further statement.
+    fn with_returned_targets(&self, document: &Document, decision: &Decision) -> Option<Vec<Body>> {
+        let Body::Lift(originals) = &decision.body else { return None };
+        let returned = self.returned_denials(document, &decision.proposal);
+        let targets: Vec<StatementId> = originals.iter().chain(&returned).copied().collect();
+        Some(targets.chunks(limits::LIFT_TARGETS).map(|targets| Body::Lift(targets.to_vec())).collect())
+    }
+
+    /// Returns the twins of the denials that a lift ended.
+    fn returned_denials(&self, document: &Document, lift: &CheckedStatement) -> BTreeSet<StatementId> {
+        let denials = self.known.iter().filter(|denial| ends(document, lift, denial));
+        denials.flat_map(|denial| twins(document, denial)).collect()
+    }
+
+    /// Returns the twins of a lift that names no denials, if their authors have seen all that returned.
+    fn twins_after_denials<'d>(&self, document: &'d Document, decision: &Decision) -> Vec<&'d CheckedStatement> {
+        let (graph, returned) = (document.graph(), self.returned_denials(document, &decision.proposal));
         let has_seen_all = |twin: usize| {
             returned.iter().filter_map(|denial| graph.index(denial)).all(|denial| graph.precedes(denial, twin))
         };
-        support(document, decision, lift.time(), decision.body.clone(), has_seen_all).into_iter().collect()
+        let mut twins = self.twins_of(document, decision, &decision.body);
+        twins.retain(|twin| graph.index(&twin.id()).is_some_and(has_seen_all));
+        twins
     }
 
     /// Returns true if a decision added an admin whom the document lacks, and no removal or suspension of it is known.
@@ -190,114 +208,6 @@ impl Journal {
         !document.graph().contains(&decision.signature.id())
             && !document.authority().all_admins().contains(&person.principal)
             && !own.chain(frame(document)).any(dismisses)
-    }
-
-    /// Returns what a document lacks of the person's support for the assignment of a key, or for a fleet's definition.
-    fn set_again(&self, document: &Document, decision: &Decision) -> Option<Step> {
-        let has_keyring = match &decision.body {
-            Body::SetFleet(new) => document.tenant()?.keyrings.contains_key(&new.keyring),
-            _ => true,
-        };
-        if !changes_restored_object(document, decision) || !has_keyring {
-            return None;
-        }
-        let time = self.twin_time(document, decision, &decision.body);
-        let is_later = |other: &CheckedStatement| {
-            is_about_same(decision, other) && other.time() > time && !document.is_invalid(&other.id())
-        };
-        let step = support(document, decision, time, decision.body.clone(), |_| true)?;
-        (matches!(step, Step::Endorse(_)) || !frame(document).any(is_later)).then_some(step)
-    }
-
-    /// Returns true if a decision about an owner or a fleet has neither a twin nor an agreed successor. The backup's state then stays.
-    pub fn is_dropped(&self, document: &Document, decision: &Decision) -> bool {
-        changes_restored_object(document, decision) && {
-            let time = self.twin_time(document, decision, &decision.body);
-            let settles =
-                |other: &CheckedStatement| other.time() == time || other.time() > time && is_agreed(document, other);
-            !frame(document).filter(|other| is_about_same(decision, other)).any(settles)
-        }
-    }
-
-    /// Returns the time of a decision's twin with this content. That is the original's time, unless the document has only the twin
-    /// of a proposal that another admin made at once, and whose signatures added up with the original's.
-    fn twin_time(&self, document: &Document, decision: &Decision, body: &Body) -> WallTime {
-        let time = decision.proposal.time();
-        let own = || self.in_document(document.id()).map(|own| &own.proposal);
-        let is_same_change = |twin: &&CheckedStatement| {
-            let distance = twin.time().distance(time);
-            let between = twin.time().min(time)..=twin.time().max(time);
-            let separates = |other: &CheckedStatement| {
-                is_about_same(decision, other) && other.body() != Some(body) && between.contains(&other.time())
-            };
-            let is_nearer = |other: &CheckedStatement| {
-                other.body() == Some(&decision.body)
-                    && other.time() != time
-                    && twin.time().distance(other.time()) <= distance
-            };
-            distance <= RACE_SPAN
-                && was_undecided(document, twin, decision.signature.time())
-                && !own().chain(frame(document)).any(separates)
-                && !own().any(is_nearer)
-        };
-        let equal = frame(document).filter(|other| other.body() == Some(body) && !document.is_invalid(&other.id()));
-        let twins = equal.filter(|twin| twin.time() == time || is_same_change(twin));
-        twins.map(CheckedStatement::time).min_by_key(|other| other.distance(time)).unwrap_or(time)
-    }
-}
-
-/// Returns true if a proposal is pending, or was endorsed after this time. Others were decided in the backup already.
-fn was_undecided(document: &Document, proposal: &CheckedStatement, time: WallTime) -> bool {
-    let endorsement = Body::Endorse(proposal.id());
-    document.tenant().is_some_and(|tenant| tenant.pending.iter().any(|pending| pending.statement == proposal.id()))
-        || statements(document).any(|other| other.time() > time && other.body() == Some(&endorsement))
-}
-
-/// Returns true if the document lacks a decision about one of its keys' owners or its fleets. A new fleet does not return, because
-/// the policy that limited it may be lost.
-fn changes_restored_object(document: &Document, decision: &Decision) -> bool {
-    let has_object = document.tenant().is_some_and(|tenant| match &decision.body {
-        Body::SetOwner(change) => tenant.keys.contains_key(&change.key),
-        Body::SetFleet(new) => tenant.fleets.contains_key(&new.name),
-        _ => false,
-    });
-    has_object && !document.graph().contains(&decision.signature.id())
-}
-
-fn is_about_same(decision: &Decision, other: &CheckedStatement) -> bool {
-    match (&decision.body, other.body()) {
-        (Body::SetOwner(one), Some(Body::SetOwner(other))) => one.key == other.key,
-        (Body::SetFleet(one), Some(Body::SetFleet(other))) => one.name == other.name,
-        _ => false,
-    }
-}
-
-/// Returns how the person supports the twin with this time and content, unless that is done. `is_enough` selects among the twins
-/// that exist.
-fn support(
-    document: &Document,
-    decision: &Decision,
-    time: WallTime,
-    body: Body,
-    is_enough: impl Fn(usize) -> bool,
-) -> Option<Step> {
-    let graph = document.graph();
-    let is_twin = |twin: &&CheckedStatement| {
-        (twin.time(), twin.body()) == (time, Some(&body))
-            && !document.is_invalid(&twin.id())
-            && graph.index(&twin.id()).is_some_and(&is_enough)
-    };
-    let twins: Vec<&CheckedStatement> = frame(document).filter(is_twin).collect();
-    if twins.iter().any(|twin| is_agreed(document, twin)) {
-        return None;
-    }
-    let supporters = |twin: &CheckedStatement| Some(document.authority().support(graph.index(&twin.id())?).persons);
-    let is_of_others = |twin: &&&CheckedStatement| {
-        supporters(twin).is_some_and(|persons| !persons.contains(&decision.signature.author()))
-    };
-    match twins.iter().find(is_of_others) {
-        Some(twin) => Some(Step::Endorse(twin.id())),
-        None => twins.is_empty().then_some(Step::SignAt(time, body)),
     }
 }
 

@@ -39,6 +39,8 @@ impl Past {
     /// Lets the first admin sign and the others endorse.
     fn decide(&mut self, admins: &[&'static str], body: &Body) -> StatementId {
         self.time += 1000;
+        // A twin with the parents of its original would be the same statement.
+        self.tenant.make_block();
         let id = self.tenant.sign_at(admins[0], self.time, body);
         for (place, admin) in admins.iter().enumerate() {
             let own = if place == 0 { id } else { self.tenant.sign_at(admin, self.time + 1, &Body::Endorse(id)) };
@@ -68,6 +70,30 @@ impl Past {
         tenant.state().clone()
     }
 
+    /// Returns the tenant after all admins have signed again at once, each without seeing the others, and then in this order until
+    /// that changes nothing.
+    fn replayed_at_once(&self, times: usize, order: &[&str]) -> TestDocument {
+        let mut tenant = TestDocument { document: self.backup.clone() };
+        for _ in 0..times {
+            let base = tenant.document.clone();
+            for admin in order {
+                let mut side = TestDocument { document: base.clone() };
+                self.sign_again(&mut side, admin);
+                let new = side.document.graph().entries().iter().skip(base.graph().len());
+                new.for_each(|entry| _ = tenant.document.insert(entry.statement.clone()));
+            }
+            tenant.document.refold();
+            tenant.make_block();
+        }
+        for _ in 0..3 {
+            order.iter().for_each(|admin| self.replay(&mut tenant, admin));
+        }
+        let statements = tenant.document.graph().len();
+        order.iter().for_each(|admin| self.sign_again(&mut tenant, admin));
+        assert_eq!(tenant.document.graph().len(), statements, "the repetitions do not end");
+        tenant
+    }
+
     fn journal(&self, admin: &str) -> Journal {
         Journal::of(self.journals.get(admin).cloned().unwrap_or_default(), &key_of(admin).principal())
     }
@@ -78,6 +104,11 @@ impl Past {
     }
 
     fn replay(&self, tenant: &mut TestDocument, admin: &str) {
+        self.sign_again(tenant, admin);
+        tenant.make_block();
+    }
+
+    fn sign_again(&self, tenant: &mut TestDocument, admin: &str) {
         let journal = self.journal(admin);
         let sign = |tenant: &mut TestDocument, step: Step| match step {
             Step::Sign(body) => {
@@ -95,11 +126,20 @@ impl Past {
                 sign(tenant, step);
             }
         }
-        tenant.make_block();
+        for twin in journal.pending_twins(&tenant.document).obsolete {
+            sign(tenant, Step::Sign(Body::Withdraw(twin)));
+        }
+    }
+
+    /// Like [`Past::result_in_turn`], but the fact must also be the same if the admins sign again at once.
+    fn result<T: PartialEq + std::fmt::Debug>(&self, fact: impl Fn(&TenantState) -> T) -> T {
+        let result = self.result_in_turn(&fact);
+        assert_eq!(fact(self.replayed_at_once(1, &ADMINS).state()), result, "at once");
+        result
     }
 
     /// Returns one fact about the state, which must be the same in every order of the admins.
-    fn result<T: PartialEq + std::fmt::Debug>(&self, fact: impl Fn(&TenantState) -> T) -> T {
+    fn result_in_turn<T: PartialEq + std::fmt::Debug>(&self, fact: impl Fn(&TenantState) -> T) -> T {
         let result = fact(&self.replayed(&ADMINS));
         for order in
             [[0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]].map(|order| order.map(|place| ADMINS[place]))
@@ -176,7 +216,7 @@ fn a_halt_returns_unless_it_was_lifted() {
 fn a_new_admin_is_proposed_again_unless_it_was_removed() {
     let mut past = Past::new();
     let dan = person("dan");
-    let result = |past: &Past| past.result(|tenant| (tenant.is_admin(&dan.principal), tenant.pending.len()));
+    let result = |past: &Past| past.result_in_turn(|tenant| (tenant.is_admin(&dan.principal), tenant.pending.len()));
     past.decide(&["ann", "bob"], &Body::AddAdmin(dan.clone()));
     assert_eq!(result(&past), (false, 1));
     past.decide(&["ann", "bob", "cem"], &Body::RemoveAdmin(dan.principal));
@@ -306,5 +346,45 @@ fn equal_proposals_that_are_far_apart_stay_separate() {
     past.decide(&["ann"], &fleet(1));
     past.time += 60_000;
     past.decide(&["bob"], &fleet(1));
-    assert_eq!(past.result(hourly), 9);
+    assert_eq!(past.result_in_turn(hourly), 9);
+}
+
+#[test]
+fn admins_who_sign_again_at_once_reach_the_last_state_by_repeating_that() {
+    let histories: [(u8, &[(&[&str], u32)]); 6] = [
+        (2, &[(&["ann", "bob"], 1)]),
+        (2, &[(&["ann"], 1), (&["bob"], 1)]),
+        (3, &[(&["ann"], 1), (&["bob"], 1), (&["cem"], 1)]),
+        (2, &[(&["ann", "bob"], 2), (&["bob", "cem"], 1)]),
+        (2, &[(&["ann", "bob"], 1), (&["bob", "cem"], 2), (&["cem", "ann"], 1)]),
+        (3, &[(&ADMINS, 1), (&ADMINS, 2), (&ADMINS, 1)]),
+    ];
+    for (endorsements, history) in histories {
+        let (mut past, fleet) = with_fleet(endorsements);
+        let revoked = past.decide(&["ann"], &revocation());
+        past.decide(&ADMINS[..endorsements.into()], &Body::Lift(vec![revoked]));
+        let owner = |number: u32| Some(Owner { instance: format!("i-{number}"), launcher: "ci".into() });
+        for (admins, number) in history {
+            past.decide(admins, &fleet(*number));
+            past.decide(admins, &Body::SetOwner(OwnerChange { key: past.key, owner: owner(*number) }));
+        }
+        for (times, order) in [(1, ADMINS), (1, ["cem", "bob", "ann"]), (2, ["bob", "ann", "cem"]), (4, ADMINS)] {
+            let (tenant, case) = (past.replayed_at_once(times, &order), format!("{history:?}, {times}, {order:?}"));
+            let state = tenant.state();
+            assert_eq!((hourly(state), state.keys[&past.key].owner.as_deref().cloned()), (1, owner(1)), "{case}");
+            let left = [state.fleets["web"].conflicts.len(), state.denials.len(), state.pending.len()];
+            assert_eq!(left, [0; 3], "{case}");
+            assert!(!ADMINS.iter().any(|admin| past.reports_dropped(&tenant, admin)), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_lift_without_enough_signatures_waits_only_once() {
+    let mut past = Past::new();
+    let revoked = past.decide(&["ann"], &revocation());
+    past.decide(&["bob"], &Body::Lift(vec![revoked]));
+    let tenant = past.replayed_at_once(1, &ADMINS);
+    let waiting = past.journal("bob").pending_twins(&tenant.document).waiting;
+    assert_eq!([tenant.state().denials.len(), tenant.state().pending.len(), waiting.len()], [1; 3]);
 }
