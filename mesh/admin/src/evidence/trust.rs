@@ -115,7 +115,9 @@ pub(crate) fn entries_in(path: &Path) -> Result<(EvidenceKind, Vec<Vec<u8>>), Ad
     let bytes = text::read_bytes(path, MAX_BYTES)?;
     let entries = recognise(&bytes).and_then(|kind| Ok((kind, read_trusted(kind, &bytes, None)?)));
     let (kind, roots) = entries.map_err(|problem| match problem {
-        CertificateError::KeySet => invalid(path, &problem).hint("in this file, an issuer belongs under `issuers`"),
+        CertificateError::KeySet => {
+            invalid(path, &problem).hint("this file has no field for --kind, and lists issuers under `issuers`")
+        }
         CertificateError::Unrecognised { .. } | CertificateError::NoDomain => invalid(path, &problem).hint(
             "only `keymesh evidence trust` has that option, so trust the file with it, and replace this entry with the \
              fingerprints in `keep` that `keymesh export` then shows",

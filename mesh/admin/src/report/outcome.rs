@@ -267,10 +267,23 @@ impl From<StatementStatus> for StatusFields {
 impl SentReport {
     /// Returns `what` with a line below it for each statement, and for each node that did not accept them.
     pub fn below(&self, what: &str) -> String {
-        let status = |sent: &SentStatement| format!("  {} {}: {}", sent.kind, short(&sent.statement), sent.describe());
         let waiting = self.statements.iter().filter(|sent| sent.status.missing_endorsements() > 0).count();
         let together = (waiting > 1).then(|| "  others can agree to all of these at once: keymesh approve".to_owned());
-        let lines = self.statements.iter().map(status).chain(together).chain(self.unreached());
+        self.listed(what, SentStatement::describe, together)
+    }
+
+    /// Like [`SentReport::below`], but does not advise to endorse the statements that wait.
+    pub(crate) fn below_without_advice(&self, what: &str) -> String {
+        let status = |sent: &SentStatement| match sent.status {
+            StatementStatus::Waits { have, required } => format!("{have} of {required} agreed"),
+            _ => sent.describe(),
+        };
+        self.listed(what, status, None)
+    }
+
+    fn listed(&self, what: &str, status: impl Fn(&SentStatement) -> String, advice: Option<String>) -> String {
+        let line = |sent: &SentStatement| format!("  {} {}: {}", sent.kind, short(&sent.statement), status(sent));
+        let lines = self.statements.iter().map(line).chain(advice).chain(self.unreached());
         std::iter::once(what.to_owned()).chain(lines).collect::<Vec<_>>().join("\n")
     }
 

@@ -154,13 +154,13 @@ impl Render for ResubmitReport {
 
 fn describe(denials: &ResubmittedDenials) -> String {
     let what = match denials.again.len() {
-        0 if denials.not_signed.is_empty() && denials.not_repeated.is_empty() && denials.waiting == 0 => {
-            "no denial was missing".to_owned()
-        }
+        0 if denials.waiting > 0 && !denials.has_statements() => "signed nothing".to_owned(),
+        0 if denials.not_signed.is_empty() && denials.not_repeated.is_empty() => "no denial was missing".to_owned(),
         0 => "signed no denial again".to_owned(),
         again => format!("signed {} again", count(again, "denial")),
     };
-    let mut text = denials.sent.below(&format!("{}: {what}", denials.name));
+    let (what, sent) = (format!("{}: {what}", denials.name), &denials.sent);
+    let mut text = if denials.waiting > 0 { sent.below_without_advice(&what) } else { sent.below(&what) };
     if !denials.lifted.is_empty() {
         let lifts = count(denials.lifted.len(), "lift");
         text.push_str(&format!("\n  signed {lifts} of denials again; each needs the same endorsements as before"));
@@ -169,11 +169,15 @@ fn describe(denials: &ResubmittedDenials) -> String {
         text.push_str(&format!("\n  withdrew {}", count(denials.withdrawn.len(), "obsolete proposal")));
     }
     if denials.waiting > 0 {
-        text.push_str(&format!(
-            "\n  other admins still have to agree to {}. Let all admins run this command in turn until it signs nothing more. \
-             Approve by hand only what waits then, because some proposals may be outdated before",
-            count(denials.waiting, "proposal")
-        ));
+        let advice = match denials.has_statements() {
+            true => {
+                "Let all admins run this command in turn until it signs nothing more. Until then, approve none of them by hand, \
+                 because some may be outdated"
+            }
+            false => "If this command signs nothing for them either, they can decide by hand: keymesh inbox",
+        };
+        let proposals = count(denials.waiting, "proposal");
+        text.push_str(&format!("\n  other admins still have to agree to {proposals}. {advice}"));
     }
     for LaterAdmin { name, is_awaited, .. } in &denials.later_admins {
         let until = match is_awaited {
@@ -209,8 +213,9 @@ fn describe(denials: &ResubmittedDenials) -> String {
     }
     for what in &denials.not_repeated {
         text.push_str(&format!(
-            "\n  WARNING: your change of {what} has not returned, because a later proposal waits or its keyring is lost. Repeat \
-             this command after all admins have run it. If this warning stays, decide again with `keymesh key assign` or `keymesh fleet add`"
+            "\n  WARNING: your change of {what} has not returned, so an earlier one applies. A later proposal waits, or its \
+             keyring is lost. Repeat this command after all admins have run it. If this warning stays, decide again with \
+             `keymesh key assign` or `keymesh fleet add`"
         ));
     }
     for admin in &denials.waived {
@@ -228,4 +233,34 @@ fn risk(admin: &str) -> String {
     format!(
         "does not wait for {admin}; machines and people that {admin} excluded after the backup can get access again"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_snapshots::assert_snapshot;
+    use keymesh_wire::ids::StatementId;
+
+    use super::*;
+    use crate::report::outcome::{SentStatement, StatementStatus};
+
+    #[test]
+    fn proposals_that_wait_are_left_to_the_command_while_it_signs_anything() {
+        let waits = |byte| SentStatement {
+            statement: StatementId::from_bytes([byte; 32]),
+            kind: "lift",
+            status: StatementStatus::Waits { have: 1, required: 2 },
+            provisional: false,
+            supported: None,
+        };
+        let last = ResubmittedDenials { waiting: 2, ..ResubmittedDenials::of("tenant acme".into()) };
+        let first = ResubmittedDenials {
+            lifted: vec![String::new(); 2],
+            sent: SentReport { statements: vec![waits(1), waits(2)], ..SentReport::default() },
+            waiting: 2,
+            ..ResubmittedDenials::of("tenant acme".into())
+        };
+        let first = describe(&first);
+        assert!(!first.contains("keymesh approve") && !first.contains("keymesh endorse"), "{first}");
+        assert_snapshot!("resubmitted-proposals", first, describe(&last));
+    }
 }

@@ -73,7 +73,7 @@ fn equal_to(document: &Document, who: &PrincipalId, proposal: &StatementId) -> O
     equal_proposal::find(document, who, document.graph().get(proposal)?.body()?)
 }
 
-/// Returns the later proposals with which `who` repeated one of its own, and that no other admin supports. The earliest one always
+/// Returns the later proposals with which `who` repeated its `first` one, and that no other admin supports. The earliest one always
 /// stays, whatever each command has seen.
 fn repetitions(document: &Document, who: &PrincipalId, first: &CheckedStatement) -> Vec<StatementId> {
     let Some(tenant) = document.tenant().filter(|_| first.author() == *who) else { return Vec::new() };

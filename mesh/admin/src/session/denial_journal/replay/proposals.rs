@@ -56,7 +56,7 @@ impl Journal {
     /// Sorts the twins that the person supports, and that lack endorsements.
     pub fn pending_twins(&self, document: &Document) -> PendingTwins {
         let (graph, mut found) = (document.graph(), PendingTwins::default());
-        for decision in self.in_document(document.id()).filter(|one| !graph.contains(&one.signature.id())) {
+        for decision in self.lost_in(document) {
             let who = decision.signature.author();
             let supported = pending(document).iter().filter(|one| one.persons.contains(&who));
             for twin in supported.filter_map(|one| graph.get(&one.statement)) {
@@ -71,6 +71,11 @@ impl Journal {
             }
         }
         found
+    }
+
+    /// Returns the decisions whose signatures a document lacks.
+    fn lost_in(&self, document: &Document) -> impl Iterator<Item = &Decision> {
+        self.in_document(document.id()).filter(|decision| !document.graph().contains(&decision.signature.id()))
     }
 
     /// Returns the pending and agreed twins of a decision that have this content.
@@ -99,7 +104,7 @@ impl Journal {
     fn is_same_change(&self, document: &Document, decision: &Decision, twin: &CheckedStatement) -> bool {
         let time = decision.proposal.time();
         let (distance, between) = (twin.time().distance(time), twin.time().min(time)..=twin.time().max(time));
-        let own = || self.in_document(document.id()).map(|own| &own.proposal);
+        let own = || self.lost_in(document).map(|own| &own.proposal);
         let separates = |other: &CheckedStatement| is_rival(decision, other) && between.contains(&other.time());
         let is_nearer = |other: &CheckedStatement| {
             other.body() == Some(&decision.body)

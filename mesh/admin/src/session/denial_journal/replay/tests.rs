@@ -70,28 +70,34 @@ impl Past {
         tenant.state().clone()
     }
 
-    /// Returns the tenant after all admins have signed again at once, each without seeing the others, and then in this order until
-    /// that changes nothing.
+    /// Returns the tenant after all admins have signed again at once, and then in this order until that changes nothing.
     fn replayed_at_once(&self, times: usize, order: &[&str]) -> TestDocument {
         let mut tenant = TestDocument { document: self.backup.clone() };
-        for _ in 0..times {
-            let base = tenant.document.clone();
-            for admin in order {
-                let mut side = TestDocument { document: base.clone() };
-                self.sign_again(&mut side, admin);
-                let new = side.document.graph().entries().iter().skip(base.graph().len());
-                new.for_each(|entry| _ = tenant.document.insert(entry.statement.clone()));
-            }
-            tenant.document.refold();
-            tenant.make_block();
+        (0..times).for_each(|_| self.replay_at_once(&mut tenant));
+        self.replay_to_the_end(&mut tenant, order);
+        tenant
+    }
+
+    /// Lets each admin sign again without seeing the statements of the others.
+    fn replay_at_once(&self, tenant: &mut TestDocument) {
+        let base = tenant.document.clone();
+        for admin in ADMINS {
+            let mut side = TestDocument { document: base.clone() };
+            self.sign_again(&mut side, admin);
+            let new = side.document.graph().entries().iter().skip(base.graph().len());
+            new.for_each(|entry| _ = tenant.document.insert(entry.statement.clone()));
         }
+        tenant.document.refold();
+        tenant.make_block();
+    }
+
+    fn replay_to_the_end(&self, tenant: &mut TestDocument, order: &[&str]) {
         for _ in 0..3 {
-            order.iter().for_each(|admin| self.replay(&mut tenant, admin));
+            order.iter().for_each(|admin| self.replay(tenant, admin));
         }
         let statements = tenant.document.graph().len();
-        order.iter().for_each(|admin| self.sign_again(&mut tenant, admin));
+        order.iter().for_each(|admin| self.sign_again(tenant, admin));
         assert_eq!(tenant.document.graph().len(), statements, "the repetitions do not end");
-        tenant
     }
 
     fn journal(&self, admin: &str) -> Journal {
@@ -351,7 +357,9 @@ fn equal_proposals_that_are_far_apart_stay_separate() {
 
 #[test]
 fn admins_who_sign_again_at_once_reach_the_last_state_by_repeating_that() {
-    let histories: [(u8, &[(&[&str], u32)]); 6] = [
+    /// The admins who agreed, and the number in their change.
+    type Change = (&'static [&'static str], u32);
+    let histories: [(u8, &[Change]); 6] = [
         (2, &[(&["ann", "bob"], 1)]),
         (2, &[(&["ann"], 1), (&["bob"], 1)]),
         (3, &[(&["ann"], 1), (&["bob"], 1), (&["cem"], 1)]),
@@ -387,4 +395,24 @@ fn a_lift_without_enough_signatures_waits_only_once() {
     let tenant = past.replayed_at_once(1, &ADMINS);
     let waiting = past.journal("bob").pending_twins(&tenant.document).waiting;
     assert_eq!([tenant.state().denials.len(), tenant.state().pending.len(), waiting.len()], [1; 3]);
+}
+
+#[test]
+fn a_fleet_that_approvals_of_outdated_twins_closed_returns() {
+    let (mut past, fleet) = with_fleet(2);
+    for (admin, number) in [("ann", 2), ("bob", 2), ("cem", 1), ("bob", 1)] {
+        past.decide(&[admin], &fleet(number));
+    }
+    let mut tenant = TestDocument { document: past.backup.clone() };
+    past.replay_at_once(&mut tenant);
+    for twin in tenant.state().pending.clone().iter().filter(|twin| twin.author != key_of("cem").principal()) {
+        let signed = [twin.statement, tenant.sign_at("cem", LATER, &Body::Endorse(twin.statement))];
+        let signed = signed.map(|id| tenant.document.graph().get(&id).expect("signed").clone());
+        past.journals.entry("cem").or_default().extend(signed);
+    }
+    tenant.make_block();
+    assert!(!tenant.state().fleets["web"].conflicts.is_empty());
+    past.replay_to_the_end(&mut tenant, &ADMINS);
+    let state = tenant.state();
+    assert_eq!((hourly(state), state.fleets["web"].conflicts.len(), state.pending.len()), (1, 0, 0));
 }
