@@ -226,7 +226,10 @@ fn sign_again(
             match (signed, &decision.body) {
                 (Some(lift), body) if replay::is_lift(body) => denials.lifted.push(describe(document, &lift, names)),
                 (Some(proposal), Body::AddAdmin(_)) => denials.proposed.push(describe(document, &proposal, names)),
-                (Some(denial), _) => denials.again.push(describe(document, &denial, names)),
+                (Some(denial), body) => {
+                    denials.again.push(describe(document, &denial, names));
+                    denials.changes += usize::from(matches!(body, Body::SetOwner(_) | Body::SetFleet(_)));
+                }
                 (None, body) if !denial_journal::is_denial(body) => {}
                 (None, body) => {
                     let is_admin = document.authority().active_admins().contains(&changes.signer.principal());

@@ -30,6 +30,9 @@ pub struct ResubmittedDenials {
     pub name: String,
     /// Descriptions of the denials that were signed again.
     pub again: Vec<String>,
+    /// How many of these are assignments of keys and definitions of fleets.
+    #[serde(skip)]
+    pub changes: usize,
     /// The number of denials that have no effect there, because they are about something newer than the backup.
     pub without_effect: usize,
     /// Descriptions of the missing denials that the key has no right to sign there.
@@ -153,11 +156,15 @@ impl Render for ResubmitReport {
 }
 
 fn describe(denials: &ResubmittedDenials) -> String {
-    let what = match denials.again.len() {
-        0 if denials.waiting > 0 && !denials.has_statements() => "signed nothing".to_owned(),
-        0 if denials.not_signed.is_empty() && denials.not_repeated.is_empty() => "no denial was missing".to_owned(),
-        0 => "signed no denial again".to_owned(),
-        again => format!("signed {} again", count(again, "denial")),
+    let is_lacking = !denials.not_signed.is_empty() || !denials.not_repeated.is_empty();
+    let changes = || format!("{} of owners or fleets", count(denials.changes, "change"));
+    let what = match (denials.again.len() - denials.changes, denials.changes) {
+        (0, 0) if !denials.has_statements() && (is_lacking || denials.waiting > 0) => "signed nothing".to_owned(),
+        (0, 0) if is_lacking => "signed no denial again".to_owned(),
+        (0, 0) => "no denial was missing".to_owned(),
+        (again, 0) => format!("signed {} again", count(again, "denial")),
+        (0, _) => format!("signed {} again", changes()),
+        (again, _) => format!("signed {} and {} again", count(again, "denial"), changes()),
     };
     let (what, sent) = (format!("{}: {what}", denials.name), &denials.sent);
     let mut text = if denials.waiting > 0 { sent.below_without_advice(&what) } else { sent.below(&what) };
@@ -171,13 +178,15 @@ fn describe(denials: &ResubmittedDenials) -> String {
     if denials.waiting > 0 {
         let advice = match denials.has_statements() {
             true => {
-                "Let all admins run this command in turn until it signs nothing more. Until then, approve none of them by hand, \
+                "Let all admins run this command in turn until it signs nothing more. Until then, approve none of these by hand, \
                  because some may be outdated"
             }
-            false => "If this command signs nothing for them either, they can decide by hand: keymesh inbox",
+            false => {
+                "If this command signs nothing for the other admins either, they can decide by hand: keymesh inbox"
+            }
         };
         let proposals = count(denials.waiting, "proposal");
-        text.push_str(&format!("\n  other admins still have to agree to {proposals}. {advice}"));
+        text.push_str(&format!("\n  still open: {proposals}. {advice}"));
     }
     for LaterAdmin { name, is_awaited, .. } in &denials.later_admins {
         let until = match is_awaited {
@@ -261,6 +270,15 @@ mod tests {
         };
         let first = describe(&first);
         assert!(!first.contains("keymesh approve") && !first.contains("keymesh endorse"), "{first}");
-        assert_snapshot!("resubmitted-proposals", first, describe(&last));
+        let dropped = ResubmittedDenials {
+            not_repeated: vec!["the definition of fleet web".into()],
+            ..ResubmittedDenials::of("tenant acme".into())
+        };
+        let changed = ResubmittedDenials {
+            again: vec![String::new(); 3],
+            changes: 2,
+            ..ResubmittedDenials::of("tenant acme".into())
+        };
+        assert_snapshot!("resubmitted-proposals", first, describe(&last), describe(&dropped), describe(&changed));
     }
 }
