@@ -1,7 +1,7 @@
 //! Parses the TOML files that users write.
 //!
-//! Errors name the line and the field, but no value. The parser's own text quotes the line, which is secret if the user named
-//! another file, such as a ticket.
+//! Errors name the line and the field. The parser's own text also quotes the line and the value, which are secret if the user
+//! named another file, such as a ticket.
 
 mod strict;
 
