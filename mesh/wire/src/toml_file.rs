@@ -22,7 +22,7 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
 /// Like [`parse`], but also accepts an array with the values of a table in their order, because released versions do.
 ///
 /// # Errors
-/// Those of [`parse`].
+/// The problem, with its line.
 pub fn parse_released<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     parse(text).or_else(|problem| toml::from_str(text).map_err(|_| problem))
 }

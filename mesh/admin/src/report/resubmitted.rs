@@ -30,7 +30,7 @@ pub struct ResubmittedDenials {
     pub name: String,
     /// Descriptions of the denials that were signed again.
     pub again: Vec<String>,
-    /// How many of these are assignments of keys and definitions of fleets.
+    /// The number of assignments of keys and definitions of fleets in `again`.
     #[serde(skip)]
     pub changes: usize,
     /// The number of denials that have no effect there, because they are about something newer than the backup.

@@ -183,7 +183,7 @@ fn errors_name_the_expected_kind_of_value_as_toml_does() {
 }
 
 #[test]
-fn advice_about_options_says_what_to_write_in_the_file() {
+fn advice_about_an_option_names_its_field() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = |name: &str, content: &str| {
         std::fs::write(folder.path().join(name), content).expect("written");

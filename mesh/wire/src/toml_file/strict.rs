@@ -10,7 +10,7 @@ use serde::de::{DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, Seq
 /// The only key of the table that stands for a date.
 const DATE_KEY: &str = "$__toml_private_datetime";
 
-/// Wraps the parser, and everything by which serde reaches the values inside.
+/// Wraps the parser and its visitors, so that the checks also apply to nested values.
 pub(super) struct Strict<T>(pub T);
 
 /// Wraps the visitor of a struct.

@@ -84,7 +84,10 @@ Examples:
 
 Every command that takes something away saves its statement next to the context. Run this after a restore, on each machine
 where the key is used. A tenant releases no keys until every admin has done so, or more than half of them waive the others by
-name. Machines that these revoked after the backup then get keys again.")]
+name. Machines that these revoked after the backup then get keys again.
+
+Lifts, assignments of keys and changes of fleets return as proposals, which this command endorses for the other admins. Run it
+in turn, and repeat it until it signs nothing more. Until then, approve none of these proposals by hand.")]
     Resubmit(resubmit::Resubmit),
 }
 

@@ -153,7 +153,7 @@ impl Journal {
     /// Returns what a document lacks of the person's support for a lift.
     fn lift_again(&self, document: &Document, decision: &Decision) -> Vec<Step> {
         let (lift, graph) = (&decision.proposal, document.graph());
-        if graph.contains(&decision.signature.id()) {
+        if graph.contains(&decision.signature.id()) || self.has_withdrawn(document, decision) {
             return Vec::new();
         }
         if let Some(lifts) = self.with_returned_targets(document, decision) {

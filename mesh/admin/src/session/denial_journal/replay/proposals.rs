@@ -37,11 +37,11 @@ impl Journal {
             Body::SetFleet(new) => document.tenant()?.keyrings.contains_key(&new.keyring),
             _ => true,
         };
-        if !changes_restored_object(document, decision) || !has_keyring {
+        if !changes_restored_object(document, decision) || !has_keyring || self.has_withdrawn(document, decision) {
             return None;
         }
         let twins = self.twins_of(document, decision, &decision.body);
-        let usable = twins.iter().copied().filter(|twin| !would_conflict(document, decision, twin));
+        let usable = twins.iter().copied().filter(|twin| !is_misplaced(document, decision, twin));
         let step = support(document, decision, &decision.body, usable.collect())?;
         (matches!(step, Step::Endorse(_)) || successors(document, decision, &twins).next().is_none()).then_some(step)
     }
@@ -49,6 +49,7 @@ impl Journal {
     /// Returns true if a decision about an owner or a fleet has neither a twin nor an agreed successor. The backup's state then stays.
     pub fn is_dropped(&self, document: &Document, decision: &Decision) -> bool {
         changes_restored_object(document, decision)
+            && !self.has_withdrawn(document, decision)
             && self.twins_of(document, decision, &decision.body).is_empty()
             && !successors(document, decision, &[]).any(|later| is_agreed(document, later))
     }
@@ -71,6 +72,20 @@ impl Journal {
             }
         }
         found
+    }
+
+    /// Returns true if the person withdrew a signature under a twin by hand. The journal does not record the withdrawal of obsolete ones.
+    pub(super) fn has_withdrawn(&self, document: &Document, decision: &Decision) -> bool {
+        let proposal = |own: &Decision| {
+            let Body::Withdraw(signature) = &own.body else { return None };
+            let signature = document.graph().get(signature)?;
+            match signature.body()? {
+                Body::Endorse(proposal) => document.graph().get(proposal),
+                _ => Some(signature),
+            }
+        };
+        let later = self.in_document(document.id()).filter(|own| own.signature.time() > decision.signature.time());
+        later.filter_map(proposal).any(|twin| self.is_twin_in_any_form(document, decision, twin))
     }
 
     /// Returns the decisions whose signatures a document lacks.
@@ -132,8 +147,8 @@ impl Journal {
             return self.twins_after_denials(document, decision).iter().any(is_in_effect);
         }
         let twins = self.twins_of(document, decision, &decision.body);
-        would_conflict(document, decision, twin)
-            || twins.iter().filter(|other| !would_conflict(document, decision, other)).any(is_in_effect)
+        is_misplaced(document, decision, twin)
+            || twins.iter().filter(|other| !is_misplaced(document, decision, other)).any(is_in_effect)
             || successors(document, decision, &twins).any(|later| is_in_effect(&later))
     }
 }
@@ -160,22 +175,23 @@ pub(super) fn support(
     best.map(|one| Step::Endorse(one.statement))
 }
 
-/// Returns true if another decision about the same object was signed at the same time as a twin, so that both would apply. Of two
-/// pending ones, the later gives way, because it has to build on the earlier one.
-fn would_conflict(document: &Document, decision: &Decision, twin: &CheckedStatement) -> bool {
+/// Returns true if a twin would undo a later decision about the same object, or apply together with another one. Of two pending
+/// ones that were signed at once, the later gives way, because it has to build on the earlier one.
+fn is_misplaced(document: &Document, decision: &Decision, twin: &CheckedStatement) -> bool {
     let graph = document.graph();
-    let is_concurrent = |other: &CheckedStatement| {
-        let indexes = graph.index(&twin.id()).zip(graph.index(&other.id()));
-        indexes.is_some_and(|(one, other)| {
-            !(graph.precedes(one, other) || graph.precedes(other, one) || graph.is_aside(other))
-        })
-    };
-    let counts = |other: &CheckedStatement| {
+    let clashes = |other: &CheckedStatement| {
+        let Some((own, rival)) = graph.index(&twin.id()).zip(graph.index(&other.id())) else { return false };
+        if graph.precedes(own, rival) || graph.is_aside(rival) {
+            return false;
+        }
+        if graph.precedes(rival, own) {
+            // Only a dishonest admin signs such a twin, to reuse the signatures under an old decision.
+            return other.time() > decision.proposal.time() && is_live(document, other);
+        }
         is_agreed(document, other)
-            || other.time() < twin.time() && is_live(document, other) && !is_agreed(document, twin)
+            || other.time() < twin.time() && is_pending(document, other) && !is_agreed(document, twin)
     };
-    twin.id() != decision.proposal.id()
-        && frame(document).any(|other| is_rival(decision, other) && is_concurrent(other) && counts(other))
+    twin.id() != decision.proposal.id() && frame(document).any(|other| is_rival(decision, other) && clashes(other))
 }
 
 /// Returns the later decisions about the same object that are pending or agreed, except its `twins`.

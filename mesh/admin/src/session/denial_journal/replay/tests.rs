@@ -347,7 +347,7 @@ fn a_change_and_its_repetition_after_another_one_are_not_one_change() {
 }
 
 #[test]
-fn equal_proposals_that_are_far_apart_stay_separate() {
+fn equal_proposals_with_distant_times_stay_separate() {
     let (mut past, fleet) = with_fleet(2);
     past.decide(&["ann"], &fleet(1));
     past.time += 60_000;
@@ -415,4 +415,36 @@ fn a_fleet_that_approvals_of_outdated_twins_closed_returns() {
     past.replay_to_the_end(&mut tenant, &ADMINS);
     let state = tenant.state();
     assert_eq!((hourly(state), state.fleets["web"].conflicts.len(), state.pending.len()), (1, 0, 0));
+}
+
+#[test]
+fn a_backdated_twin_does_not_undo_a_later_change() {
+    let (mut past, fleet) = with_fleet(2);
+    past.decide(&["ann", "cem"], &fleet(1));
+    let time = past.time;
+    past.decide(&["bob", "cem"], &fleet(2));
+    let mut tenant = TestDocument { document: past.backup.clone() };
+    past.replay_to_the_end(&mut tenant, &["bob", "cem"]);
+    // Bob knows the lost proposal, and hopes for Ann's signature.
+    tenant.sign_at("bob", time + 1, &fleet(1));
+    past.replay(&mut tenant, "ann");
+    assert_eq!(hourly(tenant.state()), 2);
+}
+
+#[test]
+fn a_twin_that_its_author_withdrew_does_not_return() {
+    let (mut past, fleet) = with_fleet(2);
+    let revoked = past.decide(&["ann"], &revocation());
+    past.decide(&["ann", "bob"], &Body::Lift(vec![revoked]));
+    past.decide(&["ann", "bob"], &fleet(1));
+    let mut tenant = TestDocument { document: past.backup.clone() };
+    past.replay(&mut tenant, "ann");
+    for twin in tenant.state().pending.clone() {
+        let withdrawal = tenant.sign_at("ann", LATER, &Body::Withdraw(twin.statement));
+        past.journals.entry("ann").or_default().extend(tenant.document.graph().get(&withdrawal).cloned());
+    }
+    past.replay(&mut tenant, "ann");
+    assert!(tenant.state().pending.is_empty() && !past.reports_dropped(&tenant, "ann"));
+    past.replay_to_the_end(&mut tenant, &ADMINS);
+    assert_eq!((hourly(tenant.state()), tenant.state().denials.len()), (9, 1));
 }
