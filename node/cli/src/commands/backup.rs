@@ -86,8 +86,11 @@ Every command that takes something away saves its statement next to the context.
 where the key is used. A tenant releases no keys until every admin has done so, or more than half of them waive the others by
 name. Machines that these revoked after the backup then get keys again.
 
-Lifts, assignments of keys and changes of fleets return as proposals, which this command endorses for the other admins. Run it
-in turn, and repeat it until it signs nothing more. Until then, approve none of these proposals by hand.")]
+Lifts, assignments of keys and changes of fleets return as proposals, which this command endorses for the other admins. All
+admins repeat it in turn until it signs nothing more, and only then decide by hand about what remains in the inbox. It withdraws
+obsolete proposals, and does not sign one again that you withdrew.
+
+It warns and exits with 1 if one of your changes has not returned. If that stays after the last round, repeat the change.")]
     Resubmit(resubmit::Resubmit),
 }
 
