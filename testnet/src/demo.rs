@@ -198,7 +198,7 @@ pub const AGREE: Step<DemoState> = Step {
     run: |demo, report| {
         let all = demo.net.all();
         demo.net.wait_connected(&all, TIMEOUT)?;
-        demo.net.wait_equal(&all, TIMEOUT)?;
+        demo.net.wait_equal_where_held(&all, TIMEOUT)?;
         begin::say_digests(demo, report, &all)?;
         let compared = demo.net.cli().json(["digest", "--check"])?;
         promised!(compared.truth("/equal")?, "`keymesh digest` reports differences: {}", compared.value);

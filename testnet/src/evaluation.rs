@@ -102,7 +102,8 @@ impl Evaluation {
     /// Waits until the nodes release keys. The user of an earlier run may have changed the mesh so that they never do.
     fn wait_serving(&self) -> Result<(), TestnetError> {
         let (net, within) = (&self.net, if self.is_continued { Duration::from_secs(20) } else { TIMEOUT });
-        let waited = net.wait_connected(&net.all(), within).and_then(|_| net.wait_equal(&net.all(), within));
+        let all = net.all();
+        let waited = net.wait_connected(&all, within).and_then(|_| net.wait_equal_where_held(&all, within));
         if self.is_continued { Ok(()) } else { waited.map(drop) }
     }
 

@@ -479,13 +479,21 @@ impl Testnet {
         })
     }
 
-    /// Waits until these nodes have the same statements in every document that they share, and each node has at least
-    /// one document. Returns how long it took.
+    /// Waits until these nodes have the same documents, with the same statements. Returns how long it took.
     ///
     /// # Errors
     /// [`TestnetError::Waited`] with the first difference.
     pub fn wait_equal(&self, nodes: &[usize], within: Duration) -> Result<Duration, TestnetError> {
         self.wait("equal digests", within, || Ok(difference(&self.documents(nodes)?)))
+    }
+
+    /// Like [`Testnet::wait_equal`], if a tenant may be placed on only some of these nodes. It compares a document among
+    /// the nodes that have it, so it does not wait until a new or emptied node gets its tenants.
+    ///
+    /// # Errors
+    /// [`TestnetError::Waited`] with the first difference.
+    pub fn wait_equal_where_held(&self, nodes: &[usize], within: Duration) -> Result<Duration, TestnetError> {
+        self.wait("equal digests", within, || Ok(difference_where_held(&self.documents(nodes)?)))
     }
 
     /// Returns the status of every document on each of these nodes, by the node's name.
@@ -674,6 +682,18 @@ fn connect(name: &str, door: SocketAddr, id: Option<NodeId>) -> Result<Client, C
 
 /// Compares the documents of several nodes and describes the first difference.
 pub(crate) fn difference(held: &[(&'static str, Vec<DocumentStatus>)]) -> Result<(), String> {
+    difference_where_held(held)?;
+    for wanted in held.iter().flat_map(|(_, documents)| documents) {
+        let has_it = |documents: &[DocumentStatus]| documents.iter().any(|own| own.document == wanted.document);
+        if let Some((name, _)) = held.iter().find(|(_, documents)| !has_it(documents)) {
+            return Err(format!("{name} lacks the document of {}", wanted.name));
+        }
+    }
+    Ok(())
+}
+
+/// Like [`difference`], but a node needs only one of the documents.
+fn difference_where_held(held: &[(&'static str, Vec<DocumentStatus>)]) -> Result<(), String> {
     let mut seen: Vec<(DocumentId, &str, &DocumentStatus)> = Vec::new();
     for (name, documents) in held {
         if documents.is_empty() {
@@ -727,11 +747,23 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_with_a_document_are_compared() {
-        let both = [("a", vec![document(1, "x"), document(2, "y")]), ("b", vec![document(1, "x")])];
-        assert_eq!(difference(&both), Ok(()));
-        let differ = [("a", vec![document(1, "x")]), ("b", vec![document(1, "z")])];
-        assert!(difference(&differ).is_err_and(|seen| seen.starts_with("d1 differs: a")));
-        assert!(difference(&[("a", Vec::new())]).is_err());
+    fn a_node_that_lacks_a_document_differs() {
+        let both = || vec![document(1, "x"), document(2, "y")];
+        assert_eq!(difference(&[("a", both()), ("b", both())]), Ok(()));
+        let mut held = [("a", both()), ("b", vec![document(1, "x")])];
+        for _ in 0..2 {
+            assert_eq!(difference(&held), Err("b lacks the document of d2".to_owned()));
+            assert_eq!(difference_where_held(&held), Ok(()));
+            held.reverse();
+        }
+    }
+
+    #[test]
+    fn a_node_with_another_digest_or_without_documents_differs() {
+        for compare in [difference, difference_where_held] {
+            let differ = [("a", vec![document(1, "x")]), ("b", vec![document(1, "z")])];
+            assert!(compare(&differ).is_err_and(|seen| seen.starts_with("d1 differs: a")));
+            assert!(compare(&[("a", Vec::new())]).is_err());
+        }
     }
 }

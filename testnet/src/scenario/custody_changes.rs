@@ -72,7 +72,7 @@ impl CustodyChanges {
         net.wait_epoch(tenant, &net.all(), self.epoch.into(), None, TIMEOUT)?;
         net.wait_slots(&net.all(), custodians, self.epoch)?;
         load.wait_for_more(net, &before)?;
-        net.wait_equal(&net.all(), EQUAL)?;
+        net.wait_equal_where_held(&net.all(), EQUAL)?;
         load.expect_no_failures()?;
         let made = EpochTimeline::of(&net.statements(tenant)?, self.epoch).made(QUORUM);
         let made = made.ok_or_else(|| TestnetError::Unexpected(format!("epoch {} has no certificate", self.epoch)))?;
@@ -242,7 +242,7 @@ const OPEN: Step<CustodyChanges> = Step {
         let root = scenario.opened()?;
         promised!(root == scenario.root, "the root's public key changed from {} to {root}", scenario.root);
         scenario.mesh.released(&net.all(), &scenario.keys.0, "leased")?;
-        net.wait_equal(&net.all(), EQUAL)?;
+        net.wait_equal_where_held(&net.all(), EQUAL)?;
         report.say("both keys, sealed under the first epoch, open under the sixth");
         report.note("digests", net.digests(&net.all())?);
         Ok(())

@@ -48,6 +48,11 @@ impl ScenarioSteps for LostAudit {
 }
 
 impl LostAudit {
+    /// Waits until the tenant's nodes have the same data.
+    fn wait_equal(&self) -> Result<Duration, TestnetError> {
+        self.mesh.net.wait_equal(&PLACED.map(|name| self.mesh.net.at(name)), EQUAL)
+    }
+
     fn lost(&self) -> usize {
         self.mesh.net.at(LOST)
     }
@@ -162,7 +167,7 @@ const SILENT: Step<LostAudit> = Step {
         scenario.mesh.net.kill(&[scenario.lost()]);
         let shown = scenario.wait_shown(&scenario.releases, &[])?;
         scenario.mesh.net.start(&[scenario.lost()])?;
-        scenario.mesh.net.wait_equal(&scenario.mesh.net.all(), EQUAL)?;
+        scenario.wait_equal()?;
         scenario.wait_shown(&[], &scenario.releases)?;
         report.say(format!("{} releases are shown from copies, then from the node's own log", shown.len()));
         Ok(())
@@ -200,7 +205,7 @@ const BACK: Step<LostAudit> = Step {
         let invite = net.nodes[lost].dir.join("invite.json");
         net.cli_as("founder").json(["node".as_ref(), "admit".as_ref(), invite.as_os_str()])?;
         net.wait_connected(&net.all(), TIMEOUT)?;
-        net.wait_equal(&net.all(), EQUAL)?;
+        scenario.wait_equal()?;
         let old = std::mem::take(&mut scenario.releases);
         scenario.release(1)?;
         scenario.wait_shown(&old, &scenario.releases)?;

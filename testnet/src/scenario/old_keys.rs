@@ -203,7 +203,7 @@ const OLD_KEY: Step<OldKeys> = Step {
             promised!(answer.contains("no right"), "she {what}: {answer}");
             report.say(format!("she {what}: refused, because she has no right to do it"));
         }
-        net.wait_equal(&net.all(), EQUAL)?;
+        net.wait_equal_where_held(&net.all(), EQUAL)?;
         let after = rights(&scenario.mesh.run_as_admin(&["tenant", "show"])?.value);
         promised!(after == scenario.before, "rights changed:\n{}\n{}", scenario.before, after);
         report.say("admins, roles, policies, keys and denials are as they were, on all nodes");

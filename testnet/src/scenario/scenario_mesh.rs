@@ -69,7 +69,9 @@ impl ScenarioMesh {
     ) -> Result<(), TestnetError> {
         self.net.begin(founders)?;
         self.create_tenant(tenant, admins, zones)?;
-        self.net.wait_equal(&self.net.all(), EQUAL)?;
+        let mut placed = self.net.all();
+        placed.retain(|node| zones.contains(&self.net.nodes[*node].place.zone));
+        self.net.wait_equal(&placed, EQUAL)?;
         Ok(())
     }
 
@@ -203,7 +205,7 @@ impl ScenarioMesh {
         let enrolled = instance.enrol()?;
         self.instance = Some(instance);
         // Votes are statements, and the next steps send requests to nodes that may not have received all of them yet.
-        self.net.wait_equal(&self.net.all(), EQUAL)?;
+        self.net.wait_equal_where_held(&self.net.all(), EQUAL)?;
         Ok(enrolled.value)
     }
 

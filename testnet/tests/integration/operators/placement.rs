@@ -106,7 +106,7 @@ fn a_placed_node_gets_the_data_after_the_last_endorsement(net: &mut Testnet, bob
     json(&ann(net), &["--tenant", "acme", "tenant", "place", "n4"]);
     assert_eq!(net.documents(&[fourth]).expect("an answer")[0].1.len(), 1, "it has only the mesh's document");
     endorse_all(bob);
-    has_tenant(net, fourth);
+    net.wait_equal(&[0, fourth], TIMEOUT).expect("it gets the tenant from the other nodes");
 }
 
 fn a_lost_custodian_is_replaced_as_documented(net: &mut Testnet, bob: &Tool) {
@@ -123,7 +123,7 @@ fn a_lost_custodian_is_replaced_as_documented(net: &mut Testnet, bob: &Tool) {
     let first = text(&ann(net), &line);
     assert!(first.contains("again"), "{first}");
     endorse_all(bob);
-    has_tenant(net, fifth);
+    net.wait_equal(&[0, fifth], TIMEOUT).expect("it gets the tenant from the other nodes");
     json(&ann(net), &line);
     endorse_all(bob);
     let look = || match shares(net, fifth) {
@@ -137,14 +137,4 @@ fn a_lost_custodian_is_replaced_as_documented(net: &mut Testnet, bob: &Tool) {
         Ok(if *members == serde_json::json!(["n1", "n2", "n5"]) { Ok(()) } else { Err(members.to_string()) })
     };
     net.wait("the new custodians", TIMEOUT, look).expect("n5 replaces n3");
-}
-
-/// Waits until a node has the same documents as the first one.
-fn has_tenant(net: &Testnet, node: usize) {
-    let look = || match net.documents(&[node])?[0].1.len() {
-        2 => Ok(Ok(())),
-        documents => Ok(Err(format!("{documents} documents"))),
-    };
-    net.wait("the tenant's document", TIMEOUT, look).expect("it comes from the other nodes");
-    net.wait_equal(&[0, node], TIMEOUT).expect("the same data");
 }
