@@ -106,7 +106,7 @@ const GRANT: Step<OldKeys> = Step {
             "create",
             "payments/vault/eves",
         ])?;
-        net.wait_equal(&net.all(), EQUAL)?;
+        net.wait_equal_where_held(&net.all(), EQUAL)?;
         scenario.before = rights(&scenario.mesh.run_as_admin(&["tenant", "show"])?.value);
         Ok(())
     },
