@@ -39,6 +39,7 @@ pub mod node_killer;
 pub mod outputs;
 pub mod packages;
 pub mod planned;
+mod planned_crash;
 pub mod process;
 pub mod protocols;
 pub mod ready_mesh;

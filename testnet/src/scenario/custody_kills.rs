@@ -17,6 +17,7 @@ use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::epochs::EpochTimeline;
 use crate::error::{TestnetError, promised};
+use crate::planned_crash::PlannedCrash;
 use crate::report::{Observed, Step};
 use crate::testnet::{CaseSelection, TIMEOUT, Testnet};
 use crate::topology::{Place, THREE_CLOUDS};
@@ -25,6 +26,8 @@ use crate::topology::{Place, THREE_CLOUDS};
 const QUORUM: usize = 4;
 /// The time for which an agent retries, in seconds.
 const RETRY_SECONDS: u32 = 15;
+/// The number of refreshes in which a custodian has to reach a write. The others can complete one without its votes.
+const ATTEMPTS: usize = 10;
 /// The leader of the first ballot, which is the first member of the committee.
 const LEADER: &str = THREE_CLOUDS[0].name;
 /// The custodian that must send a deal in addition to the leader.
@@ -83,22 +86,30 @@ impl ScenarioSteps for CustodyKills {
 }
 
 impl CustodyKills {
-    /// Runs one refresh in which `victim` ends on one side of one write. Returns a row for the table.
+    /// Refreshes the shares until `victim` ends on one side of one write. Returns when the last refresh began.
+    fn refresh_until_end(&mut self, boundary: &Boundary, side: &str, victim: usize) -> Result<Instant, TestnetError> {
+        let (net, tenant) = (&self.mesh.net, self.mesh.tenant()?);
+        let crash = PlannedCrash::new(net, victim, boundary.at, side)?;
+        let cli = net.cli_at(tenant.admins[0], &net.others(victim)).with(["--tenant", &tenant.id]);
+        for _ in 0..ATTEMPTS {
+            self.epoch += 1;
+            let started = Instant::now();
+            cli.json(["root", "refresh"])?;
+            if crash.wait(tenant, self.epoch)? {
+                return Ok(started);
+            }
+            net.wait_epoch(tenant, &net.all(), self.epoch.into(), None, TIMEOUT)?;
+            net.wait_slots(&net.all(), &net.names(&net.all()), self.epoch)?;
+        }
+        Err(TestnetError::Unexpected(format!("the custodian voted in none of {ATTEMPTS} refreshes")))
+    }
+
+    /// Completes a refresh in which `victim` ends on one side of one write. Returns a row for the table.
     fn kill(&mut self, boundary: &Boundary, side: &str, victim: usize) -> Result<Value, TestnetError> {
-        self.epoch += 1;
+        let started = self.refresh_until_end(boundary, side, victim)?;
         let net = &self.mesh.net;
         let (tenant, others, name) = (self.mesh.tenant()?, net.others(victim), net.nodes[victim].place.name);
         let load = self.mesh.load()?;
-        let plan = json!({ "at": boundary.at, "side": side, "nth": 1 });
-        let _planned: Value = net.nodes[victim].client()?.post_json("/v1/testing/crash", &plan)?;
-        let started = Instant::now();
-        let cli = net.cli_at(tenant.admins[0], &others).with(["--tenant", &tenant.id]);
-        cli.json(["root", "refresh"])?;
-        net.wait(&format!("the end of {name} {side} {}", boundary.at), TIMEOUT, || {
-            let mut runs = true;
-            net.with_processes(&[victim], |process| runs = process.ended().is_none());
-            Ok(if runs { Err(format!("it still runs after {} ms", started.elapsed().as_millis())) } else { Ok(()) })
-        })?;
         let ended = started.elapsed();
         let before = load.given();
         net.start(&[victim])?;

@@ -7,7 +7,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
@@ -15,6 +15,7 @@ use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh, say_refused};
 use crate::epochs::EpochTimeline;
 use crate::error::{TestnetError, promised};
+use crate::planned_crash::PlannedCrash;
 use crate::report::{Observed, Step};
 use crate::setup::Tenant;
 use crate::testnet::{CaseSelection, TIMEOUT, Testnet};
@@ -33,41 +34,45 @@ const INSTANCE: &str = "i-0aaaaaaaaaaaaaaa1";
 
 /// A recovery in which a new custodian ends at a write.
 struct Case {
-    /// The name of its tenant, and of the only admin.
-    tenant: &'static str,
     at: &'static str,
     side: &'static str,
     /// The custodian that makes the write. The first one leads.
     node: &'static str,
 }
 
-const fn case(tenant: &'static str, at: &'static str, side: &'static str, node: &'static str) -> Case {
-    Case { tenant, at, side, node }
+const fn case(at: &'static str, side: &'static str, node: &'static str) -> Case {
+    Case { at, side, node }
 }
 
 /// Both sides of every write of a new custodian.
 static CASES: [Case; 18] = [
-    case("t1", "offer-key", "after", "gcp-2"),
-    case("t2", "call-deals", "before", "aws-2"),
-    case("t3", "commit", "after", "azure-2"),
-    case("t4", "key-slot", "before", "gcp-2"),
-    case("t5", "key-slot", "after", "azure-2"),
-    case("t6", "offer-key", "before", "azure-2"),
-    case("t7", "call-deals", "after", "aws-2"),
-    case("t8", "propose", "before", "aws-2"),
-    case("t9", "propose", "after", "aws-2"),
-    case("t10", "prepare", "before", "gcp-2"),
-    case("t11", "prepare", "after", "azure-2"),
-    case("t12", "commit", "before", "gcp-2"),
-    case("t13", "share-slot", "before", "azure-2"),
-    case("t14", "share-slot", "after", "gcp-2"),
-    case("t15", "hold", "before", "azure-2"),
-    case("t16", "hold", "after", "gcp-2"),
-    case("t17", "key-erased", "before", "azure-2"),
-    case("t18", "key-erased", "after", "gcp-2"),
+    case("offer-key", "after", "gcp-2"),
+    case("call-deals", "before", "aws-2"),
+    case("commit", "after", "azure-2"),
+    case("key-slot", "before", "gcp-2"),
+    case("key-slot", "after", "azure-2"),
+    case("offer-key", "before", "azure-2"),
+    case("call-deals", "after", "aws-2"),
+    case("propose", "before", "aws-2"),
+    case("propose", "after", "aws-2"),
+    case("prepare", "before", "gcp-2"),
+    case("prepare", "after", "azure-2"),
+    case("commit", "before", "gcp-2"),
+    case("share-slot", "before", "azure-2"),
+    case("share-slot", "after", "gcp-2"),
+    case("hold", "before", "azure-2"),
+    case("hold", "after", "gcp-2"),
+    case("key-erased", "before", "azure-2"),
+    case("key-erased", "after", "gcp-2"),
 ];
 /// The number of these in a sample.
 const SAMPLE: usize = 3;
+/// The names of the cases' tenants, and of their only admins. Some are spare: a case is repeated with the next tenant if
+/// two new custodians complete the recovery before the third one votes.
+static TENANTS: [&str; 24] = [
+    "t1", "t2", "t3", "t4", "t5", "t6", "t7", "t8", "t9", "t10", "t11", "t12", "t13", "t14", "t15", "t16", "t17",
+    "t18", "t19", "t20", "t21", "t22", "t23", "t24",
+];
 
 /// State that the steps share.
 #[derive(Debug)]
@@ -177,33 +182,32 @@ impl Recovery {
         Ok(())
     }
 
-    /// Recovers the root of a tenant while a new custodian ends at a write. Returns a row for the report.
-    fn kill(&self, case: &Case, tenant: &Tenant) -> Result<Value, TestnetError> {
+    /// Recovers the root of a tenant while a new custodian ends at a write. Returns a row for the report, or `None` if the
+    /// custodian left out that write.
+    fn kill(&self, case: &Case, tenant: &Tenant) -> Result<Option<Value>, TestnetError> {
         let net = &self.mesh.net;
         let victim = net.at(case.node);
-        let plan = json!({ "at": case.at, "side": case.side, "nth": 1 });
-        let _planned: Value = net.nodes[victim].client()?.post_json("/v1/testing/crash", &plan)?;
+        let crash = PlannedCrash::new(net, victim, case.at, case.side)?;
         let started = Instant::now();
         let mut has_ended = false;
-        let mut restart = || -> Result<(), TestnetError> {
-            let mut runs = true;
-            net.with_processes(&[victim], |process| runs = process.ended().is_none());
-            if !runs {
+        self.recover(tenant, || {
+            if crash.has_ended() {
                 has_ended = true;
                 net.start(&[victim])?;
             }
             Ok(())
-        };
-        self.recover(tenant, &mut restart)?;
-        // The last writes follow after the new custodians have their shares.
-        std::thread::sleep(Duration::from_millis(500));
-        restart()?;
-        promised!(has_ended, "{} did not reach {} {}", case.node, case.side, case.at);
+        })?;
+        // The other two can complete the recovery without this custodian, and its last writes follow later.
+        if !has_ended && crash.wait(tenant, 1)? {
+            has_ended = true;
+            net.start(&[victim])?;
+        }
         let committee = net.wait_epoch(tenant, &self.left(), 1, None, TIMEOUT)?;
         let certified = EpochTimeline::of(&net.statements(tenant)?, 1).certified(QUORUM).len();
         promised!(certified == 1, "{certified} transcripts have a certificate");
         let took = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Ok(json!({ "at": case.at, "side": case.side, "node": case.node, "ms": took, "committee": committee }))
+        let row = json!({ "at": case.at, "side": case.side, "node": case.node, "ms": took, "committee": committee });
+        Ok(has_ended.then_some(row))
     }
 }
 
@@ -237,8 +241,9 @@ const HOLDERS_NAMED: Step<Recovery> = Step {
         let mut zones: Vec<&str> = scenario.mesh.net.nodes.iter().map(|node| node.place.zone).collect();
         zones.sort_unstable();
         zones.dedup();
-        for case in scenario.cases() {
-            let tenant = scenario.mesh.net.create_tenant(case.tenant, &[case.tenant], &zones)?;
+        let spare = TENANTS.len() - CASES.len();
+        for name in &TENANTS[..scenario.cases().len() + spare] {
+            let tenant = scenario.mesh.net.create_tenant(name, &[name], &zones)?;
             scenario.mesh.net.wait_equal(&scenario.mesh.net.all(), EQUAL)?;
             scenario.mesh.net.create_root(&tenant, &FORMER, 2)?;
             scenario.name_holders(&tenant)?;
@@ -306,12 +311,13 @@ const KILLS: Step<Recovery> = Step {
     name: "kills",
     title: "The same for other tenants, while a new custodian ends at each write and is restarted",
     run: |scenario, report| {
-        let mut table = Vec::new();
-        for (case, tenant) in scenario.cases().iter().zip(&scenario.tenants) {
-            let row = scenario.kill(case, tenant).map_err(|error| {
-                TestnetError::Unexpected(format!("{} ended {} {}: {error}", case.node, case.side, case.at))
-            })?;
-            report.say(format!("{} ended {} {}: recovered after {} ms", case.node, case.side, case.at, row["ms"]));
+        let (mut table, mut tenants) = (Vec::new(), scenario.tenants.iter());
+        for case in scenario.cases() {
+            let what = format!("{} ended {} {}", case.node, case.side, case.at);
+            let row = tenants.find_map(|tenant| scenario.kill(case, tenant).transpose());
+            let row = row.unwrap_or_else(|| Err(TestnetError::Unexpected("no spare tenant is left".to_owned())));
+            let row = row.map_err(|error| TestnetError::Unexpected(format!("{what}: {error}")))?;
+            report.say(format!("{what}: recovered after {} ms", row["ms"]));
             table.push(row);
         }
         report.note("kills", table);

@@ -13,11 +13,12 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use keymesh_mesh::warning::OLD_DISK;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh, say_refused};
 use crate::error::{TestnetError, promised};
+use crate::planned_crash::PlannedCrash;
 use crate::process::Process;
 use crate::report::Step;
 use crate::testnet::{TIMEOUT, Testnet};
@@ -228,17 +229,12 @@ const TWICE: Step<RestoredBackup> = Step {
         net.start(&[old])?;
         net.wait_connected(&net.all(), TIMEOUT)?;
         // The first machine signs a statement and ends before it sends it. Then the second one takes part.
-        let plan = json!({ "at": "offer-key", "side": "after", "nth": 1 });
-        let _planned: Value = net.nodes[old].client()?.post_json("/v1/testing/crash", &plan)?;
+        let crash = PlannedCrash::new(net, old, "offer-key", "after")?;
         scenario.epoch += 1;
         let tenant = scenario.mesh.tenant()?;
         let cli = net.cli_at(tenant.admins[0], &others).with(["--tenant", &tenant.id]);
         cli.json(["root", "refresh"])?;
-        net.wait(&format!("the end of {OLD}"), EQUAL, || {
-            let mut runs = true;
-            net.with_processes(&[old], |process| runs = process.ended().is_none());
-            Ok(if runs { Err("it still runs".to_owned()) } else { Ok(()) })
-        })?;
+        crash.wait(tenant, scenario.epoch)?;
         let log = net.dir.join("logs").join("clone.log");
         let run = || {
             let mut command = Command::new(&net.binaries.keymesh);
