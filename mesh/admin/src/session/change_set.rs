@@ -33,10 +33,10 @@ use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::{self, EqualProposal};
 use super::final_rights::settled_document;
-use super::known_admins;
 use super::partial_tenant::PartialTenant;
 use super::right::Right;
 use super::spread::AwaitedChange;
+use super::{known_admins, partition};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
 use crate::text::format::list_words;
@@ -72,8 +72,13 @@ pub trait BaseState {
         })
     }
 
+    /// Returns the whole document with the nodes that showed it, if it was read.
+    fn fetched(&self) -> Option<&FetchedDocument>;
+
     /// Returns the whole document, if it was read.
-    fn whole_document(&self) -> Option<&Document>;
+    fn whole_document(&self) -> Option<&Document> {
+        self.fetched().map(|fetched| &fetched.document)
+    }
 
     /// Returns the pending proposal that `who` can support instead of proposing `body`. `unsent` are the statements
     /// that were signed here.
@@ -87,11 +92,6 @@ pub trait BaseState {
 
     /// Returns a statement of the document, if it was read.
     fn find(&self, id: &StatementId) -> Option<&CheckedStatement>;
-
-    /// Returns the statements that a door needs to accept the `signed` ones, including these.
-    fn statements_for(&self, _: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        signed.to_vec()
-    }
 
     /// Reads the document again, to see what has changed since.
     fn reread(&mut self, env: &Env) -> Result<(), AdminError>;
@@ -278,8 +278,11 @@ impl<G: BaseState> ChangeSet<G> {
     pub fn send(self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
         let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
         let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
-        let needed =
-            self.doors.iter().map(|door| (door.address, self.held.statements_for(door, &statements))).collect();
+        let needed_by = |door| match self.held.fetched() {
+            Some(held) => partition::statements_for(held, door, &statements),
+            None => statements.clone(),
+        };
+        let needed = self.doors.iter().map(|door| (door.address, needed_by(door))).collect();
         self.deliver(env, &needed, targets)
     }
 
@@ -291,15 +294,23 @@ impl<G: BaseState> ChangeSet<G> {
         targets: NodeSelection,
     ) -> Result<SubmitReport<G>, AdminError> {
         self.record_denials(env);
-        let (mesh, blobs) = (env.mesh()?, std::mem::take(&mut self.blobs));
-        let statements = |door: &Door| needed[&door.address].clone();
+        let (mesh, mut blobs) = (env.mesh()?, std::mem::take(&mut self.blobs));
+        let fetched = self.held.fetched();
+        blobs.extend(fetched.into_iter().flat_map(|held| partition::ciphertexts(env, held, &*self.signer)));
+        let deliver = |doors: &[Door], targets| {
+            let delivered = connect::deliver(env, doors, |door| needed[&door.address].clone(), &blobs, targets);
+            delivered.map_err(|error| match fetched {
+                Some(held) => partition::advise(held, error),
+                None => error,
+            })
+        };
         let mut signed = self.changes.iter().filter_map(|change| change.signed.as_ref()?.body());
         if self.is_raced && signed.clone().next().is_some() && !signed.any(|body| self.takes_away(body)) {
             let mut in_order = self.doors.clone();
             in_order.sort_by_key(|door| (door.node, door.address));
-            connect::deliver(env, &in_order, statements, &blobs, NodeSelection::First)?;
+            deliver(&in_order, NodeSelection::First)?;
         }
-        let mut delivery = connect::deliver(env, &self.doors, statements, &blobs, targets)?;
+        let mut delivery = deliver(&self.doors, targets)?;
         let is_new = self.changes.iter().any(|change| change.signed.is_some());
         let confirmation = Confirmation::of(env, if is_new { self.storing_nodes() } else { BTreeSet::new() });
         let send = |door: &Door| connect::deliver_to(env, door, mesh, &needed[&door.address], &blobs).ok();
@@ -518,13 +529,8 @@ impl BaseState for FetchedDocument {
         status_of(&self.document, &about) == StatementStatus::Agreed
     }
 
-    fn whole_document(&self) -> Option<&Document> {
-        Some(&self.document)
-    }
-
-    /// In a partition, each side lacks parents that the other side showed.
-    fn statements_for(&self, door: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        if self.doors.contains(door) && self.is_split() { self.lacking(door) } else { signed.to_vec() }
+    fn fetched(&self) -> Option<&FetchedDocument> {
+        Some(self)
     }
 
     fn equal_proposal(

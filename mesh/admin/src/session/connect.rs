@@ -27,14 +27,14 @@ use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::entries::StatementPage;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId, StatementId, TenantId};
-use keymesh_wire::limits::BODY_BYTES;
 use keymesh_wire::sign::Signer;
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::env::{Door, Env};
 use super::folding::{InvalidAnswer, fold, merge};
 use super::vouching::nodes_to_vouch;
-use super::{known_admins, tenant_lookup};
+use super::{batches, known_admins, tenant_lookup};
 use crate::error::{AdminError, ErrorKind, without_address};
 
 /// Time for which a command sends the same statements again if a node accepts no more for now.
@@ -43,9 +43,6 @@ const THROTTLED_TIMEOUT: Duration = Duration::from_secs(60);
 const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
 /// Time after which the next node gets statements that one node refused as a conflict.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(1);
-
-/// Size of the statements in one request. Base64 makes them a third longer, and a blob of maximum size has to fit, too.
-const BATCH_BYTES: usize = BODY_BYTES / 2;
 
 /// A document as fetched from nodes.
 #[derive(Debug, Clone)]
@@ -74,6 +71,17 @@ impl FetchedDocument {
         let lacks = |id: &StatementId| returned.is_none_or(|returned| !returned.contains(id));
         let entries = self.document.graph().entries().iter().map(|entry| &entry.statement);
         entries.filter(|statement| lacks(&statement.id())).map(|statement| statement.bytes().to_vec()).collect()
+    }
+
+    /// Returns the statements that some door did not show, parents first.
+    pub fn not_everywhere(&self) -> impl Iterator<Item = &CheckedStatement> {
+        let all = self.document.graph().entries().iter().map(|entry| &entry.statement);
+        all.filter(|statement| self.shown.values().any(|shown| !shown.contains(&statement.id())))
+    }
+
+    /// Returns true if a door showed this statement.
+    pub fn has_shown(&self, door: &Door, statement: &StatementId) -> bool {
+        self.shown.get(&door.address).is_some_and(|shown| shown.contains(statement))
     }
 
     /// Returns true if no door showed all that the others showed.
@@ -583,10 +591,8 @@ pub fn deliver_to(
 ) -> Result<NodeId, ClientError> {
     let mut client = open(env, door, mesh)?;
     let node = client.node();
-    // A node that lacks nothing only has to accept the connection, because it would reject an empty request.
-    let batches = batches(statements, blobs);
-    let batches: Vec<&Submit> =
-        batches.iter().filter(|batch| !(batch.statements.is_empty() && batch.blobs.is_empty())).collect();
+    // A node that lacks nothing gets no request, and only has to accept the connection.
+    let batches = batches::pack(statements, blobs);
     // A node accepts many statements of one author only as fast as blocks make room for them.
     let until = env.platform.instant() + THROTTLED_TIMEOUT;
     let mut post = |batch: &Submit| loop {
@@ -621,40 +627,13 @@ pub fn deliver_to(
 pub fn submit_again(client: &mut Client, held: &FetchedDocument) -> Result<(), ClientError> {
     let entries = held.document.graph().entries().iter();
     let statements: Vec<Vec<u8>> = entries.map(|entry| entry.statement.bytes().to_vec()).collect();
-    for batch in batches(&statements, &[]) {
+    for batch in batches::pack(&statements, &[]) {
         match client.post_json("/v1/statements", &batch).map(|_: Submitted| ()) {
             Err(error) if error.retryable() => return Err(error),
             Ok(()) | Err(_) => {}
         }
     }
     Ok(())
-}
-
-/// Packs statements, then ciphertexts, into requests below the size limit of a door.
-fn batches(statements: &[Vec<u8>], blobs: &[Vec<u8>]) -> Vec<Submit> {
-    let mut batches = vec![Submit::default()];
-    let mut used = 0;
-    let mut make_space = |bytes: &[u8], batches: &mut Vec<Submit>| {
-        if used > 0 && used + bytes.len() > BATCH_BYTES {
-            batches.push(Submit::default());
-            used = 0;
-        }
-        used += bytes.len();
-    };
-    // Ciphertexts go last, because a node keeps only those that a statement names.
-    for statement in statements {
-        make_space(statement, &mut batches);
-        if let Some(batch) = batches.last_mut() {
-            batch.statements.push(statement.clone());
-        }
-    }
-    for blob in blobs {
-        make_space(blob, &mut batches);
-        if let Some(batch) = batches.last_mut() {
-            batch.blobs.push(blob.clone());
-        }
-    }
-    batches
 }
 
 /// Returns the errors of nodes that did not accept statements, by node name.
@@ -664,19 +643,3 @@ pub fn unreached(errors: &[(Door, ClientError)]) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod dishonest_nodes;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn requests_stay_below_the_size_limit_of_a_door() {
-        let statements: Vec<Vec<u8>> = (0..20).map(|_| vec![0; 30_000]).collect();
-        let batches = batches(&statements, &[vec![0; 65_000]]);
-        assert_eq!(batches.iter().map(|batch| batch.statements.len()).sum::<usize>(), 20);
-        assert!(batches.last().is_some_and(|batch| batch.blobs.len() == 1));
-        for batch in &batches {
-            assert!(serde_json::to_vec(batch).expect("JSON").len() < BODY_BYTES);
-        }
-    }
-}

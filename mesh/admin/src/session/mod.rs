@@ -7,6 +7,7 @@
 pub mod address_cache;
 pub mod audit_log;
 pub mod author;
+mod batches;
 pub mod change_set;
 pub mod clock;
 pub mod committee;
@@ -34,6 +35,7 @@ pub mod node_levels;
 pub mod node_reports;
 pub mod partial_change_set;
 pub mod partial_tenant;
+mod partition;
 pub mod places;
 pub mod presence;
 pub mod revoked_rights;

@@ -3,8 +3,8 @@
 //! A custodian provides their parents. The signer's right is checked against the tenant's overview, so that the user
 //! learns of a missing right at once; every node checks it again when it receives the statement.
 
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::graph::Insertion;
-use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
@@ -15,7 +15,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
 use super::change_set::{BaseState, not_entitled};
-use super::connect::{self, NodeSelection};
+use super::connect::{self, FetchedDocument, NodeSelection};
 use super::env::Env;
 use super::equal_proposal::EqualProposal;
 use super::partial_tenant::{PartialTenant, Source};
@@ -130,9 +130,9 @@ impl BaseState for PartialTenant {
         }
     }
 
-    fn whole_document(&self) -> Option<&Document> {
+    fn fetched(&self) -> Option<&FetchedDocument> {
         match &self.source {
-            Source::Whole(held) => Some(&held.document),
+            Source::Whole(held) => Some(held),
             Source::Quorum(_) => None,
         }
     }

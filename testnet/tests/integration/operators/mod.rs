@@ -16,6 +16,7 @@ mod health;
 mod lifetimes;
 mod memory;
 mod owners;
+mod partition;
 mod people;
 mod permanent;
 mod placement;
