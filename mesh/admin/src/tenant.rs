@@ -245,7 +245,9 @@ pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, 
         statements.push(founders_choice(env, &statement, &adoption)?.bytes().to_vec());
     }
     Ok(Draft::with(statements).changes([planned]).step(move |env, statements| {
-        let delivery = connect::deliver(env, &doors, |_| statements.clone(), &[], NodeSelection::All)?;
+        let mesh = env.mesh()?;
+        let send = |door: &_| connect::deliver_to(env, door, mesh, &statements, &[]);
+        let delivery = connect::deliver(env, &doors, send, NodeSelection::All)?;
         Confirmation::of(env, placed.iter().map(|(card, _)| card.node).collect()).conclude(env, &delivery);
         // A name that several tenants have is not saved, so that every use looks it up and reports the ambiguity.
         match namesakes.is_empty() {

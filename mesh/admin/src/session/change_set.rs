@@ -33,10 +33,11 @@ use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::{self, EqualProposal};
 use super::final_rights::settled_document;
+use super::known_admins;
 use super::partial_tenant::PartialTenant;
+use super::partition::OtherSides;
 use super::right::Right;
 use super::spread::AwaitedChange;
-use super::{known_admins, partition};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
 use crate::text::format::list_words;
@@ -278,11 +279,7 @@ impl<G: BaseState> ChangeSet<G> {
     pub fn send(self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
         let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
         let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
-        let needed_by = |door| match self.held.fetched() {
-            Some(held) => partition::statements_for(held, door, &statements),
-            None => statements.clone(),
-        };
-        let needed = self.doors.iter().map(|door| (door.address, needed_by(door))).collect();
+        let needed = self.doors.iter().map(|door| (door.address, statements.clone())).collect();
         self.deliver(env, &needed, targets)
     }
 
@@ -294,16 +291,10 @@ impl<G: BaseState> ChangeSet<G> {
         targets: NodeSelection,
     ) -> Result<SubmitReport<G>, AdminError> {
         self.record_denials(env);
-        let (mesh, mut blobs) = (env.mesh()?, std::mem::take(&mut self.blobs));
-        let fetched = self.held.fetched();
-        blobs.extend(fetched.into_iter().flat_map(|held| partition::ciphertexts(env, held, &*self.signer)));
-        let deliver = |doors: &[Door], targets| {
-            let delivered = connect::deliver(env, doors, |door| needed[&door.address].clone(), &blobs, targets);
-            delivered.map_err(|error| match fetched {
-                Some(held) => partition::advise(held, error),
-                None => error,
-            })
-        };
+        let (mesh, blobs, others) = (env.mesh()?, std::mem::take(&mut self.blobs), self.other_sides(env));
+        let send = |door: &Door| others.deliver_to(env, door, mesh, &needed[&door.address], &blobs);
+        let deliver =
+            |doors: &[Door], targets| connect::deliver(env, doors, send, targets).map_err(|error| others.advise(error));
         let mut signed = self.changes.iter().filter_map(|change| change.signed.as_ref()?.body());
         if self.is_raced && signed.clone().next().is_some() && !signed.any(|body| self.takes_away(body)) {
             let mut in_order = self.doors.clone();
@@ -313,7 +304,7 @@ impl<G: BaseState> ChangeSet<G> {
         let mut delivery = deliver(&self.doors, targets)?;
         let is_new = self.changes.iter().any(|change| change.signed.is_some());
         let confirmation = Confirmation::of(env, if is_new { self.storing_nodes() } else { BTreeSet::new() });
-        let send = |door: &Door| connect::deliver_to(env, door, mesh, &needed[&door.address], &blobs).ok();
+        let send = |door: &Door| send(door).ok();
         // The first node cannot delay the change, because the others get it before the wait. A node that lacked its parents
         // accepts it after the wait.
         confirmation.complete(&mut delivery, &self.doors, send);
@@ -326,6 +317,14 @@ impl<G: BaseState> ChangeSet<G> {
         confirmation.complete(&mut delivery, &self.doors, send);
         let unconfirmed = confirmation.conclude(env, &delivery);
         Ok(self.sent(delivery, unconfirmed))
+    }
+
+    /// Returns what the nodes need from each other to accept the changes.
+    fn other_sides(&self, env: &Env) -> OtherSides {
+        let signed =
+            self.changes.iter().filter_map(|change| change.signed.as_ref()).map(CheckedStatement::id).collect();
+        let read = |held| OtherSides::read(env, held, &self.doors, &*self.signer, &signed);
+        self.held.fetched().map(read).unwrap_or_default()
     }
 
     /// Returns true if a statement can take something away, so that no node's refusal may hold it back (I4).

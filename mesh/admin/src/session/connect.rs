@@ -532,20 +532,16 @@ impl Delivery {
     }
 }
 
-/// Sends each door its statements, parents first, and the ciphertexts that they name: to the first door that accepts
-/// them, or to all.
+/// Delivers statements with `send`, such as [`deliver_to`]: to the first door that accepts them, or to all.
 ///
 /// # Errors
 /// If no door accepted them.
 pub fn deliver(
     env: &Env,
     doors: &[Door],
-    statements: impl Fn(&Door) -> Vec<Vec<u8>> + Sync,
-    blobs: &[Vec<u8>],
+    send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync,
     targets: NodeSelection,
 ) -> Result<Delivery, AdminError> {
-    let mesh = env.mesh()?;
-    let send = |door: &Door| deliver_to(env, door, mesh, &statements(door), blobs);
     let mut delivery = Delivery::default();
     match targets {
         NodeSelection::First => {
@@ -581,7 +577,7 @@ pub fn deliver(
     Ok(delivery)
 }
 
-/// Sends statements and ciphertexts to one door. Returns the node that accepted them.
+/// Sends statements, parents first, and their ciphertexts to one door. Returns the node that accepted them.
 pub fn deliver_to(
     env: &Env,
     door: &Door,

@@ -1,36 +1,106 @@
 //! Changes that are signed while nodes have different statements, as during a partition.
 //!
 //! Such a change builds on the statements of all sides, so no node has all its parents. The command therefore gives each
-//! side the statements and ciphertexts of the others.
+//! side the statements and ciphertexts of the others first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use keymesh_client::error::ClientError;
 use keymesh_wire::api::Blob;
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::BlobHash;
+use keymesh_wire::error::Code;
+use keymesh_wire::ids::{BlobHash, MeshId, NodeId, StatementId};
 use keymesh_wire::sign::Signer;
 
 use super::connect::{self, FetchedDocument};
 use super::env::{Door, Env};
-use crate::error::{AdminError, ErrorKind};
+use crate::error::AdminError;
 
 /// Time for reading the ciphertexts of one node. A revocation must not wait long for a node that is slow on purpose.
 const READ_TIME: Duration = Duration::from_secs(10);
 
-/// Returns the statements that a door needs to accept the `signed` ones, including these.
-pub fn statements_for(held: &FetchedDocument, door: &Door, signed: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    if !held.is_split() {
-        return signed.to_vec();
+/// What each door needs from the other sides. It is empty unless the nodes are split.
+#[derive(Debug, Default)]
+pub struct OtherSides {
+    statements: BTreeMap<SocketAddr, Vec<Vec<u8>>>,
+    blobs: Vec<Vec<u8>>,
+    /// True if a node did not get a change because it refused these statements, such as a key that exceeds a quota.
+    was_refused: AtomicBool,
+}
+
+impl OtherSides {
+    /// Collects what `doors` may lack, except the statements that were `signed` here.
+    pub fn read(
+        env: &Env,
+        held: &FetchedDocument,
+        doors: &[Door],
+        signer: &dyn Signer,
+        signed: &BTreeSet<StatementId>,
+    ) -> Self {
+        if !held.is_split() {
+            return Self::default();
+        }
+        // A door that was not queried can be on any side, so it gets the statements of all.
+        let needed_by = |door: &Door| {
+            let others = held.not_everywhere().filter(|statement| !signed.contains(&statement.id()));
+            let lacking = others.filter(|statement| !held.has_shown(door, &statement.id()));
+            (door.address, lacking.map(|statement| statement.bytes().to_vec()).collect())
+        };
+        let statements = doors.iter().map(needed_by).collect();
+        Self { statements, blobs: ciphertexts(env, held, signer), was_refused: AtomicBool::default() }
     }
-    // A door that was not queried can be on any side.
-    let lacking = held.not_everywhere().filter(|statement| !held.has_shown(door, &statement.id()));
-    lacking.map(|statement| statement.bytes().to_vec()).collect()
+
+    /// Sends a door what it needs from the other sides, and then a change. Returns the node that accepted the change.
+    ///
+    /// The two go in separate requests, because a node looks for conflicts only in a request with one author's grants.
+    pub fn deliver_to(
+        &self,
+        env: &Env,
+        door: &Door,
+        mesh: MeshId,
+        statements: &[Vec<u8>],
+        blobs: &[Vec<u8>],
+    ) -> Result<NodeId, ClientError> {
+        let send = |statements: &[Vec<u8>], blobs: &[Vec<u8>]| connect::deliver_to(env, door, mesh, statements, blobs);
+        let Some(others) = self.statements.get(&door.address).filter(|others| !others.is_empty()) else {
+            return send(statements, blobs);
+        };
+        let refusal = match send(others, &self.blobs) {
+            Ok(_) => return send(statements, blobs),
+            Err(error) if error.code().is_none() => return Err(error),
+            Err(refusal) => refusal,
+        };
+        // Gossip may have brought the parents in the meantime.
+        let answer = match send(statements, blobs) {
+            Err(error) if error.code() == Some(Code::Malformed) => match refusal.code() {
+                // The sides conflict with each other. That must not hold back a restriction.
+                Some(Code::Ambiguous) => send(&[others, statements].concat(), &[&self.blobs, blobs].concat()),
+                _ => Err(refusal),
+            },
+            answer => return answer,
+        };
+        self.was_refused.fetch_or(answer.is_err(), Ordering::Relaxed);
+        answer
+    }
+
+    /// Adds advice to the error of a change that no node accepted, if that is because of the other sides.
+    pub fn advise(&self, error: AdminError) -> AdminError {
+        if !self.was_refused.load(Ordering::Relaxed) {
+            return error;
+        }
+        error.hint(
+            "the nodes have different statements, as during a partition (`keymesh digest`). Repeat the command with \
+             --node IP:PORT for the nodes of one side; a revocation, suspension or halt once for each side",
+        )
+    }
 }
 
 /// Reads the ciphertexts that the nodes need to accept each other's statements, as far as they show them in time.
-pub fn ciphertexts(env: &Env, held: &FetchedDocument, signer: &dyn Signer) -> Vec<Vec<u8>> {
-    let Some(tenant) = held.document.tenant().filter(|_| held.is_split()) else { return Vec::new() };
+fn ciphertexts(env: &Env, held: &FetchedDocument, signer: &dyn Signer) -> Vec<Vec<u8>> {
+    let Some(tenant) = held.document.tenant() else { return Vec::new() };
     let (mut blobs, mut read) = (Vec::new(), BTreeSet::new());
     for door in &held.doors {
         let shown = held.not_everywhere().filter(|statement| held.has_shown(door, &statement.id()));
@@ -50,16 +120,4 @@ pub fn ciphertexts(env: &Env, held: &FetchedDocument, signer: &dyn Signer) -> Ve
         }
     }
     blobs
-}
-
-/// Adds advice to the error of a change that no node accepted, if the nodes differ. A node can refuse a statement of the
-/// other side, for example a key that exceeds a quota.
-pub fn advise(held: &FetchedDocument, error: AdminError) -> AdminError {
-    if error.kind != ErrorKind::Refused || !held.is_split() {
-        return error;
-    }
-    error.hint(
-        "the nodes have different statements, as during a partition (`keymesh digest`). Repeat the command with \
-         --node IP:PORT for the nodes of one side; a revocation, suspension or halt once for each side",
-    )
 }

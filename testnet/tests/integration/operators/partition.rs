@@ -1,9 +1,13 @@
 //! Commands that reach both sides of a partition, after each side has changed the tenant.
 
+use std::sync::Arc;
+
+use keymesh_admin::{Env, Options, Unattended, namespace};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{TIMEOUT, Testnet};
 use keymesh_testnet::tool::{Answer, Tool};
+use keymesh_wire::time::Millis;
 use serde_json::json;
 
 const SIDES: [&[usize]; 2] = [&[0], &[1, 2]];
@@ -16,6 +20,15 @@ fn succeeds(tool: &Tool, line: &str) -> Answer {
     let answer = tool.run(line.split(' ')).expect("it runs");
     assert!(answer.succeeded(), "{answer:?}");
     answer
+}
+
+fn cut(net: &Testnet) {
+    net.cut(&SIDES).expect("cut");
+    let wait = net.wait("the partition", TIMEOUT, || {
+        let peers = net.status(0)?.peers;
+        Ok(if peers.iter().any(|peer| peer.reachable) { Err(format!("{peers:?}")) } else { Ok(()) })
+    });
+    wait.expect("cut");
 }
 
 /// Runs one command on each side, so that each has a statement that the other lacks.
@@ -32,12 +45,7 @@ fn changes_take_effect_on_both_sides_of_a_partition() {
     let both = admin(net, &net.all());
     succeeds(&both, "namespace quota payments 5");
     net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know the quota");
-    net.cut(&SIDES).expect("cut");
-    let wait = net.wait("the partition", TIMEOUT, || {
-        let peers = net.status(0)?.peers;
-        Ok(if peers.iter().any(|peer| peer.reachable) { Err(format!("{peers:?}")) } else { Ok(()) })
-    });
-    wait.expect("cut");
+    cut(net);
 
     // The custodians disagree, so the command signs on top of the statements of both sides.
     diverge(net, ["namespace create left", "namespace create right"]);
@@ -57,6 +65,10 @@ fn changes_take_effect_on_both_sides_of_a_partition() {
         assert_eq!(shown.printed().value["state"], "suspended", "{shown:?}");
     }
 
+    // A node refuses a second namespace with the same name, but not together with a restriction.
+    diverge(net, ["namespace create twin", "namespace create twin"]);
+    succeeds(&both, "key suspend payments/disks/web --yes");
+
     // Each side fills the quota, and then refuses the other side's key. So the command can only advise.
     diverge(net, ["key create payments/vault/north", "key create payments/vault/south"]);
     diverge(net, ["namespace create north", "namespace create south"]);
@@ -68,4 +80,23 @@ fn changes_take_effect_on_both_sides_of_a_partition() {
 
     net.cut(&[&net.all()]).expect("healed");
     net.wait_equal(&net.all(), TIMEOUT).expect("all nodes agree");
+}
+
+#[test]
+fn a_conflict_is_refused_although_the_command_passes_on_other_statements() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
+    let net = &mesh.net;
+    mesh.set_defaults().expect("a context");
+    cut(net);
+    diverge(net, ["namespace create left", "namespace create right"]);
+    // Nodes check no request for conflicts that contains a restriction.
+    diverge(net, ["key suspend payments/disks/web --yes", "key suspend payments/vault/web --yes"]);
+
+    let context = Some(net.dir.join("context.toml"));
+    let options = Options { context, timeout: Millis::seconds(60), ..Options::default() };
+    let env = Env::open(options, Arc::new(Unattended)).expect("a context");
+    let plan = namespace::create(&env, "shop").expect("a plan");
+    diverge(net, ["namespace create shop", "namespace create shop"]);
+    let refusal = plan.apply(&env).expect_err("a conflict").to_string();
+    assert!(refusal.contains("repeat yours") && !refusal.contains("--node"), "{refusal}");
 }
