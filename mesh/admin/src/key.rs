@@ -34,7 +34,7 @@ use crate::report::keys::{DuplicateKeys, KeyList, KeyReport};
 use crate::report::outcome::Outcome;
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::{BaseState, ChangeSet};
-use crate::session::connect::NodeSelection;
+use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::generation::{self, Caution, Recipient};
 use crate::session::key_lengths;
@@ -250,7 +250,7 @@ pub fn rotate(
 
 /// Moves a key to a later state: suspends, deactivates or destroys it, or marks it as compromised.
 pub fn restrict(env: &Env, text: &str, state: KeyState) -> Result<Plan, AdminError> {
-    partial_tenant::with(env, NodeSelection::First, |part| set_state(env, text, state, part))
+    partial_tenant::with(env, NodeSelection::All, |part| set_state(env, text, state, part))
 }
 
 fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Result<Plan, AdminError> {
@@ -261,8 +261,13 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
     }
     let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.attributes.is_some()));
     let Some((keyring, now, is_of_client)) = known else { unreachable!("a key that was found is there") };
+    // Nodes on one side of a partition may lack the restriction. A new statement reaches them, or names them.
+    let is_about_key = |body: &Body| matches!(body, Body::SetKeyState(change) if change.key == id);
+    let is_somewhere_missing =
+        |held: &FetchedDocument| held.not_everywhere().any(|one| one.body().is_some_and(is_about_key));
+    let is_needed = state != KeyState::Destroyed && changes.held.fetched().is_some_and(is_somewhere_missing);
     // A client's deletion deactivates a key, too. A person's statement keeps it out of `key destroy --deleted`.
-    if now == state && !(is_of_client && state == KeyState::Deactivated) {
+    if now == state && !is_needed && !(is_of_client && state == KeyState::Deactivated) {
         let erased = changes.held.tenant().keys.get(&id).and_then(|key| key.erase_after);
         return Ok(Plan::done(changed(SentReport::default(), text, id, state, erased)));
     }

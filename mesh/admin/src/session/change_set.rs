@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_client::error::ClientError;
 use keymesh_mesh::masks::Sealed;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Admin, Root};
@@ -28,14 +29,14 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
 use super::confirmation::Confirmation;
-use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection};
+use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection, Reader};
 use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::{self, EqualProposal};
 use super::final_rights::settled_document;
 use super::known_admins;
 use super::partial_tenant::PartialTenant;
-use super::partition::OtherSides;
+use super::partition::{self, OtherSides};
 use super::right::Right;
 use super::spread::AwaitedChange;
 use crate::error::{AdminError, ErrorKind};
@@ -291,7 +292,9 @@ impl<G: BaseState> ChangeSet<G> {
         targets: NodeSelection,
     ) -> Result<SubmitReport<G>, AdminError> {
         self.record_denials(env);
-        let (mesh, blobs, others) = (env.mesh()?, std::mem::take(&mut self.blobs), self.other_sides(env));
+        let (mesh, blobs) = (env.mesh()?, std::mem::take(&mut self.blobs));
+        let split = self.held.fetched().filter(|held| held.is_split());
+        let others = split.map(|held| self.other_sides(env, held)).unwrap_or_default();
         let send = |door: &Door| others.deliver_to(env, door, mesh, &needed[&door.address], &blobs);
         let deliver =
             |doors: &[Door], targets| connect::deliver(env, doors, send, targets).map_err(|error| others.advise(error));
@@ -302,6 +305,12 @@ impl<G: BaseState> ChangeSet<G> {
             deliver(&in_order, NodeSelection::First)?;
         }
         let mut delivery = deliver(&self.doors, targets)?;
+        if self.unsent().filter_map(CheckedStatement::body).any(|body| self.takes_away(body)) {
+            partition::wait_for_gossip(env, &mut delivery, send);
+            self.reach_other_sides(env, &mut delivery, |others, door| {
+                others.deliver_to(env, door, mesh, &needed[&door.address], &blobs)
+            });
+        }
         let is_new = self.changes.iter().any(|change| change.signed.is_some());
         let confirmation = Confirmation::of(env, if is_new { self.storing_nodes() } else { BTreeSet::new() });
         let send = |door: &Door| send(door).ok();
@@ -320,11 +329,36 @@ impl<G: BaseState> ChangeSet<G> {
     }
 
     /// Returns what the nodes need from each other to accept the changes.
-    fn other_sides(&self, env: &Env) -> OtherSides {
+    fn other_sides(&self, env: &Env, held: &FetchedDocument) -> OtherSides {
         let signed =
             self.changes.iter().filter_map(|change| change.signed.as_ref()).map(CheckedStatement::id).collect();
-        let read = |held| OtherSides::read(env, held, &self.doors, &*self.signer, &signed);
-        self.held.fetched().map(read).unwrap_or_default()
+        OtherSides::read(env, held, &self.doors, &*self.signer, &signed)
+    }
+
+    /// Gives a restriction to the nodes that lack its parents, because they would go on releasing keys.
+    fn reach_other_sides(
+        &self,
+        env: &Env,
+        delivery: &mut Delivery,
+        send: impl Fn(&OtherSides, &Door) -> Result<NodeId, ClientError> + Sync,
+    ) {
+        if partition::behind(delivery).is_empty() {
+            return;
+        }
+        // Users whose roles show only a part of the tenant cannot read it.
+        let read = Reader::signed_in(env).and_then(|reader| reader.all(&self.doors, self.document(), "the document"));
+        if let Ok(held) = read {
+            let others = self.other_sides(env, &held);
+            partition::repeat(env, delivery, |door| send(&others, door));
+        }
+        let behind: Vec<String> = partition::behind(delivery).into_iter().map(|door| door.name).collect();
+        if !behind.is_empty() {
+            env.progress(format_args!(
+                "WARNING: {} refused this change, perhaps because of a partition; repeat the command with --node IP:PORT \
+                 for that side",
+                list_words(&behind)
+            ));
+        }
     }
 
     /// Returns true if a statement can take something away, so that no node's refusal may hold it back (I4).

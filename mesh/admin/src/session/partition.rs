@@ -1,7 +1,8 @@
 //! Changes that are signed while nodes have different statements, as during a partition.
 //!
 //! Such a change builds on the statements of all sides, so no node has all its parents. The command therefore gives each
-//! side the statements and ciphertexts of the others first.
+//! side the statements and ciphertexts of the others first. A restriction that was signed on one side's statements gets to
+//! the other sides in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,14 +16,18 @@ use keymesh_wire::error::Code;
 use keymesh_wire::ids::{BlobHash, MeshId, NodeId, StatementId};
 use keymesh_wire::sign::Signer;
 
-use super::connect::{self, FetchedDocument};
+use super::connect::{self, Delivery, FetchedDocument};
 use super::env::{Door, Env};
 use crate::error::AdminError;
 
 /// Time for reading the ciphertexts of one node. A revocation must not wait long for a node that is slow on purpose.
 const READ_TIME: Duration = Duration::from_secs(10);
 
-/// What each door needs from the other sides. It is empty unless the nodes are split.
+/// Pauses in which gossip can bring a node the parents that it lacks. Reading a large document takes much longer.
+const GOSSIP_PAUSES: [Duration; 3] =
+    [Duration::from_millis(50), Duration::from_millis(200), Duration::from_millis(750)];
+
+/// What each door needs from the other sides.
 #[derive(Debug, Default)]
 pub struct OtherSides {
     statements: BTreeMap<SocketAddr, Vec<Vec<u8>>>,
@@ -40,9 +45,6 @@ impl OtherSides {
         signer: &dyn Signer,
         signed: &BTreeSet<StatementId>,
     ) -> Self {
-        if !held.is_split() {
-            return Self::default();
-        }
         // A door that was not queried can be on any side, so it gets the statements of all.
         let needed_by = |door: &Door| {
             let others = held.not_everywhere().filter(|statement| !signed.contains(&statement.id()));
@@ -75,7 +77,7 @@ impl OtherSides {
         };
         // Gossip may have brought the parents in the meantime.
         let answer = match send(statements, blobs) {
-            Err(error) if error.code() == Some(Code::Malformed) => match refusal.code() {
+            Err(error) if may_lack_parents(&error) => match refusal.code() {
                 // The sides conflict with each other. That must not hold back a restriction.
                 Some(Code::Ambiguous) => send(&[others, statements].concat(), &[&self.blobs, blobs].concat()),
                 _ => Err(refusal),
@@ -95,6 +97,36 @@ impl OtherSides {
             "the nodes have different statements, as during a partition (`keymesh digest`). Repeat the command with \
              --node IP:PORT for the nodes of one side; a revocation, suspension or halt once for each side",
         )
+    }
+}
+
+/// Returns true for the error with which a node refuses a statement whose parents it lacks.
+fn may_lack_parents(error: &ClientError) -> bool {
+    error.code() == Some(Code::Malformed)
+}
+
+/// Returns the doors that refused a change, apparently because they lack its parents.
+pub fn behind(delivery: &Delivery) -> Vec<Door> {
+    delivery.failed.iter().filter(|(_, error)| may_lack_parents(error)).map(|(door, _)| door.clone()).collect()
+}
+
+/// Repeats `send` for a second, while doors are [`behind`].
+pub fn wait_for_gossip(env: &Env, delivery: &mut Delivery, send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync) {
+    for pause in GOSSIP_PAUSES {
+        if !behind(delivery).is_empty() {
+            env.platform.sleep(pause);
+            repeat(env, delivery, &send);
+        }
+    }
+}
+
+/// Repeats `send` for the doors that are [`behind`].
+pub fn repeat(env: &Env, delivery: &mut Delivery, send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync) {
+    for (door, answer) in connect::query_all(env, &behind(delivery), send) {
+        if let Ok(node) = answer {
+            delivery.failed.retain(|(failed, _)| *failed != door);
+            delivery.add(door, node);
+        }
     }
 }
 

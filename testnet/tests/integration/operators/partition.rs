@@ -100,3 +100,30 @@ fn a_conflict_is_refused_although_the_command_passes_on_other_statements() {
     let refusal = plan.apply(&env).expect_err("a conflict").to_string();
     assert!(refusal.contains("repeat yours") && !refusal.contains("--node"), "{refusal}");
 }
+
+#[test]
+fn a_restriction_reaches_the_side_that_the_command_did_not_build_on() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
+    let (net, machine) = (&mesh.net, &mesh.instance.subject);
+    let both = admin(net, &net.all());
+    cut(net);
+
+    // New keys do not make the custodians disagree about the machine.
+    diverge(net, ["key create payments/vault/left", "key create payments/vault/right"]);
+    succeeds(&both, &format!("revoke {machine} --reason stolen --yes"));
+    for side in SIDES {
+        let why = admin(net, side).run(["why", machine]).expect("it runs");
+        assert_eq!(why.printed().value["because"], "revoked", "{why:?}");
+    }
+
+    // One side has the suspension already.
+    for (side, key) in SIDES.iter().zip(["payments/vault/web", "payments/disks/web"]) {
+        let suspend = format!("key suspend {key} --yes");
+        succeeds(&admin(net, side), &suspend);
+        succeeds(&both, &suspend);
+        for side in SIDES {
+            let shown = succeeds(&admin(net, side), &format!("key show {key}"));
+            assert_eq!(shown.printed().value["state"], "suspended", "{shown:?}");
+        }
+    }
+}
