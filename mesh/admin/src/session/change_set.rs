@@ -351,11 +351,12 @@ impl<G: BaseState> ChangeSet<G> {
             let others = self.other_sides(env, &held);
             partition::repeat(env, delivery, |door| send(&others, door));
         }
-        let behind: Vec<String> = partition::behind(delivery).into_iter().map(|door| door.name).collect();
+        let named = |door: &Door| format!("{} ({})", door.name, door.address);
+        let behind: Vec<String> = partition::behind(delivery).iter().map(named).collect();
         if !behind.is_empty() {
             env.progress(format_args!(
-                "WARNING: {} refused this change, perhaps because of a partition; repeat the command with --node IP:PORT \
-                 for that side",
+                "WARNING: {} refused this change, perhaps because of a partition. Unless you have already made it on \
+                 that side, repeat the command with --node and one of these addresses",
                 list_words(&behind)
             ));
         }

@@ -22,7 +22,10 @@ fn succeeds(tool: &Tool, line: &str) -> Answer {
     answer
 }
 
-fn cut(net: &Testnet) {
+/// Leaves room for three more keys in `payments`, and partitions the mesh.
+fn limit_and_cut(net: &Testnet) {
+    succeeds(&admin(net, &net.all()), "namespace quota payments 5");
+    net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know the quota");
     net.cut(&SIDES).expect("cut");
     let wait = net.wait("the partition", TIMEOUT, || {
         let peers = net.status(0)?.peers;
@@ -43,9 +46,7 @@ fn changes_take_effect_on_both_sides_of_a_partition() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
     let (net, machine) = (&mesh.net, &mesh.instance.subject);
     let both = admin(net, &net.all());
-    succeeds(&both, "namespace quota payments 5");
-    net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know the quota");
-    cut(net);
+    limit_and_cut(net);
 
     // The custodians disagree, so the command signs on top of the statements of both sides.
     diverge(net, ["namespace create left", "namespace create right"]);
@@ -87,7 +88,7 @@ fn a_conflict_is_refused_although_the_command_passes_on_other_statements() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
     let net = &mesh.net;
     mesh.set_defaults().expect("a context");
-    cut(net);
+    limit_and_cut(net);
     diverge(net, ["namespace create left", "namespace create right"]);
     // Nodes check no request for conflicts that contains a restriction.
     diverge(net, ["key suspend payments/disks/web --yes", "key suspend payments/vault/web --yes"]);
@@ -106,7 +107,7 @@ fn a_restriction_reaches_the_side_that_the_command_did_not_build_on() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
     let (net, machine) = (&mesh.net, &mesh.instance.subject);
     let both = admin(net, &net.all());
-    cut(net);
+    limit_and_cut(net);
 
     // New keys do not make the custodians disagree about the machine.
     diverge(net, ["key create payments/vault/left", "key create payments/vault/right"]);
@@ -126,4 +127,10 @@ fn a_restriction_reaches_the_side_that_the_command_did_not_build_on() {
             assert_eq!(shown.printed().value["state"], "suspended", "{shown:?}");
         }
     }
+
+    // Each side fills the quota, so neither accepts the other's statements.
+    diverge(net, ["key create payments/vault/north", "key create payments/vault/south"]);
+    let halt = net.text_cli_as("admin").run("--tenant acme halt --reason attack --yes".split(' ')).expect("it runs");
+    let names_a_door = net.nodes.iter().any(|node| halt.stderr.contains(&node.addresses.door.to_string()));
+    assert!(names_a_door && halt.stderr.contains("--node"), "{halt:?}");
 }
