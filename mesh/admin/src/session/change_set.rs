@@ -306,7 +306,7 @@ impl<G: BaseState> ChangeSet<G> {
         }
         let mut delivery = deliver(&self.doors, targets)?;
         if self.unsent().filter_map(CheckedStatement::body).any(|body| self.takes_away(body)) {
-            partition::wait_for_gossip(env, &mut delivery, send);
+            partition::wait_for_gossip(env, &self.serving_doors(env), &mut delivery, send);
             self.reach_other_sides(env, &mut delivery, |others, door| {
                 others.deliver_to(env, door, mesh, &needed[&door.address], &blobs)
             });
@@ -328,31 +328,37 @@ impl<G: BaseState> ChangeSet<G> {
         Ok(self.sent(delivery, unconfirmed))
     }
 
+    /// Returns the doors that may get statements of others. A context can also have former nodes, which must learn nothing more.
+    fn serving_doors(&self, env: &Env) -> Vec<Door> {
+        connect::serving_doors(env, &self.doors, &self.serving_nodes())
+    }
+
     /// Returns what the nodes need from each other to accept the changes.
     fn other_sides(&self, env: &Env, held: &FetchedDocument) -> OtherSides {
         let signed =
             self.changes.iter().filter_map(|change| change.signed.as_ref()).map(CheckedStatement::id).collect();
-        OtherSides::read(env, held, &self.doors, &*self.signer, &signed)
+        OtherSides::read(env, held, &self.serving_doors(env), &*self.signer, &signed)
     }
 
-    /// Gives a restriction to the nodes that lack its parents, because they would go on releasing keys.
+    /// Gives a restriction to the nodes that lack its parents, because they would continue to release keys.
     fn reach_other_sides(
         &self,
         env: &Env,
         delivery: &mut Delivery,
         send: impl Fn(&OtherSides, &Door) -> Result<NodeId, ClientError> + Sync,
     ) {
-        if partition::behind(delivery).is_empty() {
+        let doors = self.serving_doors(env);
+        if partition::behind(&doors, delivery).is_empty() {
             return;
         }
         // Users whose roles show only a part of the tenant cannot read it.
-        let read = Reader::signed_in(env).and_then(|reader| reader.all(&self.doors, self.document(), "the document"));
+        let read = Reader::signed_in(env).and_then(|reader| reader.all(&doors, self.document(), "the document"));
         if let Ok(held) = read {
             let others = self.other_sides(env, &held);
-            partition::repeat(env, delivery, |door| send(&others, door));
+            partition::repeat(env, &doors, delivery, |door| send(&others, door));
         }
         let named = |door: &Door| format!("{} ({})", door.name, door.address);
-        let behind: Vec<String> = partition::behind(delivery).iter().map(named).collect();
+        let behind: Vec<String> = partition::behind(&doors, delivery).iter().map(named).collect();
         if !behind.is_empty() {
             env.progress(format_args!(
                 "WARNING: {} refused this change, perhaps because of a partition. Unless you have already made it on \

@@ -98,10 +98,7 @@ impl FetchedDocument {
 
     /// Returns the doors that returned a tenant and whose nodes still serve it. A context can also have former nodes.
     fn serving_doors(&self, env: &Env) -> Vec<Door> {
-        let placed = self.document.state().serving_nodes();
-        let is_member = |node: &NodeId| env.mesh_state().is_none_or(|mesh| mesh.nodes.contains_key(node));
-        let serves = |door: &&Door| door.node.is_none_or(|node| placed.contains(&node) && is_member(&node));
-        self.doors.iter().filter(serves).cloned().collect()
+        serving_doors(env, &self.doors, &self.document.state().serving_nodes())
     }
 
     /// Returns the number of different nodes that returned the document. A door without a pinned key counts as one.
@@ -143,6 +140,13 @@ impl FetchedDocument {
             None => unreachable!("fetched as the mesh's document and checked to be it"),
         }
     }
+}
+
+/// Returns the doors whose nodes are among the `placed` ones and in the mesh, and those without a pinned key.
+pub fn serving_doors(env: &Env, doors: &[Door], placed: &BTreeSet<NodeId>) -> Vec<Door> {
+    let is_member = |node: &NodeId| env.mesh_state().is_none_or(|mesh| mesh.nodes.contains_key(node));
+    let serves = |door: &&Door| door.node.is_none_or(|node| placed.contains(&node) && is_member(&node));
+    doors.iter().filter(serves).cloned().collect()
 }
 
 /// More statements than any document has. The limit ends a download that a node would continue indefinitely.

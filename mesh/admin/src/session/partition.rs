@@ -27,7 +27,7 @@ const READ_TIME: Duration = Duration::from_secs(10);
 const GOSSIP_PAUSES: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(200), Duration::from_millis(750)];
 
-/// What each door needs from the other sides.
+/// The statements and ciphertexts that each door needs from the other sides.
 #[derive(Debug, Default)]
 pub struct OtherSides {
     statements: BTreeMap<SocketAddr, Vec<Vec<u8>>>,
@@ -105,24 +105,35 @@ fn may_lack_parents(error: &ClientError) -> bool {
     error.code() == Some(Code::Malformed)
 }
 
-/// Returns the doors that refused a change, apparently because they lack its parents.
-pub fn behind(delivery: &Delivery) -> Vec<Door> {
-    delivery.failed.iter().filter(|(_, error)| may_lack_parents(error)).map(|(door, _)| door.clone()).collect()
+/// Returns those of `doors` that refused a change, apparently because they lack its parents.
+pub fn behind(doors: &[Door], delivery: &Delivery) -> Vec<Door> {
+    let failed = delivery.failed.iter().filter(|(door, error)| doors.contains(door) && may_lack_parents(error));
+    failed.map(|(door, _)| door.clone()).collect()
 }
 
 /// Repeats `send` for a second, while doors are [`behind`].
-pub fn wait_for_gossip(env: &Env, delivery: &mut Delivery, send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync) {
+pub fn wait_for_gossip(
+    env: &Env,
+    doors: &[Door],
+    delivery: &mut Delivery,
+    send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync,
+) {
     for pause in GOSSIP_PAUSES {
-        if !behind(delivery).is_empty() {
+        if !behind(doors, delivery).is_empty() {
             env.platform.sleep(pause);
-            repeat(env, delivery, &send);
+            repeat(env, doors, delivery, &send);
         }
     }
 }
 
 /// Repeats `send` for the doors that are [`behind`].
-pub fn repeat(env: &Env, delivery: &mut Delivery, send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync) {
-    for (door, answer) in connect::query_all(env, &behind(delivery), send) {
+pub fn repeat(
+    env: &Env,
+    doors: &[Door],
+    delivery: &mut Delivery,
+    send: impl Fn(&Door) -> Result<NodeId, ClientError> + Sync,
+) {
+    for (door, answer) in connect::query_all(env, &behind(doors, delivery), send) {
         if let Ok(node) = answer {
             delivery.failed.retain(|(failed, _)| *failed != door);
             delivery.add(door, node);

@@ -134,3 +134,23 @@ fn a_restriction_reaches_the_side_that_the_command_did_not_build_on() {
     let names_a_door = net.nodes.iter().any(|node| halt.stderr.contains(&node.addresses.door.to_string()));
     assert!(names_a_door && halt.stderr.contains("--node"), "{halt:?}");
 }
+
+#[test]
+fn a_displaced_node_gets_nothing_with_a_restriction() {
+    let mesh = ReadyMesh::small_with_spare(Binaries::build().expect("the programs")).expect("a mesh");
+    let (net, former) = (&mesh.net, 3);
+    let serving = admin(net, &net.others(former));
+    succeeds(&admin(net, &net.all()), "tenant displace n4");
+    succeeds(&serving, "key create payments/vault/later");
+    let statements = |node| {
+        let documents = net.status(node).expect("a status").documents;
+        documents.iter().find(|held| held.name == "acme").map_or(0, |held| held.statements)
+    };
+    let with_the_key = statements(0);
+
+    // The context still has the node.
+    let suspend = "--tenant acme key suspend payments/vault/web --yes";
+    let suspended = succeeds(&net.text_cli_as("admin"), suspend);
+    assert!(statements(former) < with_the_key, "the node has the new key: {suspended:?}");
+    assert!(!suspended.stderr.contains("--node"), "{suspended:?}");
+}
