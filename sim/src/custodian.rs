@@ -193,8 +193,9 @@ impl World {
         let now = self.nodes[node].now(self.at());
         let asked = Asked { from, request: Arc::new(request) };
         let Some(view) = self.nodes[node].view().cloned() else { return };
+        let Some(memory) = self.nodes[node].running.as_ref().map(|running| running.memory.clone()) else { return };
         if let CustodyRequest::Enrolment(request) = &*asked.request {
-            let next = enrol(&view, request, now);
+            let next = enrol(&memory, &view, request, now);
             if is_accepted(&next) && request.fleet.is_some() {
                 self.observe(Observation::AcceptedMember { node, now, request });
             }
@@ -207,7 +208,6 @@ impl World {
             }
             return self.respond(node, asked.clone(), next);
         }
-        let Some(memory) = self.nodes[node].running.as_ref().map(|running| running.memory.clone()) else { return };
         if let CustodyRequest::Count(request) = &*asked.request {
             return self.respond(node, asked.clone(), count(&memory, &view, &from, request, now));
         }

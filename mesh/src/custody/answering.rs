@@ -342,8 +342,8 @@ pub fn count(memory: &CustodianMemory, view: &View, from: &NodeId, request: &Cou
 }
 
 /// Decides about an enrolment. Refusals contain a hint for the agent, which it may see.
-pub fn enrol(view: &View, request: &Verified<EnrolmentRequest>, now: Now) -> Next {
-    let (decision, record) = decide_enrolment(view, request, now);
+pub fn enrol(memory: &CustodianMemory, view: &View, request: &Verified<EnrolmentRequest>, now: Now) -> Next {
+    let (decision, record) = decide_enrolment(memory, view, request, now);
     let vote = decision.map(|decision| match decision {
         EnrolmentDecision::Vote(vote) => Some(Vote::Enrolment(vote)),
         EnrolmentDecision::Known(_) => None,

@@ -35,6 +35,7 @@ use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::ticket::{Ticket, Voucher};
 use keymesh_wire::time::{Millis, Now, WallTime};
 
+use super::memory::CustodianMemory;
 use super::message::{Refusal, RefusalCode};
 use super::voting::{Refused, because, check_own_seat, finish, note_facts, refused, tenant_of};
 use crate::evidence::{Evidence, EvidenceError, EvidenceExpectation, TicketMismatch, fits_ticket};
@@ -60,6 +61,7 @@ pub enum EnrolmentDecision {
 /// Decides about an enrolment, based on this custodian's own replica. The reason of a refusal is the code of a
 /// [`Reason`], or empty; the audit record contains the full reason.
 pub fn decide_enrolment(
+    memory: &CustodianMemory,
     view: &View,
     request: &Verified<EnrolmentRequest>,
     now: Now,
@@ -67,7 +69,7 @@ pub fn decide_enrolment(
     let mut record = AuditRecord::new(AuditKind::Enrolment, Outcome::Refused, now.wall, view.me, request.request);
     record.tenant = Some(request.tenant);
     record.asker = Some(request.agent);
-    finish(enrol(view, request, now, &mut record), record)
+    finish(enrol(memory, view, request, now, &mut record), record)
 }
 
 /// Verifies evidence like that of a new machine. The client has proved no key, so the result must not depend on which
@@ -89,6 +91,7 @@ pub fn check_evidence(
 }
 
 fn enrol(
+    memory: &CustodianMemory,
     view: &View,
     request: &Verified<EnrolmentRequest>,
     now: Now,
@@ -96,7 +99,7 @@ fn enrol(
 ) -> Result<EnrolmentDecision, Refused> {
     let tenant = tenant_of(view, &request.tenant, request.issued, now)?;
     if let Some(application) = &request.fleet {
-        return fleet::enrol((view, tenant), request, application, now.wall, record);
+        return fleet::enrol(memory, (view, tenant), request, application, now.wall, record);
     }
     let state = tenant.tenant();
     let mut facts = verify_evidence(request, tenant, view.clock_tolerance, now.wall)?;
@@ -414,7 +417,7 @@ mod tests {
             voucher: None,
             fleet: None,
         };
-        decide_enrolment(&view, &Verified::sign(request, &agent), NOW)
+        decide_enrolment(&CustodianMemory::new(Millis(0)), &view, &Verified::sign(request, &agent), NOW)
     }
 
     #[test]

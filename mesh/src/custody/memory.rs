@@ -9,6 +9,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use super::agent_histories::AgentHistories;
 use super::client_rates::ClientRates;
 use super::contributions::RecentContributions;
+use super::waiting_machines::WaitingMachines;
 use crate::release::RequestHistory;
 
 /// A custodian's memory of earlier requests. Clones share it.
@@ -21,6 +22,7 @@ pub struct Remembered {
     pub agents: AgentHistories,
     pub(super) contributions: RecentContributions,
     pub(super) clients: ClientRates,
+    pub(super) waiting: WaitingMachines,
 }
 
 impl CustodianMemory {
@@ -31,6 +33,7 @@ impl CustodianMemory {
             agents: AgentHistories::default(),
             contributions: RecentContributions::new(clock_tolerance),
             clients: ClientRates::default(),
+            waiting: WaitingMachines::default(),
         })))
     }
 
@@ -40,6 +43,7 @@ impl CustodianMemory {
         remembered.agents.load_record(record);
         remembered.contributions.load_record(record, now);
         remembered.clients.load_record(record, now);
+        remembered.waiting.load_record(record, now);
     }
 
     /// Waits for other threads.

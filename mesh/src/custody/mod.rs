@@ -9,7 +9,7 @@
 //! | In which order does a custodian decide, record, compute and respond? | [`answering`] |
 //! | What does it check? | [`partial`], [`enrolment`], [`own_keys`], [`gateway`], `client_rates` |
 //! | What does it compute? | [`grant`], `work`; for Tang, [`seats`] and [`seeds`] |
-//! | What does it remember, and answer to a repeated request? | [`memory`], `contributions` |
+//! | What does it remember, and answer to a repeated request? | [`memory`], `contributions`, `waiting_machines` |
 //! | How are cloned machines detected? | [`receipts`], [`agent_histories`] |
 //! | How many openings does an approval permit? | [`openings`] |
 //! | Which custodians does a node query, and when has it enough? | [`collect`] |
@@ -39,4 +39,5 @@ mod test_fleet;
 #[cfg(test)]
 pub(crate) mod test_mesh;
 pub mod voting;
+mod waiting_machines;
 mod work;

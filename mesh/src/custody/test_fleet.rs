@@ -1,5 +1,7 @@
 //! A [`TestMesh`] with the fleet `web`, whose custodians decide, vote and store like running nodes.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use keymesh_clouds::{KeyType, Signer, oidc};
@@ -21,6 +23,7 @@ use rand_core::SeedableRng;
 use serde_json::{Value, json};
 
 use super::enrolment::{EnrolmentDecision, decide_enrolment};
+use super::memory::CustodianMemory;
 use super::message::{Refusal, Verdict};
 use super::test_mesh::{CUSTODIANS, TestMesh};
 use super::voting::{Vote, vote_response};
@@ -45,6 +48,9 @@ pub(super) struct TestFleet {
     /// The custodians that receive requests.
     pub(super) reachable: &'static [&'static str],
     blocks: u32,
+    memories: BTreeMap<&'static str, CustodianMemory>,
+    /// The audit records of all custodians.
+    records: RefCell<Vec<AuditRecord>>,
 }
 
 /// An instance on AWS, with the name of its agent.
@@ -101,11 +107,23 @@ impl TestFleet {
             hourly: 2,
             term: Millis::seconds(30 * DAY),
         };
-        let mut test = Self { mesh, fleet, reachable: &CUSTODIANS, blocks: 3 };
+        let (memories, records) = Default::default();
+        let mut test = Self { mesh, fleet, reachable: &CUSTODIANS, blocks: 3, memories, records };
+        test.restart();
         test.wait(1_772_366_400);
         test.change(&Body::TrustEvidence(issuer().to_trusted()));
         test.redefine(|_| ());
         test
+    }
+
+    /// Leaves the custodians only what their audit logs show.
+    pub(super) fn restart(&mut self) {
+        for custodian in CUSTODIANS {
+            let (memory, records) = (CustodianMemory::new(Millis(0)), self.records.borrow());
+            let own = records.iter().filter(|record| record.node == who(custodian));
+            own.for_each(|record| memory.load_record(record, self.mesh.now.wall));
+            self.memories.insert(custodian, memory);
+        }
     }
 
     pub(super) fn wait(&mut self, seconds: u64) {
@@ -186,7 +204,9 @@ impl TestFleet {
     pub(super) fn send(&mut self, agent: &str, request: EnrolmentRequest) -> Result<usize, Reason> {
         let votes =
             self.reachable.iter().map(|custodian| Ok((*custodian, self.decide(custodian, agent, request.clone())?)));
-        let votes: Vec<(&str, Option<Vote>)> = votes.collect::<Result<_, _>>()?;
+        // Each custodian decides, even if another one refuses.
+        let votes: Vec<Result<(&str, Option<Vote>), Reason>> = votes.collect();
+        let votes: Vec<(&str, Option<Vote>)> = votes.into_iter().collect::<Result<_, _>>()?;
         votes.into_iter().filter_map(|(custodian, vote)| Some(self.cast(custodian, vote?))).sum()
     }
 
@@ -197,7 +217,10 @@ impl TestFleet {
         request: EnrolmentRequest,
     ) -> Result<Option<Vote>, Reason> {
         let request = Verified::sign(request, &identity(agent));
-        Ok(match with_reason(decide_enrolment(self.mesh.node(custodian).view(), &request, self.mesh.now))? {
+        let decided =
+            decide_enrolment(&self.memories[custodian], self.mesh.node(custodian).view(), &request, self.mesh.now);
+        self.records.borrow_mut().push(decided.1.clone());
+        Ok(match with_reason(decided)? {
             EnrolmentDecision::Vote(vote) => Some(Vote::Enrolment(vote)),
             EnrolmentDecision::Known(_) => None,
         })

@@ -111,7 +111,7 @@ fn needed_for_enrolment(
     now: WallTime,
 ) -> Result<Option<EnrolmentVote>, WireError> {
     if vote.term.is_some() {
-        return Ok(match complete_vote(state, me, vote, now)? {
+        return Ok(match complete_vote(state, me, None, vote, now)? {
             EnrolmentDecision::Vote(vote) => Some(*vote),
             EnrolmentDecision::Known(_) => None,
         });

@@ -118,7 +118,7 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
             return Some((request.id(), vote_for_version(node, asked, quote.clone()).await));
         }
         CustodyRequest::Enrolment(asked) => {
-            return Some((request.id(), respond(node, enrol(&view, asked, now)).await));
+            return Some((request.id(), respond(node, enrol(memory, &view, asked, now)).await));
         }
     };
     // Each refusal costs a record on this node's disk, and honest nodes evaluate requests before they forward them.

@@ -30,7 +30,7 @@ fn a_custodian_waits_briefly_for_the_other_votes_before_it_refuses_a_new_machine
     };
     let vote = |place: usize, request: &_| {
         let node = mesh.node(place);
-        let verdicts = mesh.block_on(respond(node, enrol(&node.view(), request, clock::now())));
+        let verdicts = mesh.block_on(respond(node, enrol(&node.custodian.memory, &node.view(), request, clock::now())));
         assert!(matches!(verdicts[..], [Verdict::Voted]), "{verdicts:?}");
     };
     let leased = |agent: &Identity| acme.release(&mesh, 1, agent).map(drop);

@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_wire::audit::{AuditKind, Outcome};
 use keymesh_wire::body::{Body, EnrolmentVote, InstanceFacts, IssuerKeys, KeyState, KeyVote, OwnKey, Owner};
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::fleet::VersionRequest;
-use keymesh_wire::ids::{BlobHash, NodeId};
+use keymesh_wire::ids::{BlobHash, NodeId, PrincipalId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
@@ -36,6 +38,8 @@ pub(super) struct Fleets {
     fetched: BTreeMap<usize, BTreeSet<u32>>,
     /// The evidence that each node accepted, with the end that its vote must have.
     accepted: BTreeSet<(usize, BlobHash, WallTime)>,
+    /// The first time at which an honest custodian accepted an agent for an instance, or told it to wait.
+    asked: BTreeMap<(PrincipalId, String), WallTime>,
 }
 
 impl Fleets {
@@ -52,6 +56,14 @@ impl Fleets {
                 let judged = self.check_evidence(context.model, node, request, now.wall);
                 self.accepted.extend(judged.map(|until| (node, BlobHash::of(&request.evidence), until)));
                 report(context, node, &format!("accepts {}", request.agent), judged.map(drop));
+            }
+            Observation::Recorded { node, record }
+                if record.kind == AuditKind::Enrolment && context.is_honest(node) =>
+            {
+                let is_valid = record.outcome == Outcome::Allowed || record.cause() == Some(Reason::FleetLimit);
+                if let Some(machine) = record.asker.zip(record.instance.clone()).filter(|_| is_valid) {
+                    self.asked.entry(machine).or_insert(record.time);
+                }
             }
             Observation::AcceptedVersion { node, now, request } if context.is_honest(node) => {
                 let judged = check_version(context.model, node, request, now.wall);
@@ -126,7 +138,8 @@ impl Fleets {
         let mut earlier = mine().filter(|earlier| lasting(earlier) == lasting(vote)).filter_map(|earlier| earlier.term);
         require(earlier.all(|last| last.until.0 + fleet.term.0 / 2 <= term.until.0), "half of the term is left")?;
         let Some(now) = term.admitted else { return require(is_known, "it does not count the machine as new") };
-        require(now <= vm.launched.plus(HOUR), "the launch was more than an hour ago")?;
+        let asked = self.asked.get(&(vote.agent, instance.clone())).map_or(now, |first| now.min(*first));
+        require(asked <= vm.launched.plus(HOUR), "the agent first asked more than an hour after the launch")?;
         let is_new = |other: &&EnrolmentVote| {
             let admitted = other.term.and_then(|term| term.admitted);
             other.facts.launched_by == vote.facts.launched_by

@@ -3,12 +3,18 @@
 //! A renewal repeats the facts of the first enrolment, so that an update of the machine cannot end its membership. Custodians
 //! vote for it only after half of the term, so that a machine cannot fill the document with votes.
 //!
+//! A new machine has to ask within an hour of its launch, so that a later intruder cannot enrol an instance that never ran an
+//! agent. The key that asked in time may then wait for as long as it takes.
+//!
 //! A machine never changes its launcher or its agent's key here. It would otherwise escape the revocation of its fleet, or
 //! give its keys to another program.
 
+use std::collections::BTreeSet;
+
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{
-    EnrolmentVote, FurtherFacts, InstanceFacts, NewFleet, OwnKey, Owner, Scope, VoteTerm, launcher_of_fleet,
+    CommitteeSpec, EnrolmentVote, FurtherFacts, InstanceFacts, NewFleet, OwnKey, Owner, Scope, VoteTerm,
+    launcher_of_fleet,
 };
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::fleet::Application;
@@ -19,8 +25,10 @@ use keymesh_wire::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::{EnrolmentDecision, check_single_instance, decode_evidence, invalid_evidence, other_key, other_launcher};
+use crate::custody::memory::CustodianMemory;
 use crate::custody::message::RefusalCode;
 use crate::custody::voting::{Refused, because, check_own_seat, note_facts, refused};
+use crate::custody::waiting_machines::Applicant;
 use crate::evidence::EvidenceExpectation;
 use crate::evidence::fleet::{FleetEvidence, MAX_AGE};
 use crate::mutant::{self, Mutant};
@@ -28,10 +36,11 @@ use crate::policy::facts::further_of;
 use crate::state::tenant::{BindingStatus, Claim, TenantState, is_same_instance};
 use crate::view::{TenantView, View};
 
-/// The time after its launch in which a machine can enrol for the first time.
+/// The time after its launch in which a machine has to ask for its first enrolment.
 const FIRST_ENROLMENT: Millis = Millis::seconds(3600);
 
 pub(super) fn enrol(
+    memory: &CustodianMemory,
     (view, tenant): (&View, &TenantView),
     request: &EnrolmentRequest,
     application: &Application,
@@ -66,14 +75,15 @@ pub(super) fn enrol(
         launcher: PrincipalId::from_bytes([0; 32]),
         term: Some(VoteTerm { until: request.issued.plus(fleet.term), admitted: None }),
     };
-    complete_vote(state, &view.me, vote, now)
+    complete_vote(state, &view.me, Some(memory), vote, now)
 }
 
 /// Decides about the vote for a machine whose evidence is valid, and completes it as a first one or a renewal. The core repeats
-/// this before it signs, because other requests may have come first.
+/// this before it signs, without a `memory`, because other requests may have come first.
 pub(crate) fn complete_vote(
     state: &TenantState,
     me: &NodeId,
+    memory: Option<&CustodianMemory>,
     mut vote: EnrolmentVote,
     now: WallTime,
 ) -> Result<EnrolmentDecision, Refused> {
@@ -108,7 +118,8 @@ pub(crate) fn complete_vote(
     }
     let is_new = bound.is_empty() && !has_created_keys(state, &vote)?;
     if is_new {
-        check_admission(state, me, fleet, &vote.facts, now)?;
+        check_in_time(state, me, memory, &vote, now)?;
+        check_limit(state, me, fleet, now)?;
     }
     vote.term = Some(VoteTerm { until, admitted: is_new.then_some(now) });
     Ok(EnrolmentDecision::Vote(Box::new(vote)))
@@ -141,17 +152,47 @@ fn has_created_keys(state: &TenantState, vote: &EnrolmentVote) -> Result<bool, R
     }
 }
 
-fn check_admission(
+/// Refuses a new machine whose agent did not ask in the first hour. Remembers the others, because they may have to wait.
+fn check_in_time(
     state: &TenantState,
     me: &NodeId,
-    fleet: &NewFleet,
-    facts: &InstanceFacts,
+    memory: Option<&CustodianMemory>,
+    vote: &EnrolmentVote,
     now: WallTime,
 ) -> Result<(), Refused> {
-    if facts.pending.plus(FIRST_ENROLMENT) < now {
+    let facts = &vote.facts;
+    let applicant = Applicant::new(state.tenant, &facts.launched_by, &facts.instance, vote.agent);
+    let is_checked = vote.term.is_some_and(|term| term.admitted.is_some());
+    let is_in_time = is_checked
+        || now <= facts.pending.plus(FIRST_ENROLMENT)
+        || memory.is_some_and(|memory| memory.lock().waiting.has_place(applicant, now))
+        || has_honest_vote(state, me, vote);
+    if !is_in_time {
         let reason = format!("the machine was launched at {}, more than an hour ago", rfc3339::format(facts.pending));
         return Err(refused(RefusalCode::EvidenceInvalid, Reason::FleetTooLate, reason));
     }
+    if let Some(memory) = memory {
+        memory.lock().waiting.note(applicant, now);
+    }
+    Ok(())
+}
+
+/// Returns true if an honest custodian has voted for this agent and machine, and so found it in time. This one may have been
+/// down during the first hour.
+fn has_honest_vote(state: &TenantState, me: &NodeId, vote: &EnrolmentVote) -> bool {
+    let enrolment = state.enrolment(&vote.facts.instance);
+    let claims = enrolment.iter().flat_map(|known| &known.claims);
+    let claims = claims.filter(|claim| claim.agent == vote.agent && claim.facts.launched_by == vote.facts.launched_by);
+    let voters: BTreeSet<&NodeId> = claims.flat_map(|claim| &claim.votes).collect();
+    let guarded = state.live_roots().filter(|root| root.has_custodian(me));
+    let mut committees = guarded.flat_map(|root| &root.committees).map(|committee| &committee.spec).peekable();
+    let vouches = |spec: &CommitteeSpec| {
+        spec.members.iter().filter(|member| voters.contains(member)).count() >= spec.quorum().to_vouch()
+    };
+    voters.contains(me) || committees.peek().is_some() && committees.all(vouches)
+}
+
+fn check_limit(state: &TenantState, me: &NodeId, fleet: &NewFleet, now: WallTime) -> Result<(), Refused> {
     if state.has_reached_limit(me, fleet, now) && !mutant::is(Mutant::HourlyLimitIgnored) {
         let reason = format!("fleet {} has reached its hourly limit of {}", fleet.name, fleet.hourly);
         return Err(refused(RefusalCode::Throttled, Reason::FleetLimit, reason));

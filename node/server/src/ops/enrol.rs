@@ -57,7 +57,9 @@ impl Node {
             return Err(WireError::because(Code::Refused, Reason::NoFleet));
         }
         let collector = VoteCollector::start(tenant.tenant(), self.me, Enrolling::of(&request))?;
-        let own = async { custodian::respond(self, enrol(&self.view(), &request, clock::now())).await };
+        let own = async {
+            custodian::respond(self, enrol(&self.custodian.memory, &self.view(), &request, clock::now())).await
+        };
         self.collect_votes(collector, request.request, CustodyMessage::EnrolAsk(envelope), own).await
     }
 

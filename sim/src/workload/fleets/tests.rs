@@ -5,9 +5,11 @@ use keymesh_wire::ids::{RootId, StatementId, VersionId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::sign::signature_cache;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::impostors::Flaw;
+use super::members::Member;
+use crate::agents::Agent;
 use crate::cloud;
 use crate::workload::Run;
 use crate::workload::tests::calm_run;
@@ -93,6 +95,23 @@ fn limits_are_reached_and_ended_machines_return() {
         is_refused(run, Reason::VersionLimit, rotate);
         leads_to(run, "former members that return", Run::end_members);
         assert_eq!(run.world.monitor.coverage.of("own versions opened after a renewal"), 5);
+    });
+}
+
+#[test]
+fn a_machine_that_waited_for_the_limit_enrols_after_its_first_hour_and_a_restart() {
+    passes(|run| {
+        limit_to_one(run);
+        let (member, launched) = (run.fleets.members.len(), WallTime(run.world.time().0 - 3_590_000));
+        let vm = cloud::Vm { launched, ..run.new_vm("web") };
+        let agent = Agent::new(vm, &mut run.world.rng);
+        run.fleets.members.push(Member { agent, is_stopped: false, last_version: None });
+        is_refused(run, Reason::FleetLimit, |run| run.renew(0, member));
+        run.world.restart_all();
+        run.pass(30_000);
+        let fleet = cloud::fleet("web", "web", run.fleet_keyring());
+        decide(run, &Body::SetFleet(fleet));
+        leads_to(run, "memberships confirmed", |run| run.renew(0, member));
     });
 }
 

@@ -73,8 +73,55 @@ fn new_machines_must_be_young_and_within_the_hourly_limit() {
     assert_eq!(fleet.enrol(&second), Ok(3));
     assert_eq!((fleet.cast("n1", concurrent), fleet.enrol(&third)), (Err(Reason::FleetLimit), Err(Reason::FleetLimit)));
     assert_eq!(fleet.enrol(&first), Ok(0));
+    let silent = fleet.launch("e", 5);
     fleet.wait(HOUR + 1);
-    assert_eq!((fleet.enrol(&third), fleet.enrol(&fleet.launch("d", 4))), (Err(Reason::FleetTooLate), Ok(3)));
+    assert_eq!((fleet.enrol(&silent), fleet.enrol(&fleet.launch("d", 4))), (Err(Reason::FleetTooLate), Ok(3)));
+}
+
+#[test]
+fn machines_that_asked_in_time_wait_for_hours_and_through_restarts() {
+    let mut fleet = TestFleet::new();
+    fleet.redefine(|fleet| fleet.hourly = 1);
+    let machines = [("a", 1), ("b", 2), ("c", 3), ("d", 4)].map(|(agent, number)| fleet.launch(agent, number));
+    for hour in 0..machines.len() {
+        assert_eq!(fleet.enrol(&machines[hour]), Ok(3));
+        machines[hour + 1..].iter().for_each(|machine| assert_eq!(fleet.enrol(machine), Err(Reason::FleetLimit)));
+        fleet.wait(13 * HOUR);
+        if hour == 1 {
+            fleet.restart();
+        }
+    }
+}
+
+#[test]
+fn a_place_is_for_one_key_and_ends_after_a_day_of_silence() {
+    let (mut fleet, _) = with_member();
+    fleet.redefine(|fleet| fleet.hourly = 1);
+    let machine = fleet.launch("b", 2);
+    assert_eq!(fleet.enrol(&machine), Err(Reason::FleetLimit));
+    fleet.wait(2 * HOUR);
+    for _ in 0..2 {
+        assert_eq!(fleet.enrol(&Machine { agent: "intruder", ..machine }), Err(Reason::FleetTooLate));
+        fleet.restart();
+    }
+    fleet.wait(22 * HOUR);
+    assert_eq!(fleet.enrol(&machine), Err(Reason::FleetTooLate));
+    // AWS signs the last start.
+    assert_eq!(fleet.enrol(&Machine { launched: fleet.now(), ..machine }), Ok(3));
+}
+
+#[test]
+fn a_custodian_that_missed_the_first_hour_follows_only_enough_votes() {
+    let mut fleet = TestFleet::new();
+    let [first, second] = [fleet.launch("a", 1), fleet.launch("b", 2)];
+    fleet.reachable = &["n1", "n3"];
+    assert_eq!(fleet.enrol(&first), Ok(2));
+    fleet.reachable = &["n1"];
+    assert_eq!(fleet.enrol(&second), Ok(1));
+    fleet.wait(2 * HOUR);
+    fleet.reachable = &["n5"];
+    assert_eq!(fleet.enrol(&Machine { agent: "intruder", ..first }), Err(Reason::FleetTooLate));
+    assert_eq!((fleet.enrol(&first), refusal(&fleet), fleet.enrol(&second)), (Ok(1), None, Err(Reason::FleetTooLate)));
 }
 
 #[test]
