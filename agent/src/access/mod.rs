@@ -153,9 +153,9 @@ impl RemoteMesh {
 impl Mesh for RemoteMesh {
     fn peers(&mut self, (mesh, _): (MeshId, TenantId), volumes: &[Volume]) -> Vec<Peer> {
         let candidates = self.candidates(mesh, volumes);
-        let roster = AddressCache::beside(&self.settings.identity(), mesh).roster_file();
-        let trust = Trust::Remembered(roster.with_known_nodes(candidates.len()));
-        self.known = self.nodes.entry(mesh).or_insert_with(|| Nodes::with_trust(trust)).known(&candidates);
+        let cache = AddressCache::beside(&self.settings.identity(), mesh);
+        let trust = Trust::Remembered(cache.roster_file().with_known_nodes(candidates.len()));
+        self.known = self.nodes.entry(mesh).or_insert_with(|| Nodes::with_trust(trust)).known_with(&candidates, &cache);
         self.known.iter().map(|known| known.peer.clone()).collect()
     }
 

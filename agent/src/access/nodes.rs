@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_access::AddressCache;
 use keymesh_access::node_pool::MAX_CONCURRENT;
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
@@ -45,6 +46,8 @@ pub struct Nodes {
     seen: BTreeMap<NodeId, (String, Vec<SocketAddr>)>,
     /// The nodes that were reached, by address. From another network, a node's own addresses may not work.
     met: BTreeMap<SocketAddr, NodeId>,
+    /// True if the cache may lack some of `members`.
+    has_news: bool,
     timeout: Duration,
     /// Number of failed queries since the last response or the last change of the timeout.
     failed: usize,
@@ -66,14 +69,42 @@ impl Nodes {
 
     /// Creates an empty list of nodes that are identified by this rule.
     pub fn with_trust(trust: Trust) -> Self {
-        Self { trust, members: None, seen: BTreeMap::new(), met: BTreeMap::new(), timeout: TIMEOUT, failed: 0 }
+        Self {
+            trust,
+            members: None,
+            seen: BTreeMap::new(),
+            met: BTreeMap::new(),
+            has_news: false,
+            timeout: TIMEOUT,
+            failed: 0,
+        }
     }
 
     /// Returns all nodes that can be queried: members, and `configured` addresses that belong to none of them.
     pub fn known(&mut self, configured: &[Candidate]) -> Vec<KnownNode> {
         if self.members.is_none() {
-            self.discover(configured);
+            self.discover(&configured[..configured.len().min(MAX_CONCURRENT)]);
         }
+        self.listed(configured)
+    }
+
+    /// Like [`Nodes::known`], but also finds the mesh through the cache's reserve, and keeps the cache current. This service
+    /// can run for longer than any configured node.
+    pub(super) fn known_with(&mut self, configured: &[Candidate], cache: &AddressCache) -> Vec<KnownNode> {
+        if self.members.is_none() {
+            let reserve = cache.reserve();
+            let tried = [configured, &reserve].map(|nodes| &nodes[..nodes.len().min(MAX_CONCURRENT)]);
+            self.discover(&tried.concat());
+        }
+        if let Some((_, members)) = &self.members
+            && std::mem::take(&mut self.has_news)
+        {
+            cache.learn(members, configured);
+        }
+        self.listed(configured)
+    }
+
+    fn listed(&self, configured: &[Candidate]) -> Vec<KnownNode> {
         let members = self.seen.iter().map(|(node, (zone, doors))| {
             let met = self.met.iter().filter(|(_, other)| *other == node).map(|(address, _)| *address);
             let mut all: Vec<SocketAddr> = met.collect();
@@ -90,14 +121,14 @@ impl Nodes {
     }
 
     /// Gets the membership from any node. One is enough, because the membership is signed.
-    fn discover(&mut self, configured: &[Candidate]) {
+    fn discover(&mut self, nodes: &[Candidate]) {
         let (trust, timeout) = (&self.trust, self.timeout);
         let shown = thread::scope(|scope| {
             let connect = |address| {
                 let client = Client::connect(address, trust, timeout).ok()?;
                 Some((address, client.node(), client.members()?.clone()))
             };
-            let asked: Vec<_> = configured.iter().take(MAX_CONCURRENT).map(|candidate| candidate.address).collect();
+            let asked: Vec<_> = nodes.iter().map(|candidate| candidate.address).collect();
             let asked: Vec<_> = asked.into_iter().map(|address| scope.spawn(move || connect(address))).collect();
             asked.into_iter().filter_map(|asked| asked.join().ok()?).collect::<Vec<_>>()
         });
@@ -117,7 +148,7 @@ impl Nodes {
     fn learn(&mut self, members: Arc<Members>) {
         let places = members.nodes().map(|card| (card.node, (card.zone.clone(), members.doors(&card.node))));
         self.seen.extend(places);
-        self.members = Some((Instant::now(), members));
+        (self.members, self.has_news) = (Some((Instant::now(), members)), true);
     }
 
     /// Queries one node about access to `keys`.
@@ -207,6 +238,19 @@ mod tests {
             nodes.ask(&known[0], &identity(5), tenant(), &[KeyId::from_bytes([3; 32])]).reply
         };
         assert!((0..20).any(|_| renew() != Reply::Silent));
+    }
+
+    #[test]
+    fn finds_the_mesh_through_the_reserve_and_stores_its_members() {
+        let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/b")]);
+        let (node, folder) = (FakeNode::honest(&identity(2), &statements), tempfile::tempdir().expect("a folder"));
+        let cached = format!("{mesh}\nreserve {} aws/b {}\n", identity(2).principal(), node.address);
+        std::fs::write(folder.path().join("agent.nodes"), cached).expect("written");
+        let cache = AddressCache::beside(&folder.path().join("agent.key"), mesh);
+        let gone = [Candidate { address: fake::closed_address(), zone: None }];
+        let known = Nodes { timeout: MAX_TIMEOUT, ..Nodes::new(mesh) }.known_with(&gone, &cache);
+        assert!(known.iter().any(|known| known.doors.contains(&node.address)), "{known:?}");
+        assert_eq!(cache.reserve().len(), 2);
     }
 
     #[test]

@@ -65,6 +65,9 @@ pub fn run(common: &Common, Doctor { file, evidence }: Doctor) -> CommandResult 
     let fleet = fleet.map(|named| evidence.for_fleet(named, Fleet::of(&settings).as_ref())).transpose()?;
     let machine = cloud::Machine { is_enrolled: file.is_none() && instance.is_some(), instance, fleet };
     let mut findings = vec![configuration(&mut settings, &machine)];
+    if file.is_none() || pins.is_none() {
+        findings.extend(settings.missing_pins());
+    }
     findings.extend(gateway_folder(common.config_path()));
     let (about_nodes, answering) =
         nodes::check(&settings, pins.as_ref(), settings.wait.unwrap_or(Times::default().connect));

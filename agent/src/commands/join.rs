@@ -67,7 +67,7 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     }
     let (config, wait) = (common.config_path(), common.wait.map_or(enrol::WAIT, |span| Duration::from_millis(span.0)));
     let _lock = file.own_keys.as_ref().map(|_| configuration::lock(config)).transpose()?;
-    let mut warnings = configuration::configure(common, config, &file, wait)?;
+    let mut warnings = configuration::configure(common, config, &file)?;
     configuration::pin(&Pins::path(config), &file)?;
     let mut settings = Settings::read(common)?;
     if !settings.identity_path().exists() {

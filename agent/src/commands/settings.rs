@@ -14,6 +14,7 @@ use keymesh_agent::prompts::clone_check;
 use keymesh_agent::space;
 use keymesh_client::client::Trust;
 use keymesh_client::error::ClientError;
+use keymesh_client::names::Candidate;
 use keymesh_client::pins::Pins;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
@@ -21,6 +22,7 @@ use keymesh_wire::ids::{MeshId, TenantId};
 use keymesh_wire::sign::Identity;
 
 use super::failure::{Failure, Status};
+use super::finding::{Check, Finding};
 use super::options::Common;
 use super::report::print_stderr;
 
@@ -87,6 +89,32 @@ impl Settings {
         let known = Known::read(&self.identity_path(), tenant, pins);
         // One name can lead to many nodes.
         Ok(if self.names_nodes || !self.config.names.is_empty() { known } else { known.with_configured_nodes() })
+    }
+
+    /// Warns if a machine has no usable pins. It must not learn them from nodes, because they protect it from these.
+    pub(super) fn missing_pins(&self) -> Option<Finding> {
+        let (tenant, file) = (self.config.tenant?, self.pins.display());
+        let what = match Pins::read(&self.pins) {
+            Ok(Some(pins)) if pins.tenant == tenant => return None,
+            Ok(Some(_)) => format!("{file} has the pins of another tenant"),
+            Ok(None) => format!("{file} is missing"),
+            Err(error) => return Some(Check::Configuration.warning("the pins cannot be read", error)),
+        };
+        Some(Check::Configuration.warning(
+            format!(
+                "{what}; without pins, this machine can refuse a key that only one node releases, and trusts any two"
+            ),
+            "have an admin run `keymesh agent config --out agent.toml`, and copy its agent.pins there; or repeat \
+             `keymesh-agent join` with a new file",
+        ))
+    }
+
+    /// Returns the cached addresses that requests use in addition to `nodes`.
+    pub(super) fn other_nodes(&self, mesh: MeshId, nodes: &[Candidate]) -> Vec<Candidate> {
+        let cache = AddressCache::beside(self.config.identity_file().0, mesh);
+        let mut others = [cache.candidates(), cache.reserve()].concat();
+        others.retain(|other| !self.names_nodes && nodes.iter().all(|node| node.address != other.address));
+        others
     }
 
     /// Adds a warning to the report unless it is already there.

@@ -13,7 +13,7 @@ use keymesh_client::names::Candidate;
 use keymesh_client::platform::System;
 use keymesh_client::system;
 use keymesh_wire::api::NodeInfo;
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
@@ -43,10 +43,11 @@ pub fn nodes(common: &Common) -> CommandResult {
     let within = settings.wait.unwrap_or(Times::default().connect);
     let roster = AddressCache::beside(settings.config.identity_file().0, mesh).roster_file();
     let trust = Trust::Remembered(roster.with_known_nodes(settings.config.nodes.len()));
-    let probes = probe(&settings.config.nodes, &trust, within);
+    let (asked, probes) = probe_known(&settings, mesh, settings.config.nodes.clone(), &trust, within);
+    settings.warn(settings.missing_pins().map(|finding| finding.to_string()));
     settings.warn(probes.iter().flatten().filter_map(Probe::clock_difference));
     let (mut text, mut nodes, mut reached) = (String::new(), Vec::new(), 0);
-    for (Candidate { address, .. }, asked) in settings.config.nodes.iter().zip(probes) {
+    for (Candidate { address, .. }, asked) in asked.iter().zip(probes) {
         match asked {
             Ok(Probe { info, name, zone, took, .. }) => {
                 reached += 1;
@@ -105,8 +106,25 @@ impl Probe {
     }
 }
 
+/// Queries `nodes`, and the other known members if none of them answers. Returns all that it queried, and their results.
+pub(super) fn probe_known(
+    settings: &Settings,
+    mesh: MeshId,
+    mut nodes: Vec<Candidate>,
+    trust: &Trust,
+    within: Duration,
+) -> (Vec<Candidate>, Vec<Result<Probe, ClientError>>) {
+    let mut probes = probe(&nodes, trust, within);
+    if probes.iter().all(Result::is_err) {
+        let others = settings.other_nodes(mesh, &nodes);
+        probes.extend(probe(&others, trust, within));
+        nodes.extend(others);
+    }
+    (nodes, probes)
+}
+
 /// Queries nodes in parallel, and returns the results in their order.
-pub(super) fn probe(nodes: &[Candidate], trust: &Trust, within: Duration) -> Vec<Result<Probe, ClientError>> {
+fn probe(nodes: &[Candidate], trust: &Trust, within: Duration) -> Vec<Result<Probe, ClientError>> {
     System::shared().map_all(nodes, |&Candidate { address, .. }| {
         let mut client = Client::connect(address, trust, within)?;
         let card = client.members().and_then(|members| members.node(&client.node())).cloned();

@@ -122,7 +122,7 @@ fn enrols_an_instance_with_its_ticket_and_reports_a_bad_ticket() {
 }
 
 #[test]
-fn join_replaces_configured_nodes_unless_one_of_them_answers() {
+fn join_adds_the_nodes_of_its_file_even_if_a_configured_one_answers() {
     let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a")]);
     let [node, proxy] = [(); 2].map(|()| {
         let statements = statements.clone();
@@ -141,14 +141,33 @@ fn join_replaces_configured_nodes_unless_one_of_them_answers() {
         "instance": "join:db-1",
         "ticket": data_encoding::BASE64.encode(&ticket),
     });
-    for (configured, used) in [(&former, &node), (&proxy, &proxy)] {
+    let mut several = file.clone();
+    several["nodes"] = json!([fake::closed_address(), node.address]);
+    // An agent with two addresses would not trust a mesh of one node.
+    for (file, configured, is_kept) in [(&file, &former, false), (&several, &proxy, true)] {
         let agent = Agent::new(mesh, &[configured]);
         std::fs::write(agent.path("db-1.join"), file.to_string()).expect("written");
         let (_, answer) = agent.json(&["join", &agent.path("db-1.join")]);
-        assert_eq!((&answer["code"], used.bodies("POST /v1/enrol").len()), (&"ticket-invalid".into(), 1), "{answer}");
+        assert_eq!(answer["code"], "ticket-invalid", "{answer}");
         let config = std::fs::read_to_string(agent.path("agent.toml")).expect("a configuration");
-        assert!(config.contains(&format!("nodes = [\"{}\"]", used.address)), "{config}");
+        let has = |node: &FakeNode| config.contains(&format!("\"{}\"", node.address));
+        assert_eq!((has(&node), has(configured)), (true, is_kept), "{config}");
     }
+}
+
+#[test]
+fn status_and_doctor_warn_without_pins() {
+    let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a")]);
+    let node = FakeNode::honest(&identity(1), &statements);
+    let agent = Agent::new(mesh, &[&node]);
+    let warns =
+        || ["status", "doctor"].map(|command| agent.json(&[command]).1.to_string().contains("keymesh agent config"));
+    assert_eq!(warns(), [true; 2]);
+    let pins = json!({
+        "keymesh_pins": 1, "tenant": fake::tenant(), "written": 1, "roots": [], "lessees": [], "leased_keys": [], "quorum_keys": []
+    });
+    std::fs::write(agent.path("agent.pins"), pins.to_string()).expect("written");
+    assert_eq!(warns(), [false; 2]);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Caches the nodes' current addresses in a file next to the agent's key.
 //!
 //! Nodes move, but configurations in images do not change. Every node that is reached sends the addresses of the
-//! others, and the agent stores those of the nodes in its configuration. If the file is missing or cannot be written,
-//! the agent uses the configured addresses. The file need not be trusted, because every node proves its key.
+//! others, and the agent stores them. Members that are not in its configuration are a *reserve*, because they may not serve
+//! its tenant. If the file is missing or cannot be written, the agent uses the configured addresses. The file need not be
+//! trusted, because every node proves its key.
 //!
 //! Another file next to it ([`RosterFile`]) decides which keys these are. The initramfs does not contain that one, so that
 //! a machine starts even if all nodes were replaced since its image was made.
@@ -20,8 +21,11 @@ use keymesh_wire::membership::Members;
 
 pub use crate::released::address_cache::*;
 
-/// Maximum number of cached nodes.
+/// Maximum number of cached nodes of each kind.
 const MAX_NODES: usize = 16;
+
+/// The start of a line with a node of the reserve. Earlier versions skip such lines.
+const RESERVE: &str = "reserve ";
 
 const MAX_BYTES: u64 = 16 * 1024;
 
@@ -35,6 +39,12 @@ pub struct AddressCache {
 
 /// Each node's zone and HTTPS addresses.
 type Nodes = BTreeMap<NodeId, (String, Vec<SocketAddr>)>;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Cached {
+    configured: Nodes,
+    reserve: Nodes,
+}
 
 impl AddressCache {
     /// Returns the cache next to the agent's key file at `identity`.
@@ -61,22 +71,24 @@ impl AddressCache {
         &self.names
     }
 
-    /// Returns the cached addresses, or none if there is no usable file.
+    /// Returns the cached addresses of the configured nodes, or none if there is no usable file.
     #[doc(hidden)]
     pub fn candidates(&self) -> Vec<Candidate> {
-        let nodes = self.read().into_values();
-        let candidates = nodes.flat_map(|(zone, doors)| {
-            doors.into_iter().map(move |address| Candidate { address, zone: Some(zone.clone()) })
-        });
-        candidates.collect()
+        candidates_of(self.read().configured)
     }
 
-    fn read(&self) -> Nodes {
+    /// Returns the cached addresses of the other members.
+    #[doc(hidden)]
+    pub fn reserve(&self) -> Vec<Candidate> {
+        candidates_of(self.read().reserve)
+    }
+
+    fn read(&self) -> Cached {
         let mut text = String::new();
         let read = File::open(&self.path).and_then(|file| file.take(MAX_BYTES).read_to_string(&mut text));
         let mut lines = text.lines().filter(|line| !line.starts_with('#'));
         if read.is_err() || lines.next() != Some(&self.mesh.to_string()) {
-            return Nodes::new();
+            return Cached::default();
         }
         let node = |line: &str| {
             let mut words = line.split(' ');
@@ -84,36 +96,41 @@ impl AddressCache {
             let doors: Vec<SocketAddr> = words.map_while(|door| door.parse().ok()).collect();
             (!doors.is_empty()).then_some((node, (zone, doors)))
         };
-        lines.filter_map(node).take(MAX_NODES).collect()
+        let reserve = lines.clone().filter_map(|line| node(line.strip_prefix(RESERVE)?)).take(MAX_NODES).collect();
+        Cached { configured: lines.filter_map(node).take(MAX_NODES).collect(), reserve }
     }
 
-    /// Stores the addresses of nodes that have a `configured` address or were cached before.
+    /// Stores the addresses of the members. A node counts as configured once it had a `configured` address.
     #[doc(hidden)]
     pub fn learn(&self, members: &Members, configured: &[Candidate]) {
         let before = self.read();
-        let mut now = Nodes::new();
+        let mut now = Cached::default();
         for card in members.nodes() {
             let doors = members.doors(&card.node);
             let is_configured = configured.iter().any(|candidate| doors.contains(&candidate.address));
             let has_gap = card.zone.is_empty() || card.zone.contains(char::is_whitespace);
-            if (is_configured || before.contains_key(&card.node)) && !has_gap && now.len() < MAX_NODES {
+            let is_configured = is_configured || before.configured.contains_key(&card.node);
+            let nodes = if is_configured { &mut now.configured } else { &mut now.reserve };
+            if !has_gap && !doors.is_empty() && nodes.len() < MAX_NODES {
                 // If a node has moved, its card's old addresses are either in the configuration or useless.
                 let moved = members.moved().find(|record| record.node == card.node);
-                now.insert(card.node, (card.zone.clone(), moved.map_or(doors, |record| record.door_addresses())));
+                nodes.insert(card.node, (card.zone.clone(), moved.map_or(doors, |record| record.door_addresses())));
             }
         }
-        if now != before && !now.is_empty() {
+        if now != before && now != Cached::default() {
             // Ignore errors, because the file system may be read-only, as during boot.
             let _ = self.write(&now);
         }
     }
 
-    fn write(&self, nodes: &Nodes) -> io::Result<()> {
+    fn write(&self, cached: &Cached) -> io::Result<()> {
         let mut text =
             format!("# Where the nodes were last. Written by keymesh-agent; may be removed.\n{}\n", self.mesh);
-        for (node, (zone, doors)) in nodes {
-            let doors: Vec<String> = doors.iter().map(ToString::to_string).collect();
-            text.push_str(&format!("{node} {zone} {}\n", doors.join(" ")));
+        for (kind, nodes) in [("", &cached.configured), (RESERVE, &cached.reserve)] {
+            for (node, (zone, doors)) in nodes {
+                let doors: Vec<String> = doors.iter().map(ToString::to_string).collect();
+                text.push_str(&format!("{kind}{node} {zone} {}\n", doors.join(" ")));
+            }
         }
         let mut draft = self.path.as_os_str().to_owned();
         draft.push(format!(".{}.new", std::process::id()));
@@ -128,13 +145,23 @@ impl AddressCache {
     }
 }
 
+fn candidates_of(nodes: Nodes) -> Vec<Candidate> {
+    let candidates = nodes.into_values().flat_map(|(zone, doors)| {
+        doors.into_iter().map(move |address| Candidate { address, zone: Some(zone.clone()) })
+    });
+    candidates.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn nodes() -> Nodes {
+    fn nodes() -> Cached {
         let doors = vec!["127.0.0.1:1".parse().expect("an address"), "[::1]:2".parse().expect("an address")];
-        Nodes::from([(NodeId::from_bytes([3; 32]), ("aws/eu-west-1a".to_owned(), doors))])
+        let node = |number| {
+            Nodes::from([(NodeId::from_bytes([number; 32]), ("aws/eu-west-1a".to_owned(), Vec::clone(&doors)))])
+        };
+        Cached { configured: node(3), reserve: node(4) }
     }
 
     #[test]
@@ -146,7 +173,7 @@ mod tests {
         memory.write(&nodes()).expect("written");
         assert_eq!(memory.read(), nodes());
         assert_eq!(memory.candidates().len(), 2);
-        assert!(AddressCache::beside(&key, MeshId::from_bytes([2; 32])).read().is_empty());
+        assert!(AddressCache::beside(&key, MeshId::from_bytes([2; 32])).read() == Cached::default());
     }
 
     #[test]

@@ -15,8 +15,8 @@
 //! (`crate::attempts`).
 //!
 //! **Addresses.** Nodes can move. Every node that is reached sends the addresses of the others. The agent uses them if
-//! no known address led to a response, and stores them for next time ([`crate::address_cache`]). If a node has several
-//! addresses, the pool uses the first that connects.
+//! no known address led to a response in the usual time, and stores them for next time ([`crate::address_cache`]). So it
+//! outlasts all nodes of its configuration. If a node has several addresses, the pool uses the first that connects.
 //!
 //! **Refusals.** One node alone cannot turn an instance away, because it may be outdated or hostile. A refusal or other
 //! final error counts only after a second node has refused, too, if a second one can be reached. While another node
@@ -394,7 +394,7 @@ impl NodePool {
         unreachable!("the loop runs until it returns")
     }
 
-    /// Returns the cached addresses, then the configured ones.
+    /// Returns the cached addresses, then the configured ones. The cached reserve counts as sent by a node.
     fn addresses(&self) -> Addresses {
         let remembered = self.memory.as_ref().filter(|_| self.is_open);
         let mut known = remembered.map(AddressCache::candidates).unwrap_or_default();
@@ -406,7 +406,11 @@ impl NodePool {
         known.retain(|remembered| !own.iter().any(|candidate| candidate.address == remembered.address));
         known.extend(own);
         known.truncate(MAX_ADDRESSES);
-        Addresses { own: known.len(), known, shown: VecDeque::new(), resting: Vec::new(), nodes: BTreeMap::new() }
+        let reserve = remembered.map(AddressCache::reserve).unwrap_or_default().into_iter();
+        let reserve = reserve.filter(|other| known.iter().all(|known| known.address != other.address));
+        // Leave room for newer addresses.
+        let shown = reserve.take((MAX_ADDRESSES - known.len()) / 2).collect();
+        Addresses { own: known.len(), known, shown, resting: Vec::new(), nodes: BTreeMap::new() }
     }
 
     /// Stores the addresses of other nodes that a reached node sent.
@@ -485,7 +489,7 @@ impl NodePool {
             }
             // The known addresses led to no response, or to none in the usual time, so continue with those that nodes
             // have sent. After a refusal this is not needed.
-            let is_late = last_asked.is_some_and(|last| last + self.times.hedge <= now);
+            let is_late = last_asked.unwrap_or(started) + self.times.hedge <= now;
             let is_stuck = ready.is_empty() && (is_late || connecting + asked == 0);
             if is_stuck && may_use_others && !addresses.shown.is_empty() {
                 waiting.extend(addresses.known.len()..addresses.known.len() + addresses.shown.len());
@@ -517,8 +521,8 @@ impl NodePool {
                 return Err(ending(refusal, failures));
             }
             // If there are other addresses, wait no longer than usual for a response.
-            let others = last_asked.filter(|_| may_use_others && !addresses.shown.is_empty());
-            let others = others.map(|last| last + self.times.hedge);
+            let others = (may_use_others && !addresses.shown.is_empty())
+                .then(|| last_asked.unwrap_or(started) + self.times.hedge);
             let due = due.or(others.filter(|at| *at > now));
             let late = Some(since + self.times.hedge / 2).filter(|_| ready.is_empty() && !waiting.is_empty());
             let until = [due, late, attempts.next_late(now)].into_iter().flatten().fold(deadline, Instant::min);

@@ -280,6 +280,24 @@ fn a_new_agent_avoids_a_node_that_the_newer_of_two_lists_omits() {
 }
 
 #[test]
+fn the_reserve_is_used_only_if_the_configured_nodes_fail_or_hang() {
+    let (mesh, statements) = two();
+    let [first, added] = [1, 2].map(|number| FakeNode::honest(&identity(number), &statements));
+    let hanging = FakeNode::start(&identity(1), |_, _, _| Reply::Silence(LONG));
+    for (configured, hedge, used) in
+        [(at(&first), LONG, &first), (nobody(), LONG, &added), (at(&hanging), Duration::from_millis(100), &added)]
+    {
+        let (folder, started) = (tempfile::tempdir().expect("a folder"), Instant::now());
+        let cached = format!("{mesh}\nreserve {} aws/b {}\n", identity(2).principal(), added.address);
+        std::fs::write(folder.path().join("agent.nodes"), cached).expect("written");
+        let memory = Some(AddressCache::beside(&folder.path().join("agent.key"), mesh));
+        let pool = NodePool { memory, times: Times { hedge, ..patient() }, ..pool(mesh, vec![configured]) };
+        assert_eq!(release(&pool).expect("an answer").address, used.address);
+        assert!(started.elapsed() < SOON);
+    }
+}
+
+#[test]
 fn reports_missing_addresses() {
     let (mesh, _) = two();
     assert!(matches!(release(&pool(mesh, vec![])), Err(NodePoolError::NoAddresses)));

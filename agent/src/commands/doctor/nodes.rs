@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use keymesh_access::AddressCache;
 use keymesh_client::client::Trust;
 use keymesh_client::custodian_answers::RootQuorums;
 use keymesh_client::names::Candidate;
@@ -22,12 +21,9 @@ pub fn check(settings: &Settings, pins: Option<&Pins>, within: Duration) -> (Vec
             Vec::new(),
         );
     };
-    let (mut nodes, unresolved) = settings.config.all_nodes();
-    if nodes.is_empty() {
-        nodes = AddressCache::beside(settings.config.identity_file().0, mesh).candidates();
-    }
+    let (nodes, unresolved) = settings.config.all_nodes();
     // Remembered members would be updated on disk. This check sends nothing that a former member must not see.
-    let probes = status::probe(&nodes, &Trust::Mesh(mesh), within);
+    let (nodes, probes) = status::probe_known(settings, mesh, nodes, &Trust::Mesh(mesh), within);
     let answers: Vec<&Probe> = probes.iter().flatten().collect();
     let remedy = "add the name to DNS or /etc/hosts, or configure the node's address";
     let mut findings: Vec<Finding> = unresolved.iter().map(|error| Check::Names.problem(error, remedy)).collect();

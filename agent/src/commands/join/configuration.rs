@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
-use std::time::Duration;
 
 use keymesh_agent::config::{self, Config};
 use keymesh_client::atomic_file::AtomicFile;
@@ -43,7 +42,8 @@ pub(super) fn first_text(file: &JoinFile, common: &Common, config: &Path) -> io:
     let optional = [("zone", common.zone.clone()), ("metadata", common.metadata.map(|at| at.to_string()))];
     let optional = optional.iter().filter_map(|(name, value)| Some(format!("{name} = {}\n", json!(value.as_ref()?))));
     Ok(format!(
-        "version = {}\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {}\nidentity = {}\n{}",
+        "{}version = {}\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {}\nidentity = {}\n{}",
+        nodes::comment(&file.nodes),
         config::VERSION,
         file.mesh,
         file.tenant,
@@ -54,12 +54,7 @@ pub(super) fn first_text(file: &JoinFile, common: &Common, config: &Path) -> io:
 }
 
 /// Writes the configuration, or updates the nodes and keys in one of the same tenant. Returns warnings.
-pub(super) fn configure(
-    common: &Common,
-    config: &Path,
-    file: &JoinFile,
-    wait: Duration,
-) -> Result<Vec<String>, Failure> {
+pub(super) fn configure(common: &Common, config: &Path, file: &JoinFile) -> Result<Vec<String>, Failure> {
     let failed = |error| unwritable(config, &error);
     let before = match config.exists() {
         true => text::read(config, MAX_BYTES).map_err(config::ConfigError::File)?,
@@ -68,8 +63,12 @@ pub(super) fn configure(
     let known = Config::parse(config, &before)?;
     file.ensure_same_tenant(&known, config)?;
     let (mut after, mut warnings) = (before.clone(), Vec::new());
-    if common.nodes.is_empty() {
-        warnings.extend(nodes::update(config, &mut after, &known, file, wait)?);
+    file.nodes.iter().try_for_each(|node| config::node(node).map(drop))?;
+    if common.nodes.is_empty()
+        && !is_outdated(config, file)
+        && let Some([earlier, now]) = nodes::update(&mut after, file)
+    {
+        warnings.push(format!("{} has the nodes {now} now, instead of {earlier}", path(config)));
     }
     warnings.extend(file.keys().filter_map(|key| name_key(config, &mut after, &known, key)));
     if after != before || !config.exists() {
@@ -77,6 +76,13 @@ pub(super) fn configure(
         write(config, &after).map_err(failed)?;
     }
     Ok(warnings)
+}
+
+/// Returns true if the machine has newer pins than the file, as when a boot script still has the first one. The configuration
+/// then has the nodes that came with these pins.
+fn is_outdated(config: &Path, file: &JoinFile) -> bool {
+    let present = Pins::read(&Pins::path(config)).ok().flatten().filter(|pins| pins.tenant == file.tenant);
+    present.zip(file.pins.as_ref()).is_some_and(|(present, new)| new.written < present.written)
 }
 
 /// Adds a key to an existing configuration. Returns a warning if another key has its path.
