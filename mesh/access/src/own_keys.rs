@@ -5,6 +5,9 @@
 //! The nearest node names the public keys. The pin covers the committees, and custodians refuse a capsule with another label or
 //! other hardware terms; the agent then starts again with keys that several nodes confirm. Custodians would accept a mask under
 //! false or outdated set keys, so those always need a confirmation.
+//!
+//! If nodes name another root or keyring than the join file, only the agent knows that it fails. It tells the custodians, so that
+//! their audit logs show admins which machines need a new file.
 
 use std::time::Duration;
 
@@ -19,12 +22,12 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys, VersionRequest};
-use keymesh_wire::ids::{KeyId, KeyringId, MeshId, RequestId, TenantId, VersionId};
+use keymesh_wire::ids::{KeyId, KeyringId, MeshId, RequestId, RootId, TenantId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::secret::SecretBytes;
-use keymesh_wire::sign::Signer as _;
+use keymesh_wire::sign::{Identity, Signer as _};
 use keymesh_wire::suite::Suite;
 use rand_core::Rng as _;
 
@@ -63,6 +66,22 @@ pub enum OwnedKey<'k> {
     Existing { id: KeyId, present: &'k DataKey },
 }
 
+impl OwnedKey<'_> {
+    /// Returns a function that finds the key's id in the keyring that a node names.
+    fn id(&self, tenant: TenantId) -> impl Fn(&SealingKeys) -> KeyId + use<> {
+        let known = match self.clone() {
+            Self::Existing { id, .. } => Ok(id),
+            Self::Numbered { instance, number } => Err((instance, number)),
+        };
+        move |shown| {
+            known.clone().unwrap_or_else(|(instance, number)| {
+                OwnKey { owner: Owner { instance, launcher: shown.launcher.clone() }, number }
+                    .id(&tenant, &shown.keyring)
+            })
+        }
+    }
+}
+
 /// A version that the custodians have stored and released.
 #[derive(Debug)]
 pub struct OwnVersion {
@@ -93,12 +112,17 @@ impl Agent {
         source: Source,
     ) -> Result<Answered<PublicKeys>, NodePoolError> {
         let (identity, NewVersion { tenant, keyring, root, .. }) = (self.identity.clone(), new.clone());
+        let key = new.key.id(tenant);
         let exchange = move |client: Client| {
             let address = client.address();
-            let shown: SealingKeys = client.open_session(&identity, tenant)?.get_json("/v1/sealing-keys")?;
+            let mut session = client.open_session(&identity, tenant)?;
+            let shown: SealingKeys = session.get_json("/v1/sealing-keys")?;
             let malformed = |what: &dyn ToString| ClientError::Malformed { address, what: what.to_string() };
-            let refused =
-                |reason| Err(ClientError::Wire { address, source: WireError::because(Code::Refused, reason) });
+            let mut refused = |reason| {
+                // The report is refused, too.
+                let _ = report_outdated_file(session.client_mut(), &identity, tenant, key(&shown));
+                Err(ClientError::Wire { address, source: WireError::because(Code::Refused, reason) })
+            };
             let committees = decode_committees(&shown.committees).map_err(|error| malformed(&error))?;
             if shown.keyring != keyring {
                 return refused(Reason::NoOwnKeys);
@@ -200,6 +224,33 @@ impl Agent {
         };
         self.for_votes().ask(exchange).map(keys::with_failures)
     }
+}
+
+/// Submits a version without a root and a capsule. Custodians record their refusal, and cast no vote.
+fn report_outdated_file(
+    client: &mut Client,
+    identity: &Identity,
+    tenant: TenantId,
+    key: KeyId,
+) -> Option<OwnVersionAdded> {
+    let platform = client.platform().clone();
+    let request = VersionRequest {
+        suite: Suite::V1,
+        tenant,
+        request: RequestId::from_bytes(platform.random_bytes()),
+        agent: identity.principal(),
+        issued: platform.wall(),
+        key,
+        version: VersionId::from_bytes([0; 16]),
+        generated: platform.wall(),
+        root: RootId::from_bytes([0; 32]),
+        capsule: Vec::new(),
+        envelope: None,
+        envelope_bytes: Vec::new(),
+    };
+    let signed = Verified::sign(request, identity);
+    let quote = identity.quote(&Challenge::of_request(&signed)).ok()?;
+    client.post_json("/v1/own-keys", &AddOwnVersion { request: signed.bytes().to_vec(), quote }).ok()
 }
 
 /// The nodes that name the public keys.

@@ -3,6 +3,7 @@
 mod add;
 mod definition;
 mod join_file;
+pub(crate) mod outdated_files;
 pub(crate) mod permit;
 mod rule;
 pub mod why;
@@ -89,7 +90,7 @@ fn statuses(env: &Env, part: &mut PartialTenant) -> Result<Vec<FleetStatus>, Adm
 }
 
 /// Returns the definitions that wait for admins or for a block.
-fn proposed(undecided: &Undecided) -> impl Iterator<Item = (&VerifiedProposal, &NewFleet)> {
+pub(crate) fn proposed(undecided: &Undecided) -> impl Iterator<Item = (&VerifiedProposal, &NewFleet)> {
     undecided.proposals.iter().filter_map(|proposal| match proposal.statement.body()? {
         Body::SetFleet(new) => Some((proposal, new)),
         _ => None,

@@ -104,7 +104,13 @@ fn entitled_machine(
     let keyring = named.and_then(|id| state.keyrings.get(&id)).filter(|keyring| keyring.class == CustodyClass::Quorum);
     let (id, keyring) = named.zip(keyring).ok_or_else(|| because(RefusalCode::Refused, Reason::NoOwnKeys))?;
     if keyring.root != request.root {
-        let reason = format!("the version is sealed to root {}, but the keyring has {}", request.root, keyring.root);
+        // An agent seals nothing to a root that is not in its join file. It sends an empty capsule, so that admins learn of it.
+        let reason = match request.capsule.is_empty() {
+            true => {
+                "the machine reports that its join file names another root or keyring, so it creates no key".to_owned()
+            }
+            false => format!("the version is sealed to root {}, but the keyring has {}", request.root, keyring.root),
+        };
         return Err(refused(RefusalCode::Refused, Reason::RootReplaced, reason));
     }
     Ok((here.ok_or(RefusalReason::OtherRoot { root: keyring.root })?.claim.clone(), id))

@@ -20,6 +20,7 @@ use keymesh_wire::suite::LEVEL;
 
 use super::previous_nodes::ensure_lost;
 use crate::error::AdminError;
+use crate::fleet::outdated_files;
 use crate::impact::permanent_effect;
 use crate::node::invite::{ensure_distinct, read_invite, wait_for_start};
 use crate::plan::{Draft, PlannedChange, Procedure};
@@ -166,6 +167,7 @@ fn prospects(
         }
         let mut after = None;
         if !continues_on(&held.document, cards) {
+            outdated_files::before_restore(env, held.tenant());
             let rules = held.document.rules_for_restore(env.now());
             if rules == RestoreRules::Newest {
                 let effects = upgrade::effects(&held.document, &principal_names(env, held.tenant())).join(". ");

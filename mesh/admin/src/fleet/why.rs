@@ -19,7 +19,7 @@ use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::excerpts;
 use crate::text::Render;
-use crate::text::format::{count, list_words, printable};
+use crate::text::format::{abridged, count, list_words, printable};
 use crate::text::time::moment;
 use crate::text::view::View;
 
@@ -45,6 +45,8 @@ pub(crate) struct Refusal {
     reason: String,
     /// The number of agents that were refused for this reason.
     agents: usize,
+    /// Their machines, as far as the evidence proved them.
+    instances: Vec<String>,
     next: &'static str,
 }
 
@@ -103,6 +105,12 @@ pub(crate) fn unresolved(mut records: Vec<AuditRecord>) -> Vec<Refusal> {
         reason_code,
         reason: all[0].reason.clone().unwrap_or_default(),
         agents: all.iter().map(|record| record.asker).collect::<BTreeSet<_>>().len(),
+        instances: all
+            .iter()
+            .filter_map(|record| record.instance.clone())
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect(),
         next: remedy(all[0]),
     });
     let mut refusals: Vec<Refusal> = newest.collect();
@@ -112,7 +120,7 @@ pub(crate) fn unresolved(mut records: Vec<AuditRecord>) -> Vec<Refusal> {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, time, instance, reason, agents, next, .. } = self;
+        let Self { kind, time, instance, reason, agents, instances, next, .. } = self;
         let what = match kind {
             AuditKind::Enrolment => "the enrolment or renewal",
             AuditKind::KeyVote => "a new key or version",
@@ -121,7 +129,11 @@ impl fmt::Display for Refusal {
         let machine = printable(instance.as_deref().unwrap_or("an unidentified machine"));
         let others =
             if *agents > 1 { format!(", and before that of {}", count(agents - 1, "other")) } else { String::new() };
-        write!(f, "REFUSED {what} of {machine} at {}{others}: {}\n  fix: {next}", moment(*time), printable(reason))
+        write!(f, "REFUSED {what} of {machine} at {}{others}: {}", moment(*time), printable(reason))?;
+        if instances.len() > 1 {
+            write!(f, "\n  machines: {}", printable(&abridged(instances)))?;
+        }
+        write!(f, "\n  fix: {next}")
     }
 }
 
@@ -131,8 +143,8 @@ impl Render for FleetExplanation {
         lines.extend(self.refusals.iter().map(ToString::to_string));
         if self.refusals.is_empty() {
             lines.push(
-                "no refusal of the last 24 hours still applies. Nodes record no outages, and no failures on a machine: see \
-                 `keymesh status`, and the agent's log"
+                "no refusal of the last 24 hours still applies. Nodes record no outages, no failures on a machine, and no \
+                 machines whose join file names only former nodes: see `keymesh status`, and the agent's log"
                     .to_owned(),
             );
         }

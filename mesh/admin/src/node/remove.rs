@@ -12,6 +12,7 @@ use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
 use crate::error::AdminError;
+use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan};
 use crate::report::removed_nodes::keep_running;
 use crate::report::{fault_tolerance, trust_report, waiting_for};
@@ -182,7 +183,7 @@ fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String 
 
 /// Describes the fault tolerance of each root with a share on a node, after the node is removed. Checks only tenants
 /// that are in the context and that this key may read, because an operator of the mesh need not be an admin of any
-/// tenant. The second list names those that could not be read.
+/// tenant. The second list names those that could not be read. Also warns about the join files of fleets.
 fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
     for name in env.context.tenants.keys() {
@@ -193,6 +194,7 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
                 continue;
             }
         };
+        outdated_files::before_removal(env, &read.held.document, card);
         let tenant = read.held.tenant();
         let names = principal_names(env, tenant);
         for root in tenant.kept_roots() {

@@ -20,6 +20,7 @@ use serde_json::json;
 
 use super::{layout_change, resolved_layout, warnings};
 use crate::error::AdminError;
+use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan, Procedure};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
@@ -91,6 +92,7 @@ pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Re
         return Err(AdminError::usage(format!("root {old} cannot replace itself")));
     }
     ensure_replaceable(tenant, old, known)?;
+    outdated_files::before_root_replacement(env, tenant, old);
     let done = known.and_then(|by| decided_at(&changes.held.document, RootReplacement { root: old, by }));
     let change = tenant.roots.get(&old).filter(|root| known.is_none() || root.replaced_by != known).map(|root| {
         let after = known.and_then(|new| tenant.roots.get(&new)).map_or_else(|| spec.committees.clone(), Root::specs);

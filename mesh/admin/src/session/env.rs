@@ -323,7 +323,7 @@ impl Env {
     }
 
     /// Shows a warning, unless this command has shown it. Commands that wait read the same document many times.
-    pub(super) fn warn_once(&self, what: String) {
+    pub(crate) fn warn_once(&self, what: String) {
         let warning = format!("WARNING: {what}");
         if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(what) {
             self.progress(warning);

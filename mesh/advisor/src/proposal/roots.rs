@@ -92,6 +92,12 @@ impl Details {
         };
         let opens = tenant.roots.get(&new.by).map(opens);
         self.fact("opens_the_new_root", opens);
+        let moves = |id| tenant.keyrings.get(id).is_some_and(|keyring| keyring.root == new.root);
+        let fleets = tenant.fleets.iter().filter(|(_, fleet)| moves(&fleet.definition.keyring));
+        let fleets: Vec<&str> = fleets.map(|(name, _)| name.as_str()).collect();
+        if !fleets.is_empty() {
+            self.fact("fleets_that_need_a_new_join_file", fleets.join(", "));
+        }
         if let (Some(old), Some(by)) = (tenant.roots.get(&new.root), tenant.roots.get(&new.by)) {
             self.weaknesses(&old.specs(), &by.specs(), tenant);
         }

@@ -15,6 +15,7 @@ use super::{Run, names_of, sending, turn};
 use crate::backup::contents::needed_ciphertexts;
 use crate::backup::snapshot::Source;
 use crate::error::AdminError;
+use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::handover::StepState;
 use crate::report::outcome::StatementStatus;
@@ -51,6 +52,7 @@ impl Run {
         if !tenant.depends_on_them() && !tenant.leaving.iter().any(was_placed) {
             return Ok(());
         }
+        self.nodes.leaving.iter().for_each(|card| outdated_files::before_removal(env, document, card));
         let steps = [Self::place, Self::move_shares, Self::await_copies, Self::displace];
         for step in steps {
             let Some((what, state)) = step(self, env, &tenant)? else { continue };
