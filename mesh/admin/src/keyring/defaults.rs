@@ -2,13 +2,14 @@
 //!
 //! The default class is `quorum`. A class is permanent: keys that nodes could read once have to be replaced, while a keyring
 //! that is too slow only needs a successor. Missing parts of a path are created only while the tenant has nothing that the
-//! user could have mistyped.
+//! user could have mistyped. The keyrings of fleets do not count for a key without a path, because it is not meant for them.
 
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{Body, CustodyClass, NewKeyring, NewNamespace, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce};
 
 use crate::error::{AdminError, ErrorKind};
+use crate::fleet;
 use crate::session::change_set::ChangeSet;
 use crate::session::env::Env;
 use crate::session::names;
@@ -25,7 +26,7 @@ const KEYRING: &str = "default/keys";
 pub enum KeyringOfKey {
     /// A keyring that should exist, as the user named it.
     Named(String),
-    /// The tenant's first keyring, which the change set creates.
+    /// The tenant's first keyring for such keys, which the change set creates.
     First { keyring: KeyringId, path: String },
 }
 
@@ -37,8 +38,10 @@ pub fn keyring_of_key(
 ) -> Result<(KeyringOfKey, String), AdminError> {
     let is_bare = !path.contains('/');
     let (ring, name) = if is_bare { (KEYRING, names::new_name(path)?) } else { names::new_path(path)? };
+    let is_first = changes.held.shows_everything()
+        && (changes.held.tenant().keyrings.is_empty() || is_bare && lacks_all_but_fleets(&mut changes.held)?);
     let tenant = changes.held.tenant();
-    if !changes.held.shows_everything() || !tenant.keyrings.is_empty() || is_id(ring, KeyringId::PREFIX) {
+    if !is_first || is_id(ring, KeyringId::PREFIX) {
         if is_bare && names::keyring(tenant, ring).is_err_and(|error| error.kind == ErrorKind::NotFound) {
             return Err(AdminError::usage(format!(
                 "`{name}` names no keyring, and tenant {} has no {KEYRING}",
@@ -56,6 +59,18 @@ pub fn keyring_of_key(
     }
     let path = keyring_path(ring);
     Ok((KeyringOfKey::First { keyring: add_quorum_keyring(env, changes, &path)?, path }, name))
+}
+
+/// Returns true if the default keyring is missing, and all others belong to fleets, which may still wait for other admins.
+fn lacks_all_but_fleets(part: &mut PartialTenant) -> Result<bool, AdminError> {
+    if !names::keyring(part.tenant(), KEYRING).is_err_and(|error| error.kind == ErrorKind::NotFound) {
+        return Ok(false);
+    }
+    let (undecided, tenant) = (part.undecided()?, part.tenant());
+    let defined = tenant.fleets.values().map(|fleet| &fleet.definition);
+    let fleets = defined.chain(fleet::proposed(&undecided).map(|(_, new)| new));
+    let of_fleets: Vec<KeyringId> = fleets.map(|fleet| fleet.keyring).collect();
+    Ok(tenant.keyrings.keys().all(|keyring| of_fleets.contains(keyring)))
 }
 
 /// Adds a quorum keyring to `changes`, and its namespace if a command [creates that](is_created).
