@@ -2,6 +2,7 @@
 
 mod admins;
 mod renewals;
+mod templates;
 mod tenant_file;
 
 use std::{fs, thread};
