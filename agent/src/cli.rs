@@ -12,6 +12,7 @@ use keymesh_manual::{Shell, version};
 use keymesh_wire::suite::LEVEL;
 
 use crate::commands::boot::{self, Boot};
+use crate::commands::disk::{self, Disk};
 use crate::commands::doctor::{self, Doctor};
 use crate::commands::evidence::EvidenceArgs;
 use crate::commands::failure::Status;
@@ -35,8 +36,7 @@ Exit status:
   5  any other error
 
 Examples:
-  keymesh-agent join db-1.join --disk /dev/disk/by-id/virtio-data
-  keymesh-agent volume open --file /dev/disk/by-id/virtio-data data
+  keymesh-agent join db-1.join --disk /dev/disk/by-id/virtio-data --mount /srv/data
   keymesh-agent status
 
 Mesh, tenant and nodes come from /etc/keymesh/agent.toml; flags override them.";
@@ -92,6 +92,9 @@ enum Command {
     /// Manage volumes that the mesh opens
     #[command(subcommand)]
     Volume(Volume),
+    /// Manage the disks that `join --mount` has declared
+    #[command(subcommand)]
+    Disk(Disk),
     /// Encrypt and measure disk images
     #[command(subcommand)]
     Image(Image),
@@ -100,7 +103,7 @@ enum Command {
     Boot(Boot),
     /// Run the service that answers the passphrase prompts of volumes
     Serve,
-    /// Query every node and show how long each took to respond
+    /// Show how long each node takes to respond, and which disks are mounted
     Status,
     /// Check this machine's cloud, network, clock and boot, and say how to fix each fault
     Doctor(Doctor),
@@ -136,11 +139,12 @@ pub fn run() -> ExitCode {
         Command::Renew => fleet::renew(&common),
         Command::Key(command) => key::run(&common, command),
         Command::Volume(command) => volume::run(&common, command),
+        Command::Disk(command) => disk::run(&common, command),
         Command::Image(command) => image::run(&common, command),
         Command::Boot(command) => boot::run(&common, command),
         Command::Serve => serve::run(&common),
         Command::Doctor(how) => doctor::run(&common, how),
-        Command::Status => status::nodes(&common),
+        Command::Status => status::run(&common),
         Command::Completions { shell } => manual::completions(&definition(), shell),
         Command::Complete { words } => manual::complete(definition(), &words),
         Command::Man { folder } => manual::write(&definition(), &folder),

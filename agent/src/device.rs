@@ -2,8 +2,11 @@
 //!
 //! [`contents`] finds every signature that `blkid` knows, among them partition tables, swap space, members of RAID and
 //! LVM, and LUKS volumes whose first header is damaged. If there is none, it searches the whole device for data
-//! (`remains`), which also works without a usable `blkid`.
+//! (`remains`), which also works without a usable `blkid`. [`Fill`] recognises random bytes, and [`cloud`] finds a disk by its
+//! name in a cloud.
 
+pub mod cloud;
+mod fill;
 mod remains;
 
 use std::fs::{self, File, OpenOptions};
@@ -14,6 +17,7 @@ use std::process::{Command, Output, Stdio};
 
 use keymesh_client::programs;
 
+pub use self::fill::Fill;
 use crate::shell;
 
 /// The Debian package that contains `blkid`.

@@ -6,7 +6,7 @@ use keymesh_manual::help::{Group, by_use};
 
 const GROUPS: &[Group] = &[
     ("Every day", &["join", "status", "doctor", "volume open", "volume list"]),
-    ("Disks and keys", &["volume", "boot", "image", "key", "serve"]),
+    ("Disks and keys", &["volume", "disk", "boot", "image", "key", "serve"]),
     ("The steps of `join`", &["identity", "enrol", "renew"]),
 ];
 
@@ -16,8 +16,11 @@ pub const GUESSES: Guesses = Guesses {
         ("health, ping, test", "status"),
         ("check, diagnose, debug", "doctor"),
         ("whoami, id", "identity show"),
-        ("list, ls, volumes, disks, disk", "volume list"),
+        ("list, ls, volumes, disks", "volume list"),
         ("mount, volume mount, decrypt", "volume open"),
+        ("disk list, disk status", "status"),
+        ("disk add, disk mount", "join --help"),
+        ("disk remove", "disk forget --help"),
         ("run, start, daemon", "serve"),
         ("version", "--version"),
         ("encrypt, format, volume create, volume new, volume encrypt", "volume format --help"),
@@ -26,12 +29,21 @@ pub const GUESSES: Guesses = Guesses {
         ("volume resize", "volume grow"),
         ("volume restore, volume recover", "volume header restore --help"),
     ],
-    destructive: &["format", "encrypt-root", "close", "suspend", "remove", "restore", "rotate", "unload"],
+    destructive: &["format", "forget", "encrypt-root", "close", "suspend", "remove", "restore", "rotate", "unload"],
 };
 
 /// The examples of each command, without the name of the program and the command.
 const EXAMPLES: &[(&str, &[&str])] = &[
-    ("join", &["db-1.join --disk /dev/disk/by-id/virtio-data", "db-1.join    # only enrol, for example for a service"]),
+    (
+        "join",
+        &[
+            "db-1.join --disk aws:sdf --new-disk --mount /srv/data --service postgresql",
+            "db-1.join --disk /dev/disk/by-id/virtio-data    # only format; `volume open` opens it",
+            "db-1.join    # only enrol, for example for a service",
+        ],
+    ),
+    ("disk format", &["/srv/data"]),
+    ("disk forget", &["/srv/data"]),
     ("identity new", &[""]),
     ("identity keep", &["/dev/disk/by-partlabel/keymesh-key"]),
     ("identity show", &[""]),

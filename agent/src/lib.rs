@@ -6,6 +6,7 @@
 //!
 //! [`access`] acts on open volumes when their access ends, and [`keyring`] gives keys to services. [`device`] and
 //! [`space`] check a disk before it is formatted, and [`machine_key`] whether this machine may use the agent's key.
+//! [`systemd`] controls the units that open and mount volumes.
 //! [`confidential`] gets the quotes that the processor of a confidential machine adds to each request.
 //! Each command is a file in `agent/src/commands/`, and `agent/boot/` has the files for the initramfs.
 
@@ -35,6 +36,7 @@ pub mod prompts;
 mod released;
 pub mod shell;
 pub mod space;
+pub mod systemd;
 pub mod volume;
 
 #[doc(hidden)]

@@ -5,6 +5,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -20,6 +21,7 @@ use super::settings::Settings;
 use crate::keyring;
 use crate::luks::Cryptsetup;
 use crate::prompts::header;
+use crate::systemd;
 use crate::volume::Token;
 use crate::volume::machine::{self as devices, Mapping};
 
@@ -153,12 +155,20 @@ impl Machine for System {
         for place in &uses.mounts {
             // The service has its own mount namespace, so it lets systemd unmount. That also stops units that need the
             // mount.
-            match Path::new("/run/systemd/system").exists() {
+            match systemd::is_running() {
                 true => run("systemctl", &["stop".as_ref(), "--".as_ref(), place.as_os_str()])?,
                 false => run("umount", &["--".as_ref(), place.as_os_str()])?,
             }
         }
-        bounded(move || Cryptsetup::find()?.close(&mapping.name))?.map_err(|error| error.to_string())
+        bounded(move || Cryptsetup::find()?.close(&mapping.name))?.map_err(|error| error.to_string())?;
+        let name = volume.name.clone();
+        // The volume is closed, so a failure of systemd must not lead to the next step.
+        if let Err(error) =
+            bounded(move || await_access(&name)).and_then(|done| done.map_err(|error| error.to_string()))
+        {
+            (self.settings.service.log)(&format!("{} is closed, but {error}", volume.name));
+        }
+        Ok(())
     }
 
     fn power_off(&mut self, is_late: bool) -> Result<(), String> {
@@ -188,6 +198,14 @@ impl Machine for System {
         }
         if is_gone { Ok(()) } else { done.map_err(|error| error.to_string()) }
     }
+}
+
+/// Tells systemd that a volume is closed. A declared disk then asks for its key as at boot, and is mounted when access returns.
+fn await_access(volume: &str) -> io::Result<()> {
+    let disk = systemd::disk_unit(volume);
+    let is_declared = systemd::is_active(&disk);
+    systemd::note_closed(volume)?;
+    if is_declared { systemd::control(&["restart", "--no-block", "--", &disk]) } else { Ok(()) }
 }
 
 /// Runs a program of the operating system.

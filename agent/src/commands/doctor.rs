@@ -29,7 +29,7 @@ use super::joined::Fleet;
 use super::options::Common;
 use super::report::{CommandResult, Report};
 use super::settings::Settings;
-use super::{boot, fleet, join};
+use super::{boot, disk, fleet, join};
 
 /// Time limit for the nodes in [`before_joining`].
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -75,6 +75,7 @@ pub fn run(common: &Common, Doctor { file, evidence }: Doctor) -> CommandResult 
     findings.extend(machine.check(&settings, &evidence.for_ticket(machine.instance.as_deref()), answering));
     findings.extend(fleet::state(&settings).0);
     findings.push(cryptsetup());
+    findings.extend(disk::state::all(common).1);
     findings.extend(boot::status::findings(&settings));
     Ok(report(&findings, settings.warnings))
 }

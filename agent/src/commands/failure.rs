@@ -40,7 +40,7 @@ impl From<Status> for ExitCode {
 }
 
 /// A failed command.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Failure {
     pub status: Status,
     /// The stable code of a node's refusal.

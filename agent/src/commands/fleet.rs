@@ -94,7 +94,7 @@ pub(super) fn early_boot_problem(settings: &Settings) -> Option<Finding> {
         "this machine is in fleet {}, and an initramfs cannot renew a membership, so the machine would not boot after a long stop",
         Fleet::of(settings)?.named.name
     );
-    let remedy = "open data volumes with the option _netdev in /etc/crypttab; for an encrypted root, use a machine from \
+    let remedy = "declare data disks with `keymesh-agent join --mount`; for an encrypted root, use a machine from \
                   `keymesh machine add`";
     Some(Check::Initramfs.problem(text, remedy))
 }

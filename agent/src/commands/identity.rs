@@ -23,6 +23,7 @@ use super::evidence::{self, ChallengeForm, Collected, EvidenceArgs};
 use super::failure::{Failure, Status};
 use super::joined::{Joined, Record as _};
 use super::options::Common;
+use super::patience::within_wait;
 use super::report::{CommandResult, Report, path_json, texts};
 use super::settings::{Settings, ZONE_FROM_METADATA};
 
@@ -125,15 +126,20 @@ fn tpm() -> CommandResult {
 
 /// Binds this instance to the agent's key. Without a file, the ticket comes from the metadata service.
 pub fn enrol(common: &Common, ticket: Option<&Path>, wanted: &EvidenceArgs) -> CommandResult {
-    enrol_with(common, wanted, || {
-        let (source, bytes) = match ticket {
-            Some(file) => {
-                (file.display().to_string(), evidence::read_file(file, "launch ticket", TicketFile::TEXT_LIMIT)?)
-            }
+    // The file may be a pipe, so read it only once.
+    let file = ticket.map(|file| evidence::read_file(file, "launch ticket", TicketFile::TEXT_LIMIT));
+    let read = |common: &Common| {
+        let (source, bytes) = match ticket.zip(file.as_ref()) {
+            Some((name, read)) => (name.display().to_string(), read.clone()?),
             None => ("the attribute keymesh-ticket".to_owned(), Settings::read(common)?.ticket()?.into_bytes()),
         };
         TicketFile::read(bytes).map_err(|error| Failure::new(Status::Usage, format!("{source} is {error}")))
-    })
+    };
+    // Reading the file again would not help.
+    if matches!(file, Some(Err(_))) {
+        return enrol_with(common, wanted, || read(common));
+    }
+    within_wait(common, |common| enrol_with(common, wanted, || read(common)))
 }
 
 /// Like [`enrol`], with a ticket from any source.

@@ -1,32 +1,40 @@
 //! `keymesh-agent join`: writes the configuration, creates the agent's key, enrols the machine and formats its disk.
 //!
-//! Each step keeps what exists, so the command can be repeated after a failure, at every boot, and for another disk.
+//! Each step keeps what exists, so the command can be repeated after a failure, at every boot, and for another disk. With
+//! `--mount`, it also declares the disk ([`super::disk`]).
 
 mod configuration;
-mod disk;
+pub(super) mod disk;
 mod file;
 mod nodes;
+pub(super) mod target;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use keymesh_access::{Times, enrol};
 use keymesh_agent::config::Config;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
+use keymesh_client::disks::{DiskName, FileSystem, MountPoint, ServiceName};
 use keymesh_client::pins::Pins;
 use keymesh_wire::fleet::FleetToJoin;
 use keymesh_wire::reason::Reason;
 use serde_json::json;
 
+pub(super) use self::file::Source;
 use self::file::{Admission, JoinFile};
+use self::target::{Purpose, Target};
+use super::disk::{Declaration, declare};
 use super::failure::{Failure, Status};
 use super::fleet::options::JoinEvidence;
 use super::fleet::service;
 use super::joined::{Fleet, Joined, Record as _};
 use super::options::{Common, size};
+use super::patience::within_wait;
 use super::report::{CommandResult, Report, path, path_json, print_stderr};
 use super::settings::Settings;
 use super::{doctor, identity};
@@ -34,79 +42,161 @@ use super::{doctor, identity};
 /// The options of `keymesh-agent join`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The command writes /etc/keymesh/agent.toml, or the file in --config. It never overwrites data on a \
-                        disk, and can be repeated."
+    after_help = "The command writes /etc/keymesh/agent.toml, or the file in --config. It refuses a disk with recognisable \
+                        data, and can be repeated."
 )]
 pub struct Join {
     /// Read this file, which `keymesh machine add` or `keymesh fleet add` wrote
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Create an encrypted volume on this empty block device or in this new file, or test the one that is there; waits for a
-    /// device that is not attached yet
-    #[arg(long, value_name = "PATH")]
-    disk: Option<PathBuf>,
+    /// Create an encrypted volume on this empty disk or in this new file, or test the one that is there; waits for a disk that
+    /// is not attached yet. Write a path, or the name in the cloud's template: aws:sdf, gcp:NAME or azure:lun0
+    #[arg(long, value_name = "DISK", value_parser = PathBufValueParser::new().try_map(DiskName::try_from))]
+    disk: Option<DiskName>,
     /// Set the size of a new file, in bytes or with K, M, G
     #[arg(long, default_value = "64M", value_parser = size, requires = "disk")]
     size: u64,
+    /// Declare that the disk is created empty, so that it is formatted once even if it reads as random bytes
+    #[arg(long, requires = "disk")]
+    new_disk: bool,
+    /// Accept a disk that loses its data when the machine stops, and format it again each time
+    #[arg(long, requires = "disk")]
+    temporary_disk: bool,
+    /// Give a new volume a file system, and mount it at this directory, now and at every boot
+    #[arg(long, value_name = "DIRECTORY", requires = "disk")]
+    mount: Option<MountPoint>,
+    /// Start this systemd service with the mount, and let it run only while that lasts; repeat it for more
+    #[arg(long = "service", value_name = "NAME", requires = "mount")]
+    services: Vec<ServiceName>,
+    /// Make this file system in a new volume: ext4 or xfs
+    #[arg(long, value_name = "TYPE", default_value_t, requires = "mount")]
+    file_system: FileSystem,
+    /// Only declare the disk, and leave all steps to the agent's services
+    #[arg(long, requires = "mount")]
+    no_block: bool,
     #[command(flatten)]
     evidence: JoinEvidence,
 }
 
+impl Join {
+    fn target(&self) -> Option<Target> {
+        let purpose = if self.mount.is_some() { Purpose::Mount } else { Purpose::Volume };
+        let (size, is_new, may_be_temporary) = (self.size, self.new_disk, self.temporary_disk);
+        Some(Target { name: self.disk.clone()?, size, is_new, may_be_temporary, purpose })
+    }
+
+    fn declaration(&self, common: &Common) -> Result<Option<Declaration>, Failure> {
+        let Some((disk, mount)) = self.disk.clone().zip(self.mount.clone()) else { return Ok(None) };
+        Ok(Some(Declaration {
+            disk,
+            mount,
+            services: self.services.clone(),
+            file_system: self.file_system,
+            new_disk: self.new_disk,
+            temporary_disk: self.temporary_disk,
+            evidence: self.evidence.with_absolute_paths()?,
+            metadata: common.metadata,
+            zone: common.zone.clone(),
+        }))
+    }
+}
+
 pub fn run(common: &Common, join: Join) -> CommandResult {
-    let (file, admission) = JoinFile::read(&join.file)?;
-    if join.disk.is_some() {
-        if file.key.is_none() && file.own_keys.is_none() {
-            let text = format!("{} names no key for a disk; ask for a file without --no-key", path(&join.file));
-            return Err(Failure::new(Status::Usage, text));
-        }
-        Cryptsetup::find()?.check()?;
+    // The file may be a pipe, so read it only once.
+    let source = Source::read(&join.file)?;
+    check(common, &source, &join)?;
+    let complete = || within_wait(common, |common| attempt(common, &source, &join));
+    let Some(declared) = join.declaration(common)? else { return complete() };
+    declare::check(common, &declared)?;
+    if join.no_block {
+        return declare::declare(common, &declared, &source.content, None);
     }
-    if let Admission::Fleet(named) = &admission {
-        // Refuse wrong options before anything is written.
-        join.evidence.for_fleet(named.clone(), None)?;
+    let report = declare::declare(common, &declared, &source.content, Some(complete()?))?;
+    declare::await_mount(common, &declared, report)
+}
+
+/// Refuses a wrong file and wrong options, before anything is written.
+fn check(common: &Common, source: &Source, join: &Join) -> Result<(), Failure> {
+    let ((file, admission), config) = (source.parse()?, common.config_path());
+    let usage = |text: String| Err(Failure::new(Status::Usage, text));
+    if join.disk.is_some() && file.key.is_none() && file.own_keys.is_none() {
+        return usage(format!("{} names no key for a disk; ask for a file without --no-key", path(&join.file)));
     }
-    let (config, wait) = (common.config_path(), common.wait.map_or(enrol::WAIT, |span| Duration::from_millis(span.0)));
-    let _lock = file.own_keys.as_ref().map(|_| configuration::lock(config)).transpose()?;
+    if let Some(disk) = join.disk.as_ref().filter(|disk| disk.is_temporary() && !join.temporary_disk) {
+        return usage(disk.warn_of_loss());
+    }
+    if let Admission::Fleet(named) = admission {
+        join.evidence.for_fleet(named, None)?;
+    }
+    if config.exists() { file.ensure_same_tenant(&Config::read(config)?, config) } else { Ok(()) }
+}
+
+/// Enrols the machine, and prepares its disk.
+fn attempt(common: &Common, source: &Source, join: &Join) -> CommandResult {
+    let Some(target) = join.target() else { return set_up(common, source, &join.evidence, Need::Enrolment) };
+    Cryptsetup::find()?.check()?;
+    let Report { mut text, mut json, mut warnings, .. } = set_up(common, source, &join.evidence, Need::Disk)?;
+    let (file, admission) = source.parse()?;
+    let wait = common.wait.map_or(enrol::WAIT, |span| Duration::from_millis(span.0));
+    let prepared = target.wait(wait).and_then(|disk| Ok((disk::prepare(common, &file, &target, &disk)?, disk)));
+    let (volume, disk) = prepared.map_err(|failure| {
+        // The mesh knows nothing about a refusal to format the disk.
+        let failure =
+            if failure.code.is_some() { with_advice(failure, common, &file, admission.fleet()) } else { failure };
+        Failure { text: format!("the machine is enrolled, but its disk is not ready: {}", failure.text), ..failure }
+    })?;
+    text = format!("{text}\n{}", volume.text.trim_end());
+    if join.mount.is_none() {
+        let option =
+            common.config.iter().map(|config| format!(" --config {}", shell::path(config))).collect::<String>();
+        let open = format!("keymesh-agent{option} volume open --file {} data", shell::path(&disk.device));
+        text = format!("{text}\nTo open it as /dev/mapper/data: {open}");
+    }
+    if file.key.is_none() {
+        json["key"] = volume.json["key"].clone();
+    }
+    json["volume"] = volume.json;
+    warnings.extend(volume.warnings);
+    if disk.is_temporary && !target.may_be_temporary {
+        warnings.push(target.name.warn_of_loss());
+    }
+    warnings.dedup();
+    Ok(Report::new(text, json, warnings))
+}
+
+/// The result that the caller of [`set_up`] needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Enrolment,
+    /// A volume, which can open even if a member cannot renew.
+    Disk,
+}
+
+/// Writes the configuration, creates the agent's key, and enrols the machine.
+pub(super) fn set_up(common: &Common, source: &Source, evidence: &JoinEvidence, need: Need) -> CommandResult {
+    let ((file, admission), config) = (source.parse()?, common.config_path());
+    let _lock = configuration::lock(config)?;
     let mut warnings = configuration::configure(common, config, &file)?;
     configuration::pin(&Pins::path(config), &file)?;
     let mut settings = Settings::read(common)?;
     if !settings.identity_path().exists() {
         identity::new(common)?;
     }
-    let fleet = if let Admission::Fleet(fleet) = &admission { Some(format!("fleet:{}", fleet.name)) } else { None };
-    let why = |failure| with_advice(failure, &settings, &file, fleet.as_deref());
-    let enrolled = enrol(common, &join, &file, admission).map_err(why)?;
-    let mut text = format!("{}\n  config       {}", enrolled.text, path(config));
+    let fleet = admission.fleet();
+    let enrolled = enrol(common, evidence, &file, admission, need);
+    let enrolled = enrolled.map_err(|failure| with_advice(failure, common, &file, fleet))?;
     warnings.extend(enrolled.warnings);
-    let mut json =
-        json!({"config": path_json(config), "enrolment": enrolled.json, "key": file.key.as_ref().map(|key| key.id)});
-    if let Some(disk) = join.disk {
-        let volume = disk::prepare(common, &file, &disk, join.size, wait);
-        // The mesh knows nothing about a refusal to format the disk.
-        let volume = volume.map_err(|failure| if failure.code.is_some() { why(failure) } else { failure });
-        let volume = volume.map_err(|failure| Failure {
-            text: format!("the machine is enrolled, but its disk is not ready: {}", failure.text),
-            ..failure
-        })?;
-        let option =
-            common.config.iter().map(|config| format!(" --config {}", shell::path(config))).collect::<String>();
-        let open = format!("keymesh-agent{option} volume open --file {} data", shell::path(&disk));
-        text = format!("{text}\n{}\nTo open it as /dev/mapper/data: {open}", volume.text.trim_end());
-        if file.key.is_none() {
-            json["key"] = volume.json["key"].clone();
-        }
-        json["volume"] = volume.json;
-        warnings.extend(volume.warnings);
-    }
     if Fleet::of(&settings).is_some() && !service::is_running(&settings) {
         warnings.push(service::absence().to_string());
     }
     warnings.dedup();
-    Ok(Report::new(text, json, warnings))
+    let json =
+        json!({"config": path_json(config), "enrolment": enrolled.json, "key": file.key.as_ref().map(|key| key.id)});
+    Ok(Report::new(format!("{}\n  config       {}", enrolled.text, path(config)), json, warnings))
 }
 
 /// Enrols the machine. Only then records the fleet and the keyring, so that a wrong file cannot replace them.
-fn enrol(common: &Common, join: &Join, file: &JoinFile, admission: Admission) -> CommandResult {
+fn enrol(common: &Common, evidence: &JoinEvidence, file: &JoinFile, admission: Admission, need: Need) -> CommandResult {
     let settings = Settings::read(common)?;
     let warn = || doctor::before_joining(&settings).iter().for_each(|fault| print_stderr(&format!("warning: {fault}")));
     let before = Joined::read(&settings).unwrap_or_default();
@@ -114,11 +204,11 @@ fn enrol(common: &Common, join: &Join, file: &JoinFile, admission: Admission) ->
     let report = match admission {
         Admission::Ticket(ticket) => {
             warn();
-            identity::enrol_with(common, &join.evidence.for_ticket(file.instance.as_deref()), || Ok(ticket))?
+            identity::enrol_with(common, &evidence.for_ticket(file.instance.as_deref()), || Ok(ticket))?
         }
         Admission::Fleet(named) => {
             let earlier = before.fleet.as_ref().filter(|earlier| earlier.named == named);
-            let (fleet, mut settings) = (join.evidence.for_fleet(named, earlier)?, Settings::read(common)?);
+            let (fleet, mut settings) = (evidence.for_fleet(named, earlier)?, Settings::read(common)?);
             let is_repeated = earlier == Some(&fleet);
             let member = match is_repeated {
                 true => fleet.renew(&mut settings, Times::default().total),
@@ -131,7 +221,7 @@ fn enrol(common: &Common, join: &Join, file: &JoinFile, admission: Admission) ->
                 // An outage of the issuer must not keep a member from booting.
                 Err(failure)
                     if is_repeated
-                        && (join.disk.is_some()
+                        && (need == Need::Disk
                             || failure.status != Status::Refused && super::fleet::lasts(&settings)) =>
                 {
                     let (name, warning) = (&fleet.named.name, fleet.not_renewed(&failure));
@@ -156,9 +246,10 @@ fn enrol(common: &Common, join: &Join, file: &JoinFile, admission: Admission) ->
 }
 
 /// Adds to a refusal of the mesh what an admin can do. `fleet` is the machine's fleet, as `keymesh why` accepts it.
-fn with_advice(failure: Failure, settings: &Settings, file: &JoinFile, fleet: Option<&str>) -> Failure {
-    let instance = file.instance.clone().or_else(|| clone_check::instance(settings.config.identity_file().0));
-    let machine = instance.as_deref().or(fleet).map_or_else(|| "MACHINE".to_owned(), shell::word);
+fn with_advice(failure: Failure, common: &Common, file: &JoinFile, fleet: Option<String>) -> Failure {
+    let enrolled = || clone_check::instance(Settings::read(common).ok()?.config.identity_file().0);
+    let machine =
+        file.instance.clone().or_else(enrolled).or(fleet.clone()).map_or_else(|| "MACHINE".to_owned(), shell::word);
     let mut advice = format!("\nAn admin sees the reason with: keymesh why {machine}");
     if failure.reason == Some(Reason::OtherKey) && fleet.is_none() {
         advice +=
@@ -177,7 +268,7 @@ pub(super) struct Preview {
 
 /// Reads a join file without writing anything.
 pub(super) fn preview(common: &Common, file: &Path) -> Result<Preview, Failure> {
-    let ((file, admission), config) = (JoinFile::read(file)?, common.config_path());
+    let ((file, admission), config) = (Source::read(file)?.parse()?, common.config_path());
     let new = Config::parse(config, &configuration::first_text(&file, common, config).map_err(Failure::other)?)?;
     let known = if config.exists() { Config::read(config)? } else { new.clone() };
     file.ensure_same_tenant(&known, config)?;

@@ -1,7 +1,7 @@
 //! The parts of join files that later commands need. They are stored next to the agent's key, and contain no secret.
 
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use keymesh_access::{NewVersion, OwnVersion, OwnedKey, RootPin, enrol};
 use keymesh_agent::metadata::Sts;
@@ -94,8 +94,8 @@ impl Joined {
     }
 
     /// Returns the number of a disk's key. A disk that is empty again keeps its number, because clouds erase local disks.
-    pub fn reserve_number(&mut self, disk: &Path) -> Result<u8, Failure> {
-        let disk = path(&std::path::absolute(disk).map_err(Failure::other)?);
+    pub fn reserve_number(&mut self, disk: &str) -> Result<u8, Failure> {
+        let disk = disk.to_owned();
         if !self.disks.contains(&disk) && self.disks.len() < limits::OWN_KEYS.into() {
             self.disks.push(disk.clone());
         }
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn each_of_eight_disks_keeps_its_number() {
         let mut joined = Joined::default();
-        let mut reserve = |disk: u8| joined.reserve_number(Path::new(&format!("/dev/vd{disk}"))).ok();
+        let mut reserve = |disk: u8| joined.reserve_number(&format!("/dev/vd{disk}")).ok();
         assert!((1..=8).all(|disk| reserve(disk) == Some(disk)));
         assert_eq!((reserve(9), reserve(3)), (None, Some(3)));
     }

@@ -5,9 +5,11 @@
 //! the query takes a moment at most, and no command fails without it.
 
 pub mod boot;
+pub mod disk;
 pub mod doctor;
 pub mod evidence;
 pub mod failure;
+mod files;
 mod finding;
 pub mod fleet;
 pub mod identity;
@@ -19,6 +21,7 @@ pub mod key;
 pub mod manual;
 mod measure;
 pub mod options;
+mod patience;
 pub mod report;
 pub mod serve;
 mod settings;

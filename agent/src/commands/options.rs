@@ -35,8 +35,8 @@ pub struct Common {
     /// Use the metadata service at this address [default: 169.254.169.254:80]
     #[arg(long, global = true, value_name = "ADDRESS", value_parser = config::metadata_address)]
     pub metadata: Option<SocketAddr>,
-    /// Keep trying nodes, and for `enrol` and `join` also the metadata service, for this long, in seconds or as in 90s,
-    /// 5min, 1h30m [default: 20s; enrol and join: 90s]
+    /// Keep trying nodes for this long, in seconds or as in 90s, 5min, 1h30m; `enrol` and `join` then also wait for anything
+    /// else that can be late, such as an approval [default: 20s; enrol and join: 90s]
     #[arg(long, global = true, value_name = "TIME", value_parser = wait)]
     pub wait: Option<Millis>,
     /// Print one JSON object instead of text

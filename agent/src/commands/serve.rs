@@ -11,6 +11,7 @@ use keymesh_agent::prompts::crypttab;
 use keymesh_agent::prompts::release::Mesh;
 use keymesh_agent::prompts::systemd::{self, PasswordAgent};
 
+use super::disk::state::Explaining;
 use super::failure::Failure;
 use super::fleet;
 use super::fleet::service::Renewing;
@@ -28,7 +29,8 @@ pub fn run(common: &Common) -> CommandResult {
     let own = common.clone();
     spawn("right", move || access::run_with(service, &overrides))?;
     spawn("fleet", move || fleet::service::run(&own))?;
-    let (prompts, source) = (PasswordAgent::new(Path::new(systemd::FOLDER)), Renewing::new(mesh(common), common));
+    let (prompts, source) =
+        (PasswordAgent::new(Path::new(systemd::FOLDER)), Explaining(Renewing::new(mesh(common), common)));
     Answerer::new(prompts, source, expected(Path::new(crypttab::PATH)), print_stderr).run()
 }
 

@@ -17,17 +17,27 @@ use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
-use super::failure::Status;
-use super::fleet;
+use super::failure::{Failure, Status};
 use super::options::Common;
 use super::report::{CommandResult, Report};
 use super::settings::Settings;
+use super::{disk, fleet};
 
 /// Difference between this machine's clock and a node's that causes a warning.
 const CLOCK_WARNING: Millis = Millis::seconds(10);
 
+/// Runs `keymesh-agent status`. The declared disks come last, also if the machine has no configuration yet.
+pub fn run(common: &Common) -> CommandResult {
+    let (disks, findings) = disk::state::all(common);
+    let lines: String = findings.iter().map(|finding| format!("\n{finding}")).collect();
+    let mut report = nodes(common).map_err(|failure| Failure { text: failure.text + &lines, ..failure })?;
+    report.text = format!("{}{}{lines}", report.text.trim_end(), if lines.is_empty() { "" } else { "\n" });
+    report.json["disks"] = json!(disks);
+    Ok(report)
+}
+
 /// Queries every configured node. If the service runs, its status of this machine's access follows.
-pub fn nodes(common: &Common) -> CommandResult {
+fn nodes(common: &Common) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let mesh = settings.mesh()?;
     settings.look_up();

@@ -17,7 +17,7 @@ use super::{Probe, WITHOUT_SIGNATURE, signature};
 const MIB: u64 = 1 << 20;
 
 /// Signatures start at multiples of this many bytes.
-const SECTOR: usize = 512;
+pub(super) const SECTOR: usize = 512;
 
 /// Size of the largest device that is read completely.
 const SMALL: u64 = 256 * MIB;
@@ -67,7 +67,7 @@ pub(super) fn find(device: &Path, from: u64) -> io::Result<Option<String>> {
 }
 
 /// Returns the areas to read, in order and without overlaps. None is longer than 1 MiB.
-fn areas(from: u64, size: u64) -> Vec<Range<u64>> {
+pub(super) fn areas(from: u64, size: u64) -> Vec<Range<u64>> {
     let front = if size <= SMALL { 0..size } else { from..from + END };
     let mut wanted = vec![front, size.saturating_sub(END)..size];
     let samples = (0..SAMPLES).map(|number| size / SAMPLES * number);

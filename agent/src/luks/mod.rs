@@ -27,7 +27,7 @@ use serde_json::Value;
 
 use crate::passphrase::Passphrase;
 use crate::space;
-use crate::volume::roles;
+use crate::volume::{first_use, roles};
 pub use error::LuksError;
 use header::Header;
 use marks::Purpose;
@@ -216,7 +216,9 @@ impl Cryptsetup {
     /// I/O errors of reading it.
     pub fn is_unfinished(&self, volume: &Path) -> io::Result<bool> {
         // A header that cannot be read was never complete.
-        let opens_nothing = |header: Header| header.tokens_of(roles::TYPE).count() == header.tokens.len();
+        let opens_nothing = |header: Header| {
+            header.tokens_of(roles::TYPE).chain(header.tokens_of(first_use::TYPE)).count() == header.tokens.len()
+        };
         Ok(is_marked_unfinished(volume)? && self.header(volume).map_or(true, opens_nothing))
     }
 

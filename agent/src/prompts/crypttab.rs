@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keymesh_client::disks;
+
 use crate::device::unescape;
 
 /// Path of the file in the running system and in dracut's images.
@@ -35,8 +37,7 @@ impl Entry {
     /// Returns true if the entry names its device as the kernel does. Those names depend on the order in which disks
     /// appear, so they can change at each boot.
     pub fn has_unstable_name(&self) -> bool {
-        let name = self.volume.to_str().unwrap_or_default();
-        ["/dev/sd", "/dev/vd", "/dev/xvd", "/dev/nvme", "/dev/dm-"].iter().any(|start| name.starts_with(start))
+        disks::is_kernel_name(&self.volume)
     }
 }
 
@@ -60,12 +61,22 @@ fn parse(text: &str) -> Vec<Entry> {
 
 /// Returns the names under `/dev/mapper` that the fstab(5) at `path` mounts or swaps to at boot.
 pub fn mounted(path: &Path) -> Vec<String> {
+    mounted_without(path, &["noauto"])
+}
+
+/// Returns those names of [`mounted`] that the boot waits for.
+pub fn awaited(path: &Path) -> Vec<String> {
+    mounted_without(path, &["noauto", "nofail", "x-systemd.automount"])
+}
+
+fn mounted_without(path: &Path, excluded: &[&str]) -> Vec<String> {
     let text = fs::read_to_string(path).unwrap_or_default();
     let name = |line: &str| {
         let mut fields = line.split_whitespace();
         let name = unescape(fields.next()?.strip_prefix("/dev/mapper/")?);
-        let is_manual = fields.nth(2).is_some_and(|options| options.split(',').any(|option| option == "noauto"));
-        (!is_manual).then_some(name)
+        let is_excluded =
+            fields.nth(2).is_some_and(|options| options.split(',').any(|option| excluded.contains(&option)));
+        (!is_excluded).then_some(name)
     };
     text.lines().filter_map(name).collect()
 }

@@ -15,7 +15,7 @@ use keymesh_client::data_key::DataKey;
 use serde_json::Value;
 
 use super::make::{self, HEADER};
-use super::{MIN_BYTES, Token, VolumeError, read_token};
+use super::{MIN_BYTES, Terms, Token, VolumeError, read_token};
 use crate::device;
 use crate::luks::header::{Header, HeaderError};
 use crate::luks::marks::KEY_CIPHER;
@@ -67,7 +67,8 @@ impl CheckedHeader {
         token: &Token,
     ) -> Result<Self, VolumeError> {
         let (header, _) = Self::blank(volume, memory)?;
-        make::write(cryptsetup, header.copy.path(), key, token).map_err(|error| error.with_path(volume))?;
+        make::write(cryptsetup, header.copy.path(), key, token, Terms::default())
+            .map_err(|error| error.with_path(volume))?;
         // The key may have taken hours, for example because it needed approvals.
         if !is_empty(volume)? {
             return Err(VolumeError::Exists { volume: volume.to_owned(), what: "was created in the meantime" });

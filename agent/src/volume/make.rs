@@ -13,9 +13,11 @@ use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::data_key::DataKey;
 
 use super::error::VolumeError;
+use super::first_use;
 use super::lock::Lock;
 use super::roles::Roles;
 use super::token::{Token, read_token};
+use crate::device::Fill;
 use crate::luks::Cryptsetup;
 use crate::passphrase::Passphrase;
 #[doc(hidden)]
@@ -34,6 +36,38 @@ const TEXT_SLOT: u8 = 1;
 /// Numbers of a new volume's tokens. Scripts read the first one by its number.
 const KEY_TOKEN: u8 = 0;
 const ROLES_TOKEN: u8 = 1;
+const FIRST_USE_TOKEN: u8 = 2;
+
+/// Describes a device that has only random bytes.
+const RANDOM: &str =
+    "random bytes, as a new encrypted disk of a cloud does, and also a volume whose header was destroyed";
+
+/// The conditions for a new volume. By default, its device must read as zeros.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Terms {
+    /// The content that may be overwritten, with all that is listed before it in [`Fill`].
+    pub erase: Option<Fill>,
+    /// True if an earlier attempt may have wiped the header's area, and ended before it wrote a header.
+    pub is_resumed: bool,
+    /// True if the volume gets the mark of [`first_use`].
+    pub needs_file_system: bool,
+}
+
+/// The reason why a volume cannot be created.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Unprepared {
+    pub error: VolumeError,
+    /// The content of the device, if that is the reason.
+    pub fill: Option<Fill>,
+}
+
+impl From<VolumeError> for Unprepared {
+    fn from(error: VolumeError) -> Self {
+        Self { error, fill: None }
+    }
+}
 
 /// The target of a new volume. It is checked before a key is requested, so that a mistake causes no release.
 #[derive(Debug)]
@@ -41,7 +75,7 @@ pub struct NewVolume {
     path: PathBuf,
     /// The temporary file, if the volume is a new file.
     draft: Option<AtomicFile>,
-    overwrite: bool,
+    terms: Terms,
 }
 
 impl NewVolume {
@@ -51,20 +85,30 @@ impl NewVolume {
     /// # Errors
     /// [`VolumeError`].
     pub fn prepare(path: &Path, size: u64, overwrite: bool) -> Result<Self, VolumeError> {
+        let terms = Terms { erase: overwrite.then_some(Fill::Data), ..Terms::default() };
+        Self::prepare_with(path, size, terms).map_err(|unprepared| unprepared.error)
+    }
+
+    /// Like [`NewVolume::prepare`], with any terms.
+    ///
+    /// # Errors
+    /// [`Unprepared`].
+    pub fn prepare_with(path: &Path, size: u64, terms: Terms) -> Result<Self, Unprepared> {
         match fs::metadata(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Self::prepare_new(path, size),
-            Err(source) => Err(VolumeError::Io { volume: path.to_owned(), doing: "examine", source }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::prepare_new(path, size, terms)?),
+            Err(source) => Err(VolumeError::Io { volume: path.to_owned(), doing: "examine", source }.into()),
             Ok(facts) if facts.is_file() || facts.file_type().is_block_device() => {
-                check_existing(path, overwrite)?;
-                Ok(Self { path: path.to_owned(), draft: None, overwrite })
+                check_existing(path, terms)?;
+                Ok(Self { path: path.to_owned(), draft: None, terms })
             }
             Ok(_) => {
-                Err(VolumeError::Unfit { volume: path.to_owned(), what: "is neither a file nor a block device".into() })
+                Err(VolumeError::Unfit { volume: path.to_owned(), what: "is neither a file nor a block device".into() }
+                    .into())
             }
         }
     }
 
-    fn prepare_new(path: &Path, size: u64) -> Result<Self, VolumeError> {
+    fn prepare_new(path: &Path, size: u64, terms: Terms) -> Result<Self, VolumeError> {
         let io = |doing| move |source| VolumeError::Io { volume: path.to_owned(), doing, source };
         let unfit = |what: &'static str| Err(VolumeError::Unfit { volume: path.to_owned(), what: what.into() });
         if path.is_symlink() {
@@ -83,7 +127,7 @@ impl NewVolume {
         if let Some(what) = space::lacking(draft.path(), MIN_BYTES) {
             return Err(VolumeError::Unfit { volume: path.to_owned(), what: what.into() });
         }
-        Ok(Self { path: path.to_owned(), draft: Some(draft), overwrite: false })
+        Ok(Self { path: path.to_owned(), draft: Some(draft), terms })
     }
 
     /// Creates the volume: formats it for `key`, writes the token, tests both, and syncs the disk.
@@ -95,9 +139,9 @@ impl NewVolume {
         let _lock = Lock::of_key_slots(at)?;
         if self.draft.is_none() {
             // The key may have taken hours, for example because it needed approvals.
-            check_existing(at, self.overwrite)?;
+            check_existing(at, self.terms).map_err(|unprepared| unprepared.error)?;
         }
-        write(cryptsetup, at, key, token).map_err(|error| error.with_path(&self.path))?;
+        write(cryptsetup, at, key, token, self.terms).map_err(|error| error.with_path(&self.path))?;
         let done = match self.draft {
             Some(draft) => draft.place(),
             None => File::open(&self.path).and_then(|file| file.sync_all()),
@@ -117,8 +161,17 @@ impl NewVolume {
 }
 
 #[allow(clippy::disallowed_methods)] // Only `key_use` leads here.
-pub(super) fn write(cryptsetup: &Cryptsetup, at: &Path, key: &DataKey, token: &Token) -> Result<(), VolumeError> {
+pub(super) fn write(
+    cryptsetup: &Cryptsetup,
+    at: &Path,
+    key: &DataKey,
+    token: &Token,
+    terms: Terms,
+) -> Result<(), VolumeError> {
     cryptsetup.format(at, key)?;
+    if terms.needs_file_system {
+        cryptsetup.import_token_as(at, Some(FIRST_USE_TOKEN), &first_use::token())?;
+    }
     complete_volume(cryptsetup, at, key, token)?;
     cryptsetup.finish(at)?;
     Ok(())
@@ -148,14 +201,15 @@ pub(crate) fn complete_volume(
 }
 
 /// Checks that an existing file or device may be turned into a volume.
-fn check_existing(path: &Path, overwrite: bool) -> Result<(), VolumeError> {
+fn check_existing(path: &Path, terms: Terms) -> Result<(), Unprepared> {
     let io = |doing| move |source| VolumeError::Io { volume: path.to_owned(), doing, source };
-    let exists = |what| Err(VolumeError::Exists { volume: path.to_owned(), what });
+    let exists = |what| Err(VolumeError::Exists { volume: path.to_owned(), what }.into());
     if let Some(by) = device::in_use(path).map_err(io("write to"))? {
-        return Err(VolumeError::InUse { volume: path.to_owned(), by });
+        return Err(VolumeError::InUse { volume: path.to_owned(), by }.into());
     }
-    if !overwrite {
-        let found = if Cryptsetup::find()?.is_unfinished(path).map_err(io("read"))? {
+    if terms.erase != Some(Fill::Data) {
+        let is_unfinished = Cryptsetup::find().map_err(VolumeError::from)?.is_unfinished(path).map_err(io("read"))?;
+        let found = if is_unfinished {
             // The mark can outlive an interruption: a new partition table does not overwrite the header's second copy.
             device::contents_from(path, HEADER)
         } else if is_luks(path).map_err(io("read"))? {
@@ -166,15 +220,36 @@ fn check_existing(path: &Path, overwrite: bool) -> Result<(), VolumeError> {
             device::contents(path)
         };
         if let Some(found) = found.map_err(io("read"))? {
-            return Err(VolumeError::Holds { volume: path.to_owned(), found });
+            let fill = fill(path, is_unfinished, terms.is_resumed).map_err(io("read"))?;
+            if fill > terms.erase.unwrap_or(Fill::Zeros) {
+                let found = if fill == Fill::Random { RANDOM.to_owned() } else { found };
+                return Err(Unprepared {
+                    error: VolumeError::Holds { volume: path.to_owned(), found },
+                    fill: Some(fill),
+                });
+            }
         }
     }
     let size = File::open(path).and_then(|mut file| file.seek(SeekFrom::End(0))).map_err(io("read"))?;
     if size < MIN_BYTES {
         let what = "is too small; a volume needs at least 17 MiB".into();
-        return Err(VolumeError::Unfit { volume: path.to_owned(), what });
+        return Err(VolumeError::Unfit { volume: path.to_owned(), what }.into());
     }
     Ok(())
+}
+
+/// Returns the content of a device that is not blank, without what an interrupted attempt has written.
+fn fill(path: &Path, is_unfinished: bool, is_resumed: bool) -> io::Result<Fill> {
+    let header = if is_unfinished { None } else { Some(Fill::of(path, 0..HEADER)?) };
+    let rest = || Fill::of(path, HEADER..u64::MAX);
+    match header {
+        Some(Fill::Data) => Ok(Fill::Data),
+        // The search has found something, so zeros only mean that these samples have missed it.
+        Some(header) if !is_resumed => {
+            Ok(Some(header.with(rest()?)).filter(|all| *all != Fill::Zeros).unwrap_or(Fill::Data))
+        }
+        _ => rest(),
+    }
 }
 
 /// Returns true if a new file of this name would be in `/dev` and thus in memory, which means that a device name was

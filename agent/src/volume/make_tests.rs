@@ -55,6 +55,23 @@ fn overwrites_nothing_without_a_request() {
 }
 
 #[test]
+fn the_mark_for_a_file_system_precedes_the_key_and_ends_with_the_first_use() {
+    let (cryptsetup, folder) = (cryptsetup(), tempfile::tempdir().expect("a folder"));
+    let (path, terms) = (folder.path().join("data.img"), Terms { needs_file_system: true, ..Terms::default() });
+    let is_marked = || first_use::is_marked(&cryptsetup.header(&path).expect("a header"));
+    blank(&path);
+    cryptsetup.format(&path, &key(7, 32)).expect("a header");
+    cryptsetup.import_token(&path, &first_use::token()).expect("marked");
+    assert!(cryptsetup.is_unfinished(&path).expect("read"), "an attempt that ended here can be repeated");
+
+    let place = NewVolume::prepare_with(&path, 0, terms).expect("a place");
+    place.format(&cryptsetup, &key(7, 32), &token()).expect("formatted");
+    assert!(is_marked() && NewVolume::prepare_with(&path, 0, terms).is_err());
+    forget_interruption(&cryptsetup, &path);
+    assert!(!is_marked());
+}
+
+#[test]
 fn a_new_file_appears_only_when_the_volume_is_complete() {
     let cryptsetup = cryptsetup();
     let folder = tempfile::tempdir().expect("a folder");

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | [`make`] | creates a volume without overwriting data |
+//! | [`first_use`] | the `keymesh-first-use` token: the volume still needs its file system |
 //! | [`disk`] | refuses members of a RAID and disks that are too short |
 //! | [`token`] | the `keymesh` token: the key and the nodes to query |
 //! | [`receipt`] | the `keymesh-receipt` token, which exposes copies of the disk |
@@ -21,6 +22,7 @@
 pub mod checked;
 pub mod disk;
 mod error;
+pub mod first_use;
 pub mod header_copy;
 pub mod key_slots;
 mod lock;
@@ -39,5 +41,5 @@ pub mod token;
 pub use crate::released::volume::*;
 pub use error::VolumeError;
 pub(crate) use make::complete_volume;
-pub use make::{MIN_BYTES, NewVolume};
+pub use make::{MIN_BYTES, NewVolume, Terms, Unprepared};
 pub use token::{Token, TokenFields, forget_interruption, read_token};

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::error::VolumeError;
+use super::first_use;
 use crate::luks::header::Header;
 use crate::luks::{Cryptsetup, is_marked_unfinished};
 
@@ -167,13 +168,14 @@ pub fn read_token(cryptsetup: &Cryptsetup, volume: &Path) -> Result<(String, Tok
     Ok((number.to_string(), token))
 }
 
-/// Removes the unfinished mark from a complete volume. Otherwise, a volume in use could later be mistaken for an empty
+/// Removes the marks of an unfinished volume from one that is in use. Otherwise, a volume in use could later be mistaken for an empty
 /// one.
 pub fn forget_interruption(cryptsetup: &Cryptsetup, volume: &Path) {
+    // Ignore errors, because opening the volume matters more. The next opening tries again.
     if is_marked_unfinished(volume).unwrap_or(false) {
-        // Ignore errors, because opening the volume matters more. The next opening tries again.
         let _ = cryptsetup.finish(volume);
     }
+    let _ = first_use::unmark(cryptsetup, volume);
 }
 
 /// Parses a token from its JSON. The error says what is wrong.

@@ -31,7 +31,12 @@ fn options(unit: &str) -> Vec<(String, String)> {
 
 #[test]
 fn units_have_no_option_that_disables_their_service() {
-    for unit in ["keymesh-agent.service", "keymesh-encrypt-root.service", "dracut/keymesh-answer.service"] {
+    for unit in [
+        "keymesh-agent.service",
+        "keymesh-encrypt-root.service",
+        "keymesh-disk@.service",
+        "dracut/keymesh-answer.service",
+    ] {
         for (name, value) in options(&format!("agent/boot/{unit}")) {
             let harm = HARMFUL_TO_THE_AGENT.iter().find(|(harmful, _)| *harmful == name);
             assert!(harm.is_none(), "{unit} has {name}={value}, which {}", harm.map_or("", |(_, why)| why));
@@ -51,6 +56,8 @@ fn systemd_knows_all_options_of_the_units() {
     for unit in [
         "agent/boot/keymesh-agent.service",
         "agent/boot/keymesh-encrypt-root.service",
+        "agent/boot/keymesh-disk@.service",
+        "agent/boot/keymesh-opened@.service",
         "agent/boot/dracut/keymesh-answer.service",
         "agent/boot/dracut/keymesh-root.service",
         "node/package/keymesh.service",

@@ -6,6 +6,7 @@ mod join_file;
 pub(crate) mod outdated_files;
 pub(crate) mod permit;
 mod rule;
+mod user_data;
 pub mod why;
 
 use keymesh_advisor::fleets::FleetStatus;
@@ -14,11 +15,12 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, EvidenceKind, Issuer, NewFleet, fleet_of_launcher};
 use keymesh_wire::text::trim_copied;
 
-pub use self::add::add;
 pub(crate) use self::add::define;
+pub use self::add::{add, add_with};
 pub use self::definition::FleetOptions;
-pub use self::join_file::{WrittenFile, write as write_file};
+pub use self::join_file::{WrittenFile, write as write_file, write_with as write_files};
 pub use self::rule::Account;
+pub use self::user_data::Template;
 use crate::error::{AdminError, ErrorKind};
 use crate::report::fleets::{FleetList, FleetReport};
 use crate::session::clock;

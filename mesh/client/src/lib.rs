@@ -10,6 +10,7 @@
 //! [`pins`] is the file in which an admin names the roots and lessees for agents, and [`admins_file`] the one in which other
 //! clients remember the admins.
 //! [`holder`] has the keys of recovery holders, and [`recovery`] the passphrases that open volumes without the mesh.
+//! [`disks`] has the names with which machines declare their disks.
 //! [`web_tls`] and [`sigv4`] are for requests to a cloud's own services.
 //!
 //! This crate has no async runtime and depends only on `keymesh-wire`, so that the agent stays small.
@@ -22,6 +23,7 @@ pub mod committee_proof;
 pub mod custodian_answers;
 pub mod data_key;
 pub mod deadline_stream;
+pub mod disks;
 pub mod error;
 #[cfg(test)]
 mod fake;

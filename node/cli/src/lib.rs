@@ -62,7 +62,7 @@ From nothing to an encrypted disk:
   keymesh tenant create acme
   keymesh root create
   keymesh machine add db-1
-  keymesh-agent join db-1.join --disk /dev/disk/by-id/virtio-data   # on the machine";
+  keymesh-agent join db-1.join --disk aws:sdf --mount /srv/data     # on the machine";
 
 /// Manage keys for encrypted volumes that no single party holds, and run nodes
 #[derive(Debug, Parser)]

@@ -24,6 +24,8 @@ pub struct Volume {
     pub is_early: bool,
     /// True if nothing starts its systemd unit at boot.
     is_forgotten: bool,
+    /// True if the boot waits for its mount.
+    is_awaited: bool,
 }
 
 impl Volume {
@@ -32,6 +34,7 @@ impl Volume {
         let is_needed = |name: &str| machine.named(name).is_some_and(|open| machine.needs(&open, &[]).is_some());
         let is_remote_off = LazyCell::new(is_remote_target_disabled);
         let mounted = crypttab::mounted(Path::new(crypttab::FSTAB));
+        let awaited = crypttab::awaited(Path::new(crypttab::FSTAB));
         let volume = |entry: Entry| {
             let is_here = entry.volume.exists();
             let read = if is_here { header::read(&entry.volume) } else { Ok(None) };
@@ -44,6 +47,7 @@ impl Volume {
                 takes_text: ours.is_some_and(|ours| ours.takes_text),
                 is_early,
                 is_forgotten: is_remote && !mounted.contains(&entry.name) && *is_remote_off,
+                is_awaited: is_remote && awaited.contains(&entry.name),
                 trouble: read.err(),
                 entry,
             }
@@ -94,7 +98,7 @@ impl Volume {
             ),
             _ if !self.is_early && !self.entry.has("_netdev") && !self.entry.has("noauto") => problem(
                 "makes the system wait before the network is up",
-                "give it the option _netdev in /etc/crypttab and /etc/fstab",
+                "give it the option _netdev in /etc/crypttab and /etc/fstab, or replace both lines by `keymesh-agent join --mount`",
             ),
             Self { is_forgotten: true, .. } => problem(
                 "stays closed at boot, because /etc/fstab does not mount it and remote-cryptsetup.target is disabled",
@@ -103,6 +107,10 @@ impl Volume {
             _ if self.entry.has_unstable_name() => warning(
                 "has a device name in /etc/crypttab that can change at each boot",
                 "write UUID= and the id that `cryptsetup luksUUID` prints instead",
+            ),
+            Self { is_awaited: true, .. } => warning(
+                "keeps users from logging in while the mesh is down",
+                "remove its lines from /etc/crypttab and /etc/fstab, unmount it, and declare it with `keymesh-agent join --mount`",
             ),
             _ => return None,
         })

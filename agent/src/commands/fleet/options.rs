@@ -9,12 +9,13 @@ use keymesh_client::names;
 use keymesh_wire::evidence::kind_named;
 use keymesh_wire::fleet::FleetToJoin;
 use keymesh_wire::text::trim_copied;
+use serde::{Deserialize, Serialize};
 
 use crate::commands::evidence::EvidenceArgs;
 use crate::commands::failure::{Failure, Status};
 use crate::commands::joined::Fleet;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, PartialEq, Args, Serialize, Deserialize)]
 pub struct JoinEvidence {
     /// Also show this kind of evidence, as with `enrol`; repeat it for more
     #[arg(long, value_name = "KIND|FILE")]
@@ -49,14 +50,27 @@ impl JoinEvidence {
             );
             return Err(Failure::new(Status::Usage, text));
         }
-        // The service has another working directory.
-        let absolute = |file: &PathBuf| path::absolute(file).map_err(Failure::other);
-        let sts = Sts { server: self.sts.clone(), authority: self.sts_authority.as_ref().map(absolute).transpose()? };
-        let intermediate: Vec<PathBuf> = self.intermediate.iter().map(absolute).collect::<Result<_, _>>()?;
-        let has_none = self.evidence.is_empty() && intermediate.is_empty() && sts == Sts::default();
+        let Self { evidence, intermediate, sts, sts_authority } = self.with_absolute_paths()?;
+        let sts = Sts { server: sts, authority: sts_authority };
+        let has_none = evidence.is_empty() && intermediate.is_empty() && sts == Sts::default();
         Ok(match earlier {
             Some(earlier) if has_none => Fleet { named, ..earlier.clone() },
-            _ => Fleet { named, evidence: self.evidence.clone(), intermediate, sts },
+            _ => Fleet { named, evidence, intermediate, sts },
+        })
+    }
+
+    /// Returns the options for a service, which has another working directory.
+    pub fn with_absolute_paths(&self) -> Result<Self, Failure> {
+        let absolute = |file: &PathBuf| path::absolute(file).map_err(Failure::other);
+        let of_evidence = |text: &String| match kind_named(text) {
+            Some(_) => Ok(text.clone()),
+            None => absolute(&text.into()).map(|file| file.display().to_string()),
+        };
+        Ok(Self {
+            evidence: self.evidence.iter().map(of_evidence).collect::<Result<_, _>>()?,
+            intermediate: self.intermediate.iter().map(absolute).collect::<Result<_, _>>()?,
+            sts: self.sts.clone(),
+            sts_authority: self.sts_authority.as_ref().map(absolute).transpose()?,
         })
     }
 }

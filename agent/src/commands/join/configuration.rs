@@ -1,12 +1,11 @@
 //! Writes the configuration and the pins of a join file.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use keymesh_agent::config::{self, Config};
-use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::pins::Pins;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::text;
@@ -15,6 +14,7 @@ use serde_json::json;
 use super::file::{DiskKey, JoinFile, MAX_BYTES};
 use super::nodes;
 use crate::commands::failure::Failure;
+use crate::commands::files::{create_public_folder, write_public};
 use crate::commands::options::Common;
 use crate::commands::report::{path, path_json};
 
@@ -25,7 +25,10 @@ const KEY_FILE: &str = "agent.key";
 pub(super) fn lock(config: &Path) -> Result<File, Failure> {
     let lock = || {
         config.parent().map(create_public_folder).transpose()?;
-        let file = File::options().append(true).create(true).mode(0o600).open(config.with_extension("lock"))?;
+        let place = config.with_extension("lock");
+        let created = File::options().append(true).create(true).mode(0o600).open(&place);
+        // A read-only directory is no obstacle while nothing has to change, and a lock needs no right to write.
+        let file = created.or_else(|error| File::open(&place).or_else(|_| File::open(config)).map_err(|_| error))?;
         file.lock().map(|()| file)
     };
     lock().map_err(|error| unwritable(config, &error))
@@ -53,7 +56,8 @@ pub(super) fn first_text(file: &JoinFile, common: &Common, config: &Path) -> io:
     ))
 }
 
-/// Writes the configuration, or updates the nodes and keys in one of the same tenant. Returns warnings.
+/// Writes the configuration, or updates the nodes and keys in one of the same tenant. Returns warnings. All users may read a new
+/// one, because a gateway does, and it has no secret.
 pub(super) fn configure(common: &Common, config: &Path, file: &JoinFile) -> Result<Vec<String>, Failure> {
     let failed = |error| unwritable(config, &error);
     let before = match config.exists() {
@@ -73,7 +77,7 @@ pub(super) fn configure(common: &Common, config: &Path, file: &JoinFile) -> Resu
     warnings.extend(file.keys().filter_map(|key| name_key(config, &mut after, &known, key)));
     if after != before || !config.exists() {
         Config::parse(config, &after)?;
-        write(config, &after).map_err(failed)?;
+        write_public(config, &after).map_err(failed)?;
     }
     Ok(warnings)
 }
@@ -91,7 +95,7 @@ pub(super) fn add_key(config: &Path, key: &DiskKey) -> Result<Option<String>, Fa
     let known = Config::parse(config, &text)?;
     let warning = name_key(config, &mut text, &known, key);
     Config::parse(config, &text)?;
-    write(config, &text).map(|()| warning).map_err(|error| unwritable(config, &error))
+    write_public(config, &text).map(|()| warning).map_err(|error| unwritable(config, &error))
 }
 
 /// Does the same in the `text` of the configuration `known`. Volumes name their keys by id, so an entry from before a renaming
@@ -127,23 +131,4 @@ pub(super) fn pin(place: &Path, file: &JoinFile) -> Result<(), Failure> {
     let Some(pins) = after.filter(|after| before.as_ref() != Some(after)) else { return Ok(()) };
     pins.write(place)
         .map_err(|error| Failure::other(format!("cannot write {}: {error}; run this as root", path(place))))
-}
-
-/// Replaces a configuration and keeps its mode. Everyone may read a new one, because a gateway does, and it has no secret.
-fn write(config: &Path, text: &str) -> io::Result<()> {
-    config.parent().map(create_public_folder).transpose()?;
-    let target = config.canonicalize().unwrap_or_else(|_| config.to_owned());
-    let mode = fs::metadata(&target).map_or_else(|_| fs::Permissions::from_mode(0o644), |known| known.permissions());
-    let (draft, mut file) = AtomicFile::create(&target)?;
-    file.set_permissions(mode)?;
-    file.write_all(text.as_bytes())?;
-    draft.replace()
-}
-
-/// Creates the missing parts of a path so that all users can enter them, despite this process's umask.
-fn create_public_folder(folder: &Path) -> io::Result<()> {
-    let is_missing = |part: &&Path| !part.as_os_str().is_empty() && !part.exists();
-    let missing: Vec<&Path> = folder.ancestors().take_while(is_missing).collect();
-    fs::create_dir_all(folder)?;
-    missing.into_iter().try_for_each(|part| fs::set_permissions(part, fs::Permissions::from_mode(0o755)))
 }

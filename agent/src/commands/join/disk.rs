@@ -1,106 +1,197 @@
 //! Formats the disk of `join`, or tests the volume that is there.
 
-use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use keymesh_access::OwnedKey;
+use keymesh_access::{CheckedKey, Class, NewSlot, OwnedKey};
+use keymesh_agent::config::KeyName;
+use keymesh_agent::device::Fill;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
-use keymesh_agent::volume::{NewVolume, read_token};
+use keymesh_agent::volume::{NewVolume, first_use, read_token};
+use keymesh_client::disks::MountPoint;
+use keymesh_wire::body::{OwnKey, Owner, launcher_of_fleet};
 use keymesh_wire::error::Code;
+use keymesh_wire::ids::KeyId;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 
 use super::configuration;
-use super::file::{DiskKey, JoinFile};
+use super::file::{DiskKey, JoinFile, Source};
+use super::target::{Attached, History, Purpose, Target};
 use crate::commands::failure::Failure;
-use crate::commands::joined::{Joined, Record as _};
-use crate::commands::options::Common;
-use crate::commands::report::{CommandResult, path, print_stderr};
+use crate::commands::joined::{Joined, OwnKeyring, Record as _};
+use crate::commands::key::get;
+use crate::commands::options::{Common, WantedKey};
+use crate::commands::report::CommandResult;
 use crate::commands::settings::Settings;
 use crate::commands::volume::occupied::{Overwrite, with_advice};
+use crate::commands::volume::opener::checked_key;
 use crate::commands::volume::{format, opening};
 
 /// The pauses before a refused request for the disk's key is repeated.
 const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(3)];
-/// Polling interval for a disk that is not attached yet.
-const DISK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Makes sure that the machine can open a volume on `disk`. `size` is that of a new file.
-pub(super) fn prepare(common: &Common, file: &JoinFile, disk: &Path, size: u64, wait: Duration) -> CommandResult {
-    await_device(disk, wait)?;
-    let confirm = || despite_early_refusals(&PAUSES, || opening::confirm(common, disk));
-    match (read_token(&Cryptsetup::find()?, disk), &file.key) {
-        (Ok((_, token)), _) if file.keys().any(|key| key.id == token.key) => confirm(),
-        (Ok((_, token)), _) if file.own_keys.is_some() => confirm().or_else(|mut failure| {
-            if failure.code == Some(Code::Refused)
-                && !failure.reason.is_some_and(|reason| matches!(reason, Reason::Revoked | Reason::FleetRevoked))
-            {
-                let machine = shell::word(instance(&Settings::read(common)?, file)?);
-                failure.text += &format!(
-                    "\nIf the disk is from another machine, admins run: keymesh key assign {} {machine}",
-                    token.key
-                );
-            }
-            Err(failure)
-        }),
-        (_, Some(key)) => {
-            despite_early_refusals(&PAUSES, || format::format(common, disk, &file.wanted(key), size, Overwrite::Never))
+/// Makes sure that the machine can open a volume on the disk.
+pub(super) fn prepare(common: &Common, file: &JoinFile, target: &Target, disk: &Attached) -> CommandResult {
+    let (_lock, cryptsetup) = (configuration::lock(common.config_path())?, Cryptsetup::find()?);
+    let new = NewDisk { common, file, target, disk, declared: None };
+    let Ok((_, token)) = read_token(&cryptsetup, &disk.device) else { return new.format(|| Ok(())) };
+    if !first_use::is_marked(&cryptsetup.header(&disk.device)?) {
+        new.note(History::complete)?;
+    }
+    let confirm = || despite_early_refusals(&PAUSES, || opening::confirm(common, &disk.device));
+    if file.keys().any(|key| key.id == token.key) {
+        return confirm();
+    }
+    if file.own_keys.is_none() {
+        // This refuses the volume, and says which key opens it.
+        return new.format(|| Ok(()));
+    }
+    confirm().or_else(|mut failure| {
+        if failure.code == Some(Code::Refused)
+            && !failure.reason.is_some_and(|reason| matches!(reason, Reason::Revoked | Reason::FleetRevoked))
+        {
+            let machine = shell::word(instance(&Settings::read(common)?, file)?);
+            failure.text += &format!(
+                "\nIf the disk is from another machine, admins run: keymesh key assign {} {machine}",
+                token.key
+            );
         }
-        (_, None) => format_with_own_key(common, file, disk, size),
+        Err(failure)
+    })
+}
+
+/// Formats the disk that is declared for `mount`. Calls `announce` once the disk may be formatted, which stops this if it fails.
+pub(in crate::commands) fn format_declared(
+    common: &Common,
+    source: &Source,
+    (target, disk, mount): (&Target, &Attached, &MountPoint),
+    announce: impl FnOnce() -> Result<(), Failure>,
+) -> CommandResult {
+    let (_lock, (file, _)) = (configuration::lock(common.config_path())?, source.parse()?);
+    NewDisk { common, file: &file, target, disk, declared: Some(mount) }.format(announce)
+}
+
+/// A disk without a volume of this machine.
+struct NewDisk<'d> {
+    common: &'d Common,
+    file: &'d JoinFile,
+    target: &'d Target,
+    disk: &'d Attached,
+    /// The mount point for which the disk is declared already.
+    declared: Option<&'d MountPoint>,
+}
+
+impl NewDisk<'_> {
+    /// Creates the volume. A disk with data is refused first, so that it causes no release and costs no version.
+    fn format(&self, announce: impl FnOnce() -> Result<(), Failure>) -> CommandResult {
+        let mut settings = Settings::read(self.common)?;
+        let place = self.place(&settings)?;
+        announce()?;
+        let (wanted, got, own_path) = match &self.file.key {
+            Some(key) => {
+                let wanted = self.file.wanted(key);
+                let id = checked_key(&mut settings, &wanted)?;
+                let got = despite_early_refusals(&PAUSES, || get(&mut settings, id, &wanted))?;
+                (wanted, got, None)
+            }
+            None => {
+                let (key, got) = self.own_key(&mut settings)?;
+                settings.warn(configuration::add_key(self.common.config_path(), &key)?);
+                (self.file.wanted(&key), got, Some(key.path))
+            }
+        };
+        self.note(History::begin)?;
+        let mut report = format::complete(settings, place, &self.disk.device, &wanted, &got, Overwrite::Never)?;
+        // A declared disk is complete only with its file system.
+        if self.target.purpose == Purpose::Volume {
+            self.note(History::complete)?;
+        }
+        if let Some(path) = own_path {
+            report.text = format!("generated {path}\n{}", report.text);
+            report.json["key_path"] = path.into();
+        }
+        Ok(report)
+    }
+
+    fn place(&self, settings: &Settings) -> Result<NewVolume, Failure> {
+        let (Self { file, target, disk, .. }, cryptsetup) = (self, Cryptsetup::find()?);
+        let history = History::of(settings, target)?;
+        let terms = target.terms(disk, &history, file.reinstalled);
+        NewVolume::prepare_with(&disk.device, target.size, terms).map_err(|unprepared| {
+            let key = file.key.as_ref().map_or_else(|| "KEY".to_owned(), |key| key.id.to_string());
+            let mut failure = with_advice(unprepared.error, &cryptsetup, &key, Overwrite::Never);
+            let can_be_new = unprepared.fill == Some(Fill::Random) && !file.reinstalled && !history.was_completed();
+            let by_hand = match (self.declared, target.purpose) {
+                (Some(mount), _) => format!("run `keymesh-agent disk format {mount}`"),
+                (None, Purpose::Volume) => {
+                    format!("run `keymesh-agent volume format --overwrite --file {} --key {key}`", shell::path(&disk.device))
+                }
+                (None, _) => "repeat this with --no-block, and then run `keymesh-agent disk format DIRECTORY`".to_owned(),
+            };
+            failure.text += &match unprepared.fill {
+                _ if can_be_new && self.declared.is_some() => {
+                    format!("\nIf the cloud has just created this disk empty, {by_hand}; --new-disk declares that for later machines")
+                }
+                _ if can_be_new => "\nIf the cloud has just created this disk empty, declare that with --new-disk".to_owned(),
+                Some(Fill::Random | Fill::Mixed) => {
+                    format!("\nThis disk may have had data, so only a person can decide to format it. To lose what it has, {by_hand}")
+                }
+                _ => String::new(),
+            };
+            failure
+        })
+    }
+
+    /// Updates the history of a device. Only a disk that relies on it fails if that is impossible, as in a read-only `/etc`.
+    fn note(&self, step: impl FnOnce(&History) -> Result<(), Failure>) -> Result<(), Failure> {
+        if self.disk.device.is_file() || !self.disk.device.exists() {
+            return Ok(());
+        }
+        let noted = step(&History::of(&Settings::read(self.common)?, self.target)?);
+        if self.target.is_new || self.target.purpose != Purpose::Volume { noted } else { Ok(()) }
+    }
+
+    /// Generates a version of the key that this disk has, or of the machine's next key.
+    fn own_key(&self, settings: &mut Settings) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
+        let mut joined = Joined::read(settings)?;
+        let keyring =
+            joined.keyring.clone().ok_or_else(|| Failure::other("the record of `join` has no keyring; repeat this"))?;
+        let (id, name, got) = loop {
+            let (instance, number) = (instance(settings, self.file)?, joined.reserve_number(&self.target.id()?)?);
+            let key = OwnedKey::Numbered { instance: instance.clone(), number };
+            match (keyring.add_version(settings, key, Receipt::default()), &joined.fleet) {
+                // Admins gave the key to another machine, with the disk that was here.
+                (Err(failure), _) if failure.reason == Some(Reason::NotOwner) => joined.give_up_number(number),
+                // Failed attempts count, too, so a machine that keeps trying would have to wait for a day.
+                (Err(failure), Some(fleet)) if failure.reason == Some(Reason::VersionLimit) => {
+                    let key =
+                        OwnKey { owner: Owner { instance, launcher: launcher_of_fleet(&fleet.named.name) }, number };
+                    let id = key.id(&settings.tenant()?, &keyring.id);
+                    let newest = get(settings, id, &newest_version(id, &keyring));
+                    let both = |other: Failure| Failure { text: format!("{}\n{}", other.text, failure.text), ..other };
+                    break (id, key.name(), newest.map_err(both)?);
+                }
+                (Err(failure), _) => return Err(failure),
+                (Ok(own), _) => break (own.key, own.name.unwrap_or_default(), own.got),
+            }
+        };
+        joined.write(settings)?;
+        Ok((DiskKey { id, path: format!("{}/{name}", keyring.path), root_public: None }, got))
     }
 }
 
-/// Creates a volume with a version that this process generates. A disk with data is refused first, so that it costs none.
-fn format_with_own_key(common: &Common, file: &JoinFile, disk: &Path, size: u64) -> CommandResult {
-    let (mut settings, cryptsetup) = (Settings::read(common)?, Cryptsetup::find()?);
-    let place = NewVolume::prepare(disk, size, false)
-        .map_err(|error| with_advice(error, &cryptsetup, "KEY", Overwrite::Never))?;
-    let mut joined = Joined::read(&settings)?;
-    let keyring =
-        joined.keyring.clone().ok_or_else(|| Failure::other("the record of `join` has no keyring; repeat this"))?;
-    let own = loop {
-        let (instance, number) = (instance(&settings, file)?, joined.reserve_number(disk)?);
-        match keyring.add_version(&mut settings, OwnedKey::Numbered { instance, number }, Receipt::default()) {
-            // Admins gave the key to another machine, with the disk that was here.
-            Err(failure) if failure.reason == Some(Reason::NotOwner) => joined.give_up_number(number),
-            own => break own?,
-        }
-    };
-    joined.write(&settings)?;
-    let named =
-        DiskKey { id: own.key, path: format!("{}/{}", keyring.path, own.name.unwrap_or_default()), root_public: None };
-    settings.warn(configuration::add_key(common.config_path(), &named)?);
-    let wanted = file.wanted(&named);
-    let mut report = format::complete(settings, place, disk, &wanted, &own.got, Overwrite::Never)?;
-    report.text = format!("generated {}\n{}", named.path, report.text);
-    report.json["key_path"] = named.path.into();
-    Ok(report)
+/// Returns the request for the newest version of one of the machine's keys, under the root of the join file.
+fn newest_version(key: KeyId, keyring: &OwnKeyring) -> WantedKey {
+    let (class, root_public) = (Some(Class::Quorum), Some(keyring.root));
+    WantedKey { key: KeyName::Id(key), key_version: None, class, root_public, receipt: Receipt::default() }
 }
 
 fn instance(settings: &Settings, file: &JoinFile) -> Result<String, Failure> {
     let known = file.instance.clone().or_else(|| clone_check::instance(settings.config.identity_file().0));
     known.ok_or_else(|| Failure::other("the machine's name is not stored next to the agent's key; repeat this as root"))
-}
-
-/// Waits for a device, or for the target of a link. Clouds often attach a disk after the machine has started.
-fn await_device(disk: &Path, wait: Duration) -> Result<(), Failure> {
-    let is_device = disk.is_symlink() || (disk.starts_with("/dev") && !disk.starts_with("/dev/shm"));
-    if !is_device || disk.exists() {
-        return Ok(());
-    }
-    print_stderr(&format!("{} does not exist yet; waiting for up to {} s", path(disk), wait.as_secs()));
-    let until = Instant::now() + wait;
-    while !disk.exists() {
-        if Instant::now() >= until {
-            let text = format!("{} does not exist; attach the disk or correct its name, and repeat this", path(disk));
-            return Err(Failure::other(text));
-        }
-        thread::sleep(DISK_INTERVAL);
-    }
-    Ok(())
 }
 
 /// Repeats a request after each pause while nodes refuse it. Directly after an enrolment, a busy node may not know the
@@ -120,8 +211,6 @@ fn despite_early_refusals<T>(
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
@@ -137,20 +226,5 @@ mod tests {
         assert_eq!(attempts(Code::Refused, 1), (2, true));
         assert_eq!(attempts(Code::Refused, 9), (3, false));
         assert_eq!(attempts(Code::Malformed, 1), (1, false));
-    }
-
-    #[test]
-    fn waits_for_a_late_disk_but_not_for_a_new_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let [link, disk] = ["by-id", "disk"].map(|name| folder.path().join(name));
-        await_device(&disk, Duration::ZERO).expect("a new file");
-        std::os::unix::fs::symlink(&disk, &link).expect("a link");
-        assert!(await_device(&link, Duration::ZERO).is_err());
-        let cloud = thread::spawn(move || {
-            thread::sleep(DISK_INTERVAL);
-            fs::write(disk, "").expect("attached");
-        });
-        await_device(&link, Duration::from_secs(60)).expect("it appears");
-        cloud.join().expect("it ends");
     }
 }

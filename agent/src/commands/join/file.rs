@@ -1,6 +1,6 @@
 //! Reads join files. Version 2 can have a fleet instead of a ticket, and a keyring for the machine's own keys.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use keymesh_access::RootPin;
 use keymesh_agent::config::{Config, KeyName};
@@ -31,6 +31,19 @@ pub(super) enum Admission {
     Fleet(FleetToJoin),
 }
 
+impl Admission {
+    /// Returns the fleet, as `keymesh why` accepts it.
+    pub fn fleet(&self) -> Option<String> {
+        if let Self::Fleet(fleet) = self { Some(format!("fleet:{}", fleet.name)) } else { None }
+    }
+}
+
+/// The bytes of a join file.
+pub(in crate::commands) struct Source {
+    file: PathBuf,
+    pub content: Vec<u8>,
+}
+
 /// The file that `keymesh machine add` or `keymesh fleet add` writes.
 #[derive(Deserialize)]
 pub(super) struct JoinFile {
@@ -46,6 +59,9 @@ pub(super) struct JoinFile {
     /// The keys of the other disks of a machine that was reinstalled.
     #[serde(default)]
     other_keys: Vec<DiskKey>,
+    /// True if another agent has enrolled as this machine before, so its disks may have volumes.
+    #[serde(default)]
+    pub reinstalled: bool,
     /// Absent in the files of earlier versions.
     pub pins: Option<Pins>,
     /// The launch ticket, as base64.
@@ -62,15 +78,19 @@ pub(super) struct DiskKey {
     pub root_public: Option<RootPin>,
 }
 
-impl JoinFile {
-    pub fn read(file: &Path) -> Result<(Self, Admission), Failure> {
+impl Source {
+    pub fn read(file: &Path) -> Result<Self, Failure> {
+        Ok(Self { file: file.to_owned(), content: evidence::read_file(file, "join file", MAX_BYTES)? })
+    }
+
+    pub(super) fn parse(&self) -> Result<(JoinFile, Admission), Failure> {
         let wrong = |what: String| {
             Failure::new(
                 Status::Usage,
-                format!("{} is not a file from `keymesh machine add` or `keymesh fleet add`: {what}", path(file)),
+                format!("{} is not a file from `keymesh machine add` or `keymesh fleet add`: {what}", path(&self.file)),
             )
         };
-        let content = CarriedText::decode(&evidence::read_file(file, "join file", MAX_BYTES)?);
+        let content = CarriedText::decode(&self.content);
         let content = content.map_err(|error| match error.is_binary() {
             true => wrong("it is not text; a launch ticket is for `enrol --ticket`".to_owned()),
             false => wrong(error.to_string()),
@@ -78,7 +98,7 @@ impl JoinFile {
         if content.expose_str().contains("\"keymesh_invitation\"") {
             return Err(wrong("it is an invitation, for `keymesh join` or `keymesh node join`".to_owned()));
         }
-        let mut read: Self = content.json().map_err(|damage| wrong(damage.to_string()))?;
+        let mut read: JoinFile = content.json().map_err(|damage| wrong(damage.to_string()))?;
         if !(1..=VERSION).contains(&read.keymesh_join) {
             return Err(wrong(format!("version is {}; this program reads versions 1 to {VERSION}", read.keymesh_join)));
         }
@@ -87,7 +107,9 @@ impl JoinFile {
         let admission = read.take_admission().map_err(wrong)?;
         Ok((read, admission))
     }
+}
 
+impl JoinFile {
     fn take_admission(&mut self) -> Result<Admission, String> {
         match (self.fleet.take(), self.ticket.take(), &self.instance) {
             (None, Some(ticket), Some(_)) => TicketFile::read(ticket.into_bytes())
@@ -149,10 +171,12 @@ mod tests {
         let read = |text: &str| {
             let saved = folder.path().join("a.join");
             fs::write(&saved, text).expect("written");
-            JoinFile::read(&saved).map_err(|failure| failure.text).map(|(_, admission)| match admission {
-                Admission::Ticket(ticket) => ticket.bearer.clone(),
-                Admission::Fleet(_) => None,
-            })
+            Source::read(&saved).and_then(|source| source.parse()).map_err(|failure| failure.text).map(
+                |(_, admission)| match admission {
+                    Admission::Ticket(ticket) => ticket.bearer.clone(),
+                    Admission::Fleet(_) => None,
+                },
+            )
         };
         for text in [
             format!("> {}", clean.replace('\n', "\n> ")),
@@ -185,7 +209,7 @@ mod tests {
             let (mut file, saved) = (file.clone(), folder.path().join("web.join"));
             *file.pointer_mut(pointer).expect(pointer) = value;
             fs::write(&saved, file.to_string()).expect("written");
-            JoinFile::read(&saved).map(drop).map_err(|failure| failure.text)
+            Source::read(&saved).and_then(|source| source.parse()).map(drop).map_err(|failure| failure.text)
         };
         assert_eq!(read("/fleet/provider", json!("azure")), Ok(()));
         for (pointer, value, cause) in [

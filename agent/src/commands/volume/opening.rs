@@ -8,7 +8,7 @@ use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::{Activation, Cryptsetup};
 use keymesh_agent::volume::machine::{Machine, Mapping};
 use keymesh_agent::volume::{self, VolumeError, disk, slots};
-use keymesh_agent::{config, device, shell, space};
+use keymesh_agent::{config, device, shell, space, systemd};
 use serde_json::json;
 
 use super::header::{CopyState, check_copy};
@@ -208,7 +208,7 @@ pub(super) fn detached(machine: &Machine, mapping: &Mapping) -> String {
 
 /// Closes a volume. Succeeds if it is already closed.
 pub(super) fn close(common: &Common, which: &OpenVolume) -> CommandResult {
-    let settings = Settings::read(common)?;
+    let mut settings = Settings::read(common)?;
     let Some(mapping) = which.find(&Machine::default())? else { return Ok(closed(which, settings)) };
     let device = device_of(&mapping);
     if let Err(error) = Cryptsetup::find()?.close(&mapping.name) {
@@ -218,6 +218,8 @@ pub(super) fn close(common: &Common, which: &OpenVolume) -> CommandResult {
             None => error.into(),
         });
     }
+    settings
+        .warn(systemd::note_closed(&mapping.name).err().map(|error| format!("systemd cannot open it again: {error}")));
     let text = format!("{} is closed", path(&device));
     Ok(Report::new(text, json!({ "name": mapping.name, "open": false }), settings.warnings))
 }

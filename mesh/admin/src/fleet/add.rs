@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::definition::{FleetOptions, InForce};
 use super::join_file::JoinFile;
-use super::{name_in, permit, proposed, rule};
+use super::{Template, name_in, permit, proposed, rule};
 use crate::error::{AdminError, ErrorKind};
 use crate::keyring::defaults;
 use crate::plan::{Draft, Plan};
@@ -31,9 +31,22 @@ use crate::text::ids::short;
 
 /// Defines a fleet or changes its definition, and writes its join file to `out`, by default `NAME.join`.
 pub fn add(env: &Env, name: &str, options: &FleetOptions, out: Option<&Path>) -> Result<Plan, AdminError> {
+    add_with(env, name, options, out, None)
+}
+
+/// Like [`add`], and also writes user data for a template, next to the join file.
+pub fn add_with(
+    env: &Env,
+    name: &str,
+    options: &FleetOptions,
+    out: Option<&Path>,
+    template: Option<&Template>,
+) -> Result<Plan, AdminError> {
     let mut checked = Checked::of(env, name, options)?;
     let Checked { changes, in_force, new, notes } = &mut checked;
-    let file = JoinFile::prepare(env, changes.held.confirmed_tenant(env)?, new, out)?;
+    let tenant = changes.held.confirmed_tenant(env)?;
+    let is_shared = options.shared || permit::is_shared(tenant, new);
+    let file = JoinFile::prepare(env, tenant, new, out)?.with_user_data(new, template, is_shared)?;
     let permit = permit::for_fleet(env, &mut changes.held, (in_force, new), options)?;
     notes.extend(permit.warnings);
     if let Some(policy) = permit.policy {

@@ -1,19 +1,21 @@
-//! The file that `keymesh-agent join` reads on every machine of a fleet. It has no secret, and is one line for user data.
+//! The file that `keymesh-agent join` reads on every machine of a fleet. It has no secret, and is one line of their user data.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use keymesh_advisor::fleets::Obstacle;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::pins::Pins;
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::NewFleet;
+use keymesh_wire::body::{FleetCloud, NewFleet};
 use keymesh_wire::fleet::{FleetToJoin, OwnKeys};
 use keymesh_wire::ids::{MeshId, TenantId};
-use keymesh_wire::printable::shell_word;
 use keymesh_wire::text;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use super::permit;
+use super::user_data::{self, Template};
 use crate::error::AdminError;
 use crate::machine::add::{JOIN_FILE_BYTES, own_keys};
 use crate::session::change_set::BaseState as _;
@@ -29,7 +31,7 @@ const VERSION: u32 = 2;
 /// The size above which the file leaves little of the 16 KB that AWS has for user data.
 const LARGE_BYTES: usize = 12 * 1024;
 
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Content {
     keymesh_join: u32,
     mesh: MeshId,
@@ -45,9 +47,22 @@ struct Content {
 #[derive(Debug)]
 pub(super) struct JoinFile {
     out: PathBuf,
-    content: Content,
+    text: String,
     /// False if the present file differs only in its time. It stays, so that no launch template changes without need.
     is_changed: bool,
+    user_data: Option<UserData>,
+}
+
+/// User data that is not written yet.
+#[derive(Debug)]
+struct UserData {
+    out: PathBuf,
+    text: String,
+    cloud: FleetCloud,
+    /// True if only the join file in it is replaced, so that the user's changes stay.
+    is_update: bool,
+    /// True if the template leaves it open whether the disks are new.
+    lacks_new_disk: bool,
 }
 
 /// The result of `keymesh fleet file`.
@@ -56,10 +71,36 @@ pub struct WrittenFile {
     file: String,
     file_bytes: usize,
     file_changed: bool,
+    #[serde(flatten)]
+    user_data: Option<WrittenUserData>,
+}
+
+#[derive(Debug, Serialize)]
+struct WrittenUserData {
+    user_data: String,
+    user_data_bytes: usize,
+    user_data_changed: bool,
+    /// The IAM policy that the machines' role needs, on AWS.
+    role_policy: Option<Value>,
+    /// The file with the earlier user data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_data_kept: Option<String>,
+    #[serde(skip)]
+    advice: Vec<String>,
 }
 
 /// Writes the join file of a fleet to `out`, by default `NAME.join`.
 pub fn write(env: &Env, name: &str, out: Option<&Path>) -> Result<WrittenFile, AdminError> {
+    write_with(env, name, out, None)
+}
+
+/// Writes the join file, and next to it the user data for a template. Without one, existing user data gets the new join file.
+pub fn write_with(
+    env: &Env,
+    name: &str,
+    out: Option<&Path>,
+    template: Option<&Template>,
+) -> Result<WrittenFile, AdminError> {
     let file = excerpts::read(env, None, |mut part| {
         let status = super::find(env, &mut part, name)?;
         let fleet = &status.fleet.definition;
@@ -70,7 +111,8 @@ pub fn write(env: &Env, name: &str, out: Option<&Path>) -> Result<WrittenFile, A
             }
             env.progress(format!("WARNING: {what}; {}", obstacle.remedy(fleet)));
         }
-        JoinFile::prepare(env, part.confirmed_tenant(env)?, fleet, out)
+        let tenant = part.confirmed_tenant(env)?;
+        JoinFile::prepare(env, tenant, fleet, out)?.with_user_data(fleet, template, permit::is_shared(tenant, fleet))
     });
     file?.write()
 }
@@ -107,25 +149,99 @@ impl JoinFile {
             .hint("name another file with --out"));
         }
         AtomicFile::create(&out).map_err(|source| AdminError::file(&out, "write", source))?;
-        let is_changed = before.is_none_or(|mut before| {
-            before.pins.written = content.pins.written;
-            before != content
+        let same = before.filter(|before| {
+            let mut renewed = before.clone();
+            renewed.pins.written = content.pins.written;
+            renewed == content
         });
-        Ok(Self { out, content, is_changed })
+        let text = serde_json::to_string(same.as_ref().unwrap_or(&content)).map_err(AdminError::usage)? + "\n";
+        Ok(Self { out, text, is_changed: same.is_none(), user_data: None })
+    }
+
+    /// Adds the user data for a template, or updates the one that exists.
+    ///
+    /// # Errors
+    /// If the template is invalid, or another file has the name. Also if the disks of a fleet that `is_shared` are declared new.
+    pub(super) fn with_user_data(
+        self,
+        fleet: &NewFleet,
+        template: Option<&Template>,
+        is_shared: bool,
+    ) -> Result<Self, AdminError> {
+        let out = self.out.with_extension("user-data");
+        let before = out.is_file().then(|| text::read(&out, JOIN_FILE_BYTES).ok()).flatten();
+        let text = match (template, before.filter(|before| user_data::is_of(fleet, before))) {
+            (Some(_), None) if out.exists() || out == self.out => {
+                let what = format!("{} is in use for something else than this fleet's user data", out.display());
+                return Err(AdminError::usage(what).hint("name another join file with --out"));
+            }
+            (Some(template), _) => template.user_data(fleet, &self.text)?,
+            (None, Some(before)) => user_data::with_join_file(fleet, &before, &self.text)?,
+            (None, None) => return Ok(self),
+        };
+        if is_shared && user_data::declares_new_disks(&text) {
+            let what = format!(
+                "disks move between the machines of fleet {}, so one with --new-disk could format a volume whose header is damaged",
+                fleet.name
+            );
+            return Err(AdminError::usage(what).hint(
+                "pass --disk and --mount without --new-disk; a person then formats an encrypted EBS volume with `keymesh-agent disk format`",
+            ));
+        }
+        let lacks_new_disk =
+            !is_shared && template.is_some_and(|template| !template.new_disk && !template.temporary_disk);
+        let user_data =
+            UserData { out, text, cloud: fleet.cloud.clone(), is_update: template.is_none(), lacks_new_disk };
+        Ok(Self { user_data: Some(user_data), ..self })
     }
 
     pub(super) fn write(self) -> Result<WrittenFile, AdminError> {
-        let text = serde_json::to_string(&self.content).map_err(AdminError::usage)? + "\n";
-        if self.is_changed {
-            generated::replace(&self.out, &text).map_err(|source| AdminError::file(&self.out, "write", source))?;
+        let Self { out, text, is_changed, user_data } = self;
+        if is_changed {
+            generated::replace(&out, &text).map_err(|source| AdminError::file(&out, "write", source))?;
         }
-        Ok(WrittenFile { file: path_text(&self.out), file_bytes: text.len(), file_changed: self.is_changed })
+        let user_data = user_data.map(UserData::write).transpose()?;
+        Ok(WrittenFile { file: path_text(&out), file_bytes: text.len(), file_changed: is_changed, user_data })
+    }
+}
+
+impl UserData {
+    fn write(self) -> Result<WrittenUserData, AdminError> {
+        let Self { out, text, cloud, is_update, lacks_new_disk } = self;
+        let is_changed = !fs::read(&out).is_ok_and(|before| before == text.as_bytes());
+        let kept = match is_update && is_changed {
+            true => generated::replace(&out, &text).map(|()| None),
+            false => generated::write(&out, &text),
+        };
+        let kept = kept.map_err(|source| AdminError::file(&out, "write", source))?;
+        let mut advice = vec![user_data::instructions(&cloud)];
+        advice.extend((lacks_new_disk && matches!(cloud, FleetCloud::Aws(_))).then(|| {
+            "WARNING: a new encrypted EBS volume reads as random bytes, and machines will not format it. If the template creates \
+             the disk empty, repeat this with --new-disk"
+                .to_owned()
+        }));
+        Ok(WrittenUserData {
+            user_data: path_text(&out),
+            user_data_bytes: text.len(),
+            user_data_changed: is_changed,
+            role_policy: user_data::role_policy(&cloud),
+            user_data_kept: kept.as_deref().map(path_text),
+            advice,
+        })
     }
 }
 
 impl fmt::Display for WrittenFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { file, file_bytes, file_changed } = self;
+        let Self { file, file_bytes, file_changed, user_data } = self;
+        if let Some(WrittenUserData { user_data, user_data_changed, user_data_kept, advice, .. }) = user_data {
+            let of_file = if *file_changed { format!("Wrote {file}") } else { format!("{file} is up to date") };
+            if !user_data_changed {
+                return write!(f, "{of_file}\n{user_data} is up to date");
+            }
+            let kept = user_data_kept.iter().map(|kept| format!(" The earlier one is in {kept}.")).collect::<String>();
+            return write!(f, "{of_file}\nWrote {user_data}, which contains no secret.{kept}\n{}", advice.join("\n"));
+        }
         if !file_changed {
             return write!(f, "{file} is up to date");
         }
@@ -135,10 +251,9 @@ impl fmt::Display for WrittenFile {
                 "note: the file has {file_bytes} bytes, and user data on AWS at most 16 KB; put it into the image"
             )?;
         }
-        let name = shell_word(file.rsplit('/').next().unwrap_or(file));
         write!(
             f,
-            "Wrote {file}, which contains no secret. Let each new machine run:\n  keymesh-agent join {name} --disk DEVICE"
+            "Wrote {file}, which contains no secret. For user data that uses it, repeat this with --disk NAME --mount DIRECTORY"
         )
     }
 }

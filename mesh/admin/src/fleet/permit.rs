@@ -1,5 +1,6 @@
 //! The permit that gives the machines of a fleet their keys.
 
+use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher, launcher_of_fleet};
 use keymesh_wire::name;
 
@@ -26,6 +27,17 @@ pub(crate) fn sharing_fleet(line: &str) -> Option<&str> {
     fleet_of_launcher(line.split('"').nth(3)?).filter(|fleet| name::is_valid(fleet) && shared(fleet) == line.trim())
 }
 
+/// Returns true if a line of `--shared` gives each member all keys of the fleet's keyring.
+pub(super) fn is_shared(tenant: &TenantState, fleet: &NewFleet) -> bool {
+    !policies_around(tenant, fleet, &|text| permits::has_line(text, &shared(&fleet.name))).is_empty()
+}
+
+/// Returns the scopes around the fleet's keyring whose policy passes a test.
+fn policies_around(tenant: &TenantState, fleet: &NewFleet, test: &dyn Fn(&str) -> bool) -> Vec<Scope> {
+    let around = tenant.policies.iter().filter(|(around, _)| tenant.covers(around, &Scope::Keyring(fleet.keyring)));
+    around.filter(|(_, heads)| heads.iter().any(|head| test(&head.text))).map(|(around, _)| *around).collect()
+}
+
 /// Returns the policy that a fleet needs, if any. A redefinition changes none unless it asks for that or has another keyring,
 /// because admins may have removed the permit on purpose.
 pub(super) fn for_fleet(
@@ -35,13 +47,10 @@ pub(super) fn for_fleet(
     options: &FleetOptions,
 ) -> Result<OwnersPermit, AdminError> {
     let (tenant, scope, line) = (part.tenant(), Scope::Keyring(new.keyring), shared(&new.name));
-    let scopes_with = |test: &dyn Fn(&str) -> bool| -> Vec<Scope> {
-        let around = tenant.policies.iter().filter(|(around, _)| tenant.covers(around, &scope));
-        around.filter(|(_, heads)| heads.iter().any(|head| test(&head.text))).map(|(around, _)| *around).collect()
-    };
+    let scopes_with = |test: &dyn Fn(&str) -> bool| policies_around(tenant, new, test);
     let unchanged = |note: Option<String>| Ok(OwnersPermit { policy: None, warnings: Vec::from_iter(note) });
     let path = scope_path(tenant, &scope);
-    if !scopes_with(&|text| permits::has_line(text, &line)).is_empty() {
+    if is_shared(tenant, new) {
         return unchanged(Some(format!(
             "note: a permit gives each member every key of {path}; see `keymesh policy show {path}`"
         )));

@@ -189,7 +189,8 @@ fn plan(env: &Env, new: &NewMachine, mut part: PartialTenant) -> Result<Addition
         needs.create_keys_in(part.tenant(), keyring, &launcher.principal())?;
     }
     let enrolled_agent = agent.filter(|_| !replaces);
-    let ticket = Ticket { instance: instance.clone(), enrolled_agent, launcher, valid: new.valid };
+    let is_reinstalled = enrolled_agent.is_none() && !known.holders.is_empty();
+    let ticket = Ticket { instance: instance.clone(), enrolled_agent, is_reinstalled, launcher, valid: new.valid };
     let (named, lasting) = (new.key.named(), needs.lasting_changes());
     let gets_key = matches!(new.key, KeyChoice::Own | KeyChoice::Named(_));
     let key = if gets_key { lookup::key(&mut part, named, &known, &needs.trusted_launchers())? } else { None };
@@ -257,6 +258,8 @@ struct Ticket {
     instance: String,
     /// The agent that stays enrolled.
     enrolled_agent: Option<PrincipalId>,
+    /// True if the ticket is for another agent than the one that the machine had.
+    is_reinstalled: bool,
     launcher: Arc<dyn Signer>,
     valid: Millis,
 }

@@ -1,5 +1,7 @@
 //! `keymesh fleet`: lets machines enrol by a rule, and create their own keys.
 
+mod template;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -9,6 +11,7 @@ use keymesh_admin::session::env::Env;
 use keymesh_admin::text::time::parse_age;
 use keymesh_wire::time::Millis;
 
+use self::template::TemplateArgs;
 use super::everyday::revoke;
 use crate::input::confirm::Consent;
 use crate::output::Output;
@@ -18,14 +21,19 @@ use crate::output::Output;
 pub enum Command {
     /// Propose a fleet or change it, and write the file for its machines
     Add(Add),
-    /// Write the file for a fleet's machines again, after nodes or the root changed
-    #[command(after_help = "Example:\n  keymesh fleet file web")]
+    /// Write the join file and the user data for a fleet's machines
+    #[command(after_help = "\
+Examples:
+  keymesh fleet file web --disk /dev/sdf --new-disk --mount /srv/data --service app
+  keymesh fleet file web    # after nodes or the root changed; existing user data keeps its disks")]
     File {
         /// The fleet's name
         fleet: String,
-        /// Write the file here [default: FLEET.join]
+        /// Write the join file here, and the user data next to it [default: FLEET.join and FLEET.user-data]
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        #[command(flatten)]
+        template: TemplateArgs,
     },
     /// List the fleets with the numbers of their members
     #[command(after_help = "Example:\n  keymesh fleet list")]
@@ -60,6 +68,7 @@ Examples:
   keymesh fleet add web --account aws:123456789012 --issuer aws-prod --claim sub=arn:aws:iam::123456789012:role/web
   keymesh fleet add db --account gcp:my-project --issuer google --claim sub=107517467455664443765
   keymesh fleet add batch --account azure:8d10da13-8125-4ba9-a717-bf7490507b3d --whole-subscription
+  keymesh fleet add web --disk /dev/sdf --new-disk --mount /srv/data --service app    # also writes user data
   keymesh fleet add web --hourly 500    # the other options keep their values
 
 Every machine that matches can enrol with the same file, and create keys of its own. So can every person who may launch such a
@@ -98,11 +107,13 @@ pub struct Add {
     /// Let each member get every key of the keyring, for disks that move between machines
     #[arg(long)]
     shared: bool,
-    /// Write the file for the machines here [default: FLEET.join]
+    /// Write the join file here, and the user data next to it [default: FLEET.join and FLEET.user-data]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
+    #[command(flatten)]
+    template: TemplateArgs,
 }
 
 /// Runs the subcommand.
@@ -122,6 +133,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
             shared,
             out,
             consent,
+            template,
         }) => {
             let options = FleetOptions {
                 account,
@@ -135,9 +147,11 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
                 permit,
                 shared,
             };
-            consent.apply(env, fleet::add(env, &fleet, &options, out.as_deref())?)
+            consent.apply(env, fleet::add_with(env, &fleet, &options, out.as_deref(), template.template()?.as_ref())?)
         }
-        Command::File { fleet, out } => Ok(Output::summary(&fleet::write_file(env, &fleet, out.as_deref())?)),
+        Command::File { fleet, out, template } => {
+            Ok(Output::summary(&fleet::write_files(env, &fleet, out.as_deref(), template.template()?.as_ref())?))
+        }
         Command::List => Ok(Output::summary(&fleet::list(env)?)),
         Command::Show { fleet } => Ok(Output::summary(&fleet::show(env, &fleet)?)),
         Command::Revoke { fleet, reason, consent } => revoke::fleet(env, &fleet, reason.as_deref(), consent),

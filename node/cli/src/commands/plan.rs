@@ -4,7 +4,7 @@ mod answers_file;
 mod node_step;
 mod questions;
 mod steps;
-mod user_data;
+pub(super) mod user_data;
 
 use std::fs;
 use std::io::{self, IsTerminal as _};

@@ -42,6 +42,21 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "write-user-data",
+        weight: |model| model.weight(model.has_fleet, 1),
+        run: |life| {
+            // Earlier releases lack the options.
+            if !String::from_utf8_lossy(&life.keymesh("ann").run(["fleet", "file", "--help"])?.stdout)
+                .contains("--mount")
+            {
+                return Ok(());
+            }
+            let disks = "--disk data --new-disk --mount /srv/data --service app";
+            life.must(&life.founder(), &format!("fleet file {FLEET} --out {FLEET}.join {disks}"))?;
+            check_user_data(life)
+        },
+    },
+    Step {
         name: "redefine-fleet",
         weight: |model| model.weight(model.has_fleet, 2),
         run: |life| {
@@ -122,7 +137,16 @@ fn launch(life: &mut Life) -> Result<(), Fault> {
 
 fn join(life: &mut Life, number: u32) -> Result<(), Fault> {
     life.must(&life.founder(), &format!("fleet file {FLEET} --out {FLEET}.join"))?;
+    check_user_data(life)?;
     run(life, number, &format!("{} --disk data.img --size 20M", Account::Gcp.join(FLEET)))
+}
+
+/// Checks that the fleet's user data, once it exists, has the join file that was written last.
+fn check_user_data(life: &Life) -> Result<(), Fault> {
+    let [file, user_data] =
+        ["join", "user-data"].map(|ending| fs::read_to_string(life.net.dir.join(format!("{FLEET}.{ending}"))).ok());
+    let is_current = user_data.is_none_or(|text| file.is_some_and(|file| text.contains(&file)));
+    Check::Effect.require(is_current, "the user data has another join file")
 }
 
 /// Runs a command on a machine, and notes the version that its volume has then.

@@ -44,4 +44,7 @@ fn boot_status_names_a_volume_that_stays_closed_and_the_command_that_helps() {
     assert!(closed.contains("systemctl enable remote-cryptsetup.target"), "{closed}");
     let mounted = status("/dev/mapper/db /srv ext4 _netdev 0 2");
     assert!(!mounted.contains("remote-cryptsetup") && mounted.contains("service keymesh-agent"), "{mounted}");
+    assert!(
+        mounted.contains("logging in") && !status("/dev/mapper/db /srv ext4 _netdev,nofail").contains("logging in")
+    );
 }

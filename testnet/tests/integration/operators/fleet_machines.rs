@@ -1,6 +1,8 @@
 //! Machines join fleets in emulated clouds, and create their own keys.
 
 mod admins;
+mod declared;
+mod new_disks;
 mod renewals;
 mod templates;
 mod tenant_file;

@@ -37,6 +37,9 @@ struct JoinFile<'f> {
     /// The keys of the other disks of a machine that was reinstalled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_keys: Vec<DiskKey>,
+    /// Keeps the agent from formatting random bytes, which can be a volume that the earlier agent made.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    reinstalled: bool,
     pins: Pins,
     /// The launch ticket, as base64.
     ticket: &'f str,
@@ -73,7 +76,7 @@ pub fn own_keys(tenant: &TenantState, keyring: KeyringId) -> Result<OwnKeys, Adm
 pub(super) fn content(
     env: &Env,
     tenant: &TenantState,
-    Ticket { instance, launcher, valid, .. }: &Ticket,
+    Ticket { instance, launcher, valid, is_reinstalled, .. }: &Ticket,
     (key, other_keys): (Option<KeyId>, &[KeyId]),
     keyring: Option<KeyringId>,
 ) -> Result<(Zeroizing<Vec<u8>>, WallTime), AdminError> {
@@ -89,6 +92,7 @@ pub(super) fn content(
         key: key.map(|id| DiskKey::of(tenant, id)),
         own_keys: keyring.map(|keyring| own_keys(tenant, keyring)).transpose()?,
         other_keys: other_keys.iter().map(|id| DiskKey::of(tenant, *id)).collect(),
+        reinstalled: *is_reinstalled,
         pins: agent::pins(env, tenant, &[key.as_slice(), other_keys].concat())?,
         ticket: &ticket,
     };

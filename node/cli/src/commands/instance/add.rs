@@ -28,7 +28,7 @@ use crate::output::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  keymesh machine add db-1                    # then, on it: keymesh-agent join db-1.join --disk DEVICE
+  keymesh machine add db-1                    # then, on it: keymesh-agent join db-1.join --disk DISK --mount DIRECTORY
   keymesh machine add aws:123456789012:i-0abc0abc0abc0abc0 --key payments/disks/web-1
   keymesh machine add db-1 --key db-1-logs    # a second disk
   keymesh machine add db-1 --replace          # it was reinstalled, and needs its disks back
@@ -154,7 +154,7 @@ impl Render for Written {
             "{when} {file} to the machine. It is secret, and works until {}. Run there:",
             moment(added.expires)
         );
-        let disk = if added.key.is_some() || added.own_keys.is_some() { " --disk DEVICE" } else { "" };
+        let disk = if added.key.is_some() || added.own_keys.is_some() { " --disk DISK --mount DIRECTORY" } else { "" };
         let join = format!("  keymesh-agent join {}{disk}", shell_word(file_name));
         let enrolled = added.enrolled_agent.map(|agent| {
             format!(

@@ -104,7 +104,7 @@ runcmd:
     }
 }
 
-fn package_url(text: &str) -> Result<String, &'static str> {
+pub fn package_url(text: &str) -> Result<String, &'static str> {
     if text.contains(['@', '?']) {
         return Err("user data is not secret; write a URL without a password or a query");
     }
@@ -116,7 +116,7 @@ fn package_url(text: &str) -> Result<String, &'static str> {
         .ok_or("write an HTTP or HTTPS URL in ASCII, without spaces, that ends in .deb or .rpm")
 }
 
-fn checksum(text: &str) -> Result<String, &'static str> {
+pub fn checksum(text: &str) -> Result<String, &'static str> {
     let is_checksum = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_checksum.then(|| text.to_owned()).ok_or("write the 64 hex digits that `sha256sum` prints")
 }

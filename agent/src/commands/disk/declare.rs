@@ -1,0 +1,148 @@
+//! `join --mount` declares a disk, and `disk forget` undoes that.
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use keymesh_access::enrol;
+use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::volume::machine::Machine;
+use keymesh_agent::{config, systemd};
+use serde_json::json;
+
+use super::declaration::Declaration;
+use super::state::DiskState;
+use super::units::Units;
+use super::{file_system, mount_point};
+use crate::commands::failure::{Failure, Status};
+use crate::commands::initramfs;
+use crate::commands::options::Common;
+use crate::commands::report::{CommandResult, Report};
+
+/// Polling interval for the mount.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The directories in which the agent's units can be.
+const UNIT_FOLDERS: [&str; 4] =
+    ["/usr/lib/systemd/system", "/lib/systemd/system", "/usr/local/lib/systemd/system", "/etc/systemd/system"];
+
+/// Checks, before anything is written, that this machine can mount the disk as declared.
+pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
+    let usage = |text: String| Err(Failure::new(Status::Usage, text));
+    if common.config_path() != Path::new(config::PATH) || common.identity.is_some() || !common.nodes.is_empty() {
+        return usage(format!(
+            "with --mount, the agent's services use {}; leave out --config, --identity and --node",
+            config::PATH
+        ));
+    }
+    if !new.disk.is_stable() {
+        return usage(format!(
+            "{} may be another disk after a restart, or is no disk; with --mount, write aws:sdf, gcp:NAME, azure:lun0, or a link \
+             in /dev/disk/by-id",
+            new.disk
+        ));
+    }
+    let others = Declaration::all(common).into_iter().flatten();
+    for other in others.filter(|other| other.mount != new.mount || other.disk != new.disk) {
+        let forget = format!("to undo that, run `keymesh-agent disk forget {}`", other.mount);
+        if other.disk == new.disk || other.mount == new.mount && DiskState::of(&other).mounted {
+            return usage(format!("{} is declared for {}; {forget}", other.disk, other.mount));
+        }
+        if other.mount != new.mount {
+            new.mount.ensure_apart_from(&other.mount).or_else(usage)?;
+        }
+    }
+    mount_point::check(&new.mount)?;
+    Units::of_system(&new.mount).check()?;
+    let missing = |text: &str| Err(Failure::new(Status::Missing, text));
+    if !UNIT_FOLDERS.iter().any(|folder| Path::new(folder).join("keymesh-disk@.service").exists()) {
+        return missing("the unit keymesh-disk@.service is missing; install the package keymesh-agent");
+    }
+    if !initramfs::systemd_opens_volumes() {
+        return missing("this machine has no systemd that reads /etc/crypttab; install the package systemd-cryptsetup");
+    }
+    Cryptsetup::find()?.check()?;
+    file_system::maker(new.file_system).map(drop)
+}
+
+/// Writes the declaration and starts the units, without waiting for them. `joined` is the result of a complete `join`.
+pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Option<Report>) -> CommandResult {
+    let (mount, before) = (&new.mount, Declaration::of(common, &new.mount).ok());
+    let (units, dropped) = (Units::of_system(mount), before.map(|before| before.services).unwrap_or_default());
+    let warnings = mount_point::protect(mount)?;
+    dropped.iter().filter(|old| !new.services.contains(old)).try_for_each(|old| units.release(old))?;
+    let is_changed = new.write(common, join_file)?;
+    if joined.is_some() {
+        new.note_joined(common, join_file)?;
+    }
+    let needs_reload = units.write(&new.services)?;
+    let mut report = joined.unwrap_or_else(|| Report::new("", json!({}), Vec::new()));
+    let when = if systemd::is_running() { "as soon as it can, and at every boot" } else { "at every boot" };
+    report.text =
+        format!("{}\nThis machine mounts {} at {mount} {when}", report.text, new.disk).trim_start().to_owned();
+    if systemd::is_running() {
+        let reload = || systemd::control(&["daemon-reload"]);
+        needs_reload.then(reload).transpose().map_err(Failure::other)?;
+        // An interrupted run may have written the files without telling systemd.
+        start(new, is_changed).or_else(|_| reload().and_then(|()| start(new, is_changed))).map_err(Failure::other)?;
+    }
+    report.json["disk"] = json!(DiskState::of(new));
+    Ok(Report::new(report.text, report.json, [report.warnings, warnings].concat()))
+}
+
+fn start(new: &Declaration, is_changed: bool) -> std::io::Result<()> {
+    let control = |verb: &str, unit: &str| systemd::control(&[verb, "--no-block", "--", unit]);
+    if !mount_point::is_mounted(&new.mount) {
+        // A service of the image may be running already. The mount starts it again, once it has stopped.
+        let running = new.services.iter().map(ToString::to_string).filter(|service| systemd::is_active(service));
+        running.into_iter().try_for_each(|service| systemd::control(&["stop", "--", &service]))?;
+    }
+    control(if is_changed { "restart" } else { "start" }, &systemd::disk_unit(&new.mount.volume()))?;
+    control("start", &new.mount.unit())
+}
+
+/// Waits until a declared disk is mounted, and adds that to the report of [`declare`].
+pub fn await_mount(common: &Common, declared: &Declaration, mut report: Report) -> CommandResult {
+    let until = Instant::now() + common.wait.map_or(enrol::WAIT, |wait| Duration::from_millis(wait.0));
+    while systemd::is_running() && !mount_point::is_mounted(&declared.mount) && Instant::now() < until {
+        thread::sleep(INTERVAL);
+    }
+    let state = DiskState::of(declared);
+    if systemd::is_running() && !state.mounted {
+        return Err(Failure::other(format!(
+            "{state}\nThe machine keeps trying; `keymesh-agent status` shows the result"
+        )));
+    }
+    report.text += &format!("\n{state}");
+    report.json["disk"] = json!(state);
+    Ok(report)
+}
+
+/// Runs `keymesh-agent disk forget`.
+pub(super) fn forget(common: &Common, declared: &Declaration) -> CommandResult {
+    let (mount, volume) = (&declared.mount, declared.mount.volume());
+    if mount_point::is_mounted(mount) {
+        let text = format!("{mount} is mounted; first stop it and its services with `systemctl stop {mount}`");
+        return Err(Failure::new(Status::Refused, text));
+    }
+    if systemd::is_running() {
+        // A unit that systemd has not loaded needs no stop, so check the result instead.
+        for unit in [systemd::disk_unit(&volume), mount.unit(), systemd::opening_unit(&volume)] {
+            let _ = systemd::control(&["stop", "--", &unit]);
+        }
+    }
+    if Machine::default().named(&volume).is_some() {
+        let text = format!("/dev/mapper/{volume} is still open; close it with `keymesh-agent volume close {volume}`");
+        return Err(Failure::new(Status::Refused, text));
+    }
+    Units::of_system(mount).remove(&declared.services)?;
+    mount_point::release(mount)?;
+    declared.remove(common)?;
+    systemd::is_running().then(|| systemd::control(&["daemon-reload"])).transpose().map_err(Failure::other)?;
+    let text = format!(
+        "{} is no longer declared, and keeps its data. Programs can write to {mount} now, without encryption.\nUser data that \
+         declares the disk does so again at the next boot",
+        declared.disk
+    );
+    Ok(Report::new(text, json!({ "mount": mount, "disk": declared.disk }), Vec::new()))
+}

@@ -1,0 +1,50 @@
+//! Controls the systemd units that open and mount volumes.
+
+use std::io;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use keymesh_client::disks::escape_for_unit;
+use keymesh_client::programs;
+
+/// Returns true if systemd manages this machine.
+pub fn is_running() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+/// Runs `systemctl`.
+///
+/// # Errors
+/// What it printed, if it failed.
+pub fn control(arguments: &[&str]) -> io::Result<()> {
+    let program = programs::find("systemctl").ok_or_else(|| io::Error::other("`systemctl` is not installed"))?;
+    // Otherwise, it would report to systemd in the name of the service that runs it.
+    let output = Command::new(program).args(arguments).env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).output()?;
+    let said: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(300).collect();
+    let failed = || io::Error::other(format!("`systemctl {}` failed: {said}", arguments.join(" ")));
+    output.status.success().then_some(()).ok_or_else(failed)
+}
+
+/// Returns the unit that opens a volume of `/etc/crypttab`.
+pub fn opening_unit(volume: &str) -> String {
+    format!("systemd-cryptsetup@{}.service", escape_for_unit(volume))
+}
+
+/// Returns the unit that prepares the declared disk of a volume.
+pub fn disk_unit(volume: &str) -> String {
+    format!("keymesh-disk@{}.service", escape_for_unit(volume))
+}
+
+/// Returns true if a unit is active.
+pub fn is_active(unit: &str) -> bool {
+    is_running() && control(&["is-active", "--quiet", "--", unit]).is_ok()
+}
+
+/// Stops the unit that opened a volume that is closed now. An active unit would never open it again.
+///
+/// # Errors
+/// As [`control`].
+pub fn note_closed(volume: &str) -> io::Result<()> {
+    let unit = opening_unit(volume);
+    if is_active(&unit) { control(&["stop", "--", &unit]) } else { Ok(()) }
+}

@@ -1,0 +1,138 @@
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use keymesh_wire::body::{Scope, TokenRule};
+use keymesh_wire::ids::KeyringId;
+use keymesh_wire::time::Millis;
+use sha2::{Digest as _, Sha256};
+
+use super::*;
+
+const JOIN_FILE: &str = "{\"keymesh_join\":2,\"nodes\":[\"$(false)\"]}\n";
+const URL: &str = "https://files.example/'$(false)`false`\";#.deb";
+
+/// Replaces programs by functions that print their calls. The package contains its URL, and a file stands for each program.
+const MACHINE: &str = r#"
+    command() { [ $2 = apt-get ] || [ -e "$ROOT/$2" ]; }
+    keymesh-agent() { [ -e "$ROOT/agent" ] && { [ $1 = disk ] || echo "keymesh-agent $*"; }; }
+    apt-get() { echo "apt-get $*"; [ $1 = update ] || touch "$ROOT"/{cryptsetup,mkfs.ext4,curl}; }
+    dpkg() { echo "dpkg $*"; [ $1 != --install ] || { touch "$ROOT/agent"; [ ! -e "$ROOT/power-cut" ]; }; }
+    curl() { printf %s "${@: -1}" > agent.deb; }
+    chattr() { echo "chattr $*"; }
+    systemctl() { echo "systemctl $*"; }
+    sync() { :; }
+    test() { :; }
+"#;
+
+fn fleet(cloud: FleetCloud) -> NewFleet {
+    let (keyring, term) = (KeyringId::from_bytes([1; 32]), Millis::seconds(86_400));
+    NewFleet {
+        name: "web".into(),
+        cloud,
+        account: "1".into(),
+        keyring,
+        scope: Scope::Keyring(keyring),
+        hourly: 1,
+        term,
+    }
+}
+
+fn aws() -> NewFleet {
+    fleet(FleetCloud::Aws(TokenRule { issuer: "aws".into(), claims: Default::default() }))
+}
+
+fn template(disks: &[(&str, &str)]) -> Template {
+    let disks = disks.iter().map(|(disk, mount)| ((*disk).to_owned(), mount.parse().expect(mount))).collect();
+    Template { disks, services: vec!["app".parse().expect("valid")], ..Template::default() }
+}
+
+/// Runs a script in a directory that stands for the machine's root. Returns whether it succeeded, and the calls.
+fn run(root: &Path, script: &str) -> (bool, String) {
+    let output =
+        Command::new("bash").args(["-c", &format!("{MACHINE}{script}")]).env("ROOT", root).output().expect("bash");
+    (output.status.success(), String::from_utf8_lossy(&output.stdout).replace(&*root.to_string_lossy(), ""))
+}
+
+fn hook(root: &Path, template: &Template) -> String {
+    let text = template.user_data(&aws(), JOIN_FILE).expect("user data");
+    let inside = |folder: &str| format!(" {}{folder}", root.display());
+    let (is_done, calls) = run(root, &text.replace(" /etc/", &inside("/etc/")).replace(" /srv/", &inside("/srv/")));
+    assert!(is_done, "{calls}");
+    calls
+}
+
+fn setup(root: &Path) -> (bool, String) {
+    run(root, &fs::read_to_string(root.join("etc/keymesh/setup")).expect("the script"))
+}
+
+#[test]
+fn the_hook_protects_the_directory_and_changes_nothing_at_later_boots() {
+    let (root, template) = (tempfile::tempdir().expect("a directory"), template(&[("/dev/sdf", "/srv/data")]));
+    let (root, read) = (root.path(), |file: &str| fs::read_to_string(root.path().join(file)).expect(file));
+    let first = "chattr +i /srv/data\nsystemctl daemon-reload\nsystemctl restart --no-block keymesh-setup.service\n";
+    assert_eq!(hook(root, &template), first);
+    assert_eq!(read("etc/keymesh/web.join"), JOIN_FILE);
+    assert!(read("etc/systemd/system/app.service.d/keymesh-srv_data.conf").contains("BindsTo=srv-data.mount"));
+    assert!(read("etc/systemd/system/multi-user.target.wants/keymesh-setup.service").contains("Restart="));
+    assert!(!setup(root).0, "the image has no agent");
+
+    fs::create_dir(root.join("etc/keymesh/disks")).expect("a directory");
+    fs::write(root.join("etc/keymesh/disks/srv_data.json"), "").expect("declared");
+    assert_eq!(hook(root, &template), "systemctl start --no-block keymesh-setup.service\n");
+}
+
+#[test]
+fn the_service_checks_the_package_and_completes_an_interrupted_installation() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (root, mut template) = (root.path(), template(&[("sdf", "/srv/data"), ("sdg", "/srv/logs")]));
+    (template.new_disk, template.agent_options) = (true, vec!["--zone=a b".to_owned()]);
+    let mut with_checksum_of = |package: &str| {
+        template.package = Some((URL.to_owned(), data_encoding::HEXLOWER.encode(&Sha256::digest(package))));
+        hook(root, &template);
+    };
+    with_checksum_of("another package");
+    let (is_done, calls) = setup(root);
+    assert!(!is_done && calls.contains(" cryptsetup-bin e2fsprogs curl\n") && !calls.contains("--install"), "{calls}");
+
+    with_checksum_of(URL);
+    fs::write(root.join("power-cut"), "").expect("written");
+    assert!(!setup(root).0);
+    fs::remove_file(root.join("power-cut")).expect("removed");
+    let (is_done, calls) = setup(root);
+    assert!(is_done && calls.contains("dpkg --install agent.deb"), "{calls}");
+
+    let join = |disk: &str| {
+        format!(
+            "keymesh-agent join web.join --no-block --disk {disk} --service app.service --file-system ext4 --new-disk --zone=a b\n"
+        )
+    };
+    assert_eq!(setup(root), (true, join("aws:sdf --mount /srv/data") + &join("aws:sdg --mount /srv/logs")));
+}
+
+#[test]
+fn a_new_join_file_replaces_only_its_line() {
+    let text = template(&[("sdf", "/srv/data")]).user_data(&aws(), JOIN_FILE).expect("user data");
+    let (saved, new) = (text.replace('\n', "\r\n"), "{\"keymesh_join\":2}\n");
+    assert!(is_of(&aws(), &saved) && !is_of(&NewFleet { name: "db".into(), ..aws() }, &saved));
+    assert_eq!(with_join_file(&aws(), &saved, new).expect("user data"), text.replace(JOIN_FILE, new));
+    assert!(text.len() < AWS_BYTES / 4, "{} bytes leave little room for the join file", text.len());
+    let large = format!("{JOIN_LINE}{}\n", " ".repeat(AWS_BYTES));
+    assert!(with_join_file(&aws(), &text, &large).is_err());
+    assert!(with_join_file(&fleet(FleetCloud::Azure), &text, &large).is_ok());
+}
+
+#[test]
+fn disks_that_a_machine_would_refuse_are_refused_at_once() {
+    for (disks, cause) in [
+        (&[("/dev/nvme1n1", "/srv/a")][..], "does not name a data disk"),
+        (&[("ephemeral0", "/srv/a")], "--temporary-disk"),
+        (&[("sdf", "/srv/a"), ("/dev/sdf", "/srv/b")], "twice"),
+        (&[("sdf", "/srv/a"), ("sdg", "/srv/a/b")], "overlap"),
+    ] {
+        let error = template(disks).user_data(&aws(), JOIN_FILE).expect_err(cause).to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+    let escaping = Template { agent_options: vec!["\nEND\nreboot".to_owned()], ..template(&[("sdf", "/srv/a")]) };
+    assert!(escaping.user_data(&aws(), JOIN_FILE).is_err());
+}
