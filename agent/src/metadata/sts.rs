@@ -28,6 +28,16 @@ const MAX_ADDRESSES: usize = 3;
 const MAX_BYTES: usize = 32 * 1024;
 const ROLES: &str = "/latest/meta-data/iam/security-credentials/";
 
+/// The partitions of AWS with a domain of their own, by the start of their regions' names. GovCloud has the usual one.
+const DOMAINS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
+
 /// The way to the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sts {
@@ -101,7 +111,8 @@ impl Sts {
 
 /// Returns the regional endpoint, because the global one does not issue these tokens.
 fn endpoint(region: &str) -> String {
-    format!("sts.{region}.amazonaws.com{}:443", if region.starts_with("cn-") { ".cn" } else { "" })
+    let domain = DOMAINS.iter().find(|(start, _)| region.starts_with(start));
+    format!("sts.{region}.{}:443", domain.map_or("amazonaws.com", |(_, domain)| domain))
 }
 
 fn credentials(ask: &Ask) -> Result<Credentials, MetadataError> {
@@ -137,8 +148,18 @@ mod tests {
 
     #[test]
     fn each_region_has_its_endpoint_which_tests_may_not_use() {
-        assert_eq!(endpoint("eu-west-1"), "sts.eu-west-1.amazonaws.com:443");
-        assert_eq!(endpoint("cn-north-1"), "sts.cn-north-1.amazonaws.com.cn:443");
+        for (region, domain) in [
+            ("eu-west-1", "amazonaws.com"),
+            ("us-gov-west-1", "amazonaws.com"),
+            ("cn-north-1", "amazonaws.com.cn"),
+            ("eusc-de-east-1", "amazonaws.eu"),
+            ("us-iso-east-1", "c2s.ic.gov"),
+            ("us-isob-east-1", "sc2s.sgov.gov"),
+            ("eu-isoe-west-1", "cloud.adc-e.uk"),
+            ("us-isof-south-1", "csp.hci.ic.gov"),
+        ] {
+            assert_eq!(endpoint(region), format!("sts.{region}.{domain}:443"));
+        }
         assert!(DefaultAddresses::Forbidden.check_download(&endpoint("eu-west-1")).is_err());
     }
 

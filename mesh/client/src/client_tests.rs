@@ -259,7 +259,7 @@ fn distinguishes_truncated_oversized_and_foreign_responses() {
         "responses",
         refusal(b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\n{"),
         refusal(b"HTTP/1.1 200 OK\r\ncontent-length: 99999999999\r\n\r\n"),
-        refusal(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
+        refusal(b"HTTP/1.1 200 OK\r\ntransfer-encoding: gzip, chunked\r\n\r\n0\r\n\r\n"),
         refusal(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 4\r\n\r\noops"),
     );
 }

@@ -1,14 +1,15 @@
-//! A minimal HTTP/1.1 client (RFC 9112): one request, or several at once, then a response with a `Content-Length` to
-//! each.
+//! A minimal HTTP/1.1 client (RFC 9112): one request, or several at once, then a response to each, with a
+//! `Content-Length` or in chunks.
 //!
 //! - The client stores at most [`HEAD_BYTES`] of header and the caller's limit of body, whatever the server announces.
 //!   Memory grows with the bytes received, not with those announced.
-//! - It rejects responses that are truncated, chunked, have two lengths or are followed by more bytes, so that no two
-//!   parsers can read them differently.
+//! - It rejects responses that are truncated, have two lengths or another encoding, or are followed by more bytes, so
+//!   that no two parsers can read them differently.
 //!
 //! Timeouts belong to the stream, and callers interpret the status.
 
 use std::io::{self, Read, Write};
+use std::mem;
 
 use keymesh_wire::time::Millis;
 
@@ -17,6 +18,9 @@ pub const HEAD_BYTES: usize = 16 * 1024;
 
 /// Maximum number of header fields in a response.
 const FIELDS: usize = 64;
+
+/// Maximum size of a chunk's first line, and of each field that follows the last chunk, in bytes.
+const LINE_BYTES: usize = 1024;
 
 /// Number of bytes allocated ahead of the received ones.
 const STEP: usize = 64 * 1024;
@@ -63,7 +67,7 @@ pub enum HttpError {
     /// The body exceeds the caller's limit.
     #[error("the response's body of {announced} bytes is over the limit of {limit}")]
     BodyTooLarge {
-        /// The length in the header.
+        /// The length in the header, or that of the chunks up to the one that exceeds the limit.
         announced: u64,
         /// The caller's limit.
         limit: usize,
@@ -139,9 +143,15 @@ fn encode(request: &Request<'_>, message: &mut Vec<u8>) -> Result<(), HttpError>
 struct Head {
     bytes: usize,
     status: u16,
-    length: u64,
+    length: Length,
     keeps: bool,
     retry_after: Option<Millis>,
+}
+
+#[derive(Clone, Copy)]
+enum Length {
+    Bytes(u64),
+    Chunked,
 }
 
 /// Reads a response that starts with the bytes in `arrived`, and leaves there what follows it.
@@ -158,19 +168,75 @@ fn receive(stream: &mut impl Read, arrived: &mut Vec<u8>, limit: usize) -> Resul
             return Err(if arrived.is_empty() { HttpError::Closed } else { HttpError::Truncated });
         }
     };
-    let length = match usize::try_from(head.length) {
-        Ok(length) if length <= limit => length,
-        _ => return Err(HttpError::BodyTooLarge { announced: head.length, limit }),
+    arrived.drain(..head.bytes);
+    let body = match head.length {
+        Length::Bytes(announced) => take(stream, arrived, within(limit, announced)?)?,
+        Length::Chunked => take_chunks(stream, arrived, limit)?,
     };
-    let mut body = arrived.split_off(head.bytes);
-    while body.len() < length {
-        let room = STEP.min(length - body.len());
-        if read_some(stream, &mut body, room)? == 0 {
+    Ok(Answer { status: head.status, body, keeps: head.keeps, retry_after: head.retry_after })
+}
+
+fn within(limit: usize, announced: u64) -> Result<usize, HttpError> {
+    let length = usize::try_from(announced).ok().filter(|length| *length <= limit);
+    length.ok_or(HttpError::BodyTooLarge { announced, limit })
+}
+
+/// Reads a body in chunks (RFC 9112, section 7.1). Ignores their extensions, and the fields after the last one.
+fn take_chunks(stream: &mut impl Read, arrived: &mut Vec<u8>, limit: usize) -> Result<Vec<u8>, HttpError> {
+    let mut body = Vec::new();
+    loop {
+        let line = take_line(stream, arrived)?;
+        let digits = line.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii_end();
+        let size = number(digits, 16).ok_or(HttpError::Malformed("a chunk without a valid size"))?;
+        if size == 0 {
+            break;
+        }
+        let total = within(limit, size.saturating_add(body.len() as u64))?;
+        body.extend(take(stream, arrived, total - body.len())?);
+        if take(stream, arrived, 2)? != b"\r\n" {
+            return Err(HttpError::Malformed("a chunk that is longer than its size"));
+        }
+    }
+    for _ in 0..=FIELDS {
+        if take_line(stream, arrived)?.is_empty() {
+            return Ok(body);
+        }
+    }
+    Err(HttpError::HeadTooLarge)
+}
+
+/// Returns the next line between chunks, without its end.
+fn take_line(stream: &mut impl Read, arrived: &mut Vec<u8>) -> Result<Vec<u8>, HttpError> {
+    loop {
+        if let Some(length) = arrived.iter().take(LINE_BYTES).position(|byte| b"\r\n".contains(byte)) {
+            let line = take(stream, arrived, length)?;
+            let is_whole = take(stream, arrived, 2)? == b"\r\n";
+            return if is_whole { Ok(line) } else { Err(HttpError::Malformed("a line that does not end with CRLF")) };
+        }
+        if arrived.len() >= LINE_BYTES {
+            return Err(HttpError::Malformed("a long line between chunks"));
+        }
+        if read_some(stream, arrived, LINE_BYTES)? == 0 {
             return Err(HttpError::Truncated);
         }
     }
-    *arrived = body.split_off(length);
-    Ok(Answer { status: head.status, body, keeps: head.keeps, retry_after: head.retry_after })
+}
+
+/// Returns the next `length` bytes, starting with those in `arrived`.
+fn take(stream: &mut impl Read, arrived: &mut Vec<u8>, length: usize) -> Result<Vec<u8>, HttpError> {
+    while arrived.len() < length {
+        let room = STEP.min(length - arrived.len());
+        if read_some(stream, arrived, room)? == 0 {
+            return Err(HttpError::Truncated);
+        }
+    }
+    let rest = arrived.split_off(length);
+    Ok(mem::replace(arrived, rest))
+}
+
+/// Parses digits without the sign that `from_str_radix` would accept.
+fn number(digits: &[u8], radix: u32) -> Option<u64> {
+    u64::from_str_radix(std::str::from_utf8(digits).ok().filter(|text| !text.starts_with('+'))?, radix).ok()
 }
 
 /// Appends at most `room` bytes. Returns 0 at the end of the stream.
@@ -202,21 +268,19 @@ fn parse(bytes: &[u8]) -> Result<Option<Head>, HttpError> {
     let status = response.code.filter(|code| (200..600).contains(code));
     let status = status.ok_or(HttpError::Malformed("a status outside 200 to 599"))?;
     // The metadata service of some EC2 instances answers in HTTP/1.0, which closes the connection.
-    let (mut length, mut keeps, mut retry_after) = (None, response.version == Some(1), None);
+    let (mut lengths, mut keeps, mut retry_after) = (Vec::new(), response.version == Some(1), None);
     for field in response.headers.iter() {
         if field.name.eq_ignore_ascii_case("transfer-encoding") {
-            return Err(HttpError::Malformed("a transfer encoding"));
+            // HTTP/1.0 has no chunks.
+            if !field.value.eq_ignore_ascii_case(b"chunked") || response.version != Some(1) {
+                return Err(HttpError::Malformed("a transfer encoding"));
+            }
+            lengths.push(Length::Chunked);
         } else if field.name.eq_ignore_ascii_case("content-encoding") {
             return Err(HttpError::Malformed("a content encoding"));
         } else if field.name.eq_ignore_ascii_case("content-length") {
-            if length.is_some() {
-                return Err(HttpError::Malformed("two lengths"));
-            }
-            // `parse` alone would accept a sign.
-            let digits = std::str::from_utf8(field.value).ok();
-            let digits = digits.filter(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()));
-            let number = digits.and_then(|text| text.parse::<u64>().ok());
-            length = Some(number.ok_or(HttpError::Malformed("a length that is not a number"))?);
+            let bytes = number(field.value, 10).ok_or(HttpError::Malformed("a length that is not a number"))?;
+            lengths.push(Length::Bytes(bytes));
         } else if field.name.eq_ignore_ascii_case("retry-after") {
             // Nodes do not use the other form, which is a date.
             let seconds = std::str::from_utf8(field.value).ok().and_then(|text| text.trim().parse::<u64>().ok());
@@ -225,10 +289,11 @@ fn parse(bytes: &[u8]) -> Result<Option<Head>, HttpError> {
             keeps &= !String::from_utf8_lossy(field.value).to_ascii_lowercase().split(',').any(|s| s.trim() == "close");
         }
     }
-    let length = match (length, status) {
-        (Some(length), _) => length,
-        (None, 204 | 304) => 0,
-        (None, _) => return Err(HttpError::Malformed("no length")),
+    let length = match (&lengths[..], status) {
+        ([] | [Length::Chunked], 204 | 304) => Length::Bytes(0),
+        ([length], _) => *length,
+        ([_, _, ..], _) => return Err(HttpError::Malformed("two lengths")),
+        ([], _) => return Err(HttpError::Malformed("no length")),
     };
     Ok(Some(Head { bytes: head, status, length, keeps, retry_after }))
 }
@@ -287,6 +352,44 @@ mod tests {
         assert!(matches!(responses.read(&mut stream, 3), Err(HttpError::Malformed(_))));
     }
 
+    const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: Chunked\r\n\r\n";
+
+    #[test]
+    fn reads_chunks_however_they_arrive_and_only_if_they_are_complete() {
+        let one = format!("{CHUNKED}2\r\n\r\n\r\n00A ;name=value\r\n0123456789\r\n0\r\nTrailer: x\r\n\r\n");
+        let both = format!("{one}{CHUNKED}0\r\n\r\n").into_bytes();
+        for size in 1..=both.len() {
+            let (mut stream, mut responses) = (Pieces(Cursor::new(both.clone()), size), awaited(2));
+            let bodies = [(); 2].map(|()| responses.read(&mut stream, 12).expect("an answer").body);
+            assert_eq!(bodies, [&b"\r\n0123456789"[..], b""]);
+        }
+        for len in 1..one.len() {
+            assert!(matches!(read(&one.as_bytes()[..len], 100), Err(HttpError::Truncated)), "{len} bytes");
+        }
+    }
+
+    #[test]
+    fn limits_chunks_and_everything_around_them() {
+        let error = |rest: &str| read(format!("{CHUNKED}{rest}").as_bytes(), 100).expect_err("a refusal");
+        assert!(matches!(error(&"1\r\nx\r\n".repeat(101)), HttpError::BodyTooLarge { announced: 101, limit: 100 }));
+        assert!(matches!(error("1\r\nx\r\nffffffffffffffff\r\n"), HttpError::BodyTooLarge { .. }));
+        for endless in ["0".repeat(HEAD_BYTES), format!("1;{}", "x".repeat(HEAD_BYTES))] {
+            assert!(matches!(error(&endless), HttpError::Malformed(_)));
+        }
+        assert!(matches!(error(&format!("0\r\n{}", "A: b\r\n".repeat(FIELDS + 1))), HttpError::HeadTooLarge));
+    }
+
+    #[test]
+    fn rejects_chunks_that_parsers_could_read_differently() {
+        let is_malformed = |text: String| matches!(read(text.as_bytes(), 100), Err(HttpError::Malformed(_)));
+        for chunk in ["\r\n", "+1\r\nx", "0x1\r\nx", "1\nx", "1;\n\r\nx", "1\r\nxy", "10000000000000001\r\nx"] {
+            assert!(is_malformed(format!("{CHUNKED}{chunk}\r\n0\r\n\r\n")), "{chunk:?}");
+        }
+        for start in ["1.1 200 OK\r\nContent-Length: 5", "1.1 200 OK\r\nTransfer-Encoding: chunked", "1.0 200 OK"] {
+            assert!(is_malformed(format!("HTTP/{start}\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n")), "{start:?}");
+        }
+    }
+
     #[test]
     fn reads_retry_after_only_in_seconds() {
         let wait = |text: &str| {
@@ -338,7 +441,7 @@ mod tests {
         let ok = "HTTP/1.1 200 OK\r\n";
         assert_snapshot!(
             "malformed-responses",
-            refusal(&format!("{ok}Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n")),
+            refusal(&format!("{ok}Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n")),
             refusal(&format!("{ok}Content-Length: 1\r\nContent-Length: 1\r\n\r\nx")),
             refusal(&format!("{ok}Content-Length: +1\r\n\r\nx")),
             refusal(&format!("{ok}Content-Length: 1, 1\r\n\r\nx")),

@@ -20,10 +20,11 @@ use webpki::aws_lc_rs::{
 use crate::deadline_stream::DeadlineStream;
 use crate::tls;
 
-/// The files in which systems keep the authorities that they trust: Debian, Fedora and Red Hat, openSUSE, Alpine.
+/// The files in which systems keep the authorities that they trust: Debian, Red Hat, Fedora, openSUSE, Alpine.
 const SYSTEM: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
@@ -44,7 +45,11 @@ static SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
 
 /// Returns the file with the authorities that this system trusts.
 pub fn system_authorities() -> Option<&'static Path> {
-    SYSTEM.iter().map(Path::new).find(|path| path.exists())
+    first_of_system(Path::exists)
+}
+
+fn first_of_system(exists: impl Fn(&Path) -> bool) -> Option<&'static Path> {
+    SYSTEM.iter().map(Path::new).find(|path| exists(path))
 }
 
 /// Trusted certificate authorities.
@@ -75,5 +80,16 @@ impl Authorities {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connection = ClientConnection::new(self.0.clone(), name).map_err(io::Error::other)?;
         Ok(StreamOwned::new(connection, DeadlineStream::connect(address, deadline)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_the_only_file_that_current_fedora_has() {
+        let file = Path::new("/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem");
+        assert_eq!(first_of_system(|path| path == file), Some(file));
     }
 }

@@ -57,6 +57,16 @@ fn as_read(tenant: &TenantState) -> TenantState {
 }
 
 #[test]
+fn a_role_can_be_in_every_partition_of_aws() {
+    let tenant = TestFleet::new().state();
+    for partition in ["aws-cn", "aws-us-gov", "aws-eusc", "aws-iso", "aws-iso-b", "aws-iso-e", "aws-iso-f"] {
+        let role = format!("arn:{partition}:iam::123456789012:role/web");
+        let fleet = changed(&tenant, &options("aws:123456789012", &[("sub", &role)])).expect(partition);
+        assert!(matches!(fleet.cloud, FleetCloud::Aws(rule) if rule.claims["sub"] == role));
+    }
+}
+
+#[test]
 fn definitions_that_a_cloud_cannot_prove_are_refused() {
     let (tenant, aws, gcp) = (TestFleet::new().state(), "aws:123456789012", "gcp:my-project");
     let wrong = [
