@@ -16,7 +16,7 @@ use crate::text::table::Table;
 use crate::text::view::{Detail, View};
 
 /// The firewall of each node: direction, protocol, port and the other side.
-const FIREWALL: [[&str; 4]; 7] = [
+const FIREWALL: [[&str; 4]; 8] = [
     ["in", "TCP", "7400", "the other nodes"],
     ["in", "UDP", "7400", "the other nodes"],
     ["in", "TCP", "7401", "the other nodes"],
@@ -24,6 +24,7 @@ const FIREWALL: [[&str; 4]; 7] = [
     ["out", "TCP", "7400", "the other nodes"],
     ["out", "UDP", "7400", "the other nodes"],
     ["out", "TCP", "7401", "the other nodes"],
+    ["out", "TCP", "443", "the issuers of fleets' tokens, unless a proxy reaches them"],
 ];
 
 /// A plan with everything that follows from it.
@@ -220,7 +221,7 @@ fn firewall(view: &View) -> String {
         table.row(rule.map(str::to_owned));
     }
     format!(
-        "{}\n\nAllow these connections on each node, and open no port to the whole internet. Nodes also need DNS and a time server.",
+        "{}\n\nAllow these connections on each node, and open no inbound port to the whole internet. Nodes also need DNS and a time server.",
         table.text(view, "")
     )
 }
@@ -393,6 +394,7 @@ mod tests {
         for expected in [
             "leased keys are released 2 any any quorum",
             "in UDP 7400 the other nodes",
+            "out TCP 443 the issuers",
             "gcp-1 gcp/a custodian gcp-1.keymesh.example",
             "rights are granted 1 any but aws/a and gcp/a any but aws and gcp",
             "Keys are still released without aws-1 and aws-2. If gcp-1 fails, too, releases stop when the leases end.",
