@@ -27,7 +27,7 @@ use serde_json::Value;
 
 use crate::passphrase::Passphrase;
 use crate::space;
-use crate::volume::{first_use, roles};
+use crate::volume::{first_use, roles, sectors};
 pub use error::LuksError;
 use header::Header;
 use marks::Purpose;
@@ -143,6 +143,7 @@ impl Cryptsetup {
         let subsystem = format!("--subsystem={UNFINISHED}");
         let mut command = self.command("luksFormat");
         command.arg(subsystem).args(["--batch-mode", "--type=luks2", "--cipher=aes-xts-plain64", "--key-size=512"]);
+        command.args(sectors::for_new_volume(volume).map(|bytes| format!("--sector-size={bytes}")));
         command.args(QUICK).args(["--key-file=-", "--"]).arg(volume);
         self.run("luksFormat", volume, &mut command, Some(&key.into()))?;
         Ok(())
@@ -190,7 +191,8 @@ impl Cryptsetup {
             let _ = fs::remove_file(folder.join(format!("LUKS2-temp-{uuid}.new")));
         }
         let mut command = self.command("reencrypt");
-        command.args(["--encrypt", "--reduce-device-size=32M"]);
+        // These sectors fit every file system, and every size to which a partition grows.
+        command.args(["--encrypt", "--reduce-device-size=32M", "--sector-size=512"]);
         command.args(["--batch-mode", "--type=luks2", "--cipher=aes-xts-plain64", "--key-size=512"]);
         // Otherwise it is slower, and needs root for a lock against concurrent runs.
         command.args(["--resilience=none", "--disable-locks"]).args(QUICK).arg("--key-file=-");

@@ -16,7 +16,9 @@ use keymesh_wire::ids::RequestId;
 
 use super::release::{Delay, Request, Source};
 use super::{Answer, Prompt, Prompts, header};
+use crate::luks::Activation;
 use crate::passphrase::Passphrase;
+use crate::volume::sectors;
 
 /// Delay after the first failed attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -192,19 +194,29 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             State::Wanted(request, wanted) => Some((volume.clone(), request.clone(), *wanted)),
             State::Ready { .. } | State::Answered(..) | State::LeftToUser(_) => None,
         });
-        let wanted: Vec<(PathBuf, Request, Instant)> = wanted.collect();
+        let mut wanted: Vec<(PathBuf, Request, Instant)> = wanted.collect();
+        let mut delays = Vec::new();
+        // This comes before the key, because a typed passphrase needs it, too. Without it, the right key would look wrong.
+        wanted.retain(|(volume, request, _)| match sectors::fit(volume, Activation::default()) {
+            Ok(warning) => {
+                warning.iter().for_each(|warning| (self.say)(warning));
+                true
+            }
+            Err(error) => {
+                delays.push((volume.clone(), request.clone(), Delay::Here(error.to_string())));
+                false
+            }
+        });
         let requests: Vec<Request> = wanted.iter().map(|(_, request, _)| request.clone()).collect();
-        let mut delayed = None;
-        for ((volume, request, wanted), got) in wanted.into_iter().zip(self.source.get(&requests)) {
+        let keys = if requests.is_empty() { Vec::new() } else { self.source.get(&requests) };
+        for ((volume, request, wanted), got) in wanted.into_iter().zip(keys) {
             match got {
                 Ok(key) => self.receive(volume, request, key, (wanted, now)),
-                // Report no delay for a volume without a prompt.
-                Err(delay) if open.iter().any(|(_, asked)| *asked == volume) => {
-                    delayed.get_or_insert((volume, request, delay));
-                }
-                Err(_) => {}
+                Err(delay) => delays.push((volume, request, delay)),
             }
         }
+        // Report no delay for a volume without a prompt.
+        let delayed = delays.into_iter().find(|(volume, ..)| open.iter().any(|(_, asked)| asked == volume));
         let Some((volume, request, delay)) = delayed else {
             (self.pause, self.reported) = (FIRST_PAUSE, None);
             return;

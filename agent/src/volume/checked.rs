@@ -15,11 +15,11 @@ use keymesh_client::data_key::DataKey;
 use serde_json::Value;
 
 use super::make::{self, HEADER};
-use super::{MIN_BYTES, Terms, Token, VolumeError, read_token};
+use super::{MIN_BYTES, Terms, Token, VolumeError, read_token, sectors};
 use crate::device;
 use crate::luks::header::{Header, HeaderError};
 use crate::luks::marks::KEY_CIPHER;
-use crate::luks::{Cryptsetup, LuksError};
+use crate::luks::{Activation, Cryptsetup, LuksError};
 
 const CIPHER: &str = "aes-xts-plain64";
 const KEY_BYTES: u64 = 64;
@@ -92,6 +92,14 @@ impl CheckedHeader {
     pub fn token(&self, cryptsetup: &Cryptsetup) -> Result<Token, VolumeError> {
         let read = read_token(cryptsetup, self.copy.path()).map_err(|error| error.with_path(&self.volume));
         read.map(|(_, token)| token)
+    }
+
+    /// Gives the volume's device a size that fits this header, like [`sectors::fit`].
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    pub fn fit_device(&self) -> Result<Option<String>, VolumeError> {
+        sectors::fit_to_header(&self.volume, self.copy.path(), Activation::default())
     }
 
     /// Opens the volume as `/dev/mapper/NAME`, or only tests the key if there is no name.

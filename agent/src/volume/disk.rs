@@ -79,6 +79,6 @@ fn recorded(header: &Header) -> Option<(u8, u64)> {
     sizes.max_by_key(|(_, bytes)| *bytes)
 }
 
-fn size(volume: &Path) -> Option<u64> {
+pub(super) fn size(volume: &Path) -> Option<u64> {
     File::open(volume).and_then(|mut file| file.seek(SeekFrom::End(0))).ok()
 }

@@ -5,6 +5,7 @@
 //! | [`make`] | creates a volume without overwriting data |
 //! | [`first_use`] | the `keymesh-first-use` token: the volume still needs its file system |
 //! | [`disk`] | refuses members of a RAID and disks that are too short |
+//! | [`sectors`] | fits the size of a grown device to the volume's sectors |
 //! | [`token`] | the `keymesh` token: the key and the nodes to query |
 //! | [`receipt`] | the `keymesh-receipt` token, which exposes copies of the disk |
 //! | [`slots`] | opens a volume with any key slot that is not damaged |
@@ -32,6 +33,7 @@ mod needed;
 pub mod receipt;
 pub mod roles;
 pub mod root;
+pub mod sectors;
 pub mod slots;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -1,4 +1,5 @@
-//! `volume status --check`: tests whether a volume's key slots have the mesh's real key, and whether it is the newest.
+//! `volume status --check`: tests whether a volume's key slots have the mesh's real key, whether it is the newest, and
+//! whether the size of its device lets it open.
 //!
 //! A dishonest node may have chosen the key, and with it the class, root and version in the token. So the check believes none
 //! of them, and gets the key as for a new slot.
@@ -8,9 +9,8 @@ use std::path::Path;
 use keymesh_access::{Basis, CheckedKey, NewSlot, RootPin};
 use keymesh_agent::config::KeyName;
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::volume::Token;
-use keymesh_agent::volume::VolumeError;
 use keymesh_agent::volume::slots::Forms;
+use keymesh_agent::volume::{Token, VolumeError, disk, sectors};
 use keymesh_wire::ids::VersionId;
 
 use super::header::{CopyState, check_copy};
@@ -81,6 +81,8 @@ pub(super) fn check(
     token: &Token,
     root_public: Option<RootPin>,
 ) -> Result<Check, Failure> {
+    disk::refuse_short(file, &cryptsetup.header(file)?)?;
+    sectors::check(file)?;
     // Read the settings for each volume, because volumes may belong to different tenants.
     let mut settings = Settings::read(common)?;
     configure(&mut settings, file, token)?;

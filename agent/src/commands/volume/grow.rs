@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::path::Path;
 
-use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::volume::disk;
+use keymesh_agent::luks::{Activation, Cryptsetup};
 use keymesh_agent::volume::machine::{Machine, Mapping};
+use keymesh_agent::volume::{disk, sectors};
 use keymesh_agent::{device, shell, space};
 use serde_json::json;
 
@@ -27,8 +27,12 @@ pub(super) fn grow(common: &Common, which: &OpenVolume, size: Option<u64>) -> Co
         disk::refuse_raid_member(file)?;
         // Zeros at the end would hide that data is missing there.
         disk::refuse_short(file, &Cryptsetup::find()?.header(file)?)?;
-        enlarge(file, size)?;
+        enlarge(file, sectors::round_up(file, size))?;
         settings.warn(space::warning(file));
+    }
+    // If `--file` names a loop device, the file behind it determines the size.
+    if let Some(below) = mapping.as_ref().and_then(|mapping| mapping.on.as_ref()).or(file) {
+        settings.warn(sectors::fit(below, Activation::default())?);
     }
     let Some(mapping) = mapping else {
         let file = which.file.as_deref().unwrap_or(Path::new(""));

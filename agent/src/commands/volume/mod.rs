@@ -99,7 +99,8 @@ pub enum Volume {
         /// Show the volume in this file or block device; repeat it for more [default: all that `list` finds]
         #[arg(long = "file", value_name = "PATH")]
         files: Vec<PathBuf>,
-        /// Test whether the key slots have the real and newest key of the mesh; the audit log records the releases
+        /// Test whether the key slots have the real and newest key of the mesh, and whether the device's size fits; the
+        /// audit log records the releases
         #[arg(long)]
         check: bool,
         /// Accept only quorum keys under the root with this public hash, from `keymesh root status`
@@ -141,7 +142,7 @@ pub enum Volume {
     Grow {
         #[command(flatten)]
         which: OpenVolume,
-        /// First enlarge the volume's file to this size, in bytes or with K, M, G
+        /// First enlarge the volume's file to this size, in bytes or with K, M, G; rounded up to whole sectors
         #[arg(long, value_parser = size)]
         size: Option<u64>,
     },

@@ -8,8 +8,8 @@ use keymesh_agent::confidential;
 use keymesh_agent::config::KeyName;
 use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
-use keymesh_agent::volume::Token;
 use keymesh_agent::volume::checked::{self, CheckedHeader};
+use keymesh_agent::volume::{Token, sectors};
 use keymesh_wire::request::Receipt;
 use serde_json::json;
 
@@ -78,6 +78,10 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
         wanted.key_version = Some(token.key_version);
         (header, get(&mut settings, key, &wanted)?)
     };
+    match name {
+        Some(_) => settings.warn(header.fit_device()?),
+        None => sectors::check(&file)?,
+    }
     if let Some(register) = &extend {
         confidential::extend(register).map_err(|error| {
             let register = path(register);

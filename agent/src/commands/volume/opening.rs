@@ -7,7 +7,7 @@ use clap::Args;
 use keymesh_agent::luks::header::Header;
 use keymesh_agent::luks::{Activation, Cryptsetup};
 use keymesh_agent::volume::machine::{Machine, Mapping};
-use keymesh_agent::volume::{self, VolumeError, disk, slots};
+use keymesh_agent::volume::{self, VolumeError, disk, sectors, slots};
 use keymesh_agent::{config, device, shell, space, systemd};
 use serde_json::json;
 
@@ -99,6 +99,7 @@ pub(super) fn unlock(common: &Common, file: &Path, name: Option<&str>) -> Comman
 pub(in crate::commands) fn confirm(common: &Common, file: &Path) -> CommandResult {
     let (mut settings, cryptsetup) = (Settings::read(common)?, Cryptsetup::find()?);
     checked_header(&mut settings, &cryptsetup, file, None, Activation::default())?;
+    settings.warn(sectors::fit(file, Activation::default())?);
     let opener = Opener::get(&mut settings, &cryptsetup, file)?;
     // An admin may have removed the copy on purpose, so only warn.
     if !settings.config.without_header_copies
@@ -148,6 +149,10 @@ fn open_or_test(
     name: Option<&str>,
     how: Activation,
 ) -> CommandResult {
+    match name {
+        Some(_) => settings.warn(sectors::fit(file, how)?),
+        None => sectors::check(file)?,
+    }
     let opener = Opener::get(&mut settings, cryptsetup, file)?;
     open_with(settings, cryptsetup, file, name, how, opener)
 }

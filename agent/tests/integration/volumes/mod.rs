@@ -1,8 +1,10 @@
 //! Tests volumes in plain files with the real `cryptsetup`. Tests that need device-mapper are in [`open`], tests of
-//! interruptions in [`cut_off`] and [`root`], of unusable disks in [`bad_disks`], and of dishonest nodes in [`header_copies`].
+//! interruptions in [`cut_off`] and [`root`], of unusable disks in [`bad_disks`], of grown ones in [`growing`], and of
+//! dishonest nodes in [`header_copies`].
 
 mod bad_disks;
 mod cut_off;
+mod growing;
 mod header_copies;
 mod open;
 mod root;

@@ -15,13 +15,16 @@ pub(super) const DEVICE_MAPPER: &str = r#"
 for word; do volume=$last last=$word; done
 device=block/dm-0
 opens() { ./real open --test-passphrase --key-file=- "$1"; }
-size() { echo $(($(stat -c %s "$1") / 512 - 32768)) > $device/size; }
+sectors() { if [ -b "$1" ]; then /usr/sbin/blockdev --getsz "$1"; else echo $(($(stat -c %s "$1") / 512)); fi; }
+size() { echo $(($(sectors "$1") - 32768)) > $device/size; }
+# The kernel maps only whole sectors of the volume.
+fits() { [ $(($(sectors "$1") * 512 % $(./real luksDump "$1" | awk '$1 == "sector:" { print $2 }'))) = 0 ]; }
 case "$*" in
 *--test-passphrase*) exec ./real "$@" ;;
 esac
 case "$1" in
 open)
-    opens "$volume" || exit
+    opens "$volume" && fits "$volume" || exit
     mkdir -p $device/dm $device/slaves/file block/file/loop
     printf '%s\n' "$last" | sed 's/ /\\x20/g; s/ü/\\xc3\\xbc/g' > $device/dm/name
     echo 0 > $device/dm/suspended
@@ -33,7 +36,7 @@ open)
 close) rm -r $device ;;
 luksSuspend) echo 1 > $device/dm/suspended ;;
 luksResume) opens "$(cat block/file/loop/backing_file)" && echo 0 > $device/dm/suspended ;;
-resize) opens "$(cat block/file/loop/backing_file)" && size "$(cat block/file/loop/backing_file)" ;;
+resize) volume=$(cat block/file/loop/backing_file); opens "$volume" && fits "$volume" && size "$volume" ;;
 *) exec ./real "$@" ;;
 esac
 "#;
