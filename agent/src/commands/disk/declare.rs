@@ -92,10 +92,12 @@ pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Opt
 
 fn start(new: &Declaration, is_changed: bool) -> std::io::Result<()> {
     let control = |verb: &str, unit: &str| systemd::control(&[verb, "--no-block", "--", unit]);
-    if !mount_point::is_mounted(&new.mount) {
-        // A service of the image may be running already. The mount starts it again, once it has stopped.
-        let running = new.services.iter().map(ToString::to_string).filter(|service| systemd::is_active(service));
-        running.into_iter().try_for_each(|service| systemd::control(&["stop", "--", &service]))?;
+    for service in new.services.iter().map(ToString::to_string) {
+        // A service of the image may be running already; the mount starts it again. Check the mount last, because it can start
+        // the service at any time.
+        if systemd::is_active(&service) && !mount_point::is_mounted(&new.mount) {
+            systemd::control(&["stop", "--", &service])?;
+        }
     }
     control(if is_changed { "restart" } else { "start" }, &systemd::disk_unit(&new.mount.volume()))?;
     control("start", &new.mount.unit())
