@@ -124,7 +124,7 @@ fn is_device(path: &Path) -> bool {
     path.is_symlink() || (path.starts_with("/dev") && !path.starts_with("/dev/shm"))
 }
 
-/// What this machine has done with one disk. Each fact is a file next to the agent's key, so that disks need no common lock.
+/// The steps that this machine has taken on one disk. Each fact is a file next to the agent's key, so that disks need no common lock.
 #[derive(Debug)]
 pub struct History {
     disk: String,
