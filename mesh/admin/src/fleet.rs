@@ -13,6 +13,7 @@ use keymesh_advisor::fleets::FleetStatus;
 use keymesh_entries::excerpts::summary::SummaryQuery;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, EvidenceKind, Issuer, NewFleet, fleet_of_launcher};
+use keymesh_wire::ids::KeyringId;
 use keymesh_wire::text::trim_copied;
 
 pub(crate) use self::add::define;
@@ -35,6 +36,15 @@ pub fn list(env: &Env) -> Result<FleetList, AdminError> {
         let fleets =
             statuses(env, &mut part)?.into_iter().map(|status| FleetReport::of(part.tenant(), status)).collect();
         Ok(FleetList { fleets, proposed: proposed(&part.undecided()?).map(|(_, new)| new.name.clone()).collect() })
+    })
+}
+
+/// Returns the keyrings of all fleets, including those that still wait for other admins.
+pub(crate) fn keyrings(env: &Env) -> Result<Vec<KeyringId>, AdminError> {
+    excerpts::read(env, None, |mut part| {
+        let (statuses, undecided) = (statuses(env, &mut part)?, part.undecided()?);
+        let defined = statuses.iter().map(|status| &status.fleet.definition);
+        Ok(defined.chain(proposed(&undecided).map(|(_, new)| new)).map(|fleet| fleet.keyring).collect())
     })
 }
 
@@ -92,7 +102,7 @@ fn statuses(env: &Env, part: &mut PartialTenant) -> Result<Vec<FleetStatus>, Adm
 }
 
 /// Returns the definitions that wait for admins or for a block.
-pub(crate) fn proposed(undecided: &Undecided) -> impl Iterator<Item = (&VerifiedProposal, &NewFleet)> {
+fn proposed(undecided: &Undecided) -> impl Iterator<Item = (&VerifiedProposal, &NewFleet)> {
     undecided.proposals.iter().filter_map(|proposal| match proposal.statement.body()? {
         Body::SetFleet(new) => Some((proposal, new)),
         _ => None,

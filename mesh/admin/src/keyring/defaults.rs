@@ -4,6 +4,7 @@
 //! that is too slow only needs a successor. Missing parts of a path are created only while the tenant has nothing that the
 //! user could have mistyped. The keyrings of fleets do not count for a key without a path, because it is not meant for them.
 
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{Body, CustodyClass, NewKeyring, NewNamespace, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce};
@@ -38,9 +39,9 @@ pub fn keyring_of_key(
 ) -> Result<(KeyringOfKey, String), AdminError> {
     let is_bare = !path.contains('/');
     let (ring, name) = if is_bare { (KEYRING, names::new_name(path)?) } else { names::new_path(path)? };
-    let is_first = changes.held.shows_everything()
-        && (changes.held.tenant().keyrings.is_empty() || is_bare && lacks_all_but_fleets(&mut changes.held)?);
     let tenant = changes.held.tenant();
+    let is_first = changes.held.shows_everything()
+        && (tenant.keyrings.is_empty() || is_bare && lacks_all_but_fleets(env, tenant)?);
     if !is_first || is_id(ring, KeyringId::PREFIX) {
         if is_bare && names::keyring(tenant, ring).is_err_and(|error| error.kind == ErrorKind::NotFound) {
             return Err(AdminError::usage(format!(
@@ -61,15 +62,12 @@ pub fn keyring_of_key(
     Ok((KeyringOfKey::First { keyring: add_quorum_keyring(env, changes, &path)?, path }, name))
 }
 
-/// Returns true if the default keyring is missing, and all others belong to fleets, which may still wait for other admins.
-fn lacks_all_but_fleets(part: &mut PartialTenant) -> Result<bool, AdminError> {
-    if !names::keyring(part.tenant(), KEYRING).is_err_and(|error| error.kind == ErrorKind::NotFound) {
+/// Returns true if the default keyring is missing, and all others belong to fleets.
+fn lacks_all_but_fleets(env: &Env, tenant: &TenantState) -> Result<bool, AdminError> {
+    if !names::keyring(tenant, KEYRING).is_err_and(|error| error.kind == ErrorKind::NotFound) {
         return Ok(false);
     }
-    let (undecided, tenant) = (part.undecided()?, part.tenant());
-    let defined = tenant.fleets.values().map(|fleet| &fleet.definition);
-    let fleets = defined.chain(fleet::proposed(&undecided).map(|(_, new)| new));
-    let of_fleets: Vec<KeyringId> = fleets.map(|fleet| fleet.keyring).collect();
+    let of_fleets = fleet::keyrings(env)?;
     Ok(tenant.keyrings.keys().all(|keyring| of_fleets.contains(keyring)))
 }
 
