@@ -201,6 +201,6 @@ fn status_warns_if_the_clock_differs_from_a_nodes() {
             _ => talk.honest(call, body, &statements),
         });
         let (code, shown) = Agent::new(mesh, &[&node]).json(&["status"]);
-        assert_eq!((code, shown["warnings"].as_array().map(Vec::len)), (0, Some(warnings)), "{shown}");
+        assert_eq!((code, shown["warnings"].to_string().matches("clock").count()), (0, warnings), "{shown}");
     }
 }

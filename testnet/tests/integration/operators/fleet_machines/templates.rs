@@ -21,9 +21,11 @@ fn a_machine_outlasts_the_nodes_of_its_file_and_takes_those_of_a_newer_one() {
     fs::write(&path, file.to_string()).expect("written");
     ok(&machine, &scene.join("data.img"));
     net.kill(&[0]);
-    for line in [TEST, "renew", "status", "doctor"] {
+    for line in [TEST, "renew", "status"] {
         ok(&machine, line);
     }
+    let found = machine.agent.run(["doctor"]).expect("it runs").printed().value.to_string();
+    assert!(found.contains("enough of the pinned custodians"), "{found}");
 
     net.start(&[0]).expect("started");
     scene.admin("fleet file web --out new.join");
