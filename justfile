@@ -175,6 +175,10 @@ containers *IMAGE:
 boots *ARGS:
     cargo run --release -p keymesh-testnet -- run boot {{ARGS}}
 
+# Launch machines with a fleet's user data in QEMU, and restart and interrupt them; needs root, takes half an hour
+first-boots *ARGS:
+    cargo run -p keymesh-testnet -- run first-boot {{ARGS}}
+
 # Build the appliance's disk image and update in target/appliance; needs root. `--help` lists the options
 appliance *ARGS:
     appliance/build {{ARGS}}

@@ -1,7 +1,7 @@
 //! The emulated cloud accounts of fleets, and their machines.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use keymesh_wire::time::WallTime;
@@ -37,7 +37,11 @@ pub struct FleetMachine {
 impl FleetMachine {
     /// Returns the agent's options for the configuration and the metadata service.
     pub fn options(&self) -> [String; 2] {
-        ["--config=agent.toml".to_owned(), format!("--metadata={}", self.metadata.address())]
+        ["--config=agent.toml".to_owned(), format!("--metadata={}", self.metadata_address())]
+    }
+
+    pub fn metadata_address(&self) -> SocketAddr {
+        self.metadata.address()
     }
 }
 
@@ -92,6 +96,17 @@ impl Account {
 
     /// Starts the machine with this number at the time `pending`. It keeps its files between starts.
     pub fn start(&self, net: &Testnet, number: u32, pending: WallTime) -> Result<FleetMachine, TestnetError> {
+        self.start_at(net, number, pending, Ipv4Addr::LOCALHOST)
+    }
+
+    /// Like [`Account::start`], with the metadata service on this address.
+    pub fn start_at(
+        &self,
+        net: &Testnet,
+        number: u32,
+        pending: WallTime,
+        host: Ipv4Addr,
+    ) -> Result<FleetMachine, TestnetError> {
         let (cloud, instance, region, zone) = match self {
             Self::Aws(_) => (None, format!("i-{number:017x}"), "eu-west-1", "eu-west-1a"),
             Self::Gcp => (Some(Cloud::Gcp), format!("7{number:018}"), "europe-west1", "europe-west1-b"),
@@ -101,10 +116,8 @@ impl Account {
         fs::create_dir_all(&dir).map_err(TestnetError::io("make", &dir))?;
         let [account, region, zone, image, instance_type] =
             [self.id()[1], region, zone, "ami-0123456789abcdef0", "m7g.large"].map(str::to_owned);
-        let (spec, listen) = (
-            InstanceSpec { account, region, zone, instance, image, instance_type, pending },
-            (Ipv4Addr::LOCALHOST, 0).into(),
-        );
+        let (spec, listen) =
+            (InstanceSpec { account, region, zone, instance, image, instance_type, pending }, (host, 0).into());
         let served = match cloud {
             Some(cloud) => metadata::serve_cloud(cloud, spec, authority(net)?, CloudFiles::default(), listen),
             None => metadata::serve(spec, &Signer::load(&net.dir.join(SIGNER_FILE))?, listen),

@@ -9,6 +9,7 @@
 
 mod authority;
 mod clouds;
+mod files;
 mod signer;
 pub mod sts;
 mod tsm;
@@ -34,6 +35,7 @@ use tokio::sync::oneshot;
 
 pub use authority::{AZURE_FILE, Authority, GOOGLE_FILE, KEYS_FILE, NITRO_TPM_FILE, SPIFFE_FILE};
 pub use clouds::{Cloud, CloudFiles, serve_cloud};
+pub use files::serve_files;
 pub use signer::{CERTIFICATE_FILE, SIGNER_FILE, Signer, SignerError, make_signer, sign_document};
 pub use tsm::{registers_of, serve_quotes};
 

@@ -4,6 +4,7 @@
 //! with key files, the command line's `context.toml`, `logs/`, and `commands.log` with every command that was run.
 //! Dropping the [`Testnet`] ends all processes and removes the directory if it is a temporary one.
 
+use std::fmt::Debug;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -87,6 +88,8 @@ pub struct Testnet {
     words: Tool,
     /// Additional environment variables of commands and nodes.
     variables: Vec<(&'static str, String)>,
+    /// Machines and services that end with the mesh, each with a text that explains how to use it.
+    companions: Vec<(Box<dyn Debug + Send + Sync>, String)>,
     // The last field, so that all processes end before their directory is removed.
     temporary: Option<tempfile::TempDir>,
 }
@@ -134,8 +137,19 @@ impl Testnet {
     /// Returns the mesh of these nodes, whose files are in `dir`. It starts nothing, and never removes the directory.
     pub fn of(binaries: Binaries, dir: PathBuf, nodes: Vec<Node>) -> Self {
         let (words, cli) = command_line(&binaries, &dir);
-        let variables = Vec::new();
-        Self { extent: CaseSelection::Whole, nodes, mesh: None, cli, words, variables, temporary: None, dir, binaries }
+        let (variables, companions) = (Vec::new(), Vec::new());
+        Self {
+            extent: CaseSelection::Whole,
+            nodes,
+            mesh: None,
+            cli,
+            words,
+            variables,
+            companions,
+            temporary: None,
+            dir,
+            binaries,
+        }
     }
 
     /// Uses other programs for the next commands and starts. Running nodes are not restarted.
@@ -163,14 +177,20 @@ impl Testnet {
         }
     }
 
+    /// Keeps `companion` alive as long as the mesh, and adds `instructions` to [`Testnet::instructions`].
+    pub fn keep_running(&mut self, companion: impl Debug + Send + Sync + 'static, instructions: String) {
+        self.companions.push((Box::new(companion), instructions));
+    }
+
     /// Explains how to use the command line in this mesh from another terminal.
     pub fn instructions(&self) -> String {
         let (dir, keymesh) = (self.dir.display(), self.binaries.keymesh.display());
+        let more: String = self.companions.iter().flat_map(|(_, text)| ["\n\n", text]).collect();
         format!(
             "The mesh is running. To use it, enter in another terminal:\n\n  \
              export KEYMESH_CONTEXT={dir}/context.toml\n  alias keymesh={keymesh}\n  keymesh status\n\n\
              Key files for --as are in {dir}/people, the nodes' logs in {dir}/logs, and all commands so far in \
-             {dir}/commands.log."
+             {dir}/commands.log.{more}"
         )
     }
 

@@ -91,7 +91,7 @@ pub struct System {
 #[derive(Debug)]
 pub struct Machine {
     pub address: Ipv4Addr,
-    guest: Guest,
+    pub guest: Guest,
     shell: PathBuf,
     transcript: PathBuf,
 }
@@ -103,7 +103,7 @@ impl System {
         fs::create_dir_all(&tree).map_err(TestnetError::io("make", &tree))?;
         let archive = base::archive(Family::InitramfsTools, transcript)?;
         run(transcript, "tar", ["-C", text(&tree), "-xf", text(&archive)])?;
-        let service = SERVICE.replace("READY", READY);
+        let service = commands_service();
         for (name, content) in [
             ("etc/fstab", "/dev/vda / ext4 defaults 0 0\n"),
             ("etc/hostname", "debian\n"),
@@ -147,12 +147,10 @@ impl System {
             let dir = dir.join(format!("machine-{number}"));
             fs::create_dir_all(&dir).map_err(TestnetError::io("make", &dir))?;
             let command = self.command(number, &dir, transcript)?;
-            let guest = network.within(|| Guest::start(command, &dir))??;
-            let (shell, transcript) = (dir.join(SHELL), transcript.to_owned());
-            machines.push(Machine { address: *address, guest, shell, transcript });
+            machines.push(network.within(|| Machine::start(command, *address, &dir, transcript))??);
         }
         for machine in &mut machines {
-            machine.guest.wait_for(READY, BOOT)?;
+            machine.wait_ready()?;
             let address = machine.address;
             // What an installer or a cloud configures.
             machine.run(&format!(
@@ -178,15 +176,37 @@ impl System {
         command.arg(format!("tap,id=net,ifname=guest-{number},script=no,downscript=no,vnet_hdr=off"));
         command.arg("-device").arg(format!("virtio-net-pci,netdev=net,mac=52:54:00:00:00:{number:02x}"));
         command.args(["-device", "virtio-rng-pci"]);
-        add_console(&mut command, dir);
-        // The second serial port, after that of the console.
-        let shell = format!("socket,id=shell,path={},server=on,wait=off", dir.join(SHELL).display());
-        command.args(["-chardev", &shell, "-serial", "chardev:shell"]);
         Ok(command)
     }
 }
 
 impl Machine {
+    /// Starts QEMU for a system with [`commands_service`], and does not wait. `dir` receives its logs.
+    pub(super) fn start(
+        mut command: Command,
+        address: Ipv4Addr,
+        dir: &Path,
+        transcript: &Path,
+    ) -> Result<Self, TestnetError> {
+        add_console(&mut command, dir);
+        // The second serial port, after that of the console.
+        let shell = dir.join(SHELL);
+        let socket = format!("socket,id=shell,path={},server=on,wait=off", shell.display());
+        command.args(["-chardev", &socket, "-serial", "chardev:shell"]);
+        Ok(Self { address, guest: Guest::start(command, dir)?, shell, transcript: transcript.to_owned() })
+    }
+
+    /// Waits until the machine has reached `multi-user.target` and accepts commands.
+    pub fn wait_ready(&mut self) -> Result<(), TestnetError> {
+        self.guest.wait_for(READY, BOOT).map(drop)
+    }
+
+    /// Shuts the machine down, and waits until it has ended.
+    pub fn power_off(&mut self, within: Duration) -> Result<(), TestnetError> {
+        let _connection = self.guest.send(SHELL, "systemctl poweroff\n")?;
+        self.guest.wait_for_end(within)
+    }
+
     /// Runs a script as root, which must succeed. Returns what it printed.
     ///
     /// # Errors
@@ -248,6 +268,11 @@ impl Machine {
         let file = fs::OpenOptions::new().create(true).append(true).open(&self.transcript);
         let _ = file.and_then(|mut file| writeln!(file, "on {}:\n{}\n{said}", self.address, script.trim()));
     }
+}
+
+/// Returns the unit that runs the commands.
+pub(super) fn commands_service() -> String {
+    SERVICE.replace("READY", READY)
 }
 
 /// Encodes a text in lines that a terminal accepts.

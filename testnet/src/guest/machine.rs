@@ -184,7 +184,7 @@ impl Guest {
     }
 
     /// Executes a command in QEMU's monitor.
-    fn control(&mut self, line: &str) -> Result<(), TestnetError> {
+    pub(super) fn control(&mut self, line: &str) -> Result<(), TestnetError> {
         let mut monitor = self.send("monitor", &format!("{line}\n"))?;
         // The monitor prints a prompt at the start, and another when the command is complete.
         let (mut said, mut bytes) = (Vec::new(), [0; 1024]);
@@ -195,10 +195,19 @@ impl Guest {
                 len => said.extend(&bytes[..len]),
             }
         }
-        Ok(())
+        let said = String::from_utf8_lossy(&said);
+        match said.lines().find(|line| line.starts_with("Error")) {
+            Some(error) => Err(TestnetError::Unexpected(format!("QEMU refused `{line}`: {error}"))),
+            None => Ok(()),
+        }
     }
 
-    fn send(&mut self, socket: &str, text: &str) -> Result<UnixStream, TestnetError> {
+    /// Returns the process id of QEMU.
+    pub(super) fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
+    pub(super) fn send(&mut self, socket: &str, text: &str) -> Result<UnixStream, TestnetError> {
         let path = self.dir.join(socket);
         let until = Instant::now() + Duration::from_secs(10);
         let mut stream = loop {

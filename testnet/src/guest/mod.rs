@@ -9,6 +9,7 @@
 //! - [`plain`] builds an unencrypted machine.
 //! - [`machine`] boots the machines.
 //! - [`debian`] boots machines with systemd, which run the commands of the manual.
+//! - [`cloud`] launches machines with user data, and [`cloud_disks`] gives them the disks of a cloud.
 //! - [`appliance`] boots the appliance.
 //! - [`waiting`] says what a slow step is waiting for.
 //!
@@ -19,6 +20,8 @@
 
 pub mod appliance;
 pub mod base;
+pub mod cloud;
+pub mod cloud_disks;
 pub mod debian;
 pub mod image;
 pub mod machine;

@@ -4,7 +4,7 @@
 //! itself. Each nonce or audience gets a new signature.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -84,7 +84,9 @@ pub fn serve_cloud(
         }
         Cloud::Azure => {
             let issuer = authority.azure.authority("azure-issuing", KeyType::P384);
-            let issuer_at = format!("http://{address}{ISSUER_PATH}");
+            // In tests, agents download only from loopback, also in a guest.
+            let host = if address.ip().is_loopback() { address.ip() } else { Ipv4Addr::LOCALHOST.into() };
+            let issuer_at = format!("http://{}{ISSUER_PATH}", SocketAddr::new(host, address.port()));
             // Azure's certificates contain the region.
             let regional = format!("{}.metadata.azure.com", spec.region);
             let service = &["metadata.azure.com", &regional];

@@ -28,7 +28,7 @@ pub const ROLE: &str = "web";
 pub const ISSUER: &str = "https://tokens.sts.example";
 const ACCESS_KEY: [&str; 2] = ["ASIAEXAMPLE", "example/secret+key"];
 
-/// A running emulator on loopback.
+/// A running emulator.
 #[derive(Debug)]
 pub struct Sts {
     pub running: Running,
@@ -44,7 +44,13 @@ struct Account {
 }
 
 impl Sts {
+    /// Starts it on loopback.
     pub fn start() -> io::Result<Self> {
+        Self::start_at(Ipv4Addr::LOCALHOST)
+    }
+
+    /// Starts it on a free port of this address. Its certificate is still for 127.0.0.1, where a guest finds it.
+    pub fn start_at(host: Ipv4Addr) -> io::Result<Self> {
         let authority = Signer::root("sts-root", KeyType::Rsa);
         let server = authority.signer("sts", KeyType::Rsa, &Purpose { service: &["127.0.0.1"], ..Purpose::default() });
         let key = PrivateKeyDer::from_pem_slice(server.key_pem().as_bytes()).map_err(io::Error::other)?;
@@ -55,7 +61,7 @@ impl Sts {
             });
         let acceptor = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?));
         let account = Arc::new(Account { key: Signer::root("sts-key", KeyType::Rsa), is_enabled: true.into() });
-        let (listener, address) = listen_on((Ipv4Addr::LOCALHOST, 0).into())?;
+        let (listener, address) = listen_on((host, 0).into())?;
         let app = Router::new().route("/", post(answer)).with_state(account.clone());
         let running = run_with(listener, address, app, |listener| Tls(listener, acceptor))?;
         Ok(Self { running, authority: authority.pem(), account })

@@ -17,6 +17,7 @@ pub mod copies;
 pub mod custody_changes;
 pub mod custody_kills;
 pub mod evidence;
+pub mod first_boot;
 pub mod half_a_year;
 pub mod halt;
 pub mod hardware_root;
@@ -144,6 +145,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<bastion::Bastion>(),
     Scenario::of::<planned::Planned>(),
     Scenario::of::<boot::Boot>(),
+    Scenario::of::<first_boot::FirstBoot>(),
     Scenario::of::<packages::Packages>(),
     Scenario::of::<appliance::Appliance>(),
     Scenario::of::<confidential_image::ConfidentialImage>(),

@@ -48,8 +48,9 @@ const COVERED: &[(&str, &str)] = &[
     ("sealers", "node/server/src/node_key/tests.rs"),
     ("hardware-root", "mesh/src/leases/request/tests/hardware.rs"),
     ("upgrade", "testnet/tests/integration/operators/released.rs"),
-    // `.ci/run` runs one case.
+    // `.ci/run` runs some of their cases.
     ("boot", ".ci/run"),
+    ("first-boot", ".ci/run"),
     ("packages", "testnet/tests/integration/quickstart.rs"),
     ("appliance", "appliance/src/config.rs"),
     ("confidential-image", "agent/src/image/measure.rs"),

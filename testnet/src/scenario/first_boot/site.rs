@@ -1,0 +1,188 @@
+//! The surroundings of a new machine: the mesh, the clouds' services and a server for packages.
+//!
+//! They run in one network namespace without a route out, because machines use the addresses that the nodes advertise.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
+
+use super::member::{APP, APP_UNIT, MOUNT, Member};
+use crate::error::{TestnetError, promised};
+use crate::fleet::Account;
+use crate::guest;
+use crate::guest::cloud::{CloudImage, Template, create_network};
+use crate::guest::cloud_disks::Provider;
+use crate::metadata::sts::Sts;
+use crate::metadata::{Running, serve_files, wall_now};
+use crate::netns::Namespace;
+use crate::scenario::scenario_mesh::{EQUAL, ScenarioMesh};
+use crate::tool::Json;
+
+/// The address of the metadata services, of STS and of the servers for packages.
+const SERVICES: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 100);
+const NODES: [Ipv4Addr; 3] = [Ipv4Addr::new(10, 0, 2, 101), Ipv4Addr::new(10, 0, 2, 102), Ipv4Addr::new(10, 0, 2, 103)];
+
+/// The path of STS's authority in a machine, relative to its root.
+const STS_AUTHORITY: &str = "usr/local/share/sts.pem";
+
+/// The most user data that AWS accepts, in bytes.
+const USER_DATA_LIMIT: usize = 16 * 1024;
+
+/// The state of the service in the image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    Enabled,
+    Disabled,
+}
+
+/// The variant of the image from which a machine is launched.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Image {
+    pub provider: Provider,
+    pub service: Service,
+    /// False if it lacks `cryptsetup`, `systemd-cryptsetup` and `curl`.
+    pub has_programs: bool,
+}
+
+impl Image {
+    /// Returns an image with all programs that the agent needs.
+    pub fn complete(provider: Provider, service: Service) -> Self {
+        Self { provider, service, has_programs: true }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Site {
+    image: CloudImage,
+    network: Namespace,
+    repository: Running,
+    _package_server: Running,
+    /// The options of `fleet add` that name the agent's package.
+    package_options: String,
+    aws: Account,
+    /// The commands that have made the tenant trust a cloud.
+    trusted: BTreeSet<String>,
+    launched: u32,
+}
+
+impl Site {
+    /// Builds the image and the package. Then moves the calling thread into a new network, and starts everything there.
+    pub fn start(mesh: &mut ScenarioMesh) -> Result<Self, TestnetError> {
+        let log = mesh.net.dir.join("commands.log");
+        let (image, package) = (CloudImage::build(&log)?, guest::package(&mesh.net)?);
+        let network = Namespace::new()?;
+        network.enter()?;
+        create_network(&[&[SERVICES][..], &NODES].concat(), &log)?;
+        for (node, address) in mesh.net.nodes.iter_mut().zip(NODES) {
+            node.addresses.mesh.set_ip(address.into());
+            node.addresses.door.set_ip(address.into());
+        }
+        mesh.begin(&["founder"], "acme", &["admin"])?;
+        mesh.net.create_root(mesh.tenant()?, &["n1", "n2", "n3"], 2)?;
+        mesh.net.set_up_releases(mesh.tenant()?)?;
+
+        let downloads = mesh.net.dir.join("downloads");
+        let content = read(&package)?;
+        fs::create_dir(&downloads)
+            .and_then(|()| fs::write(downloads.join("keymesh-agent.deb"), &content))
+            .map_err(TestnetError::io("fill", &downloads))?;
+        let serve =
+            |dir: PathBuf| serve_files(dir.clone(), (SERVICES, 0).into()).map_err(TestnetError::io("serve", dir));
+        let (repository, server) = (serve(image.repository())?, serve(downloads)?);
+        let hash = HEXLOWER.encode(&Sha256::digest(&content));
+        Ok(Self {
+            image,
+            network,
+            repository,
+            package_options: format!("--package-url {}/keymesh-agent.deb --package-sha256 {hash}", server.url()),
+            _package_server: server,
+            aws: Account::Aws(Sts::start_at(SERVICES).map_err(TestnetError::io("start", "STS"))?),
+            trusted: BTreeSet::new(),
+            launched: 0,
+        })
+    }
+
+    /// Adds a fleet, and creates a machine with its user data.
+    pub fn launch(&mut self, mesh: &ScenarioMesh, fleet: &str, image: Image) -> Result<Member, TestnetError> {
+        let account = match image.provider {
+            Provider::Aws => &self.aws,
+            Provider::Gcp => &Account::Gcp,
+            Provider::Azure => &Account::Azure,
+        };
+        self.launched += 1;
+        let identity = account.start_at(&mesh.net, self.launched, wall_now(), SERVICES)?;
+        let [trust, add] = account.commands(&mesh.net, fleet)?;
+        if self.trusted.insert(trust.clone()) {
+            admin(mesh, &trust)?;
+        }
+
+        let sources = format!("deb [trusted=yes] {} ./\n", self.repository.url());
+        let mut files = vec![
+            ("etc/apt/sources.list", sources.as_bytes()),
+            ("etc/systemd/system/app.service", APP_UNIT.as_bytes()),
+            ("usr/local/bin/app", APP.as_bytes()),
+        ];
+        let mut add = format!(
+            "{add} --disk {} --mount {MOUNT} --service app.service --new-disk {} --agent-option=--metadata={}",
+            image.provider.data_disk(),
+            self.package_options,
+            identity.metadata_address(),
+        );
+        let mut relayed = identity.metadata_address();
+        if let Account::Aws(sts) = account {
+            relayed = sts.running.address();
+            files.push((STS_AUTHORITY, sts.authority.as_bytes()));
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, relayed.port()));
+            add.push_str(&format!(" --agent-option=--sts={address} --agent-option=--sts-authority=/{STS_AUTHORITY}"));
+        }
+        let user_data = read(&mesh.net.dir.join(admin(mesh, &add)?.text("/user_data")?))?;
+        promised!(user_data.len() <= USER_DATA_LIMIT, "the user data has {} bytes", user_data.len());
+
+        let relay = relay_units(relayed);
+        files.extend(relay.iter().map(|(path, unit)| (*path, unit.as_bytes())));
+        let mut commands = format!("mkdir {MOUNT}\nsystemctl enable stand-in.socket\n");
+        if image.service == Service::Enabled {
+            commands.push_str("systemctl enable app.service\n");
+        }
+        if !image.has_programs {
+            commands.push_str("dpkg --purge cryptsetup-bin systemd-cryptsetup curl\n");
+        }
+        let template = Template { provider: image.provider, user_data: &user_data, files: &files, commands: &commands };
+        let (dir, log) = (mesh.net.dir.join("machines").join(fleet), mesh.net.dir.join("commands.log"));
+        Ok(Member::new(self.image.launch(&template, &dir, &log)?, identity))
+    }
+
+    /// Explains how to reach the nodes from another terminal.
+    pub fn instructions(&self) -> String {
+        format!(
+            "The nodes have their own network. Enter it first:\n\n  nsenter --net={}",
+            self.network.path().display()
+        )
+    }
+}
+
+/// Runs a command of `keymesh` as the admin, in the mesh's directory, and waits until all nodes have the result.
+pub(super) fn admin(mesh: &ScenarioMesh, line: &str) -> Result<Json, TestnetError> {
+    let (net, tenant) = (&mesh.net, mesh.tenant()?);
+    let cli = net.cli_as(tenant.admins[0]).working_in(&net.dir).with(["--tenant", &tenant.id]);
+    let done = cli.json(line.split_whitespace())?;
+    net.wait_equal(&net.all(), EQUAL)?;
+    Ok(done)
+}
+
+/// Returns the units that offer a stand-in on the same port of a machine's loopback. With `KEYMESH_NO_DEFAULT_ADDRESSES`,
+/// the agent accepts STS and the server of Azure's certificates only there.
+fn relay_units(stand_in: SocketAddr) -> [(&'static str, String); 2] {
+    let socket =
+        format!("[Socket]\nListenStream=127.0.0.1:{}\n\n[Install]\nWantedBy=sockets.target\n", stand_in.port());
+    let service = format!("[Service]\nExecStart=/usr/lib/systemd/systemd-socket-proxyd {stand_in}\n");
+    [("etc/systemd/system/stand-in.socket", socket), ("etc/systemd/system/stand-in.service", service)]
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, TestnetError> {
+    fs::read(path).map_err(TestnetError::io("read", path))
+}
