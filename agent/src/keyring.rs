@@ -65,6 +65,17 @@ pub fn revoke(serial: i32) -> io::Result<()> {
     calls::revoke(serial)
 }
 
+/// Removes the passphrases of volumes that systemd keeps for 150 seconds after each prompt, and tries before it asks again.
+///
+/// # Errors
+/// The kernel's error.
+pub(crate) fn clear_systemd_cache() -> io::Result<()> {
+    match calls::find_of_user(c"cryptsetup").and_then(calls::invalidate) {
+        Err(error) if is_gone(&error) => Ok(()),
+        done => done,
+    }
+}
+
 /// Returns true if the error means that the key no longer exists.
 pub fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOKEY | libc::EKEYEXPIRED | libc::EKEYREVOKED))
@@ -108,7 +119,9 @@ mod calls {
     const REVOKE: c_int = 3;
     const SETPERM: c_int = 5;
     const LINK: c_int = 8;
+    const SEARCH: c_int = 10;
     const SET_TIMEOUT: c_int = 15;
+    const INVALIDATE: c_int = 21;
 
     // Programs that have the key in a keyring may view, read, search and link it.
     const POSSESSOR: u32 = 0x1b00_0000;
@@ -153,6 +166,15 @@ mod calls {
 
     pub(super) fn revoke(serial: i32) -> io::Result<()> {
         keyctl(REVOKE, serial, 0)
+    }
+
+    pub(super) fn invalidate(serial: i32) -> io::Result<()> {
+        keyctl(INVALIDATE, serial, 0)
+    }
+
+    pub(super) fn find_of_user(name: &CStr) -> io::Result<i32> {
+        // SAFETY: both texts end in zero, and the kernel copies them.
+        result(unsafe { libc::syscall(libc::SYS_keyctl, SEARCH, USER_KEYRING, c"user".as_ptr(), name.as_ptr(), 0) })
     }
 
     pub(super) fn link_to_user(serial: i32) -> io::Result<()> {
