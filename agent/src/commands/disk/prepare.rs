@@ -76,6 +76,8 @@ struct Service<'v> {
     offered: Option<PathBuf>,
     /// The number of attempts since then.
     mount_attempts: u32,
+    /// The last of these attempts at which the volume waited for its key. systemd's time starts after it.
+    waited_until: u32,
     /// True if the last report is a failure, which says more than the step that is repeated.
     has_failed: bool,
     logged: VecDeque<String>,
@@ -83,7 +85,7 @@ struct Service<'v> {
 
 impl<'v> Service<'v> {
     fn new(volume: &'v str) -> Self {
-        Self { volume, offered: None, mount_attempts: 0, has_failed: false, logged: VecDeque::new() }
+        Self { volume, offered: None, mount_attempts: 0, waited_until: 0, has_failed: false, logged: VecDeque::new() }
     }
 
     fn attempt(&mut self, common: &Common, declared: &Declaration) -> Result<Progress, Failure> {
@@ -162,7 +164,7 @@ impl<'v> Service<'v> {
         self.has_failed = false;
         self.announce(&format!("mounting {}", declared.mount));
         state::notify_systemd("READY=1");
-        (self.offered, self.mount_attempts) = (Some(disk.device.clone()), 0);
+        (self.offered, self.mount_attempts, self.waited_until) = (Some(disk.device.clone()), 0, 0);
         self.start_mount(declared);
         Ok(disk)
     }
@@ -178,9 +180,13 @@ impl<'v> Service<'v> {
             self.start_mount(declared);
         }
         let is_open = Machine::default().named(self.volume).is_some_and(|mapping| !mapping.suspended);
-        let is_late = self.mount_attempts >= MOUNT_INTERVALS;
-        Progress::Waits(match state::delay_of_key(self.volume) {
-            Some(delay) if !is_open => format!(
+        let delay = state::delay_of_key(self.volume).filter(|_| !is_open);
+        if delay.is_some() {
+            self.waited_until = self.mount_attempts;
+        }
+        let is_late = self.mount_attempts - self.waited_until >= MOUNT_INTERVALS;
+        Progress::Waits(match delay {
+            Some(delay) => format!(
                 "the volume waits for its key: {delay}; to type its recovery passphrase, run `systemd-tty-ask-password-agent`"
             ),
             _ if !is_late => format!("mounting {mount}"),
@@ -188,7 +194,8 @@ impl<'v> Service<'v> {
                 "systemd has not opened the volume; see `journalctl -b -u keymesh-agent -u {}`",
                 systemd::opening_unit(self.volume)
             ),
-            _ if device::file_system(&opened).is_none() => format!(
+            // udev creates the link only some time after the volume has opened.
+            _ if opened.exists() && device::file_system(&opened).is_none() => format!(
                 "found no file system in {opened}, and keymesh makes one only on a disk that it has just formatted; if the volume \
                  had data, repair it with `fsck`, and otherwise run `{} {opened}`",
                 declared.file_system.maker().0,

@@ -37,6 +37,9 @@ exec sleep infinity
 const READS: &str = "the service reads ";
 const FILE_END: &str = " from its file";
 
+/// Texts that the journal of a successful boot must not contain.
+const ALARMS: [&str; 2] = ["ordering cycle", "found no file system"];
+
 /// Checks a machine whose disk is not mounted. `pam_nologin` refuses logins while `/run/nologin` exists.
 const WAITING: &str = "set -x
 systemctl is-active multi-user.target
@@ -142,8 +145,8 @@ impl Member {
         self.wait_for_file(report)?;
         self.run(SERVING)?;
         let shown = self.running()?.guest.shown();
-        let cycle = shown.lines().find(|line| line.contains("ordering cycle"));
-        promised!(cycle.is_none(), "systemd found a cycle: {}", cycle.unwrap_or_default());
+        let alarm = shown.lines().find(|line| ALARMS.iter().any(|alarm| line.contains(alarm)));
+        promised!(alarm.is_none(), "the journal has the line {}", alarm.unwrap_or_default());
         Ok(())
     }
 
