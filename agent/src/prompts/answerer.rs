@@ -16,8 +16,9 @@ use keymesh_wire::ids::RequestId;
 
 use super::release::{Delay, Request, Source};
 use super::{Answer, Prompt, Prompts, header};
-use crate::luks::Activation;
+use crate::luks::{Activation, Cryptsetup};
 use crate::passphrase::Passphrase;
+use crate::volume::roles::Roles;
 use crate::volume::sectors;
 
 /// Delay after the first failed attempt.
@@ -47,12 +48,22 @@ const DOES_NOT_OPEN: &str = "the key from the mesh does not open it";
 enum State {
     /// Its key is needed since this time.
     Wanted(Request, Instant),
-    /// Its key was released after `took`, but there is no prompt for it yet.
-    Ready { request: Request, key: Passphrase, took: Duration, since: Instant },
-    /// The prompt with this serial was answered at this time, with the key for this request.
-    Answered(String, Instant, Request),
+    /// Its key was released at this time, but there is no prompt for it yet.
+    Ready(Released, Instant),
+    /// The prompt with this serial was answered at this time, and the volume is not open yet.
+    Answered(String, Instant, Released),
     /// It is left to the user at the console. The time is when its last prompt closed.
     LeftToUser(Option<Instant>),
+}
+
+/// The key of a volume.
+struct Released {
+    request: Request,
+    key: Passphrase,
+    /// The time that the release took.
+    took: Duration,
+    /// The number of prompts that did not use it, although it is right.
+    missed: usize,
 }
 
 /// A key that did not open its volume.
@@ -78,6 +89,7 @@ pub struct Answerer<P, S> {
     pause: Duration,
     reported: Option<String>,
     is_open: fn(&Path) -> bool,
+    opens: fn(&Path, &Passphrase) -> bool,
     say: Box<dyn FnMut(&str) + Send>,
 }
 
@@ -97,6 +109,7 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             pause: FIRST_PAUSE,
             reported: None,
             is_open: is_held,
+            opens,
             say: Box::new(say),
         }
     }
@@ -135,7 +148,7 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             let is_recent = |since: &Instant, within| now.saturating_duration_since(*since) < within;
             let is_of_use = match state {
                 State::Wanted(..) => true,
-                State::Ready { since, .. } => is_recent(since, KEY_LIFETIME),
+                State::Ready(_, since) => is_recent(since, KEY_LIFETIME),
                 State::Answered(_, at, _) => is_recent(at, WRONG_WITHIN),
                 State::LeftToUser(gone) => {
                     let is_of_use = gone.is_none_or(|since| is_recent(&since, WRONG_WITHIN));
@@ -153,10 +166,10 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
                 continue;
             }
             match self.volumes.get(&volume) {
-                Some(State::Wanted(..) | State::Ready { .. } | State::LeftToUser(_)) => {}
+                Some(State::Wanted(..) | State::Ready(..) | State::LeftToUser(_)) => {}
                 // The program has not read the answer yet.
                 Some(State::Answered(serial, ..)) if *serial == prompt.serial => continue,
-                Some(State::Answered(.., request)) => self.reject(&volume, request.clone(), now),
+                Some(State::Answered(..)) => self.repeat_or_reject(&volume, now),
                 None => match header::read(&volume) {
                     Ok(Some(header)) => {
                         self.volumes.insert(volume.clone(), State::Wanted(Request::of(header, &volume), now));
@@ -192,7 +205,7 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
         }
         let wanted = self.volumes.iter().filter_map(|(volume, state)| match state {
             State::Wanted(request, wanted) => Some((volume.clone(), request.clone(), *wanted)),
-            State::Ready { .. } | State::Answered(..) | State::LeftToUser(_) => None,
+            State::Ready(..) | State::Answered(..) | State::LeftToUser(_) => None,
         });
         let mut wanted: Vec<(PathBuf, Request, Instant)> = wanted.collect();
         let mut delays = Vec::new();
@@ -244,7 +257,19 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
             ));
         }
         let took = Instant::now().saturating_duration_since(wanted);
-        self.volumes.insert(volume, State::Ready { request, key, took, since: now });
+        self.volumes.insert(volume, State::Ready(Released { request, key, took, missed: 0 }, now));
+    }
+
+    /// Handles a new prompt for a volume that was answered. systemd passes each answer on to all waiting prompts, so the previous
+    /// one may have used the key of another volume instead of its own.
+    fn repeat_or_reject(&mut self, volume: &Path, now: Instant) {
+        let Some(State::Answered(.., released)) = self.volumes.remove(volume) else { return };
+        let missed = released.missed + 1;
+        if missed < self.given.len() && (self.opens)(volume, &released.key) {
+            self.volumes.insert(volume.to_owned(), State::Ready(Released { missed, ..released }, now));
+        } else {
+            self.reject(volume, released.request, now);
+        }
     }
 
     /// Handles a key that did not open its volume: asks another node once, and otherwise leaves the volume to the user.
@@ -291,14 +316,16 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
     fn answer(&mut self, open: &[(Prompt, PathBuf)]) -> bool {
         let mut is_late = false;
         for (prompt, volume) in open {
-            let Some(State::Ready { request, key, took, .. }) = self.volumes.get(volume) else { continue };
+            let Some(State::Ready(Released { request, key, took, .. }, _)) = self.volumes.get(volume) else { continue };
             let answer = self.prompts.answer(prompt, key);
             let now = Instant::now();
             match answer {
                 Answer::Given => {
                     let took = took.as_secs_f32();
                     (self.say)(&format!("{} has its key from the mesh after {took:.2} s", volume.display()));
-                    self.volumes.insert(volume.clone(), State::Answered(prompt.serial.clone(), now, request.clone()));
+                    if let Some(State::Ready(released, _)) = self.volumes.remove(volume) {
+                        self.volumes.insert(volume.clone(), State::Answered(prompt.serial.clone(), now, released));
+                    }
                 }
                 Answer::Wrong => self.reject(volume, request.clone(), now),
                 Answer::Later | Answer::Gone => is_late = true,
@@ -318,6 +345,14 @@ impl<P: Prompts, S: Source> Answerer<P, S> {
         };
         (self.say)(&format!("cannot open {}: {why}{hint}; type its passphrase", volume.display()));
     }
+}
+
+/// Returns true if `cryptsetup` confirms that a passphrase opens the volume.
+fn opens(volume: &Path, passphrase: &Passphrase) -> bool {
+    Cryptsetup::find().is_ok_and(|cryptsetup| {
+        let slot = cryptsetup.header(volume).ok().and_then(|header| Roles::read(&header).text);
+        cryptsetup.slot_of(volume, &passphrase.into(), slot).is_ok()
+    })
 }
 
 /// Returns true if another device uses this block device, as with an open volume.

@@ -151,6 +151,23 @@ fn tries_a_wrong_key_once_and_then_leaves_the_prompt_to_the_user() {
 }
 
 #[test]
+fn repeats_a_right_key_if_its_prompt_may_have_used_that_of_another_volume() {
+    let given = |opens| {
+        let mut fixture = Fixture::new(&[]);
+        fixture.answerer.opens = opens;
+        fixture.ask("a", "root");
+        for (after, serial) in [(0, "b"), (1, "c"), (2, "d")] {
+            fixture.ask(serial, "data");
+            fixture.step(after);
+        }
+        assert_eq!(fixture.keys.asked.borrow().len(), 1);
+        fixture.given()
+    };
+    assert_eq!(given(|_, _| true), ["a", "b", "c"], "one other volume can displace it only once");
+    assert_eq!(given(|_, _| false), ["a", "b"]);
+}
+
+#[test]
 fn a_prompt_that_reads_its_answer_late_does_not_mean_a_wrong_key() {
     let mut fixture = Fixture::new(&[]);
     fixture.ask("a", "root");
