@@ -4,6 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_client::system;
+use keymesh_wire::error::Code;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Millis;
 
@@ -80,13 +81,14 @@ pub fn within_wait<T>(common: &Common, mut attempt: impl FnMut(&Common) -> Resul
 fn is_final(failure: &Failure) -> bool {
     failure.status == Status::Usage
         || failure.status == Status::Refused && failure.code.is_none()
-        || failure.reason.is_some_and(|reason| FINAL.contains(&reason))
+        || match failure.reason {
+            Some(reason) => FINAL.contains(&reason),
+            None => matches!(failure.code, Some(Code::TicketInvalid | Code::AlreadyBound)),
+        }
 }
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::error::Code;
-
     use super::*;
 
     fn refusal(reason: Reason) -> Failure {

@@ -89,18 +89,23 @@ impl<'v> Service<'v> {
     }
 
     fn attempt(&mut self, common: &Common, declared: &Declaration) -> Result<Progress, Failure> {
-        let target = declared.target();
-        let found = target
-            .find()
-            .and_then(|found| found.map(|disk| self.offer_if_finished(common, declared, disk)).transpose());
-        // A machine has to enrol soon after its launch, even if its disk is late.
+        // A finished volume must not wait for the enrolment. The enrolment must not wait for the disk, because a machine has to
+        // ask soon after its launch.
+        let _ = self.find(common, declared);
         self.enrol(common, declared)?;
-        let Some(attached) = found? else { return Ok(Progress::Waits(target.absence().text)) };
+        let Some(attached) = self.find(common, declared)? else {
+            return Ok(Progress::Waits(declared.target().absence().text));
+        };
         if self.offered.is_none() {
             self.finish(common, declared, &attached)?;
             self.offer_if_finished(common, declared, attached)?;
         }
         Ok(self.watch_mount(declared))
+    }
+
+    /// Returns the disk if it is attached, and offers its volume if that is finished.
+    fn find(&mut self, common: &Common, declared: &Declaration) -> Result<Option<Attached>, Failure> {
+        declared.target().find()?.map(|disk| self.offer_if_finished(common, declared, disk)).transpose()
     }
 
     fn enrol(&mut self, common: &Common, declared: &Declaration) -> Result<(), Failure> {

@@ -117,7 +117,7 @@ fn a_new_join_file_replaces_only_its_line() {
     assert!(is_of(&aws(), &saved) && !is_of(&NewFleet { name: "db".into(), ..aws() }, &saved));
     assert_eq!(with_join_file(&aws(), &saved, new).expect("user data"), text.replace(JOIN_FILE, new));
     assert!(text.len() < AWS_BYTES / 4, "{} bytes leave little room for the join file", text.len());
-    let large = format!("{JOIN_LINE}{}\n", " ".repeat(AWS_BYTES));
+    let large = format!("{JOIN_LINE}{}\n", "x".repeat(AWS_BYTES));
     assert!(with_join_file(&aws(), &text, &large).is_err());
     assert!(with_join_file(&fleet(FleetCloud::Azure), &text, &large).is_ok());
 }
