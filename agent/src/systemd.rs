@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 use keymesh_client::disks::escape_for_unit;
 use keymesh_client::programs;
 
+use crate::keyring;
+
 /// Returns true if systemd manages this machine.
 pub fn is_running() -> bool {
     Path::new("/run/systemd/system").exists()
@@ -17,12 +19,16 @@ pub fn is_running() -> bool {
 /// # Errors
 /// What it printed, if it failed.
 pub fn control(arguments: &[&str]) -> io::Result<()> {
+    output(arguments).map(drop)
+}
+
+fn output(arguments: &[&str]) -> io::Result<String> {
     let program = programs::find("systemctl").ok_or_else(|| io::Error::other("`systemctl` is not installed"))?;
     // Otherwise, it would report to systemd in the name of the service that runs it.
     let output = Command::new(program).args(arguments).env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).output()?;
     let said: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(300).collect();
     let failed = || io::Error::other(format!("`systemctl {}` failed: {said}", arguments.join(" ")));
-    output.status.success().then_some(()).ok_or_else(failed)
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned()).ok_or_else(failed)
 }
 
 /// Returns the unit that opens a volume of `/etc/crypttab`.
@@ -40,11 +46,23 @@ pub fn is_active(unit: &str) -> bool {
     is_running() && control(&["is-active", "--quiet", "--", unit]).is_ok()
 }
 
-/// Stops the unit that opened a volume that is closed now. An active unit would never open it again.
+/// Returns true if systemd says that it has no such unit.
+pub fn is_unknown(unit: &str) -> bool {
+    is_running()
+        && output(&["show", "--property=LoadState", "--value", "--", unit]).is_ok_and(|state| state == "not-found")
+}
+
+/// Stops the unit that opened a volume that is closed now, because an active one would never open it again. Also removes
+/// systemd's copy of the passphrase, with which it would do so without the mesh.
 ///
 /// # Errors
-/// As [`control`].
+/// As [`control`], and the kernel's error.
 pub fn note_closed(volume: &str) -> io::Result<()> {
     let unit = opening_unit(volume);
-    if is_active(&unit) { control(&["stop", "--", &unit]) } else { Ok(()) }
+    if !is_active(&unit) {
+        return Ok(());
+    }
+    let cleared = keyring::clear_systemd_cache()
+        .map_err(|error| io::Error::other(format!("systemd's copy of its passphrase cannot be removed: {error}")));
+    control(&["stop", "--", &unit]).and(cleared)
 }

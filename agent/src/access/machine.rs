@@ -205,9 +205,6 @@ fn await_access(volume: &str) -> io::Result<()> {
     let disk = systemd::disk_unit(volume);
     let is_declared = systemd::is_active(&disk);
     systemd::note_closed(volume)?;
-    // Otherwise, systemd would open the volume again without asking the mesh.
-    keyring::clear_systemd_cache()
-        .map_err(|error| io::Error::other(format!("systemd's copy of its passphrase cannot be removed: {error}")))?;
     if is_declared { systemd::control(&["restart", "--no-block", "--", &disk]) } else { Ok(()) }
 }
 

@@ -11,13 +11,13 @@ use keymesh_agent::{config, systemd};
 use serde_json::json;
 
 use super::declaration::Declaration;
-use super::state::DiskState;
+use super::state::{self, DiskState};
 use super::units::Units;
 use super::{file_system, mount_point};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::initramfs;
 use crate::commands::options::Common;
-use crate::commands::report::{CommandResult, Report};
+use crate::commands::report::{CommandResult, Report, texts};
 
 /// Polling interval for the mount.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -69,7 +69,7 @@ pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
 pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Option<Report>) -> CommandResult {
     let (mount, before) = (&new.mount, Declaration::of(common, &new.mount).ok());
     let (units, dropped) = (Units::of_system(mount), before.map(|before| before.services).unwrap_or_default());
-    let warnings = mount_point::protect(mount)?;
+    let mut warnings = mount_point::protect(mount)?;
     dropped.iter().filter(|old| !new.services.contains(old)).try_for_each(|old| units.release(old))?;
     let is_changed = new.write(common, join_file)?;
     if joined.is_some() {
@@ -86,6 +86,7 @@ pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Opt
         // An interrupted run may have written the files without telling systemd.
         start(new, is_changed).or_else(|_| reload().and_then(|()| start(new, is_changed))).map_err(Failure::other)?;
     }
+    warnings.extend(texts(&state::unknown_services(new)));
     report.json["disk"] = json!(DiskState::of(new));
     Ok(Report::new(report.text, report.json, [report.warnings, warnings].concat()))
 }

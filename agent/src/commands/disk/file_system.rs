@@ -13,16 +13,26 @@ use keymesh_client::disks::FileSystem;
 use keymesh_client::programs;
 
 use super::declaration::Declaration;
+use super::state;
 use crate::commands::failure::{Failure, Status};
+use crate::commands::files;
 use crate::commands::join::target::History;
 use crate::commands::options::Common;
 use crate::commands::report::path;
 use crate::commands::settings::Settings;
 use crate::commands::volume::opener::Opener;
 
+/// The type and the permissions that `mkfs` gives to the root.
+const DIRECTORY: u32 = libc::S_IFDIR;
+const USUAL_MODE: u32 = 0o755;
+
 /// Returns the program that makes a file system.
 pub(super) fn maker(kind: FileSystem) -> Result<PathBuf, Failure> {
     let (program, package) = kind.maker();
+    find(program, package)
+}
+
+fn find(program: &str, package: &str) -> Result<PathBuf, Failure> {
     programs::find(program).ok_or_else(|| {
         Failure::new(Status::Missing, format!("`{program}` is not installed; install the package {package}"))
     })
@@ -47,7 +57,11 @@ pub(super) fn complete(
     drop(got);
     let opened = Path::new("/dev/mapper").join(&name);
     let made = is_unused(&history, &opened).and_then(|is_unused| {
-        is_unused.then(|| announce("making the file system")).map_or(Ok(()), |()| make(declared, &opened))
+        if !is_unused {
+            return Ok(());
+        }
+        announce("making the file system");
+        make(declared.file_system, &opened, declared.mount.path(), &state::folder(&declared.mount.volume()))
     });
     let closed = cryptsetup.close(&name);
     made.and(closed.map_err(Failure::from))?;
@@ -63,24 +77,54 @@ fn is_unused(history: &History, opened: &Path) -> Result<bool, Failure> {
     Ok(history.is_formatting() || Fill::of(opened, 0..u64::MAX).map_err(unread)? != Fill::Data)
 }
 
-/// Makes the file system. Its root gets the owner of the mount point, so that the service that owns this can write there.
-fn make(declared: &Declaration, opened: &Path) -> Result<(), Failure> {
-    let (user, group) = fs::metadata(declared.mount.path()).map_or((0, 0), |facts| (facts.uid(), facts.gid()));
-    let (program, mut command) = (declared.file_system.maker().0, Command::new(maker(declared.file_system)?));
-    let failed = |what: &dyn std::fmt::Display| Failure::other(format!("`{program}` failed: {what}"));
-    if declared.file_system == FileSystem::Xfs {
-        // Only a prototype file sets the owner. Its first two lines are unused.
-        let prototype = super::state::folder(&declared.mount.volume()).join("prototype");
-        fs::write(&prototype, format!("-\n0 0\nd--755 {user} {group}\n$\n")).map_err(|error| failed(&error))?;
-        command.args(["-q", "-f", "-p"]).arg(prototype);
+/// Makes the file system. Its root gets the owner and the mode of the mount point, which a service may depend on. `folder` is
+/// for temporary files.
+fn make(kind: FileSystem, opened: &Path, mount_point: &Path, folder: &Path) -> Result<(), Failure> {
+    let (user, group, mode) = fs::metadata(mount_point)
+        .map_or((0, 0, DIRECTORY | USUAL_MODE), |facts| (facts.uid(), facts.gid(), facts.mode()));
+    let unwritable = |file| move |error| files::unwritable(file, &error);
+    let prototype = folder.join("prototype");
+    if kind == FileSystem::Xfs {
+        // Only a prototype file sets them. Its first two lines are unused.
+        let text = format!("-\n0 0\nd--{:03o} {user} {group}\n$\n", mode & 0o777);
+        fs::write(&prototype, text).map_err(unwritable(&*prototype))?;
+        run(&maker(kind)?, &["-q", "-f", "-p", &path(&prototype)], opened)?;
     } else {
-        command.args(["-q", "-F", "-E", &format!("root_owner={user}:{group}")]);
+        run(&maker(kind)?, &["-q", "-F", "-E", &format!("root_owner={user}:{group}")], opened)?;
+        if mode != DIRECTORY | USUAL_MODE {
+            let debugfs = find("debugfs", kind.maker().1)?;
+            run(&debugfs, &["-w", "-R", &format!("set_inode_field / mode 0{mode:o}")], opened)?;
+        }
     }
-    let output =
-        command.arg(opened).env("LC_ALL", "C").stdin(Stdio::null()).output().map_err(|error| failed(&error))?;
-    if !output.status.success() {
-        let said: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(300).collect();
-        return Err(failed(&said));
+    File::open(opened).and_then(|file| file.sync_all()).map_err(unwritable(opened))
+}
+
+fn run(program: &Path, options: &[&str], device: &Path) -> Result<(), Failure> {
+    let output = Command::new(program).args(options).arg(device).env("LC_ALL", "C").stdin(Stdio::null()).output();
+    let said = match output {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().chars().take(300).collect(),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::other(format!("{} failed: {said}", path(program))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_private_directory_stays_private() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (folder, volume) = (folder.path(), folder.path().join("volume"));
+        fs::set_permissions(folder, fs::Permissions::from_mode(0o710)).expect("changed");
+        File::create(&volume).and_then(|file| file.set_len(8 << 20)).expect("a file");
+        make(FileSystem::Ext4, &volume, folder, folder).expect("a file system");
+        let shown =
+            Command::new(find("debugfs", "e2fsprogs").expect("debugfs")).args(["-R", "stat /"]).arg(&volume).output();
+        let shown = String::from_utf8_lossy(&shown.expect("it runs").stdout).into_owned();
+        assert!(shown.contains("Type: directory") && shown.contains("Mode:  0710"), "{shown}");
     }
-    File::open(opened).and_then(|file| file.sync_all()).map_err(|error| failed(&error))
 }

@@ -8,6 +8,7 @@ use std::{env, fmt, fs};
 
 use keymesh_agent::passphrase::Passphrase;
 use keymesh_agent::prompts::release::{Delay, Request, Source};
+use keymesh_agent::systemd;
 use keymesh_client::disks::{DiskName, MountPoint};
 use serde::Serialize;
 
@@ -65,20 +66,33 @@ pub(super) fn is_mounted(mount: &MountPoint) -> String {
 pub fn all(common: &Common) -> (Vec<DiskState>, Vec<Finding>) {
     let (mut states, mut findings) = (Vec::new(), Vec::new());
     for declared in Declaration::all(common) {
-        match declared.map(|declared| DiskState::of(&declared)) {
-            Ok(state) => {
+        match declared {
+            Ok(declared) => {
+                let state = DiskState::of(&declared);
                 findings.push(match &state.waits {
                     None => Check::Disks.ok(&state),
                     Some(reason) => {
                         Check::Disks.problem(format!("{} is not mounted from {}", state.mount, state.disk), reason)
                     }
                 });
+                findings.extend(unknown_services(&declared));
                 states.push(state);
             }
             Err(failure) => findings.push(Check::Disks.problem("a declaration cannot be read", failure.text)),
         }
     }
     (states, findings)
+}
+
+/// Returns a warning for each declared service that does not exist. The one that the user meant would not wait for the mount.
+pub(super) fn unknown_services(declared: &Declaration) -> Vec<Finding> {
+    let unknown = declared.services.iter().filter(|service| systemd::is_unknown(&service.to_string()));
+    let remedy = "install it, or declare the disk again with the right --service";
+    unknown
+        .map(|service| {
+            Check::Disks.warning(format!("{service}, which {} is to start, does not exist", declared.mount), remedy)
+        })
+        .collect()
 }
 
 pub(super) fn folder(volume: &str) -> PathBuf {

@@ -24,7 +24,7 @@ use crate::commands::failure::Failure;
 use crate::commands::joined::{Joined, OwnKeyring, Record as _};
 use crate::commands::key::get;
 use crate::commands::options::{Common, WantedKey};
-use crate::commands::report::CommandResult;
+use crate::commands::report::{CommandResult, path};
 use crate::commands::settings::Settings;
 use crate::commands::volume::occupied::{Overwrite, with_advice};
 use crate::commands::volume::opener::checked_key;
@@ -109,9 +109,9 @@ impl NewDisk<'_> {
         if self.target.purpose == Purpose::Volume {
             self.note(History::complete)?;
         }
-        if let Some(path) = own_path {
-            report.text = format!("generated {path}\n{}", report.text);
-            report.json["key_path"] = path.into();
+        if let Some(name) = own_path {
+            report.text = format!("generated {name}\n{}", report.text);
+            report.json["key_path"] = name.into();
         }
         Ok(report)
     }
@@ -141,6 +141,9 @@ impl NewDisk<'_> {
                 }
                 _ => String::new(),
             };
+            if file.key.is_none() && unprepared.fill.is_some() && history.was_completed() {
+                failure.text += &format!("\nKEY is one of the keys in {}", path(self.common.config_path()));
+            }
             failure
         })
     }

@@ -223,8 +223,7 @@ pub(super) fn close(common: &Common, which: &OpenVolume) -> CommandResult {
             None => error.into(),
         });
     }
-    settings
-        .warn(systemd::note_closed(&mapping.name).err().map(|error| format!("systemd cannot open it again: {error}")));
+    settings.warn(systemd::note_closed(&mapping.name).err().map(|error| format!("the volume is closed, but {error}")));
     let text = format!("{} is closed", path(&device));
     Ok(Report::new(text, json!({ "name": mapping.name, "open": false }), settings.warnings))
 }

@@ -77,6 +77,7 @@ pub(super) const RECOVERY: Step<FirstBoot> = Step {
         member.run(&format!("keymesh-agent volume recovery --file {device} --save recovery.txt"))?;
 
         member.run(&format!("{CLOSE}\n{IS_CLOSED}"))?;
+        member.run("sleep 3; if grep ' cryptsetup: ' /proc/keys; then exit 1; fi")?;
         member.run("systemctl start srv-data.mount")?;
         expect_reopened(member, "after `volume close`", report)?;
 

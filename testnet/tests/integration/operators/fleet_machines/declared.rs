@@ -24,7 +24,7 @@ const MACHINE: &str = r#"
     for file in system-generators/systemd-cryptsetup-generator system/keymesh-disk@.service; do
         install -D /dev/null "/usr/lib/systemd/$file"
     done
-    printf '#!/bin/sh\necho "$*" >>/run/calls\n[ "$1" != is-active ]\n' >/usr/sbin/systemctl
+    printf '#!/bin/sh\necho "$*" >>/run/calls\n[ "$1" != show ] || echo not-found\n[ "$1" != is-active ]\n' >/usr/sbin/systemctl
     chmod 755 /usr/sbin/systemctl
     # No volume gets finished, whether or not this kernel can open one.
     ln -s /bin/false /usr/sbin/mkfs.ext4
@@ -115,7 +115,7 @@ fn the_commands_of_the_readme_declare_disks() {
     assert_eq!(added["role_policy"]["Statement"][0]["Action"], "sts:GetWebIdentityToken");
     member.run("bash web.user-data; sh /etc/keymesh/setup");
     member.refuses("touch /srv/data/file", "not permitted");
-    assert!(member.run("cat /run/calls").ends_with("start --no-block -- srv-data.mount\n"));
+    assert!(member.run("cat /run/calls").contains("start --no-block -- srv-data.mount\n"));
     assert!(member.run("cat /etc/fstab").starts_with("/dev/mapper/srv_data /srv/data "));
 
     // The stand-ins have other addresses than the cloud's services.
@@ -127,6 +127,7 @@ fn the_commands_of_the_readme_declare_disks() {
     let status: Value = serde_json::from_str(&member.run("keymesh-agent --json status")).expect("JSON");
     assert_eq!((&status["fleet"]["name"], &status["disks"][0]["mounted"]), (&"web".into(), &false.into()));
     assert!(text(&status["disks"][0]["waits"]).contains("aws:sdf"), "{status}");
+    assert!(member.run("keymesh-agent status").contains("app.service, which /srv/data is to start, does not exist"));
     let calls = member.run(": >/run/calls; bash web.user-data; sh /etc/keymesh/setup; cat /run/calls");
     assert!(!calls.contains("restart") && !calls.contains("reload"), "a later boot changes nothing: {calls}");
 
