@@ -70,7 +70,13 @@ pub fn revoke(serial: i32) -> io::Result<()> {
 /// # Errors
 /// The kernel's error.
 pub(crate) fn clear_systemd_cache() -> io::Result<()> {
-    match calls::find_of_user(c"cryptsetup").and_then(calls::invalidate) {
+    remove_of_user(c"cryptsetup")
+}
+
+fn remove_of_user(name: &std::ffi::CStr) -> io::Result<()> {
+    // Only a thread that has the key in one of its keyrings may remove it, and a login's session need not have the user's.
+    calls::link_user_to_thread()?;
+    match calls::find_of_user(name).and_then(calls::invalidate) {
         Err(error) if is_gone(&error) => Ok(()),
         done => done,
     }
@@ -177,6 +183,18 @@ mod calls {
         result(unsafe { libc::syscall(libc::SYS_keyctl, SEARCH, USER_KEYRING, c"user".as_ptr(), name.as_ptr(), 0) })
     }
 
+    pub(super) fn link_user_to_thread() -> io::Result<()> {
+        keyctl(LINK, USER_KEYRING, THREAD_KEYRING as u32)
+    }
+
+    /// Gives this thread an empty session keyring, as systemd does for services.
+    #[cfg(test)]
+    pub(super) fn leave_session() -> io::Result<()> {
+        const JOIN_SESSION: c_int = 1;
+        // SAFETY: without a name, the call reads no memory.
+        result(unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION, std::ptr::null::<libc::c_char>()) }).map(drop)
+    }
+
     pub(super) fn link_to_user(serial: i32) -> io::Result<()> {
         keyctl(LINK, serial, USER_KEYRING as u32)
     }
@@ -202,6 +220,20 @@ mod tests {
         let error = user_in(&passwd, "pax").expect_err("unknown");
         assert!(error.contains("`pax`"), "{error}");
         assert!(user_in(&passwd, "broken").is_err());
+    }
+
+    #[test]
+    fn a_key_of_the_user_is_removed_from_any_session() {
+        let name = &std::ffi::CString::new(format!("keymesh-test-{}", std::process::id())).expect("a name");
+        let in_thread = |work: &(dyn Fn() -> io::Result<()> + Sync)| {
+            std::thread::scope(|scope| scope.spawn(work).join().expect("it ends"))
+        };
+        let add = || {
+            calls::add_to_thread(name, b"x").and_then(|key| calls::set_timeout(key, 60).and(calls::link_to_user(key)))
+        };
+        in_thread(&add).expect("added");
+        in_thread(&|| calls::leave_session().and_then(|()| remove_of_user(name))).expect("removed");
+        assert!(calls::find_of_user(name).is_err_and(|error| is_gone(&error)));
     }
 
     #[test]

@@ -133,6 +133,8 @@ fn the_commands_of_the_readme_declare_disks() {
 
     let single = Machine::start(&scene, 2);
     scene.admin("evidence trust --join-tokens");
+    // This tenant has other keyrings, so no command creates the default one.
+    scene.admin("keyring create default/keys --class quorum");
     scene.admin(&in_readme("keymesh machine add"));
     single.run(&format!("{} --no-block", in_readme("keymesh-agent join")));
     single.waits_because("aws:sdf does not exist");
