@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use keymesh::keyfile::{self, KeyKind};
+use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_testnet::tool::Tool;
 use serde::Serialize;
 

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
-use keymesh::config::ConfigError;
-use keymesh::disk::error::DiskError;
-use keymesh::keyfile::KeyFileError;
 use keymesh_agent::error::ClientError;
 use keymesh_agent::quorum::QuorumError;
 use keymesh_custody::{CapsuleError, DecodeError};
+use keymesh_server::config::ConfigError;
+use keymesh_server::disk::error::DiskError;
+use keymesh_server::keyfile::KeyFileError;
 use keymesh_testnet::error::TestnetError;
 use keymesh_testnet::metadata::SignerError;
 use keymesh_testnet::protocols::RequestError;

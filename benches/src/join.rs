@@ -7,12 +7,12 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh::config::Config;
-use keymesh::disk::cold_store::put_link;
-use keymesh::disk::{Batch, DataDir, RedbStore, Store as _};
-use keymesh::keyfile::{self, KeyKind};
 use keymesh_agent::system::{random_bytes, wall};
 use keymesh_mesh::state::authority::{ChainLink, EVERY_DOCUMENT};
+use keymesh_server::config::Config;
+use keymesh_server::disk::cold_store::put_link;
+use keymesh_server::disk::{Batch, DataDir, RedbStore, Store as _};
+use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_testnet::error::TestnetError;
 use keymesh_testnet::topology::FOUR_CLOUDS;
 use keymesh_wire::api::DocumentStatus;

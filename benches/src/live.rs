@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh::config::{Addresses, Config, TenantCreators};
-use keymesh::keyfile::{self, KeyKind};
 use keymesh_agent::client::{Client, Session, Trust};
 use keymesh_agent::enrol::Evidence;
 use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_server::config::{Addresses, Config, TenantCreators};
+use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::metadata::{InstanceSpec, Signer, make_signer, sign_document, wall_now};
 use keymesh_testnet::testnet::Testnet;

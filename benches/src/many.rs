@@ -5,21 +5,21 @@
 //! directory twice, because the first start computes the archive. Then more keys are submitted one by one.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh::config::{Addresses, Config, TenantCreators};
-use keymesh::disk::cold_store::put_link;
-use keymesh::disk::{Batch, DataDir, OpenedCiphertexts, Store};
-use keymesh::keyfile::{self, KeyKind};
 use keymesh_agent::client::{Client, Trust};
 use keymesh_agent::system::{random_bytes, randomness, wall};
 use keymesh_mesh::state::authority::{ChainLink, EVERY_DOCUMENT};
+use keymesh_server::config::{Addresses, Config, TenantCreators};
+use keymesh_server::disk::cold_store::put_link;
+use keymesh_server::disk::{Batch, DataDir, OpenedCiphertexts, Store};
+use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::metadata::make_signer;
+use keymesh_testnet::topology::local_addresses;
 use keymesh_wire::body::{BlockMessage, BlockStatement, Body, GenerationRef, NewKey, NodeCard, WrappedVersion};
 use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId, Nonce, VersionId};
 use keymesh_wire::sign::Identity;
@@ -156,9 +156,8 @@ fn write_folder(folder: &Path, many: usize) -> Result<Written, BenchError> {
         mesh.sign(&Body::AdmitNode(card.clone()), &people.ann, wall())?;
     }
     let id = MeshId::from(mesh.id());
-    let free = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|socket| socket.local_addr());
-    let address = || free().map_err(BenchError::io("find a free port at", "127.0.0.1"));
-    let listen = Addresses { mesh: address()?, door: address()? };
+    let [mesh_address, door] = local_addresses()?;
+    let listen = Addresses { mesh: mesh_address, door };
     let zone = "aws/eu-west-1a".parse().map_err(|_| BenchError::Unexpected("this is a zone"))?;
     let mut config = Config::new(folder, id, "n1".to_owned(), zone, listen);
     config.new_tenants = Some(TenantCreators::Anyone);

@@ -10,8 +10,8 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh::disk::audit_log::{Records, log_id};
 use keymesh_agent::client::Session;
+use keymesh_server::disk::audit_log::{Records, log_id};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId};

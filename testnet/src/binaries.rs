@@ -62,35 +62,9 @@ impl Binaries {
         if let Some(folder) = env::var_os("KEYMESH_PROGRAMS") {
             return Self::in_folder(Path::new(&folder));
         }
-        let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let workspace = workspace();
-        let mut command = Command::new(&cargo);
-        command.current_dir(&workspace);
-        command.args(["build", "--message-format=json-render-diagnostics", "--bins"]);
-        command.args(["-p", "keymesh", "-p", "keymesh-agent", "-p", "keymesh-gateway", "-p", "keymesh-testnet"]);
-        command.args(["-p", "keymesh-appliance"]);
-        if !cfg!(debug_assertions) {
-            command.arg("--release");
-        }
-        if let Some(target) = target_folder() {
-            command.arg("--target-dir").arg(target);
-        }
-        // Remove the variables that cargo set for this program's package. Otherwise build scripts that watch them (such
-        // as ring's) run again here, and again in the next build outside.
-        let describes_this_package = |name: &str| {
-            let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_", "CARGO_PRIMARY_"];
-            prefixes.iter().any(|prefix| name.starts_with(prefix)) || name == "CARGO_TARGET_TMPDIR"
-        };
-        for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_this_package)) {
-            command.env_remove(name);
-        }
-        command.stderr(Stdio::inherit()).stdin(Stdio::null());
-        let output = command.output().map_err(TestnetError::io("start", PathBuf::from(&cargo)))?;
-        if !output.status.success() {
-            return Err(TestnetError::Build { status: output.status });
-        }
+        let messages = cargo_build(&[])?;
         let mut found = NAMES.map(|_| None);
-        for line in output.stdout.split(|byte| *byte == b'\n') {
+        for line in messages.split(|byte| *byte == b'\n') {
             let Ok(message) = serde_json::from_slice::<Value>(line) else { continue };
             let Some(program) = message["executable"].as_str() else { continue };
             let place = NAMES.iter().position(|name| message["target"]["name"] == **name);
@@ -99,8 +73,7 @@ impl Binaries {
             }
         }
         let [keymesh, agent, metadata, gateway] = found;
-        let there =
-            |path: Option<PathBuf>, program| path.ok_or(TestnetError::NoProgram { program, path: workspace.clone() });
+        let there = |path: Option<PathBuf>, program| path.ok_or(TestnetError::NoProgram { program, path: workspace() });
         Ok(Self {
             keymesh: there(keymesh, NAMES[0])?,
             agent: there(agent, NAMES[1])?,
@@ -108,6 +81,15 @@ impl Binaries {
             gateway: there(gateway, NAMES[3])?,
             are_built_here: true,
         })
+    }
+
+    /// Returns the path of `keymesh-appliance`, which only one scenario needs. Builds it if the others were built here.
+    pub(crate) fn appliance(&self) -> Result<PathBuf, TestnetError> {
+        const NAME: &str = "keymesh-appliance";
+        if self.are_built_here {
+            cargo_build(&[NAME])?;
+        }
+        Ok(self.keymesh.with_file_name(NAME))
     }
 
     /// Uses the programs in `folder`.
@@ -140,6 +122,44 @@ impl Binaries {
             gateway: folder.join(gateway),
             are_built_here: false,
         })
+    }
+}
+
+/// Builds the programs of a test network and of the packages `others`. Returns cargo's messages, one on each line.
+fn cargo_build(others: &[&str]) -> Result<Vec<u8>, TestnetError> {
+    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let mut command = Command::new(&cargo);
+    command.current_dir(workspace());
+    command.args(["build", "--message-format=json-render-diagnostics", "--bins"]);
+    command.args(["-p", "keymesh", "-p", "keymesh-agent", "-p", "keymesh-gateway", "-p", "keymesh-testnet"]);
+    command.args(others.iter().flat_map(|package| ["-p", package]));
+    command.args(["--profile", &profile()]);
+    if let Some(target) = target_folder() {
+        command.arg("--target-dir").arg(target);
+    }
+    // Remove the variables that cargo set for this program's package. Otherwise build scripts that watch them (such
+    // as ring's) run again here, and again in the next build outside.
+    let describes_this_package = |name: &str| {
+        let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_", "CARGO_CRATE_", "CARGO_PRIMARY_"];
+        prefixes.iter().any(|prefix| name.starts_with(prefix)) || name == "CARGO_TARGET_TMPDIR"
+    };
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_this_package)) {
+        command.env_remove(name);
+    }
+    command.stderr(Stdio::inherit()).stdin(Stdio::null());
+    let output = command.output().map_err(TestnetError::io("start", PathBuf::from(&cargo)))?;
+    if !output.status.success() {
+        return Err(TestnetError::Build { status: output.status });
+    }
+    Ok(output.stdout)
+}
+
+/// Returns the profile with which cargo built this program. It cannot tell `test` from `dev`, so `.ci/runner` names the
+/// profile of tests in `KEYMESH_PROFILE`.
+pub(crate) fn profile() -> String {
+    match cfg!(debug_assertions) {
+        true => env::var("KEYMESH_PROFILE").unwrap_or_else(|_| "dev".to_owned()),
+        false => "release".to_owned(),
     }
 }
 

@@ -15,9 +15,6 @@ use crate::error::{TestnetError, promised};
 use crate::setup::Tenant;
 use crate::testnet::{Node, TIMEOUT, Testnet};
 
-/// Polling interval for a root's status.
-const POLL_INTERVAL: Duration = Duration::from_millis(150);
-
 /// The duration of each step of a resharing, in milliseconds since its proposal had all endorsements, by the nodes'
 /// clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +152,6 @@ impl Testnet {
             if committee["epoch"] == epoch && holds {
                 return Ok(Ok(()));
             }
-            std::thread::sleep(POLL_INTERVAL);
             Ok(Err(format!("epoch {}, missing {:?}, changes {}", committee["epoch"], missing, root["changes"])))
         })?;
         Ok(committee)

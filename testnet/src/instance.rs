@@ -2,12 +2,10 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use keymesh_mesh::evidence::rfc3339;
 use keymesh_wire::time::WallTime;
@@ -19,6 +17,7 @@ use crate::process::Process;
 use crate::testnet::{TIMEOUT, Testnet};
 use crate::tool::{Answer, Json, Tool};
 use crate::tpm::Tpm;
+use crate::{ports, wait};
 
 /// The AWS account of all instances.
 pub const ACCOUNT: &str = "123456789012";
@@ -35,6 +34,9 @@ pub const TICKET_ATTRIBUTE: &str = "keymesh-ticket";
 
 /// The file in an instance's directory with what Azure's metadata service returns about its processor.
 pub const CHIP_FILE: &str = "chip";
+
+/// The agent's exit status if no node answered in time.
+pub(crate) const NO_ANSWER: i32 = 4;
 
 /// The parameters of a new instance.
 #[derive(Debug, Clone, Copy)]
@@ -74,9 +76,7 @@ impl AwsMachine {
 
     /// Starts its metadata service after an earlier run has ended, and gives the agent the new address.
     pub fn resume(self, net: &Testnet) -> Result<Process, TestnetError> {
-        let mut machine =
-            Machine { cloud: None, name: self.name, id: self.id, zone: self.zone, listen: None, starts: 0 };
-        let (process, url) = machine.serve_metadata(net, wall_now())?;
+        let (process, url) = Machine::new(None, self.name, self.id, self.zone)?.serve_metadata(net)?;
         let config = self.config(net);
         let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
         let line = |line: &str| match line.starts_with("metadata =") {
@@ -106,7 +106,29 @@ pub struct Instance {
     machine: Machine,
 }
 
-/// Facts that the metadata service reports and that never change during an instance's life.
+/// An [`Instance`] without its metadata service.
+#[derive(Debug, Clone)]
+pub(crate) struct StoppedInstance {
+    subject: String,
+    identity: PathBuf,
+    agent_id: String,
+    config: PathBuf,
+    dir: PathBuf,
+    ticket: PathBuf,
+    agent: Tool,
+    machine: Machine,
+}
+
+impl StoppedInstance {
+    /// Starts its metadata service, which reports the same facts as before.
+    pub(crate) fn start(&self, net: &Testnet) -> Result<Instance, TestnetError> {
+        let Self { subject, identity, agent_id, config, dir, ticket, agent, mut machine } = self.clone();
+        let (metadata, _) = machine.serve_metadata(net)?;
+        Ok(Instance { subject, identity, agent_id, config, dir, ticket, agent, metadata, machine })
+    }
+}
+
+/// Facts that the metadata service reports.
 #[derive(Debug, Clone, Copy)]
 struct Machine {
     /// `None` for AWS.
@@ -114,8 +136,9 @@ struct Machine {
     name: &'static str,
     id: &'static str,
     zone: &'static str,
+    launched: WallTime,
     /// The address of its metadata service.
-    listen: Option<SocketAddr>,
+    listen: SocketAddr,
     /// Number of starts of the metadata service.
     starts: u32,
 }
@@ -156,9 +179,8 @@ impl Instance {
             "--out".as_ref(),
             ticket.as_os_str(),
         ])?;
-        let mut machine =
-            Machine { cloud, name: launch.name, id: launch.id, zone: launch.zone, listen: None, starts: 0 };
-        let (metadata, url) = machine.serve_metadata(net, wall_now())?;
+        let mut machine = Machine::new(cloud, launch.name, launch.id, launch.zone)?;
+        let (metadata, url) = machine.serve_metadata(net)?;
         let mesh = net.mesh.map(|mesh| mesh.to_string()).unwrap_or_default();
         let nodes = serde_json::to_string(&net.doors(launch.nodes)).unwrap_or_default();
         let text = format!(
@@ -173,13 +195,20 @@ impl Instance {
     /// Stops and starts the instance, so that its identity document has another launch time.
     pub fn restart(&mut self, net: &Testnet, launched: WallTime) -> Result<(), TestnetError> {
         self.metadata.kill();
-        self.metadata = self.machine.serve_metadata(net, launched)?.0;
+        self.machine.launched = launched;
+        self.metadata = self.machine.serve_metadata(net)?.0;
         Ok(())
+    }
+
+    /// Ends its metadata service.
+    pub(crate) fn stop(self) -> StoppedInstance {
+        let Self { subject, identity, agent_id, config, dir, ticket, agent, metadata: _, machine } = self;
+        StoppedInstance { subject, identity, agent_id, config, dir, ticket, agent, machine }
     }
 
     /// The address of its metadata service.
     pub fn metadata_address(&self) -> Option<SocketAddr> {
-        self.machine.listen
+        Some(self.machine.listen)
     }
 
     /// Deletes the agent's key and creates a new one. Returns the id of the deleted one.
@@ -284,8 +313,19 @@ fn without_key(mut answer: Answer) -> Answer {
 }
 
 impl Machine {
+    /// Returns a machine that is launched now.
+    fn new(
+        cloud: Option<Cloud>,
+        name: &'static str,
+        id: &'static str,
+        zone: &'static str,
+    ) -> Result<Self, TestnetError> {
+        let listen = ports::address(Ipv4Addr::LOCALHOST)?;
+        Ok(Self { cloud, name, id, zone, launched: wall_now(), listen, starts: 0 })
+    }
+
     /// Starts the metadata service, at the same address each time.
-    fn serve_metadata(&mut self, net: &Testnet, launched: WallTime) -> Result<(Process, String), TestnetError> {
+    fn serve_metadata(&mut self, net: &Testnet) -> Result<(Process, String), TestnetError> {
         let mut command = Command::new(&net.binaries.metadata);
         command.arg("--key-file").arg(net.dir.join(SIGNER_FILE));
         let (region, zone) = match self.cloud {
@@ -304,12 +344,10 @@ impl Machine {
             ("--zone", zone),
             ("--instance", self.id),
             ("--image", IMAGE),
-            ("--pending", &rfc3339::format(launched)),
+            ("--pending", &rfc3339::format(self.launched)),
+            ("--listen", &self.listen.to_string()),
         ] {
             command.arg(flag).arg(value);
-        }
-        if let Some(listen) = self.listen {
-            command.arg("--listen").arg(listen.to_string());
         }
         self.starts += 1;
         let name = match self.starts {
@@ -320,20 +358,12 @@ impl Machine {
         // Its first line has the address.
         fs::write(&log, "").map_err(TestnetError::io("write", &log))?;
         let mut process = Process::spawn(&name, command, &log)?;
-        let until = Instant::now() + TIMEOUT;
-        loop {
+        let url = wait::until(&format!("the address of {name}"), TIMEOUT, || {
+            process.expect_running()?;
             let said = fs::read_to_string(&log).unwrap_or_default();
             let first: Value = said.lines().next().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_default();
-            if let Some(url) = first["url"].as_str() {
-                self.listen = url.strip_prefix("http://").and_then(|address| address.parse().ok());
-                return Ok((process, url.to_owned()));
-            }
-            process.expect_running()?;
-            if Instant::now() > until {
-                let what = format!("the address of {name}");
-                return Err(TestnetError::Waited { what, seconds: TIMEOUT.as_secs(), last: said });
-            }
-            thread::sleep(Duration::from_millis(5));
-        }
+            Ok(first["url"].as_str().map(str::to_owned).ok_or(said))
+        })?;
+        Ok((process, url))
     }
 }

@@ -9,6 +9,7 @@
 //! | Which scenarios do `keymesh-testnet list` and `run NAME` know? | [`scenario`] |
 //! | How does `keymesh-testnet lives` choose and check random steps? | [`lives`] |
 //! | What does the mesh of `keymesh-testnet up` contain? | [`evaluation`] |
+//! | How does a test get a mesh, get ports, and wait? | [`ready_mesh`], [`ports`], [`wait`] |
 //! | How are machines booted? | [`guest`] |
 //! | How are planned meshes tested? | [`planned`], with the answers in `testnet/plans/` |
 //! | How do scenarios use gateways? | [`clients`], [`protocols`]; real clients in `testnet/clients/run.sh` |
@@ -40,6 +41,7 @@ pub mod outputs;
 pub mod packages;
 pub mod planned;
 mod planned_crash;
+pub mod ports;
 pub mod process;
 pub mod protocols;
 pub mod ready_mesh;
@@ -56,3 +58,4 @@ pub mod tool;
 pub mod topology;
 pub mod tpm;
 pub mod volume_machine;
+pub mod wait;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, Once, PoisonError};
 use std::{env, fs};
 
 use crate::binaries::{target_folder, workspace};
@@ -13,11 +14,15 @@ pub fn user_tools() -> Option<PathBuf> {
     env::var_os("KEYMESH_TOOLS").map(PathBuf::from)
 }
 
+/// Held while a test looks for a program or installs it, because a program appears before the rest of its package.
+static INSTALLING: Mutex<()> = Mutex::new(());
+
 /// Ensures that `program` can be run. If necessary, installs Debian's `package` as root, or unpacks it in [`user_tools`].
 ///
 /// # Errors
 /// [`TestnetError::Missing`] with the package if the program is missing and could not be installed.
 pub fn ensure(program: &'static str, package: &'static str) -> Result<(), TestnetError> {
+    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     // An unpacked program counts only when the rest of its package is there, too.
     let is_unfinished = |path: &PathBuf| {
         user_tools().is_some_and(|tools| path.starts_with(&tools) && !tools.join(package).join("complete").exists())
@@ -39,8 +44,7 @@ pub fn ensure(program: &'static str, package: &'static str) -> Result<(), Testne
         return Err(missing);
     }
     eprintln!("{program} is missing: installing {package}");
-    // Outdated package lists contain download addresses that no longer exist.
-    let _updated = apt(&["update", "-q"]);
+    update_lists();
     let installed = apt(&["install", "-y", "-q", "--no-install-recommends", package]);
     if installed && is_installed(program) { Ok(()) } else { Err(missing) }
 }
@@ -57,6 +61,7 @@ pub fn unpacked(program: &'static str, package: &'static str) -> Result<PathBuf,
     if let Some(installed) = find(program) {
         return Ok(installed);
     }
+    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     let tools = target_folder().unwrap_or_else(env::temp_dir).join("tools");
     let folder = tools.join(package);
     let unpacked = || {
@@ -69,21 +74,28 @@ pub fn unpacked(program: &'static str, package: &'static str) -> Result<PathBuf,
     eprintln!("{program} is missing: unpacking {package}");
     fs::create_dir_all(&tools).map_err(TestnetError::io("make", &tools))?;
     let work = tempfile::tempdir_in(&tools).map_err(TestnetError::io("make a directory in", &tools))?;
-    // Outdated package lists contain download addresses that no longer exist.
-    let _updated = apt(&["update", "-q"]);
+    update_lists();
     let mut command = Command::new("sh");
     command.args(["-c", "apt-get download -q \"$0\" && dpkg-deb -x \"$0\"_*.deb unpacked", package]);
     command.current_dir(work.path()).stdin(Stdio::null()).stdout(Stdio::null());
     if command.status().is_ok_and(|status| status.success()) {
-        // This fails if another test has unpacked it in the meantime.
+        // This fails if another process has unpacked it in the meantime.
         let _ = fs::rename(work.path().join("unpacked"), &folder);
     }
     unpacked().ok_or(TestnetError::Missing { program, package })
 }
 
+/// Updates the package lists once, because outdated ones contain download addresses that no longer exist.
+fn update_lists() {
+    static UPDATED: Once = Once::new();
+    UPDATED.call_once(|| {
+        let _ = apt(&["update", "-q"]);
+    });
+}
+
 fn apt(arguments: &[&str]) -> bool {
     let mut command = Command::new("apt-get");
-    // Another test may be installing something.
+    // Another process may be installing something.
     command.args(["-o", "DPkg::Lock::Timeout=120"]);
     command.args(arguments).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null()).stdout(Stdio::null());
     command.status().is_ok_and(|status| status.success())

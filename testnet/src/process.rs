@@ -10,13 +10,14 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keymesh_agent::metadata::NO_DEFAULT_ADDRESSES;
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::sys::wait::waitpid;
+use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::Pid;
 
 use crate::error::TestnetError;
@@ -150,15 +151,9 @@ impl Process {
     pub fn stop(&mut self, within: Duration) -> bool {
         self.resume();
         self.signal(Signal::SIGTERM);
-        let until = Instant::now() + within;
-        while Instant::now() < until {
-            if self.ended().is_some() {
-                return true;
-            }
-            thread::sleep(Duration::from_millis(5));
-        }
+        let is_in_time = self.ended().is_some() || ends_within(&self.child, within);
         self.kill();
-        false
+        is_in_time
     }
 
     /// Pauses it (`SIGSTOP`) until [`Process::resume`].
@@ -188,6 +183,19 @@ impl Drop for Process {
             self.kill();
         }
     }
+}
+
+/// Waits until a child has ended, and returns false if it still runs after `within`. The child must not be reaped yet, and
+/// the caller has to reap it.
+pub(crate) fn ends_within(child: &Child, within: Duration) -> bool {
+    let Ok(pid) = i32::try_from(child.id()) else { return false };
+    let (ended, has_ended) = mpsc::channel();
+    thread::spawn(move || {
+        let wait = || waitid(Id::Pid(Pid::from_raw(pid)), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+        while wait() == Err(Errno::EINTR) {}
+        let _ = ended.send(());
+    });
+    has_ended.recv_timeout(within).is_ok()
 }
 
 /// Describes how a process ended.
@@ -234,11 +242,7 @@ mod tests {
     }
 
     fn eventually(condition: impl Fn() -> bool) -> bool {
-        let until = Instant::now() + TIMEOUT;
-        while !condition() && Instant::now() < until {
-            thread::sleep(Duration::from_millis(5));
-        }
-        condition()
+        crate::wait::until("the condition", TIMEOUT, || Ok(condition().then_some(()).ok_or_else(String::new))).is_ok()
     }
 
     #[test]

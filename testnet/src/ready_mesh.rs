@@ -1,5 +1,7 @@
 //! A mesh that is ready for releases, for benchmarks, tests and experiments.
 
+mod copies;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -45,18 +47,18 @@ impl ReadyMesh {
     }
 
     /// Like [`ReadyMesh::start`], on the quickstart's three nodes, with a threshold of 2 of 3 and a lease time of one
-    /// minute.
+    /// minute. It is a copy of a mesh that this process has founded, so its nodes have restarted once.
     pub fn small(binaries: Binaries) -> Result<Self, TestnetError> {
-        Self::start_on(
-            Testnet::new(binaries, &THREE_NODES, None)?,
-            &["2 of n1 n2 n3"],
-            &[],
-            None,
-            Duration::from_secs(60),
-        )
+        copies::start(binaries, Self::found_small)
     }
 
-    /// Like [`ReadyMesh::small`], with a fourth node that has the tenant but no share of its root, and with a root that
+    /// Like [`ReadyMesh::small`], but founds a new mesh.
+    pub fn found_small(binaries: Binaries) -> Result<Self, TestnetError> {
+        let net = Testnet::new(binaries, &THREE_NODES, None)?;
+        Self::start_on(net, &["2 of n1 n2 n3"], &[], None, Duration::from_secs(60))
+    }
+
+    /// Like [`ReadyMesh::found_small`], with a fourth node that has the tenant but no share of its root, and with a root that
     /// needs the votes of all custodians, as small roots of 0.1.0 do.
     pub fn small_with_spare(binaries: Binaries) -> Result<Self, TestnetError> {
         let net = Testnet::new(binaries, &THREE_NODES_AND_ONE, None)?;

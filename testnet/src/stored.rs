@@ -6,18 +6,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::binaries::Binaries;
 use crate::error::TestnetError;
-use crate::packages;
 use crate::process::Process;
 use crate::testnet::{RESPONSE_TIME, TIMEOUT};
 use crate::tool::Tool;
+use crate::{packages, wait};
 
 #[derive(Debug)]
 pub struct StoredMesh {
@@ -101,22 +99,16 @@ impl StoredMesh {
     /// # Errors
     /// [`TestnetError`] with the last answer if this takes longer than [`TIMEOUT`].
     pub fn wait_connected(&self) -> Result<(), TestnetError> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        wait::until("connections between all nodes", TIMEOUT, || {
             let answer = self.people.run(["status"])?;
             let nodes = answer.printed().value["nodes"].as_array().cloned().unwrap_or_default();
             let reaches_all = |node: &Value| {
                 let peers = node["peers"].as_array().map_or(&[][..], Vec::as_slice);
                 peers.iter().filter(|peer| peer["reachable"] == true).count() == 2
             };
-            if nodes.len() == 3 && nodes.iter().all(reaches_all) {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                return Err(answer.failed());
-            }
-            thread::sleep(Duration::from_millis(100));
-        }
+            let are_connected = nodes.len() == 3 && nodes.iter().all(reaches_all);
+            Ok(if are_connected { Ok(()) } else { Err(answer.failed().to_string()) })
+        })
     }
 }
 

@@ -10,7 +10,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_agent::client::{Client, Trust};
@@ -26,6 +25,7 @@ use crate::netns::Namespace;
 use crate::process::Process;
 use crate::tool::{Json, Tool};
 use crate::topology::{self, Addresses, Place};
+use crate::wait;
 
 /// Time limit for what takes seconds on an idle machine, such as the start of a node or a new block. Other tests may
 /// use the machine at the same time, and a long limit costs nothing if the test passes.
@@ -34,8 +34,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(180);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The option with which the command line waits as long for a response.
 pub const RESPONSE_TIME: &str = "--timeout=30s";
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub struct Node {
@@ -132,6 +130,14 @@ impl Testnet {
         let nodes = places.iter().zip(topology::addresses(places.len())?);
         let nodes = nodes.map(|(place, addresses)| Node::new(*place, addresses, &dir)).collect();
         Ok(Self { temporary, ..Self::of(binaries, dir, nodes) })
+    }
+
+    /// Like [`Testnet::of`], but creates `dir` as a temporary directory.
+    pub(crate) fn temporary_at(binaries: Binaries, dir: &Path, nodes: Vec<Node>) -> Result<Self, TestnetError> {
+        let (parent, name) = (dir.parent().unwrap_or(dir), dir.file_name().unwrap_or_default());
+        let made = tempfile::Builder::new().prefix(name).rand_bytes(0).tempdir_in(parent);
+        let temporary = Some(made.map_err(TestnetError::io("make", dir))?);
+        Ok(Self { temporary, ..Self::of(binaries, dir.to_owned(), nodes) })
     }
 
     /// Returns the mesh of these nodes, whose files are in `dir`. It starts nothing, and never removes the directory.
@@ -310,7 +316,7 @@ impl Testnet {
     /// Chooses a directory and addresses for one more node. Returns its index.
     fn add(&mut self, place: Place) -> Result<usize, TestnetError> {
         let index = self.nodes.len();
-        let addresses = topology::addresses(index + 1)?[index];
+        let addresses = topology::addresses_of(index)?;
         self.nodes.push(Node::new(place, addresses, &self.dir));
         Ok(index)
     }
@@ -532,8 +538,7 @@ impl Testnet {
         Ok(Value::Object(all.collect()))
     }
 
-    /// Polls `look` until it returns `Ok(Ok(()))`. Until then it returns `Ok(Err(_))` with what it observed. If a node
-    /// does not answer, `look` is called again.
+    /// Like [`wait::until`], but also calls `look` again if a node does not answer. Returns how long it took.
     ///
     /// # Errors
     /// [`TestnetError::Waited`] with the last observation.
@@ -544,18 +549,11 @@ impl Testnet {
         mut look: impl FnMut() -> Result<Result<(), String>, TestnetError>,
     ) -> Result<Duration, TestnetError> {
         let started = Instant::now();
-        loop {
-            let seen = match look() {
-                Ok(Ok(())) => return Ok(started.elapsed()),
-                Ok(Err(seen)) => seen,
-                Err(TestnetError::Client(error)) => error.to_string(),
-                Err(error) => return Err(error),
-            };
-            if started.elapsed() > within {
-                return Err(TestnetError::Waited { what: what.to_owned(), seconds: within.as_secs(), last: seen });
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
+        wait::until(what, within, || match look() {
+            Err(TestnetError::Client(error)) => Ok(Err(error.to_string())),
+            seen => seen,
+        })?;
+        Ok(started.elapsed())
     }
 
     /// Returns the addresses of these nodes in the agent's format, `ZONE=IP:PORT`.
@@ -677,21 +675,14 @@ impl Starter {
 
     /// Waits until the node answers.
     pub(crate) fn wait_answering(&self) -> Result<(), TestnetError> {
-        let until = Instant::now() + TIMEOUT;
-        loop {
+        wait::until(&format!("a response of {}", self.name), TIMEOUT, || {
             if let Some(process) = lock_process(&self.slot).as_mut() {
                 process.expect_running()?;
             }
-            match connect(self.name, self.door, self.id).and_then(|mut client| client.get_json::<NodeInfo>("/v1/node"))
-            {
-                Ok(_) => return Ok(()),
-                Err(error) if Instant::now() > until => {
-                    let what = format!("a response of {}", self.name);
-                    return Err(TestnetError::Waited { what, seconds: TIMEOUT.as_secs(), last: error.to_string() });
-                }
-                Err(_) => thread::sleep(POLL_INTERVAL),
-            }
-        }
+            let client = connect(self.name, self.door, self.id);
+            let answer = client.and_then(|mut client| client.get_json::<NodeInfo>("/v1/node"));
+            Ok(answer.map(drop).map_err(|error| error.to_string()))
+        })
     }
 }
 

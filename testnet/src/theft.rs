@@ -10,13 +10,13 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use keymesh::config::Config;
-use keymesh::runtime::open;
 use keymesh_agent::system;
 use keymesh_custody::{BoundPartial, Partial, Ristretto, combine, open_partial};
 use keymesh_mesh::custody::partial::{generation_purpose, verified_capsule};
 use keymesh_mesh::replica::{Replica, ReplicaConfig, TenantCreators};
 use keymesh_mesh::view::TenantView;
+use keymesh_server::config::Config;
+use keymesh_server::runtime::open;
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, RootId, TenantId};
 use keymesh_wire::label::CapsulePurpose;

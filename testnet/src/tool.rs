@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::error::TestnetError;
 use crate::packages;
-use crate::process::describe;
+use crate::process::{describe, ends_within};
 
 /// Default time limit of a command. It is longer than the time for which commands retry.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -118,17 +118,12 @@ impl Tool {
         let mut child = command.spawn().map_err(TestnetError::io("start", &self.program))?;
         let (out, err) = (child.stdout.take(), child.stderr.take());
         let (out, err) = (thread::spawn(move || drain(out)), thread::spawn(move || drain(err)));
-        let status = loop {
-            match child.try_wait().map_err(TestnetError::io("wait for", &self.program))? {
-                Some(status) => break status,
-                None if started.elapsed() > self.within => {
-                    let _ = child.kill();
-                    let _ = child.wait();
-                    return Err(TestnetError::Endless { command: line, seconds: self.within.as_secs() });
-                }
-                None => thread::sleep(Duration::from_millis(2)),
-            }
-        };
+        if !ends_within(&child, self.within) {
+            let _ = child.kill();
+            let _ = child.wait();
+            return Err(TestnetError::Endless { command: line, seconds: self.within.as_secs() });
+        }
+        let status = child.wait().map_err(TestnetError::io("wait for", &self.program))?;
         let took = started.elapsed();
         let stdout = out.join().unwrap_or_default();
         let stderr = String::from_utf8_lossy(&err.join().unwrap_or_default()).trim().to_owned();

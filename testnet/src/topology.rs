@@ -2,12 +2,12 @@
 //!
 //! Every node has its own loopback address with free ports, as it would have its own address on a real network.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::TestnetError;
+use crate::ports;
 
 /// The name and location of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,19 +83,16 @@ impl Place {
 
 /// Returns free addresses for `count` nodes, each on its own loopback address.
 ///
-/// Another program can still take a port before the node does. The node then reports an error.
-///
 /// # Errors
 /// [`TestnetError::Io`] if no port is free.
 pub fn addresses(count: usize) -> Result<Vec<Addresses>, TestnetError> {
-    let mut taken = BTreeSet::new();
-    (0..count)
-        .map(|index| {
-            let last = u8::try_from(index % 200).unwrap_or_default() + 11;
-            let ip = IpAddr::V4(Ipv4Addr::new(127, 0, 0, last));
-            Ok(Addresses { mesh: free(ip, &mut taken)?, door: free(ip, &mut taken)? })
-        })
-        .collect()
+    (0..count).map(addresses_of).collect()
+}
+
+/// Returns free addresses for the node with this index.
+pub(crate) fn addresses_of(index: usize) -> Result<Addresses, TestnetError> {
+    let ip = Ipv4Addr::new(127, 0, 0, u8::try_from(index % 200).unwrap_or_default() + 11);
+    Ok(Addresses { mesh: ports::address(ip)?, door: ports::address(ip)? })
 }
 
 /// Returns free addresses on 127.0.0.1, for servers whose certificates are valid for it.
@@ -103,28 +100,17 @@ pub fn addresses(count: usize) -> Result<Vec<Addresses>, TestnetError> {
 /// # Errors
 /// As [`addresses`].
 pub fn local_addresses<const N: usize>() -> Result<[SocketAddr; N], TestnetError> {
-    let mut taken = BTreeSet::new();
     let mut found = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); N];
     for address in &mut found {
-        *address = free(Ipv4Addr::LOCALHOST.into(), &mut taken)?;
+        *address = ports::address(Ipv4Addr::LOCALHOST)?;
     }
     Ok(found)
 }
 
-/// Finds a port that is free for TCP and UDP and that no other address here has, so that nodes can move to one machine.
-fn free(ip: IpAddr, taken: &mut BTreeSet<u16>) -> Result<SocketAddr, TestnetError> {
-    let place = ip.to_string();
-    loop {
-        let tcp = TcpListener::bind((ip, 0)).map_err(TestnetError::io("find a free port on", &place))?;
-        let address = tcp.local_addr().map_err(TestnetError::io("find a free port on", &place))?;
-        if UdpSocket::bind(address).is_ok() && taken.insert(address.port()) {
-            return Ok(address);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]

@@ -1,17 +1,15 @@
 //! An emulated TPM: the program `swtpm`, which uses the same protocol as hardware.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use crate::error::TestnetError;
-use crate::packages;
 use crate::process::Process;
 use crate::testnet::{TIMEOUT, Testnet};
 use crate::tool::Tool;
+use crate::{packages, ports, wait};
 
 #[derive(Debug)]
 pub struct Tpm {
@@ -29,7 +27,8 @@ impl Tpm {
         Self::NEEDS.iter().try_for_each(|(program, package)| packages::ensure(program, package))?;
         let state = net.dir.join("instances").join(format!("{name}-tpm"));
         fs::create_dir(&state).map_err(TestnetError::io("make", &state))?;
-        let port = two_ports()?;
+        // The emulator uses the second port for control.
+        let port = ports::consecutive(Ipv4Addr::LOCALHOST.into(), 2)?;
         let mut command = Command::new("swtpm");
         command.args(["socket", "--tpm2", "--flags", "not-need-init,startup-clear"]);
         command.arg("--tpmstate").arg(format!("dir={}", state.display()));
@@ -42,17 +41,10 @@ impl Tpm {
             transcript: net.dir.join("commands.log"),
             _process: process,
         };
-        let until = Instant::now() + TIMEOUT;
-        loop {
-            let answer = tpm.tool("tpm2_getcap").run(["properties-fixed"])?;
-            if answer.succeeded() {
-                return Ok(tpm);
-            }
-            if Instant::now() > until {
-                return Err(answer.failed());
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
+        wait::until("an answer of the TPM", TIMEOUT, || {
+            Ok(tpm.tool("tpm2_getcap").run(["properties-fixed"])?.done().map_err(|error| error.to_string()))
+        })?;
+        Ok(tpm)
     }
 
     /// Extends a register with a measurement, as firmware does for the software that it starts.
@@ -107,17 +99,5 @@ impl Tpm {
 
     fn tool(&self, program: &str) -> Tool {
         self.plugged_into(&Tool::new(Path::new(program), &self.transcript))
-    }
-}
-
-/// Finds a free port whose successor is also free, because the emulator uses that one for control.
-fn two_ports() -> Result<u16, TestnetError> {
-    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    loop {
-        let first = bind(0).map_err(TestnetError::io("find a free port on", "127.0.0.1"))?;
-        let port = first.local_addr().map_err(TestnetError::io("find a free port on", "127.0.0.1"))?.port();
-        if port.checked_add(1).is_some_and(|next| bind(next).is_ok()) {
-            return Ok(port);
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_agent::http::{self, Answer, Request};
+use keymesh_testnet::ports;
 use keymesh_testnet::process::Process;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -152,8 +153,7 @@ fn version(program: &Path) -> Result<String, BenchError> {
 }
 
 pub(super) fn free_address() -> Result<SocketAddr, BenchError> {
-    let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
-    bound.map_err(BenchError::io("find a free port on", "127.0.0.1"))
+    Ok(ports::address(Ipv4Addr::LOCALHOST)?)
 }
 
 /// Writes certificate, key and configuration, and returns the certificate.

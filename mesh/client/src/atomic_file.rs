@@ -239,7 +239,8 @@ mod tests {
         let pid = ended.id();
         ended.wait().expect("ended");
         let kept = [
-            format!(".keymesh-{}-7.new", process::id()),
+            // No real draft of this process has such a number.
+            format!(".keymesh-{}-{}.new", process::id(), u32::MAX),
             format!(".keymesh-{pid}.new"),
             ".keymesh-notes.new".to_owned(),
         ];

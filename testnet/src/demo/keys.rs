@@ -1,7 +1,6 @@
 //! Keyrings, policy, enrolment and volumes: the keys that an instance gets, and the nodes that release them (I2, I5,
 //! I7).
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_agent::keyfile::{self, KeyKind};
@@ -15,20 +14,22 @@ use serde_json::{Value, json};
 use super::begin::millis;
 use super::{DemoState, SHORT_LEASE, Sabotage};
 use crate::error::{TestnetError, promised};
+use crate::instance::NO_ANSWER;
 use crate::instance::{Instance, Launch};
 use crate::report::{Observed, Step};
 use crate::search::{self, Needle};
 use crate::testnet::{TIMEOUT, parsed};
+use crate::wait;
 
 pub(super) const KEYRINGS: Step<DemoState> = Step {
     name: "keyrings",
-    title: "acme/payments gets a leased keyring (60 s), a quorum keyring, and a leased one with a short lease",
+    title: "acme/payments gets a leased keyring (10 min), a quorum keyring, and a leased one with a short lease",
     run: |demo, report| {
         let acme = demo.acme()?.clone();
         demo.net.run_as_admin(&acme, &["namespace", "create", "payments"])?;
         let short = format!("{SHORT_LEASE}s");
         for (name, class, lease) in
-            [("disks", "leased", Some("60s")), ("short", "leased", Some(short.as_str())), ("vault", "quorum", None)]
+            [("disks", "leased", Some("10m")), ("short", "leased", Some(short.as_str())), ("vault", "quorum", None)]
         {
             let path = format!("payments/{name}");
             let mut line = vec!["keyring", "create", &path, "--class", class];
@@ -271,13 +272,16 @@ pub(super) fn until_refused(
     within: Duration,
 ) -> Result<(Duration, String), TestnetError> {
     let started = Instant::now();
-    loop {
+    wait::until("a refusal", TIMEOUT, || {
+        // The time before the request counts, so that a slow machine breaks no promise.
         let asked = started.elapsed();
         // Wait longer than a node waits for custodians, so that the node's answer arrives before this timeout.
         let answer = demo.instance(instance)?.get(&demo.net, nodes, demo.id(key)?, class, 3)?;
+        if answer.status == Some(NO_ANSWER) {
+            return Ok(Err(answer.failed().to_string()));
+        }
         if !answer.succeeded() {
-            let code = answer.printed().value["code"].as_str().unwrap_or("none").to_owned();
-            return Ok((asked, code));
+            return Ok(Ok((asked, answer.printed().value["code"].as_str().unwrap_or("none").to_owned())));
         }
         promised!(
             asked < within,
@@ -285,6 +289,6 @@ pub(super) fn until_refused(
             demo.net.names(nodes).join(", "),
             within.as_secs()
         );
-        thread::sleep(Duration::from_millis(100));
-    }
+        Ok(Err("a key".to_owned()))
+    })
 }

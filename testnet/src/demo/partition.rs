@@ -14,8 +14,11 @@ use crate::testnet::TIMEOUT;
 
 /// Additional time after the end of a lease, for starting processes and for one more request.
 const SLACK: Duration = Duration::from_secs(4);
-/// Time limit for steps that fail in a sabotaged demo.
-const NOTICED: Duration = Duration::from_secs(60);
+
+/// Returns the time limit for what never happens after this sabotage.
+fn limit(demo: &DemoState, sabotage: Sabotage) -> Duration {
+    if demo.is_sabotaged(sabotage) { Duration::from_secs(60) } else { TIMEOUT }
+}
 
 fn sides(demo: &DemoState) -> (Vec<usize>, Vec<usize>) {
     demo.net.all().into_iter().partition(|node| demo.net.nodes[*node].place.zone != AZURE)
@@ -84,7 +87,7 @@ pub(super) const REVOKE_MAJORITY: Step<DemoState> = Step {
         }
         let started = Instant::now();
         let mut last = Value::Null;
-        demo.net.wait("an effective revocation", NOTICED, || {
+        demo.net.wait("an effective revocation", limit(demo, Sabotage::Revoke), || {
             last = revocation(&cli.json(["revocation", "status"])?.value, &subject);
             Ok(if last["state"] == "effective" { Ok(()) } else { Err(last.to_string()) })
         })?;
@@ -157,7 +160,7 @@ pub(super) const HEAL: Step<DemoState> = Step {
         } else {
             demo.net.cut(&[&all])?;
         }
-        let equal = demo.net.wait_equal(&all, NOTICED);
+        let equal = demo.net.wait_equal(&all, limit(demo, Sabotage::Digest));
         say_digests(demo, report, &all)?;
         let equal = equal?;
         demo.net.wait_connected(&all, TIMEOUT)?;

@@ -5,8 +5,6 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -15,7 +13,8 @@ use super::machine::{Guest, add_console};
 use super::run;
 use crate::error::TestnetError;
 use crate::process::Process;
-use crate::topology;
+use crate::testnet::TIMEOUT;
+use crate::{topology, wait};
 
 /// Firmware for Secure Boot. Its variables contain no keys yet, so the boot loader enrols those of the image.
 const FIRMWARE: &str = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd";
@@ -180,14 +179,10 @@ pub(crate) fn start_tpm(state: &Path, dir: &Path) -> Result<(Process, PathBuf), 
     command.arg("--tpmstate").arg(format!("dir={}", state.display()));
     command.arg("--ctrl").arg(format!("type=unixio,path={}", socket.display()));
     let mut process = Process::spawn("tpm", command, &dir.join("tpm.log"))?;
-    let until = Instant::now() + Duration::from_secs(10);
-    while !socket.exists() {
+    wait::until("the socket of swtpm", TIMEOUT, || {
         process.expect_running()?;
-        if Instant::now() > until {
-            return Err(TestnetError::Unexpected("swtpm created no socket within 10 s".into()));
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
+        Ok(if socket.exists() { Ok(()) } else { Err("no socket".to_owned()) })
+    })?;
     Ok((process, socket))
 }
 

@@ -23,7 +23,7 @@ use crate::error::TestnetError;
 use crate::testnet::Testnet;
 
 /// Links the agent again, with the libraries that were built for the test network's programs. Arguments: workspace,
-/// target directory.
+/// target directory, profile.
 const LINK: &str = r#"
     cd "$0"
     # Remove the variables that cargo set for this program, because they would make build scripts run again.
@@ -39,7 +39,7 @@ esac
 END
     chmod 755 "$RUSTC_WRAPPER"
     find "$1/debug/deps" -samefile "$1/debug/keymesh-agent" -delete
-    cargo build --quiet --bins -p keymesh -p keymesh-agent -p keymesh-testnet --target-dir "$1"
+    cargo build --quiet --bin keymesh-agent -p keymesh-agent -p keymesh-testnet --target-dir "$1" --profile "$2"
 "#;
 
 /// A program that has a package.
@@ -104,7 +104,8 @@ impl Packaged {
             _ if !programs.are_built_here => self.pack(programs, dir)?,
             Some(target) if cfg!(debug_assertions) => {
                 if self.name == AGENT.name {
-                    run(Path::new("/dev/null"), "sh", ["-ec", LINK, text(&binaries::workspace()), text(&target)])?;
+                    let (workspace, profile) = (binaries::workspace(), binaries::profile());
+                    run(Path::new("/dev/null"), "sh", ["-ec", LINK, text(&workspace), text(&target), &profile])?;
                 }
                 self.pack(programs, &target.join("guests"))?
             }

@@ -2,7 +2,6 @@
 //! another.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use axum::http::uri::PathAndQuery;
 use axum::http::{Request, Uri};
@@ -21,9 +20,7 @@ use tonic_prost::ProstCodec;
 use super::{ProtocolClient, RequestError};
 use crate::error::TestnetError;
 use crate::search::Needle;
-
-/// The time after which kube-apiserver ends a call.
-const TIMEOUT: Duration = Duration::from_secs(3);
+use crate::testnet::TIMEOUT;
 
 #[derive(Debug)]
 pub struct KmsClient {
@@ -72,6 +69,7 @@ where
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(TestnetError::io("start a runtime for", socket))?;
     runtime.block_on(async {
+        // kube-apiserver waits for three seconds. The gateway's tests check that it ends each call before that.
         let answered = tokio::time::timeout(TIMEOUT, exchange(socket, method, message)).await;
         answered.unwrap_or_else(|_| {
             let seconds = TIMEOUT.as_secs();

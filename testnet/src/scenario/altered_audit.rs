@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use keymesh::disk::AuditLog;
-use keymesh::disk::audit_log::{Options, Record, Records, log_id};
+use keymesh_server::disk::AuditLog;
+use keymesh_server::disk::audit_log::{Options, Record, Records, log_id};
 use keymesh_wire::api::PeerStatus;
 use keymesh_wire::audit::{AuditKind, AuditRecord};
 use keymesh_wire::codec;

@@ -32,7 +32,7 @@ const LOAD: Duration = Duration::from_secs(1);
 /// The node in the gateways' zone that is killed.
 const NEAREST: &str = "aws-1";
 const THRESHOLD: usize = 3;
-/// Some clients end a request after three seconds.
+/// Gateways end some requests after less than three seconds, before their clients do.
 const LATE: Duration = Duration::from_secs(2);
 
 /// State that the steps share.
@@ -128,7 +128,7 @@ impl Clients {
 
 /// Uses a key of a client.
 ///
-/// Tests run on busy machines, where a request can reach its client's time limit. So they repeat such a request once or
+/// Tests run on busy machines, where a request can reach its time limit. So they repeat such a request once or
 /// twice. Refusals and other failures count everywhere.
 fn use_key(client: &dyn ProtocolClient, extent: CaseSelection) -> Result<Vec<Needle>, TestnetError> {
     let mut repeats = if extent == CaseSelection::Sample { 2 } else { 0 };
@@ -299,7 +299,7 @@ const REVOKED: Step<Clients> = Step {
             let revoked = scenario.mesh.run_as_admin(&["client", "revoke", keyring, name])?;
             promised!(revoked.truth("/effective")?, "{name}: too few custodians know the revocation");
             let mut refusal = String::new();
-            // A request can reach its client's time limit, but it never succeeds. Vault's API has none.
+            // A request can reach its time limit, but it never succeeds. Vault's API has none.
             scenario.mesh.net.wait(&format!("a refusal of {name}"), EQUAL, || match client.use_key() {
                 Ok(_) => Err(TestnetError::Unexpected(format!("{name} still uses its key"))),
                 Err(RequestError::Refused(said)) => {

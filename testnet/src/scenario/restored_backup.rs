@@ -221,7 +221,7 @@ const TWICE: Step<RestoredBackup> = Step {
         copy_folder(&net.nodes[old].dir, &copy)?;
         let config = copy.join("node.toml");
         let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
-        let elsewhere = topology::addresses(net.nodes.len() + 1)?[net.nodes.len()];
+        let elsewhere = topology::addresses_of(net.nodes.len())?;
         let here = net.nodes[old].addresses;
         let text = text.replace(&here.mesh.to_string(), &elsewhere.mesh.to_string());
         let text = text.replace(&here.door.to_string(), &elsewhere.door.to_string());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::error::{TestnetError, promised};
-use crate::instance::{Instance, Launch};
+use crate::instance::{Instance, Launch, NO_ANSWER};
 use crate::load::{KeyRequestResult, Load};
 use crate::metadata::wall_now;
 use crate::report::Observed;
@@ -18,8 +18,6 @@ use crate::tool::Json;
 
 /// The time until all nodes must have the same data.
 pub const EQUAL: Duration = TIMEOUT;
-/// The agent's exit status if no node answered in time.
-const NO_ANSWER: i32 = 4;
 
 /// A mesh with its current tenant and instance.
 #[derive(Debug)]

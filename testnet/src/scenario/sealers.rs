@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use keymesh::config::Config;
-use keymesh::runtime::open;
+use keymesh_server::config::Config;
+use keymesh_server::runtime::open;
 use serde_json::json;
 
 use super::ScenarioSteps;

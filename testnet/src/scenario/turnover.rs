@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use keymesh::disk::archive;
+use keymesh_server::disk::archive;
 
 use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};

@@ -5,8 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::clients::{CLUSTER_CLIENT, ClientSite};
@@ -15,6 +14,7 @@ use keymesh_testnet::process::Process;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::topology::{Place, THREE_NODES};
+use keymesh_testnet::wait;
 
 /// The time in which all gateways have to answer.
 const START: Duration = Duration::from_secs(300);
@@ -28,12 +28,11 @@ fn gateways_answer_on_the_evaluation_mesh_and_nothing_of_it_remains() {
     command.arg("clients").arg(folder.path().join("new"));
     command.arg("--binaries").arg(programs.keymesh.parent().expect("a directory"));
     let mut mesh = Process::spawn("keymesh-testnet", command, &log).expect("started");
-    let until = Instant::now() + START;
-    while !settings.exists() {
-        mesh.expect_running().expect("the mesh starts");
-        assert!(Instant::now() < until, "{}", fs::read_to_string(&log).unwrap_or_default());
-        thread::sleep(Duration::from_millis(100));
-    }
+    let started = wait::until("the settings of the clients", START, || {
+        mesh.expect_running()?;
+        Ok(if settings.exists() { Ok(()) } else { Err(fs::read_to_string(&log).unwrap_or_default()) })
+    });
+    started.expect("the mesh starts");
     assert_eq!(fs::metadata(&settings).expect("a file").permissions().mode() & 0o777, 0o600);
     let text = fs::read_to_string(&settings).expect("the settings");
     let authority = text.lines().find_map(|line| line.strip_prefix("CA=")).expect("an authority");

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use keymesh::config::Config;
+use keymesh_server::config::Config;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::packages;
 

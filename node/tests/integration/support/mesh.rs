@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use keymesh::config::{Addresses, Config, TenantCreators};
@@ -15,6 +14,7 @@ use keymesh::runtime::{Running, RuntimeError};
 use keymesh::transport::TransportError;
 use keymesh_client::client::{Client, Trust};
 use keymesh_testnet::process::Process;
+use keymesh_testnet::{ports, wait};
 use keymesh_wire::api::Status;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
@@ -208,12 +208,11 @@ impl Mesh {
     /// Starts a node as a process with its existing configuration file, and waits until its door responds.
     pub fn spawn_as_configured(&mut self, place: usize) {
         let mut process = self.run(place);
-        let deadline = Instant::now() + TIMEOUT;
-        while Client::connect(self.door(place), &self.trust(place), Duration::from_secs(2)).is_err() {
-            process.expect_running().expect("a node that stays up");
-            assert!(Instant::now() < deadline, "no answer: {}", self.log(place));
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let answered = wait::until("an answer", TIMEOUT, || {
+            process.expect_running()?;
+            Ok(Client::connect(self.door(place), &self.trust(place), TIMEOUT).map_err(|_| self.log(place)))
+        });
+        answered.expect("a node that stays up");
         self.processes.insert(place, process);
     }
 
@@ -224,14 +223,8 @@ impl Mesh {
     }
 
     fn until_ended(&self, place: usize, mut process: Process) -> (i32, String) {
-        let deadline = Instant::now() + TIMEOUT;
-        let status = loop {
-            if let Some(status) = process.ended() {
-                break status;
-            }
-            assert!(Instant::now() < deadline, "it should have ended: {}", self.log(place));
-            std::thread::sleep(Duration::from_millis(10));
-        };
+        let status = wait::until("the node's end", TIMEOUT, || Ok(process.ended().ok_or_else(|| self.log(place))));
+        let status = status.expect("it ends");
         let said = self.log(place);
         let code = status.code().unwrap_or_else(|| panic!("ended by a signal ({status}): {said}"));
         assert!(!said.contains("panicked"), "{said}");
@@ -272,16 +265,12 @@ impl Mesh {
 
     /// Waits for a warning in a node's status that contains `words`, and returns it.
     pub fn warning(&self, place: usize, facts: &[&str]) -> String {
-        let mut last = Vec::new();
-        let deadline = Instant::now() + TIMEOUT;
-        while Instant::now() < deadline {
-            last = self.status(place).warnings;
-            if let Some(found) = last.iter().find(|warning| facts.iter().all(|fact| warning.contains(fact))) {
-                return found.clone();
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        panic!("no warning with {facts:?}: {last:?}");
+        let found = wait::until(&format!("a warning with {facts:?}"), TIMEOUT, || {
+            let warnings = self.status(place).warnings;
+            let found = warnings.iter().find(|warning| facts.iter().all(|fact| warning.contains(fact)));
+            Ok(found.cloned().ok_or_else(|| format!("{warnings:?}")))
+        });
+        found.expect("a warning")
     }
 }
 
@@ -303,19 +292,7 @@ fn node_identity(place: usize) -> Identity {
     identity(u8::try_from(place).expect("few nodes") + 1)
 }
 
-/// Returns a free port, and each port only once. It is below the range for outgoing connections, so that none of these
-/// takes the port before the node does.
+/// Returns a free port, and each port only once.
 pub fn free_port() -> SocketAddr {
-    const FIRST: u32 = 10_000;
-    const MANY: u32 = 20_000;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let next = GIVEN.fetch_add(1, Ordering::Relaxed);
-        assert!(next < MANY, "no port of {MANY} is free");
-        let port = FIRST + (std::process::id().wrapping_mul(97).wrapping_add(next)) % MANY;
-        let address = SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).expect("below 30,000")));
-        if TcpListener::bind(address).is_ok() {
-            return address;
-        }
-    }
+    ports::address(Ipv4Addr::LOCALHOST).expect("a free port")
 }

@@ -11,9 +11,10 @@ pub mod tool;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keymesh_client::client::{Client, Trust};
+use keymesh_testnet::wait;
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, MeshGenesis, Person};
 use keymesh_wire::ids::{BlobHash, MeshId, Nonce};
@@ -81,14 +82,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until `ready` returns a value.
 pub fn eventually<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(value) = ready() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until(what, TIMEOUT, || Ok(ready().ok_or_else(|| "nothing".to_owned()))).expect("in time")
 }
 
 pub fn hash(bytes: &[u8]) -> BlobHash {

@@ -1,14 +1,14 @@
 //! Verified, counted and forwarded audit records, the right to create tenants, and nodes with host names.
 
 use std::fs;
-use std::io::{ErrorKind, Read as _};
+use std::io::Read as _;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::time::{Duration, Instant};
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{RESPONSE_TIME, TIMEOUT};
 use keymesh_testnet::tool::Tool;
+use keymesh_testnet::{ports, wait};
 
 #[test]
 fn nodes_and_commands_report_only_what_they_have_verified() {
@@ -16,7 +16,7 @@ fn nodes_and_commands_report_only_what_they_have_verified() {
     admins_and_the_provider_count_the_same_usage(&mesh);
     an_auditor_who_knows_one_node_gets_the_records_of_all(&mesh);
     a_missing_log_is_not_reported_as_verified(&mesh);
-    let collector = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let collector = TcpListener::bind(ports::address(Ipv4Addr::LOCALHOST).expect("a port")).expect("a listener");
     configure(&mut mesh, &collector);
     records_reach_a_collector_that_restarts(&mesh, collector);
     only_operators_create_tenants(&mesh);
@@ -180,16 +180,8 @@ fn records_reach_a_collector_that_restarts(mesh: &ReadyMesh, collector: TcpListe
     release(mesh);
     let collector = TcpListener::bind(address).expect("the same port");
     collector.set_nonblocking(true).expect("set");
-    let started = Instant::now();
-    let mut stream = loop {
-        match collector.accept() {
-            Ok((stream, _)) => break stream,
-            Err(error) if error.kind() == ErrorKind::WouldBlock && started.elapsed() < TIMEOUT => {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            Err(error) => panic!("the node does not reconnect: {error}"),
-        }
-    };
+    let accepted = wait::until("a connection", TIMEOUT, || Ok(collector.accept().map_err(|error| error.to_string())));
+    let (mut stream, _) = accepted.expect("the node reconnects");
     stream.set_nonblocking(false).expect("set");
     until_releases(&mut stream, 2);
 }

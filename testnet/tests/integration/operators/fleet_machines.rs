@@ -16,8 +16,9 @@ use keymesh_testnet::metadata::sts::Sts;
 use keymesh_testnet::metadata::wall_now;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{TIMEOUT, Testnet};
-use keymesh_testnet::tool::Tool;
+use keymesh_testnet::tool::{Answer, Tool};
 use keymesh_testnet::topology::THREE_CLOUDS;
+use keymesh_testnet::wait;
 use serde_json::Value;
 
 const TEST: &str = "volume unlock --test --file data.img";
@@ -75,9 +76,20 @@ fn ok(machine: &FleetMachine, line: &str) -> Value {
     machine.agent.json(line.split_whitespace()).expect(line).value
 }
 
+/// Runs a command until a node answers within its `--wait`, which may be short for a busy machine.
+#[track_caller]
+fn answered(machine: &FleetMachine, line: &str) -> Answer {
+    let answer = wait::until("an answer of a node", TIMEOUT, || {
+        let answer = machine.agent.run(line.split_whitespace())?;
+        let is_late = answer.status == Some(4) && answer.printed().value.to_string().contains("no response within");
+        Ok(if is_late { Err(answer.failed().to_string()) } else { Ok(answer) })
+    });
+    answer.expect(line)
+}
+
 #[track_caller]
 fn fails(machine: &FleetMachine, line: &str, cause: &str) {
-    let answer = machine.agent.run(line.split_whitespace()).expect(line);
+    let answer = answered(machine, line);
     let said = format!("{}{}", answer.printed().value, answer.stderr);
     assert!(!answer.succeeded() && said.contains(cause), "{line}: {said}");
 }

@@ -6,8 +6,8 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
+use std::{env, fs};
 
 use keymesh_agent::client::Trust;
 use keymesh_agent::config::Config;
@@ -20,6 +20,7 @@ use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::search::{self, Needle};
 use keymesh_testnet::testnet::TIMEOUT;
+use keymesh_testnet::wait;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::request::Receipt;
 
@@ -117,7 +118,7 @@ fn no_key_lies_outside_the_pages_for_secrets() {
         let key = |line: Option<&str>| line.expect("a key").parse().expect("an id");
         return subject(config, &[(key(lines.next()), Class::Leased), (key(lines.next()), Class::Quorum)]);
     }
-    let prepared = ReadyMesh::small(Binaries::find().expect("the programs")).expect("a mesh");
+    let prepared = ReadyMesh::found_small(Binaries::find().expect("the programs")).expect("a mesh");
     let agent = |words: &[&str]| {
         let mut command = Command::new(&prepared.net.binaries.agent);
         command.arg("--config").arg(&prepared.instance.config).arg("--wait=60").args(words);
@@ -152,10 +153,11 @@ fn no_key_lies_outside_the_pages_for_secrets() {
     let mut waiting = agent(&["key", "get", &prepared.leased.to_string(), "--out-fd", "1"]);
     let mut waiting = waiting.stdout(writer).spawn().expect("it starts");
     let stat = format!("/proc/{}/wchan", waiting.id());
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !fs::read_to_string(&stat).unwrap_or_default().contains("pipe") && Instant::now() < deadline {
-        thread::sleep(Duration::from_millis(20));
-    }
+    // Some kernels do not say where a process waits, and the agent has its key by then anyway.
+    let _ = wait::until("a blocked agent", Duration::from_secs(30), || {
+        let place = fs::read_to_string(&stat).unwrap_or_default();
+        Ok(if place.contains("pipe") { Ok(()) } else { Err(place) })
+    });
     holds_no_key("the agent with a key", waiting.id(), &needles, &prepared.leased);
     drop(reader);
     waiting.wait().expect("it ends");

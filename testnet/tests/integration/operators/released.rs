@@ -7,14 +7,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::outputs;
 use keymesh_testnet::stored::StoredMesh;
 use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::tool::Tool;
+use keymesh_testnet::wait;
 use serde_json::Value;
 
 use crate::manual;
@@ -66,15 +66,12 @@ impl Stored {
 
     /// Like [`Stored::until_as_before`], but returns the difference if there is still one after this time.
     fn as_before(&self, line: &[&str], expected: &Value, within: Duration) -> Result<(), String> {
-        let deadline = Instant::now() + within;
-        loop {
-            let answer = self.0.people.run(line).expect("the command line runs");
-            let Some(differs) = difference(expected, &answer.printed().value, "") else { return Ok(()) };
-            if Instant::now() > deadline {
-                return Err(format!("`keymesh {}`: {differs}; {}", line.join(" "), answer.stderr));
-            }
-            thread::sleep(Duration::from_millis(200));
-        }
+        let waited = wait::until("the release's answer", within, || {
+            let answer = self.0.people.run(line)?;
+            let Some(differs) = difference(expected, &answer.printed().value, "") else { return Ok(Ok(())) };
+            Ok(Err(format!("`keymesh {}`: {differs}; {}", line.join(" "), answer.stderr)))
+        });
+        waited.map_err(|error| error.to_string())
     }
 
     /// Creates a volume with `key` and a token from the release, and opens it.
@@ -355,15 +352,12 @@ fn a_tenant_with_the_rules_of_a_release_admits_no_confidential_machines() {
         &["policy", "set", "payments", "--file", &policy],
     ] {
         // Until the nodes have agreed on their first block, the command has another reason.
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let answer = stored.people.with(["--tenant", "acme"]).run(line).expect("the command line runs");
+        let advised = wait::until("the advice to upgrade", TIMEOUT, || {
+            let answer = stored.people.with(["--tenant", "acme"]).run(line)?;
             let said = format!("{} {}", answer.error(), answer.stderr);
-            assert!(!answer.succeeded() && Instant::now() < deadline, "{line:?}: {said}");
-            if said.contains("keymesh tenant upgrade acme") {
-                break;
-            }
-            thread::sleep(Duration::from_millis(500));
-        }
+            assert!(!answer.succeeded(), "{line:?}: {said}");
+            Ok(if said.contains("keymesh tenant upgrade acme") { Ok(()) } else { Err(said) })
+        });
+        advised.unwrap_or_else(|error| panic!("{line:?}: {error}"));
     }
 }
