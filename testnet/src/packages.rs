@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::{env, fs};
 
 use crate::binaries::{target_folder, workspace};
@@ -58,10 +59,10 @@ pub fn unpacked(program: &'static str, package: &'static str) -> Result<PathBuf,
     if user_tools().is_some() {
         ensure(program, package)?;
     }
+    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(installed) = find(program) {
         return Ok(installed);
     }
-    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     let tools = target_folder().unwrap_or_else(env::temp_dir).join("tools");
     let folder = tools.join(package);
     let unpacked = || {
@@ -87,10 +88,10 @@ pub fn unpacked(program: &'static str, package: &'static str) -> Result<PathBuf,
 
 /// Updates the package lists once, because outdated ones contain download addresses that no longer exist.
 fn update_lists() {
-    static UPDATED: Once = Once::new();
-    UPDATED.call_once(|| {
-        let _ = apt(&["update", "-q"]);
-    });
+    static IS_UPDATED: AtomicBool = AtomicBool::new(false);
+    if !IS_UPDATED.load(Ordering::Relaxed) {
+        IS_UPDATED.store(apt(&["update", "-q"]), Ordering::Relaxed);
+    }
 }
 
 fn apt(arguments: &[&str]) -> bool {

@@ -8,6 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
+use tokio::net::TcpSocket;
+
 use crate::error::TestnetError;
 
 /// Stored meshes and the manual use lower ports. Linux gives out those from 32,768.
@@ -34,11 +36,8 @@ pub fn address(ip: impl Into<IpAddr>) -> Result<SocketAddr, TestnetError> {
     Ok((ip, consecutive(ip, 1)?).into())
 }
 
-/// Like [`address`], for `count` consecutive ports. Returns the first one.
-///
-/// # Errors
-/// As [`address`].
-pub fn consecutive(ip: IpAddr, count: u16) -> Result<u16, TestnetError> {
+/// Like [`address`], for a few consecutive ports. Returns the first one.
+pub(crate) fn consecutive(ip: IpAddr, count: u16) -> Result<u16, TestnetError> {
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     reserved.take(ip, count).map_err(TestnetError::io("find a free port on", ip.to_string()))
 }
@@ -75,7 +74,11 @@ impl Reserved {
 
 /// Returns an error if another program has this address.
 fn check(address: SocketAddr) -> io::Result<()> {
-    TcpListener::bind(address).and_then(|_| UdpSocket::bind(address)).map(drop)
+    // A child process that starts now has a copy of this socket for a moment. Unlike a listener, it blocks no port.
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    UdpSocket::bind(address).map(drop)
 }
 
 #[cfg(test)]

@@ -47,7 +47,8 @@ impl ReadyMesh {
     }
 
     /// Like [`ReadyMesh::start`], on the quickstart's three nodes, with a threshold of 2 of 3 and a lease time of one
-    /// minute. It is a copy of a mesh that this process has founded, so its nodes have restarted once.
+    /// minute. It is a copy of a mesh that this process has founded, so its nodes have restarted once, its
+    /// statements may be minutes old, and later copies have the same keys and ids.
     pub fn small(binaries: Binaries) -> Result<Self, TestnetError> {
         copies::start(binaries, Self::found_small)
     }

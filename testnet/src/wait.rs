@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use crate::error::TestnetError;
 
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// Benchmarks are optimised, and measure how long some waits take.
+const LONGEST_PAUSE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 500 } else { 20 });
 
 /// Calls `look` until it returns `Ok(Ok(_))`, and returns that value. Until then, `look` returns `Ok(Err(_))` with what
 /// it observed.
@@ -67,7 +68,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_with_the_wait_and_with_the_cost_of_a_check() {
-        let pause = |waited, took| pause(Duration::from_millis(waited), Duration::from_millis(took)).as_millis();
-        assert_eq!([pause(0, 0), pause(800, 1), pause(0, 300), pause(60_000, 0)], [5, 100, 300, 500]);
+        let pause = |waited, took| pause(Duration::from_millis(waited), Duration::from_millis(took));
+        assert_eq!([pause(80, 1), pause(0, 15)], [10, 15].map(Duration::from_millis));
+        assert_eq!([pause(0, 0), pause(60_000, 0)], [SHORTEST_PAUSE, LONGEST_PAUSE]);
     }
 }

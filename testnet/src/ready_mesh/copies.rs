@@ -72,7 +72,9 @@ impl Original {
         let instance = instance.stop();
         net.stop(&net.all(), TIMEOUT);
         let archive = tempfile::tempfile().map_err(TestnetError::io("make", "a temporary file"))?;
-        tar(&net.dir, Command::new("tar").args(["--create", "--sparse", "."]).stdout(rewound(&archive)?))?;
+        // Tests search the logs for what they have caused.
+        let create = ["--create", "--sparse", "--exclude=./logs/*", "."];
+        tar(&net.dir, Command::new("tar").args(create).stdout(rewound(&archive)?))?;
         Ok(Self {
             program: net.binaries.keymesh.clone(),
             dir: net.dir.clone(),
@@ -100,7 +102,7 @@ impl Original {
         let instance = self.instance.start(&net)?;
         net.wait_connected(&all, TIMEOUT)?;
         for node in &net.nodes {
-            net.wait("a healthy node", TIMEOUT, || Ok(node.health()?.map(drop)))?;
+            net.wait("a node that serves", TIMEOUT, || Ok(node.health()?.map(drop)))?;
         }
         net.wait_equal(&all, TIMEOUT)?;
         Ok(ReadyMesh { instance, tenant: self.tenant.clone(), leased: self.leased, quorum: self.quorum, net })

@@ -16,12 +16,13 @@ use keymesh_testnet::metadata::sts::Sts;
 use keymesh_testnet::metadata::wall_now;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{TIMEOUT, Testnet};
-use keymesh_testnet::tool::{Answer, Tool};
+use keymesh_testnet::tool::Tool;
 use keymesh_testnet::topology::THREE_CLOUDS;
-use keymesh_testnet::wait;
 use serde_json::Value;
 
 const TEST: &str = "volume unlock --test --file data.img";
+/// A limit for commands that try until their time is over. It is long enough for one answer of a busy machine's node.
+const ONE_ANSWER: &str = "--wait 20s";
 const ROTATE: &str = "volume rotate --file data.img";
 
 /// A mesh with the fleet `web`.
@@ -76,20 +77,9 @@ fn ok(machine: &FleetMachine, line: &str) -> Value {
     machine.agent.json(line.split_whitespace()).expect(line).value
 }
 
-/// Runs a command until a node answers within its `--wait`, which may be short for a busy machine.
-#[track_caller]
-fn answered(machine: &FleetMachine, line: &str) -> Answer {
-    let answer = wait::until("an answer of a node", TIMEOUT, || {
-        let answer = machine.agent.run(line.split_whitespace())?;
-        let is_late = answer.status == Some(4) && answer.printed().value.to_string().contains("no response within");
-        Ok(if is_late { Err(answer.failed().to_string()) } else { Ok(answer) })
-    });
-    answer.expect(line)
-}
-
 #[track_caller]
 fn fails(machine: &FleetMachine, line: &str, cause: &str) {
-    let answer = answered(machine, line);
+    let answer = machine.agent.run(line.split_whitespace()).expect(line);
     let said = format!("{}{}", answer.printed().value, answer.stderr);
     assert!(!answer.succeeded() && said.contains(cause), "{line}: {said}");
 }
@@ -167,7 +157,7 @@ fn disks_get_separate_keys_and_are_never_overwritten() {
     fs::remove_file(first.dir.join("data.img")).expect("replaced");
     assert_ne!(ok(first, &scene.join("data.img"))["key"], data, "the disk's earlier key has another owner");
 
-    fails(&scene.start(3), &format!("{} --wait 3s", scene.join("data.img")), "fleet-limit");
+    fails(&scene.start(3), &format!("{} {ONE_ANSWER}", scene.join("data.img")), "fleet-limit");
     scene.admin("fleet revoke web --reason test");
     fails(&heir, TEST, "refused");
     fails(&heir, "renew", "revoked");

@@ -10,7 +10,7 @@ use keymesh_testnet::metadata::wall_now;
 use keymesh_testnet::process::Process;
 use keymesh_testnet::testnet::TIMEOUT;
 
-use super::{Scene, TEST, answered, aws, fails, ok};
+use super::{ONE_ANSWER, Scene, TEST, aws, fails, ok};
 
 /// Runs a command with the machine's own `/etc` and `/run`, without block devices, and with a `systemctl` that only logs.
 const MACHINE: &str = r#"
@@ -104,7 +104,7 @@ fn a_membership_that_ends_in_an_outage_is_no_lasting_refusal() {
     ok(&machine, &scene.join("data.img"));
     net.kill(&[1, 2]);
     thread::sleep(Duration::from_millis((end(&machine) + 500).saturating_sub(wall_now().0)));
-    let answer = answered(&machine, &format!("--wait 3s {TEST}"));
+    let answer = machine.agent.run(format!("{ONE_ANSWER} {TEST}").split(' ')).expect("it runs");
     assert_eq!(answer.status, Some(5), "{}", answer.printed().value);
 }
 
