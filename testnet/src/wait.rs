@@ -34,8 +34,8 @@ pub fn until<T>(
     }
 }
 
-/// Returns the pause after a check. Checks compete with the nodes for the processor, so costly ones and those of a long
-/// wait are rarer.
+/// Returns the pause after a check. Checks compete with the nodes for the processor, so the pause grows with their cost
+/// and with the time already waited.
 fn pause(waited: Duration, check_took: Duration) -> Duration {
     (waited / 8).max(check_took).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
 }
