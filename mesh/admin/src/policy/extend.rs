@@ -17,8 +17,12 @@ use crate::text::names::scope_path;
 /// # Errors
 /// If the policy is full, is in another conflict, or would replace a proposal; [`excerpts::insufficient`].
 pub fn with_permits(part: &mut PartialTenant, scope: Scope, lines: &[String]) -> Result<NewPolicy, AdminError> {
-    // This marks the policies that wait for a block. Teams see no proposals.
-    let undecided = part.shows_everything().then(|| part.policies().and_then(|_| part.undecided())).transpose()?;
+    // Teams see no proposals.
+    let undecided = part.shows_everything().then(|| part.undecided()).transpose()?;
+    if undecided.is_some() {
+        // This marks the policies that wait for a block. In the other order, a block between both reads would hide a policy.
+        part.policies()?;
+    }
     let (tenant, path) = (part.tenant(), scope_path(part.tenant(), &scope));
     let mut text = match &permits::final_policies(tenant, &scope)[..] {
         [] => String::new(),
