@@ -13,7 +13,7 @@ from .encoding import Fields, InvalidError, RescueError, date, frame, printable,
 from .holder import HolderKey
 
 DOMAIN = b"keymesh statement v1"
-LEVEL = 5
+LEVEL = 6
 MAX_STATEMENT = 65_632
 MAX_CIPHERTEXT = 66 << 10
 
@@ -41,6 +41,7 @@ class Kind(IntEnum):
     COPY_HEADER = 89
     SET_SECRETS = 92
     VOTE_KEY = 96
+    SET_NAME = 97
 
 
 @dataclass(frozen=True, eq=False)

@@ -98,6 +98,7 @@ class Tenant:
             (Kind.VOTE_KEY, self._add_voted_version),
             (Kind.ADD_VERSION, self._add_later_version),
             (Kind.RENAME, self._add_rename),
+            (Kind.SET_NAME, self._add_rename),
             (Kind.LIFT, self._add_lift),
             (Kind.SET_KEY_STATE, self._add_state),
         ]:

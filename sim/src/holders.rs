@@ -7,6 +7,7 @@ use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_mesh::recovery::{HolderRequest, HolderTask, RecoveryCall, choose_deals};
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, CommitteeSpec, DrillPassed, EpochRef, Holder, HolderSet, Reshare};
+use keymesh_wire::ids::TenantId;
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::sealing::hybrid::HybridSecret;
 use keymesh_wire::secret::Secret32;
@@ -43,7 +44,7 @@ pub fn set(root: RootId) -> HolderSet {
     let indexes = (1..=3).filter_map(MemberIndex::new);
     let holders = indexes.zip(["dan", "eve", "fay"]).map(|(index, name)| {
         let key = holder::secret::<Ristretto>(&seed(index.get()), index).public().to_bytes();
-        Holder { name: name.to_owned(), sealing: seed(index.get()), key, hybrid: None }
+        Holder { name: name.to_owned(), sealing: seed(index.get()), key, hybrid: None, card: None }
     });
     HolderSet { root, threshold: 2, holders: holders.collect() }
 }
@@ -107,6 +108,9 @@ pub fn answers(
     let mut bodies = Vec::new();
     for holder in holders {
         let answer = request.answer(&seed(*holder), &calls, rng).ok()?;
+        let foreign = HolderRequest { tenant: TenantId::from_bytes([0; 32]), ..request.clone() };
+        let is_refused = foreign.answer_for_sets(answer.clone(), &hybrid(*holder), &calls, rng).is_err();
+        assert!(request.sets.is_none() || is_refused, "I1: a holder sends set secrets to another tenant");
         let answer = request.answer_for_sets(answer, &hybrid(*holder), &calls, rng).ok()?;
         bodies.extend(request.set_shares(&answer, &calls).ok()?.into_iter().map(Body::SendSetShares));
         bodies.extend(request.verify_deals(&answer, &calls).ok()?.into_iter().map(Body::DealForRecovery));

@@ -98,6 +98,9 @@ kinds! { Body, STATEMENTS, statement,
     AdoptLevel by "begin",
     SetFleet by "open_fleets, change_fleet",
     VoteKey by "custodians, after add_own_version",
+    SetName by "rename",
+    ReplaceAgents by "lose_key",
+    UndoDeactivations by "lift_or_limit",
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

@@ -21,6 +21,7 @@ use crate::session::{author, equal_proposal, names};
 use crate::text::format::list_words;
 use crate::text::ids::short;
 use crate::text::names::Names;
+use crate::warning::WarningKind;
 
 /// Proposes a new admin or operator. With `allow_same_name`, another one may have the person's name.
 pub fn add(env: &Env, role: Role, person: &Person, allow_same_name: bool) -> Result<Plan, AdminError> {
@@ -135,7 +136,7 @@ fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Resu
 /// Warns of [revived signatures](revived_signatures), also in commands that ask nothing. Returns a line for those that do.
 pub(crate) fn warn_of_revival(env: &Env, document: &Document, change: &Body) -> Option<String> {
     let warnings = revived_signatures(document, change);
-    warnings.iter().for_each(|warning| env.progress(format_args!("WARNING: {warning}")));
+    warnings.iter().for_each(|warning| env.warn(WarningKind::WiderAccess, warning));
     (!warnings.is_empty())
         .then(|| "The proposals in the warnings can take effect together with this change.".to_owned())
 }

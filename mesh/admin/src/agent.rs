@@ -26,6 +26,7 @@ use crate::text::Render;
 use crate::text::format::path_text;
 use crate::text::names::key_path;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// The number of addresses that agents accept in their configuration.
 const MAX_ADDRESSES: usize = 32;
@@ -109,7 +110,10 @@ fn configure_from(
     let keys: Vec<KeyId> = keys.iter().map(|key| part.find_key(key)).collect::<Result<_, _>>()?;
     let pins = pins(env, part.tenant(), &keys)?;
     if part.confirmed_tenant(env).is_err() {
-        env.progress("WARNING: only one node shows the tenant, and it may be out of date; write the files again when more answer");
+        env.warn(
+            WarningKind::OneNode,
+            "only one node shows the tenant, and it may be out of date; write the files again when more answer",
+        );
     }
     let tenant = part.tenant();
     let nodes = doors(env, tenant)?;

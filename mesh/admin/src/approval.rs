@@ -32,10 +32,10 @@ use crate::session::env::{Door, Env};
 use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::{self, PartialTenant};
+use crate::session::subject::{self, Spelling};
 use crate::text::format::{count, list_words};
 use crate::text::names::key_path;
 use crate::text::time::moment;
-use crate::text::words::machine;
 
 /// Default duration of an approval: enough for a machine that boots.
 pub(crate) const DEFAULT_DURATION: Millis = Millis::seconds(15 * 60);
@@ -96,10 +96,18 @@ impl ApprovalOverview {
         Ok(overview)
     }
 
+    /// Returns an error if a short name would select the requests or decisions of several machines.
+    fn ensure_one_machine(&self, name: &str) -> Result<(), AdminError> {
+        let asking = self.waiting.iter().chain(&self.received).map(|entry| entry.facts.instance.clone());
+        let decided = self.decisions.iter().filter_map(|decision| decision.instance.clone());
+        subject::among(asking.chain(decided), name, Spelling::Whole).map(drop)
+    }
+
     /// Like [`ApprovalOverview::read`], and loads the keys in the requests and decisions of one instance, or of all.
     fn with_keys(env: &Env, part: &mut PartialTenant, instance: Option<&str>) -> Result<Self, AdminError> {
         let overview = Self::read(env, part, None)?;
         let requests = overview.waiting.iter().chain(&overview.received);
+        instance.map(|name| overview.ensure_one_machine(name)).transpose()?;
         let requests: Vec<_> = requests.filter(|entry| instance.is_none_or(|name| is_called(entry, name))).collect();
         let decisions =
             overview.decisions.iter().filter(|decision| instance.is_none_or(|name| is_about(decision, name)));
@@ -240,7 +248,7 @@ fn list_in(env: &Env, part: &mut PartialTenant) -> Result<ApprovalList, AdminErr
 
 /// Returns true if a request is from the instance that the user named.
 fn is_called(entry: &AwaitedEntry, instance: &str) -> bool {
-    entry.facts.instance == instance || machine(&entry.facts.instance).eq_ignore_ascii_case(instance)
+    subject::is_called(&entry.facts.instance, instance)
 }
 
 /// Returns the pending requests of an instance.
@@ -281,7 +289,7 @@ fn show_in(env: &Env, part: &mut PartialTenant, instance: &str) -> Result<Instan
 
 /// Returns true if a decision is about the instance that the user named.
 fn is_about(decision: &DecisionEntry, instance: &str) -> bool {
-    decision.instance.as_deref().is_some_and(|id| id == instance || machine(id).eq_ignore_ascii_case(instance))
+    decision.instance.as_deref().is_some_and(|id| subject::is_called(id, instance))
 }
 
 /// The effect of a decision.
@@ -554,6 +562,13 @@ mod tests {
         overview.confirm(|asked| (*asked == agent(1)).then(|| facts("i-thief")).into_iter().collect());
         let listed: Vec<&str> = overview.waiting.iter().map(|entry| entry.facts.instance.as_str()).collect();
         assert_eq!((listed, overview.silent.contains_key("n1")), (vec!["aws:123456789012:i-thief"], true));
+
+        // Nor can a launcher have a machine approved by giving it the short name of another one.
+        let mut namesake = claimed(3);
+        namesake.facts.instance = "join:i-thief".into();
+        overview.waiting.push(namesake);
+        assert_eq!(overview.ensure_one_machine("i-thief").map_err(|error| error.kind), Err(ErrorKind::Ambiguous));
+        assert_eq!(overview.ensure_one_machine("join:i-thief"), Ok(()));
     }
 
     #[test]

@@ -295,8 +295,11 @@ impl Inbox {
     }
 }
 
-/// Returns the machine that a proposal adds, or whose revocation it lifts.
+/// Returns the machine that a proposal adds or gives a new agent, or whose revocation it lifts.
 fn machine_in(body: &Body, tenant: &TenantState) -> Option<String> {
+    if let Body::ReplaceAgents(old) = body {
+        return Some(old.instance.clone());
+    }
     let Body::Lift(targets) = body else { return proposal::added_permit(body, tenant).map(|permit| permit.instance) };
     tenant.denials.values().filter(|denial| targets.contains(&denial.statement)).find_map(|denial| {
         match &denial.subject {

@@ -84,6 +84,7 @@ pub mod text;
 pub mod ticket;
 #[doc(hidden)]
 pub mod upgrade;
+pub mod warning;
 
 // For files that other crates share.
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod by_author;
 pub mod by_name;
+pub mod deactivations;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
@@ -10,7 +11,7 @@ use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_final_rights;
-use crate::session::{clock, equal_proposal, names};
+use crate::session::{clock, equal_proposal, names, subject};
 use crate::text::format::count;
 use crate::text::time::moment;
 use crate::text::words::{state_word, subject_words};
@@ -91,7 +92,7 @@ pub fn revocation(env: &Env, text: &str) -> Result<Plan, AdminError> {
     ensure_final_rights(env, tenant)?;
     let is_meant = |(statement, subject): &(StatementId, &Subject)| match subject {
         _ if text.starts_with("stm_") => names::is_id_prefix(&statement.to_string(), "stm_", text),
-        Subject::Instance(id) => id == text || id.rsplit(':').next() == Some(text),
+        Subject::Instance(id) => subject::is_called(id, text),
         Subject::Agent(id) => names::is_id_prefix(&id.to_string(), "who_", text),
         Subject::Fleet(fleet) => *fleet == crate::fleet::name_in(text),
     };
@@ -158,6 +159,11 @@ pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let mut statements = statements_of_key(&changes, id, KeyState::Destroyed);
     statements.retain(|destruction| changes.held.document.is_interrupted_destruction(destruction));
     statements.extend(statements_of_key(&changes, id, KeyState::Suspended));
+    // A key that has these, and is only suspended, was deactivated with a stolen key.
+    let deactivations =
+        [KeyState::Deactivated, KeyState::Compromised].map(|state| statements_of_key(&changes, id, state));
+    let undone = deactivations::undone(&changes.held.document);
+    statements.extend(deactivations.into_iter().flatten().filter(|statement| undone.contains(statement)));
     let is_resumed = || state == KeyState::Active && are_lifted(&changes.held.document, &statements);
     if state != KeyState::Suspended && !is_resumed() {
         let state = state_word(state);

@@ -4,6 +4,7 @@ pub mod add;
 pub mod forget;
 pub mod fork;
 pub mod permits;
+pub mod replace;
 pub mod revoke;
 #[doc(hidden)]
 pub mod why;

@@ -154,10 +154,15 @@ fn rename_in(env: &Env, part: PartialTenant, path: &str, name: &str, force: bool
         ))
         .hint("choose another name"));
     }
-    let (message, name) = (format!("{path} is now called {name}"), name.to_owned());
-    changes.add(env, &Body::Rename(Renaming { object, name: name.clone() }))?;
-    Ok(Draft::of(env, changes)
-        .send(NodeSelection::First, move |_, sent| sent.outcome(message).facts(RenamedObject { object, name: &name })))
+    let (path, name) = (path.to_owned(), name.to_owned());
+    changes.add(env, &changes.held.tenant().renaming(Renaming { object, name: name.clone() }))?;
+    Ok(Draft::of(env, changes).send(NodeSelection::First, move |_, sent| {
+        let what = match sent.is_effective() {
+            true => format!("{path} is now called {name}"),
+            false => format!("proposed to rename {path} to {name}"),
+        };
+        sent.outcome(what).facts(RenamedObject { object, name: &name })
+    }))
 }
 
 /// Returns the id of another object of the same kind and parent with this name.

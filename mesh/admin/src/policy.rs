@@ -24,7 +24,6 @@ use std::sync::Arc;
 use evaluation_context::read;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::policy::review::unmeasured;
-use keymesh_entries::instances::machine;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::policy::facts::{MEMORY_ENCRYPTED, OWNS};
 use keymesh_mesh::state::authority::Rule;
@@ -46,6 +45,7 @@ use crate::session::final_rights::needs_upgrade;
 use crate::session::{clock, names, partial_tenant};
 use crate::text::format::list_words;
 use crate::text::names::scope_path;
+use crate::warning::WarningKind;
 
 /// Proposes the policy in a file for a scope; without a file, the text that admins wrote together. The plan has an impact if the
 /// policy looks like a mistake.
@@ -162,7 +162,7 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Pla
         let mut changes = ChangeSet::on_part(env, part)?;
         let place = names::scope(changes.held.tenant(), scope)?;
         ensure_readable(changes.held.tenant(), policy)?;
-        unmeasured(text, policy).iter().for_each(|finding| env.progress(format_args!("warning: {finding}")));
+        unmeasured(text, policy).iter().for_each(|finding| env.warn(WarningKind::WiderAccess, finding));
         changes.add(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");
         Ok(Draft::of(env, changes)
@@ -191,6 +191,5 @@ fn instances<'t>(tenant: &'t TenantState, text: &str) -> Vec<(&'t String, &'t Ar
     if let Some(known) = tenant.enrolments.get_key_value(text) {
         return vec![known];
     }
-    let is_called = |id: &str| id.eq_ignore_ascii_case(text) || machine(id).eq_ignore_ascii_case(text);
-    tenant.enrolments.iter().filter(|(id, _)| is_called(id)).collect()
+    tenant.enrolments.iter().filter(|(id, _)| crate::session::subject::is_called(id, text)).collect()
 }

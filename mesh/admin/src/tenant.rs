@@ -3,6 +3,7 @@
 pub mod displace;
 pub mod placement;
 pub mod post_quantum;
+pub mod sealing_check;
 pub mod trust_basis;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -25,6 +25,7 @@ use crate::session::names::principal_names;
 use crate::session::node_levels::node_levels;
 use crate::text::format::list_words;
 use crate::text::names::{Names, key_path, keyring_path};
+use crate::warning::WarningKind;
 
 /// Time that the command waits until the nodes apply the rules.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,8 +41,8 @@ pub fn tenant(env: &Env, named: Option<&str>) -> Result<Plan, AdminError> {
 /// declared lost, the voters may be too few to confirm it.
 pub fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
     let names = principal_names(env, changes.held.tenant());
-    env.progress(format_args!(
-        "WARNING: under the present rules of {}, the loss of these nodes undoes earlier decisions, so that keys do not open. \
+    env.warn(WarningKind::LossOfKeys, format_args!(
+        "under the present rules of {}, the loss of these nodes undoes earlier decisions, so that keys do not open. \
          It needs the rules of this version first",
         name_of(&changes.held.document)
     ));
@@ -77,7 +78,7 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
         let what = format!("{name} cannot use the rules of this version yet: {}", awaited.describe());
         return Err(AdminError::usage(what).hint("upgrade and start all of its nodes, and remove those that are gone"));
     }
-    let effects = effects(document, names);
+    let effects = effects_up_to(LEVEL, document, names);
     let impact = [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat();
     changes.add(env, &Body::AdoptLevel(LEVEL))?;
     Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
@@ -94,9 +95,18 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
     }))
 }
 
-/// Returns the consequences of giving a document the rules of this version.
+/// Returns the consequences of the upgrade that a restore includes.
 pub fn effects(document: &Document, names: &Names) -> Vec<String> {
-    std::iter::once(losses(document.blocks().level()))
+    effects_up_to(Rule::RESTORES_RETURN_TO_THE_BACKUP.level(), document, names)
+}
+
+fn effects_up_to(new: Level, document: &Document, names: &Names) -> Vec<String> {
+    let rule = Rule::NEW_AGENTS_NEED_ENDORSEMENTS;
+    let is_guarded =
+        document.tenant().is_some_and(|tenant| tenant.endorsements > 1 && !tenant.has(rule) && new >= rule.level());
+    let guarded = "Renaming, and a new agent for a machine that had one, then need endorsements";
+    std::iter::once(losses(document.blocks().level(), new))
+        .chain(is_guarded.then(|| guarded.to_owned()))
         .chain(ending_roles(document, names))
         .chain(snp_machines(document))
         .chain(created_twice(document))
@@ -155,14 +165,14 @@ fn ending_roles(document: &Document, names: &Names) -> Option<String> {
     })
 }
 
-/// Says which programs stop working with a document that has this level now.
-fn losses(level: Level) -> String {
+/// Says which programs stop working with a document that rises from this level to the `new` one.
+fn losses(level: Level, new: Level) -> String {
     let secrets = match level < CapsulePurpose::SECRET_LEVEL {
         true => ", but earlier ones cannot read the secrets that newer gateways store from then on",
         false => "",
     };
     format!(
-        "Nodes and command lines below level {LEVEL} then stop working with it (`keymesh version` shows the level); \
+        "Nodes and command lines below level {new} then stop working with it (`keymesh version` shows the level); \
          agents and gateways continue{secrets}"
     )
 }

@@ -18,8 +18,8 @@ use keymesh_mesh::state::halts::Halt;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole};
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::body::{
-    Body, Credential, Delegation, EvidenceRoot, Forgetting, Issuer, KeyState, MaskScope, NewClient, NewRoles, NodeCard,
-    Placement, Restore, Scope, Subject,
+    Body, Credential, Deactivations, Delegation, EvidenceRoot, Forgetting, Issuer, KeyState, MaskScope, Named,
+    NewClient, NewRoles, NodeCard, Placement, Restore, Scope, Subject,
 };
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::printable::{list_words, printable};
@@ -332,7 +332,23 @@ impl Details {
                 let text = format!("{} -> {}", crate::words::owner(now), crate::words::owner(next));
                 self.fact_as("owner", json!({"before": now, "after": next}), text);
             }
-            Body::Lift(targets) => {
+            Body::SetName(new) => {
+                let (id, path) = match new.object {
+                    Named::Namespace(id) => (id.to_string(), scope_path(tenant, &Scope::Namespace(id))),
+                    Named::Keyring(id) => (id.to_string(), scope_path(tenant, &Scope::Keyring(id))),
+                    Named::Key(id) => (id.to_string(), key_path(tenant, &id)),
+                };
+                self.fact_as("object", &id, format!("{path} ({id})"));
+                self.fact("name", &new.name);
+                self.lines
+                    .push("policies, tenant files and clients that use this name then mean this object".to_owned());
+            }
+            Body::ReplaceAgents(old) => {
+                self.fact("instance", &old.instance);
+                self.fact("replaced_agents", &old.agents);
+                self.lines.push("the first machine with a new ticket for this instance gets its keys".to_owned());
+            }
+            Body::Lift(targets) | Body::UndoDeactivations(Deactivations { statements: targets, .. }) => {
                 let targets: Vec<Value> =
                     targets.iter().map(|target| self.taken_back(document, target, tenant, names)).collect();
                 self.json.insert("takes_back".to_owned(), targets.into());

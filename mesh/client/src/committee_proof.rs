@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_wire::body::{Body, CommitteeSpec};
+use keymesh_wire::body::{Body, CommitteeSpec, RootSpec};
 use keymesh_wire::entries::{RootEntry, TenantOverview};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::quorum::majority;
@@ -43,8 +43,8 @@ pub fn is_proposal(body: &Body) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndorsedCommittees {
     committees: BTreeMap<(RootId, u8), Vec<CommitteeSpec>>,
-    /// Those that generated the roots.
-    first: BTreeMap<(RootId, u8), CommitteeSpec>,
+    /// The roots as they were proposed. Later changes replace committees, but neither add nor remove any.
+    roots: BTreeMap<RootId, RootSpec>,
     /// The reshares among the proposals, with the admins who signed them.
     reshares: BTreeMap<StatementId, BTreeSet<PrincipalId>>,
     admins: KnownAdmins,
@@ -257,8 +257,8 @@ impl EndorsedCommittees {
             Body::ProposeRoot(root) => {
                 for (place, committee) in (0u8..).zip(&root.committees) {
                     self.committees.entry((id.into(), place)).or_default().push(committee.clone());
-                    self.first.insert((id.into(), place), committee.clone());
                 }
+                self.roots.insert(id.into(), root.clone());
             }
             Body::ReshareRoot(change) => {
                 let place = (change.sharing.root, change.sharing.committee);
@@ -275,7 +275,8 @@ impl EndorsedCommittees {
             && roots.iter().all(|root| !root.live || self.knows_root(root))
     }
 
-    /// Returns true if the count [leads to](Self::leads_to) the overviews of so many custodians that one of them is honest.
+    /// Returns true if the count [leads to](Self::leads_to) the overviews of custodians that can open a root. Fewer are not
+    /// enough, because the admins decide who gets keys.
     pub fn is_confirmed_by<'o>(&self, shown: impl IntoIterator<Item = (NodeId, &'o TenantOverview)>) -> bool {
         let agrees = |(_, overview): &(NodeId, &TenantOverview)| {
             self.leads_to(overview.admins.iter().map(|admin| &admin.person.principal), &overview.roots)
@@ -283,7 +284,7 @@ impl EndorsedCommittees {
         let agreeing: BTreeMap<NodeId, &TenantOverview> = shown.into_iter().filter(agrees).collect();
         let nodes = agreeing.keys().copied().collect();
         let roots = agreeing.values().flat_map(|overview| &overview.roots).filter(|root| root.live);
-        roots.filter_map(RootQuorums::of).any(|quorums| quorums.can_vouch(&nodes))
+        roots.filter_map(RootQuorums::of).any(|quorums| quorums.can_open(&nodes))
     }
 
     /// Returns true if the admins agreed on this reshare.
@@ -303,13 +304,17 @@ impl EndorsedCommittees {
 
     /// Returns the committee that generated a root.
     pub fn first(&self, root: RootId, committee: u8) -> Option<&CommitteeSpec> {
-        self.first.get(&(root, committee))
+        self.roots.get(&root)?.committees.get(usize::from(committee))
     }
 
-    /// Returns true if the admins agreed on all committees of a root.
+    /// Returns true if the admins agreed on all committees of a root, and if it lacks no committee or hardware term. Otherwise,
+    /// the owner of one committee could have keys sealed to itself alone.
     pub fn knows_root(&self, root: &RootEntry) -> bool {
+        let is_whole =
+            |spec: &RootSpec| (spec.committees.len(), &spec.hardware) == (root.committees.len(), &root.hardware);
         let mut committees = (0u8..).zip(&root.committees);
-        !root.committees.is_empty() && committees.all(|(place, known)| self.knows(root.root, place, &known.spec))
+        self.roots.get(&root.root).is_some_and(is_whole)
+            && committees.all(|(place, known)| self.knows(root.root, place, &known.spec))
     }
 
     /// Returns true if the admins agreed on a committee, originally or in a later change.

@@ -69,7 +69,8 @@ impl RootQuorums {
         &self.0[0]
     }
 
-    /// Returns true if at least one of these nodes is an honest custodian, in every committee.
+    /// Returns true if at least one of these nodes is an honest custodian, in every committee. With 2 of 3, that is a single
+    /// node, so a fact that gives access to a key needs [`RootQuorums::can_open`].
     pub fn can_vouch(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.has(nodes, Quorum::to_vouch)
     }

@@ -9,14 +9,13 @@
 
 use std::fmt;
 
-use data_encoding::HEXLOWER;
+use keymesh_wire::body::Holder;
 use keymesh_wire::sealing::SealingSecret;
 use keymesh_wire::sealing::hybrid::{HybridPublic, HybridSecret};
 use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::recovery::{ALPHABET, SEPARATORS, check};
 
@@ -149,10 +148,8 @@ pub struct HolderCard {
 impl HolderCard {
     /// Returns a text by which two people can compare cards, for example by telephone: eight groups of four digits.
     pub fn fingerprint(&self) -> String {
-        let hash = Sha256::new().chain_update(&self.name).chain_update(self.sealing).chain_update(&self.shares);
-        let hash = hash.chain_update(self.hybrid.as_ref().map_or(&[][..], HybridPublic::as_bytes)).finalize();
-        let groups: Vec<String> = hash[..16].chunks(2).map(|pair| HEXLOWER.encode(pair)).collect();
-        groups.join(" ")
+        let Self { name, sealing, shares, hybrid } = self.clone();
+        Holder { name, sealing, key: Vec::new(), hybrid, card: None }.fingerprint_with(&shares)
     }
 }
 
@@ -264,7 +261,7 @@ mod tests {
         let card = HolderCard { name: "ann".into(), sealing, shares: vec![1, 2, 3], hybrid };
         let json = serde_json::to_string(&card).expect("JSON");
         assert_eq!(serde_json::from_str::<HolderCard>(&json).expect("a card"), card);
-        let hex = HEXLOWER.encode(&sealing);
+        let hex = data_encoding::HEXLOWER.encode(&sealing);
         assert!(serde_json::from_str::<HolderCard>(&json.replace(&hex, &"00".repeat(32))).is_err());
     }
 }

@@ -142,6 +142,10 @@ fn enrol(
         (Err(refusal), _) => return Err(refusal),
     };
     record.launched_by = Some(launcher.name.clone());
+    let is_held = state.enrolment(&facts.instance).is_some_and(|known| known.is_held_by(&request.agent));
+    if !is_held && !state.agents_to_replace(&facts.instance).is_empty() {
+        return Err(because(RefusalCode::TicketInvalid, Reason::NeedsReplacement));
+    }
     set_launcher(&mut facts, launcher, state.has(Rule::LAUNCHER_SCOPE_IN_VOTES));
     if let Some(keyring) = ticket.keyring {
         check_own_keyring(state, launcher, keyring)?;

@@ -29,7 +29,7 @@ pub(super) struct Expected {
     publish_at: BootTime,
 }
 
-/// Returns what the shares of one secret are bound to. The statement that named the `holders` belongs to one tenant.
+/// Returns what the shares of one secret are bound to. Holders verify to which tenant the statement `holders` belongs.
 pub fn context(holders: &StatementId, edition: &BlobHash, set: u8) -> Vec<u8> {
     codec::encode(&("keymesh set backup v1", holders, edition, set))
 }

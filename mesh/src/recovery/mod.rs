@@ -19,8 +19,9 @@ mod call;
 mod request;
 mod set_secrets;
 
+use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::epochs::{Change, ChangeError, Deal, EpochKey, VerifiedDeal, deal};
-use keymesh_custody::{CommitteeError, DecodeError, Ristretto, RootPublic, Threshold};
+use keymesh_custody::{CommitteeError, DecodeError, MemberIndex, Ristretto, RootPublic, Threshold};
 use keymesh_wire::body::{Body, EpochRef, HolderDeal, HolderSet};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId, StatementId, TenantId};
@@ -36,6 +37,18 @@ pub use answer::{AnswerError, AnswerPart, DrillResult, HolderAnswer, WrongAnswer
 pub use call::{CallError, RecoveryCall, VerifiedCall};
 pub use request::{CommitteeDeals, HolderRequest, HolderTask, NotDealt, RequestError, choose_deals};
 pub use set_secrets::{SetAnswer, SetRecovery, SetTask};
+
+/// Returns each holder's name with the fingerprint of its card. There is none if the proposal lacks the card, or if shares would
+/// be dealt to a key that is not on it.
+pub fn card_fingerprints(set: &HolderSet) -> Vec<(&str, Option<String>)> {
+    let places = (1..).filter_map(MemberIndex::new).zip(&set.holders);
+    let fingerprints = places.map(|(index, holder)| {
+        let has_key = |card: &&[u8]| public_key::<Ristretto>(card, index).is_ok_and(|key| key.to_bytes() == holder.key);
+        let card = holder.card.as_ref().map(|card| card.as_slice()).filter(has_key);
+        (holder.name.as_str(), card.map(|card| holder.fingerprint_with(card)))
+    });
+    fingerprints.collect()
+}
 
 /// An error in the keys or the threshold of a set of holders.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

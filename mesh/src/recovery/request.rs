@@ -111,6 +111,11 @@ pub enum RequestError {
     /// An admin could otherwise send all set secrets to one custodian.
     #[error("too few of the new custodians signed the list of the set secrets that each of them gets")]
     UnsignedPlan,
+    #[error(
+        "it does not prove that the set secrets belong to its tenant. Command lines of 0.3.0 and earlier leave out this proof; \
+         ask for a request from a newer one"
+    )]
+    ForeignSet,
 }
 
 /// Chooses the deals of a committee from which the holders' shares are to follow: exactly as many as are needed, and only

@@ -54,6 +54,9 @@ pub struct SetRecovery {
     /// The custodians' statements with the hash of the plan and their keys.
     #[serde(with = "base64_list")]
     requests: Vec<Vec<u8>>,
+    /// The statement that named the holders. Shares are bound to its id, and only its content names their tenant.
+    #[serde(default, with = "base64")]
+    named: Vec<u8>,
 }
 
 /// A holder's answer to a [`SetTask`].
@@ -92,7 +95,8 @@ impl HolderRequest {
             let requests = recovery::requests(document, root, &call.change, &plan).into_values();
             let requests =
                 requests.map(|statement| document.graph().envelope(&statement.id())).collect::<Option<_>>()?;
-            Some(SetRecovery { plan, requests }).filter(|recovery| recovery.keys(call).is_ok())
+            let named = document.graph().envelope(&self.set)?;
+            Some(SetRecovery { plan, requests, named }).filter(|recovery| recovery.keys(call).is_ok())
         };
         let recoveries = plans.into_iter().zip(calls).map(with_requests).collect::<Option<_>>()?;
         Some(Self { version: VERSION, sets: Some(SetTask::Recover { backups, recoveries }), ..self })
@@ -142,6 +146,11 @@ impl HolderRequest {
         rng: &mut impl CryptoRng,
     ) -> Result<Vec<RecoveryShares>, RequestError> {
         let keys = recovery.keys(call)?;
+        // Otherwise, the admins of another tenant with the same holders could have these shares sent to their custodians.
+        let is_own = |named: CheckedStatement| (named.id(), named.document()) == (self.set, self.tenant.into());
+        if !CheckedStatement::from_bytes(&recovery.named).is_ok_and(is_own) {
+            return Err(RequestError::ForeignSet);
+        }
         // A share opens only under the name of its own set, so an admin cannot redirect it. False backups are left out.
         let open = |of: &SetBackup| {
             let (seed, context) = (key.expose_secret().expose_secret(), context(&self.set, &of.edition, of.set));

@@ -27,7 +27,7 @@ fn holders(fixture: &TestMesh) -> HolderSet {
     let holder = |(index, name): (u8, &str)| {
         let position = MemberIndex::new(index).expect("not zero");
         let key = holder::secret::<Ristretto>(&seed(index), position).public().to_bytes();
-        Holder { name: name.to_owned(), sealing: [index; 32], key, hybrid: None }
+        Holder { name: name.to_owned(), sealing: [index; 32], key, hybrid: None, card: None }
     };
     HolderSet { root: fixture.root, threshold: 2, holders: (1..).zip(["ann", "bob", "carl"]).map(holder).collect() }
 }

@@ -212,13 +212,14 @@ impl PeerSupport {
     pub fn is_enough(&self, member: &NodeId, me: &NodeId, target: &RepairTarget) -> bool {
         let others = || target.members.iter().filter(|other| *other != member);
         let supporting = others().filter(|other| *other == me || self.announced.contains(*other)).count();
-        let has_earlier = !target.has_blocks && others().any(|other| self.silent.contains(other));
+        let has_earlier = others().any(|other| self.silent.contains(other));
         let quorum = target.quorum();
         supporting >= if has_earlier { quorum.to_open_safely() } else { quorum.to_open() }
     }
 
-    /// Returns true if a custodian may help a member with long-term keys. It must not if one-time keys work.
+    /// Returns true if a custodian may help a member with long-term keys. It must not if one-time keys work. In a document
+    /// with blocks, all nodes have them, whatever a member claims.
     pub fn permits_long_term_keys(&self, member: &NodeId, me: &NodeId, target: &RepairTarget) -> bool {
-        !self.announced.contains(member) || !self.is_enough(member, me, target)
+        !target.has_blocks && (!self.announced.contains(member) || !self.is_enough(member, me, target))
     }
 }

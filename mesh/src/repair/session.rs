@@ -234,7 +234,9 @@ impl RepairSession {
         self.attempt = RequestId::from_bytes(attempt);
         // If too few others are known to support one-time keys, they may be away or run an earlier version. So
         // alternate between both kinds of keys.
-        let is_one_time = self.attempts.is_multiple_of(2) || self.support.is_enough(&self.me, &self.me, &self.target);
+        let is_one_time = self.attempts.is_multiple_of(2)
+            || self.target.has_blocks
+            || self.support.is_enough(&self.me, &self.me, &self.target);
         self.attempts = self.attempts.wrapping_add(1);
         self.secret = is_one_time.then(|| SealingSecret::random(rng));
         self.keys.clear();

@@ -54,6 +54,7 @@ mod members;
 mod owners;
 mod quotas;
 mod recovery_sets;
+mod replaced_agents;
 mod replaced_roots;
 mod restrictions;
 mod retired;
@@ -68,7 +69,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use itertools::Itertools;
 use keymesh_wire::body::{CustodyClass, EvidenceKind, KeyState, Placement, Role, Scope, Subject, VerifiedBackup};
 use keymesh_wire::ids::{
@@ -314,6 +315,9 @@ pub struct TenantState {
     /// Time after the revocation of an instance after which it is forgotten.
     #[serde(skip_serializing_if = "is_default")]
     pub forget_after: Option<Millis>,
+    /// The agents whose instances other agents may take once they are revoked.
+    #[serde(skip_serializing_if = "OrdSet::is_empty")]
+    pub(crate) replaced_agents: OrdSet<(String, PrincipalId)>,
     /// The newest backup that an admin opened completely.
     #[serde(skip_serializing_if = "is_default")]
     pub backup: Option<VerifiedBackup>,

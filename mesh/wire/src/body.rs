@@ -37,12 +37,13 @@ pub use client::{ClientOperation, ClientProtocol, ClientRevocation, Credential, 
 pub use epoch::{EpochMessage, EpochRef, EpochStatement, Reshare, Transcript};
 pub use fleet::{FleetCloud, KeyVote, NewFleet, OwnKey, VoteTerm, fleet_of_launcher, launcher_of_fleet};
 pub use instance::{
-    EnrolmentVote, EvidenceKind, EvidenceRoot, FurtherFacts, InstanceFacts, InstanceName, Revocation, Subject,
+    EnrolmentVote, EvidenceKind, EvidenceRoot, FurtherFacts, InstanceFacts, InstanceName, ReplacedAgents, Revocation,
+    Subject,
 };
 pub use issuer::{Issuer, IssuerKeys, KeyAddress, LoginRule, TokenRule};
 pub use key::{
-    CustodyClass, Generation, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewGeneration, NewKey, NewKeyring,
-    NewVersion, WrappedVersion, key_id, keyring_id,
+    CustodyClass, Deactivations, Generation, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewGeneration, NewKey,
+    NewKeyring, NewVersion, WrappedVersion, key_id, keyring_id,
 };
 pub use mask::{EnvelopeRef, HybridGeneration, MaskScope, RecoveryShares, SetMessage, SetStatement};
 pub use owner::{Owner, OwnerChange};
@@ -314,6 +315,16 @@ pub enum Body {
     /// A custodian's vote for a version that a machine generated. The votes that bind an instance also create a version.
     #[n(96)]
     VoteKey(#[n(0)] Box<KeyVote>),
+
+    /// Like [`Body::Rename`], with endorsements. Policies and tenant files refer to names, so a new name can change access.
+    #[n(97)]
+    SetName(#[n(0)] Renaming),
+    /// Lets another agent take the instance of revoked ones, and with it the instance's keys.
+    #[n(98)]
+    ReplaceAgents(#[n(0)] ReplacedAgents),
+    /// Turns deactivations and marks of compromise into suspensions, after their author has lost all rights.
+    #[n(99)]
+    UndoDeactivations(#[n(0)] Deactivations),
 }
 
 /// A person who signs statements.

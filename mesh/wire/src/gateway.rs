@@ -18,13 +18,13 @@ use zeroize::Zeroize;
 use crate::body::ClientOperation;
 use crate::codec::{self, base64};
 use crate::envelope::{Signable, Verified};
-use crate::ids::{KeyId, KeyringId, NodeId, PrincipalId, RequestId, RootId, TenantId, VersionId};
+use crate::ids::{BlobHash, KeyId, KeyringId, NodeId, PrincipalId, RequestId, RootId, TenantId, VersionId};
 use crate::label::PartialBinding;
 use crate::sealing::SealError;
 use crate::sealing::recipient::{Open, Seal};
 use crate::secret::SecretBytes;
 use crate::sign::{Identity, SIGNATURE_BYTES};
-use crate::suite::Suite;
+use crate::suite::{Level, Suite};
 use crate::time::WallTime;
 
 pub use self::client_secret::{ClientToken, TOKEN_PREFIX, client_identity, client_token};
@@ -171,7 +171,7 @@ pub struct ClientSignature {
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     pub session: Vec<u8>,
-    /// The envelope of a [`ClientConsent`].
+    /// The envelope of a [`TaskConsent`] or a [`ClientConsent`].
     #[n(1)]
     #[cbor(with = "minicbor::bytes")]
     pub consent: Vec<u8>,
@@ -230,6 +230,35 @@ pub struct ClientConsent {
 
 impl Signable for ClientConsent {
     const DOMAIN: &'static str = "keymesh client consent v1";
+    const LIMIT: usize = 256;
+
+    fn signer(&self) -> PrincipalId {
+        self.session
+    }
+}
+
+/// Like [`ClientConsent`], but also for one version, gateway and task. Nodes know it from [`TaskConsent::LEVEL`] on.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct TaskConsent {
+    #[n(0)]
+    session: PrincipalId,
+    /// The hash of the request without its proof.
+    #[n(1)]
+    request: BlobHash,
+}
+
+impl TaskConsent {
+    pub const LEVEL: Level = Level(6);
+
+    /// Creates the consent of the session with this key.
+    pub fn new(session: PrincipalId, request: &GatewayRequest) -> Self {
+        let request = GatewayRequest { proof: None, ..request.clone() };
+        Self { session, request: BlobHash::of(&codec::encode(&request)) }
+    }
+}
+
+impl Signable for TaskConsent {
+    const DOMAIN: &'static str = "keymesh client consent v2";
     const LIMIT: usize = 256;
 
     fn signer(&self) -> PrincipalId {

@@ -134,6 +134,11 @@ impl Body {
             Self::AdoptLevel(_)       => ("adopt-level",          4, Majority, WhenFinal, Pivotal, Rules),
             Self::SetFleet(_)         => ("set-fleet",            5, Endorsed, WhenFinal, Pivotal, Instances),
             Self::VoteKey(vote)       => ("vote-key",             5, Single,   AtOnce,    Chained, Key(vote.key)),
+
+            Self::SetName(new)        => ("set-name",             6, Endorsed, WhenFinal, Pivotal, new.object.into()),
+            Self::ReplaceAgents(_)    => ("replace-agents",       6, Endorsed, WhenFinal, Pivotal, Instances),
+            Self::UndoDeactivations(undone)
+                                      => ("undo-deactivations",   6, Majority, WhenFinal, Pivotal, Lifted(&undone.statements)),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -198,7 +203,7 @@ impl Body {
             Self::OpenGeneration(new)  => (suspended, stays, no,  in_keyring(KeyringMaker, new.keyring), Always),
             Self::AttestGeneration(_)  => (displaced, stays, no,  Lessee, Always),
             Self::AccuseGeneration(_)  => (displaced, ends,  no,  Lessee, Always),
-            Self::Rename(_)            => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::Rename(_)            => (suspended, ends,  no,  TenantAdmin, OneAdminRenames),
             Self::CreateKey(new)       => (suspended, stays, no,  in_keyring(KeyMaker, new.keyring), OwnMachine(new)),
             Self::AddVersion(new)      => (suspended, stays, no,  in_keyring(KeyMaker, new.keyring), Always),
             Self::SetKeyState(new) if new.state == KeyState::Destroyed
@@ -247,6 +252,11 @@ impl Body {
             Self::AdoptLevel(_)        => (suspended, ends,  no,  Admin, Always),
             Self::SetFleet(_)          => (suspended, ends,  yes, TenantAdmin, Always),
             Self::VoteKey(_)           => (displaced, stays, no,  Enroller, Always),
+
+            Self::SetName(_)           => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::ReplaceAgents(_)     => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::UndoDeactivations(undone)
+                                       => (suspended, ends,  no,  TenantAdmin, WithoutRights(undone.author)),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -294,6 +304,7 @@ impl Body {
             Self::Approve(approval) if approval.request.is_some() => Level(3),
             Self::CreateKey(new) if new.owner.is_some() => Level(5),
             _ if self.envelope().is_some() => Level(4),
+            Self::NameHolders(set) if set.holders.iter().any(|holder| holder.card.is_some()) => Level(6),
             Self::NameHolders(set) if set.holders.iter().any(|holder| holder.hybrid.is_some()) => Level(4),
             Self::CreateKey(NewKey { version, .. }) | Self::AddVersion(NewVersion { version, .. })
                 if version.origin.is_some() =>
@@ -512,6 +523,9 @@ impl Body {
             | Self::Revoke(_)
             | Self::Witness(_)
             | Self::Rename(_)
+            | Self::SetName(_)
+            | Self::ReplaceAgents(_)
+            | Self::UndoDeactivations(_)
             | Self::AccuseCustodian(_)
             | Self::DeclareLost(_)
             | Self::Lift(_)

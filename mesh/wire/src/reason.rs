@@ -167,6 +167,9 @@ reasons! {
         "the instance's earlier key was revoked",
         "to bind another one, issue a new ticket that names the instance with `keymesh ticket issue --instance`, or \
         write a new join file with `keymesh machine add MACHINE`";
+    NeedsReplacement = "needs-replacement":
+        "the instance's earlier key was revoked, and too few admins have agreed that another one gets its keys",
+        "have an admin run `keymesh agent replace MACHINE`, and others endorse that";
     TenantFull = "tenant-full":
         "the tenant or this machine's launcher has reached a limit of the nodes",
         "have an admin run `keymesh status`, which names the limit";

@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 use keymesh_admin::error::{self, AdminError};
+use keymesh_admin::warning::Warning;
 use keymesh_wire::name::NameError;
 use serde_json::json;
 
@@ -90,14 +91,15 @@ pub fn main() -> ExitCode {
     };
     output::fit_tables();
     let (as_json, is_node) = (cli.flags.json, matches!(cli.command, Command::Run(_)));
-    let result = commands::run(cli.flags, cli.command);
+    let mut warnings = Vec::new();
+    let result = commands::run(cli.flags, cli.command, &mut warnings);
     if !is_node {
-        return print(result, as_json);
+        return print(result, &warnings, as_json);
     }
     // A node has to end even if the reader of its output is stuck.
     let status = exit_code(&result);
     let (done, printed) = mpsc::channel();
-    thread::spawn(move || done.send(print(result, as_json)));
+    thread::spawn(move || done.send(print(result, &warnings, as_json)));
     printed.recv_timeout(PRINT_TIMEOUT).unwrap_or(status)
 }
 
@@ -118,13 +120,18 @@ fn refuse(error: &clap::Error) -> ExitCode {
     let name = error.source().and_then(|source| source.downcast_ref::<NameError>());
     let Some(name) = name else { help::GUESSES.exit(definition(), error) };
     let name = AdminError::from(name.clone());
-    print_error(&name, std::env::args_os().any(|argument| argument == "--json"));
+    print_error(&name, &[], std::env::args_os().any(|argument| argument == "--json"));
     name.exit_code()
 }
 
-fn print_error(error: &AdminError, as_json: bool) {
+fn print_error(error: &AdminError, warnings: &[Warning], as_json: bool) {
     let (text, kind) = (error.to_string(), error.kind);
-    output::print_error(&text, &json!({"kind": kind.name(), "message": text, "status": kind.status()}), as_json);
+    output::print_error(
+        &text,
+        &json!({"kind": kind.name(), "message": text, "status": kind.status()}),
+        warnings,
+        as_json,
+    );
 }
 
 fn exit_code(result: &Result<Output, AdminError>) -> ExitCode {
@@ -137,15 +144,18 @@ fn exit_code(result: &Result<Output, AdminError>) -> ExitCode {
 }
 
 /// Prints a command's result or error, and returns the exit status.
-fn print(result: Result<Output, AdminError>, as_json: bool) -> ExitCode {
+fn print(result: Result<Output, AdminError>, warnings: &[Warning], as_json: bool) -> ExitCode {
     let status = exit_code(&result);
     let printed = result.and_then(|output| {
-        output.print(as_json).map_err(|source| AdminError::file("standard output", "write", source))
+        output
+            .with_warnings(warnings, as_json)
+            .print(as_json)
+            .map_err(|source| AdminError::file("standard output", "write", source))
     });
     match printed {
         Ok(()) => status,
         Err(error) => {
-            print_error(&error, as_json);
+            print_error(&error, warnings, as_json);
             error.exit_code()
         }
     }

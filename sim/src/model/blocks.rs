@@ -49,6 +49,7 @@ pub struct Settled {
     /// The same for level 4.
     pub is_at_level_4: bool,
     pub is_at_level_5: bool,
+    pub is_at_level_6: bool,
     /// The committees that agree on the next block.
     pub voters: Vec<CommitteeSpec>,
     /// The custodians of all roots, who vote for machines.
@@ -428,6 +429,8 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
         raised(log, block) >= Some(Level(4)) && after(log, &next, |rights| rights.has_adopted(Level(4)));
     next.is_at_level_5 |=
         raised(log, block) >= Some(Level(5)) && after(log, &next, |rights| rights.has_adopted(Level(5)));
+    next.is_at_level_6 |=
+        raised(log, block) >= Some(Level(6)) && after(log, &next, |rights| rights.has_adopted(Level(6)));
     let place = |root: RootId| log.place(&StatementId::from(root)).and_then(|place| next.since.get(&place));
     let (voters, enrollers): (Vec<CommitteeSpec>, _) = after(log, &next, |rights| {
         let roots = Facts::roots_of(log, rights);

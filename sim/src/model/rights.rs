@@ -60,6 +60,7 @@ fn needs(body: &Body) -> Needs {
         | Body::WaiveDenials(_)
         | Body::AcceptProvider(_)
         | Body::UseMasks(_)
+        | Body::UndoDeactivations(_)
         | Body::AdoptLevel(_) => Needs::Majority,
         Body::AdmitNode(_)
         | Body::SetFleet(_)
@@ -77,6 +78,8 @@ fn needs(body: &Body) -> Needs {
         | Body::ForgetInstances(_)
         | Body::SetMaxAge(_)
         | Body::SetOwner(_)
+        | Body::SetName(_)
+        | Body::ReplaceAgents(_)
         | Body::AddClient(_) => Needs::AsMany,
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => Needs::AsMany,
         _ => Needs::One,
@@ -247,6 +250,11 @@ impl<'s> Rights<'s> {
     /// Returns true if a block has raised the document to level 4.
     pub(super) fn is_at_level_4(&self) -> bool {
         self.settled.as_ref().is_some_and(|settled| settled.is_at_level_4)
+    }
+
+    /// Returns true if a block has raised the document to level 6.
+    pub(super) fn is_at_level_6(&self) -> bool {
+        self.settled.as_ref().is_some_and(|settled| settled.is_at_level_6)
     }
 
     /// Returns true if a block or a restore has raised the document to level 5.

@@ -1,7 +1,7 @@
 //! What agents do: enrol and request keys, also repeatedly; and what clones and attackers try.
 
 use keymesh_mesh::release::ReleaseRequest;
-use keymesh_wire::body::{Body, Revocation, Subject};
+use keymesh_wire::body::{Body, ReplacedAgents, Revocation, Subject};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::receipt::NewHistory;
 use keymesh_wire::request::Receipt;
@@ -113,6 +113,12 @@ impl Run {
         let denial = Body::Revoke(Revocation { subject: Subject::Agent(id), reason: "lost".into() });
         self.say(tenant, node, &denial, Vec::new(), FollowUp::Nothing);
         self.pass(1_000);
+        let old = self.state(node, tenant).map(|state| state.agents_to_replace(&instance.name())).unwrap_or_default();
+        if !old.is_empty() {
+            let consent = Body::ReplaceAgents(ReplacedAgents::new(&instance.name(), old));
+            self.say(tenant, node, &consent, Vec::new(), FollowUp::Nothing);
+            self.pass(3_000);
+        }
         let agent = Agent::new(instance, &mut self.world.rng);
         self.world.describe_act(|| format!("agent {:?} takes the place of {id:?}, whose key is lost", agent.id()));
         let tenancy = &self.tenants[tenant];

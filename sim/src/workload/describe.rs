@@ -59,7 +59,7 @@ impl Run {
                 Scope::Namespace(namespace) => format!("{kind} of {namespace:?}: {}", policy.text.trim()),
                 Scope::Keyring(keyring) => format!("{kind} of {keyring:?}: {}", policy.text.trim()),
             },
-            Body::Rename(renaming) => match renaming.object {
+            Body::Rename(renaming) | Body::SetName(renaming) => match renaming.object {
                 Named::Namespace(id) => format!("{kind} {id:?} to {}", renaming.name),
                 Named::Keyring(id) => format!("{kind} {id:?} to {}", renaming.name),
                 Named::Key(id) => format!("{kind} {id:?} to {}", renaming.name),

@@ -7,9 +7,9 @@ use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{
-    Body, DenialWaiver, EditOp, EpochRef, Expiry, Forgetting, KeyState, KeyStateChange, MaxAge, Named, NewNamespace,
-    NewPolicy, NewRoles, Placement, Quota, Renaming, Revocation, Role, RoleGrant, RoleRevocation, RootSpec, Scope,
-    Subject,
+    Body, Deactivations, DenialWaiver, EditOp, EpochRef, Expiry, Forgetting, KeyState, KeyStateChange, MaxAge, Named,
+    NewNamespace, NewPolicy, NewRoles, Placement, Quota, Renaming, Revocation, Role, RoleGrant, RoleRevocation,
+    RootSpec, Scope, Subject,
 };
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
@@ -349,7 +349,11 @@ impl Run {
         };
         let Some(object) = object else { return };
         let name = NAMES[self.place(NAMES.len())].to_owned();
-        self.say(tenant, node, &Body::Rename(Renaming { object, name }), Vec::new(), FollowUp::Nothing);
+        let new = Renaming { object, name };
+        // Sometimes, one admin tries it alone.
+        let is_regular = self.place(4) > 0;
+        let regular = self.state(node, tenant).filter(|_| is_regular).map(|state| state.renaming(new.clone()));
+        self.say(tenant, node, &regular.unwrap_or(Body::Rename(new)), Vec::new(), FollowUp::Nothing);
     }
 
     fn create_namespace(&mut self, tenant: usize, node: usize) {
@@ -443,7 +447,7 @@ impl Run {
         self.count(if whole { "revocations" } else { "revocations during a cut" });
     }
 
-    /// Lifts denials, changes the number of endorsements or a quota, or declares a node lost that never existed. Real
+    /// Lifts denials, undoes a deactivation, changes the number of endorsements or a quota, or declares a node lost that never existed. Real
     /// custodians are declared lost only after a disaster has destroyed them.
     fn lift_or_limit(&mut self, tenant: usize, node: usize) {
         let Some(state) = self.state(node, tenant) else { return };
@@ -453,7 +457,11 @@ impl Run {
         let entries = held.into_iter().flat_map(|document| document.graph().entries());
         let changes =
             entries.filter(|entry| matches!(entry.statement.body(), Some(Body::SetKeyState(_) | Body::SetExpiry(_))));
-        let said: Vec<StatementId> = changes.map(|entry| entry.statement.id()).chain(denials).collect();
+        let changes: Vec<&CheckedStatement> = changes.map(|entry| &entry.statement).collect();
+        let deactivates = |statement: &&&CheckedStatement| matches!(statement.body(), Some(Body::SetKeyState(new)) if [KeyState::Deactivated, KeyState::Compromised].contains(&new.state));
+        let last = changes.iter().rfind(deactivates);
+        let mut undone = Vec::from_iter(last.map(|last| Deactivations::new(last.author(), vec![last.id()])));
+        let said: Vec<StatementId> = changes.iter().map(|statement| statement.id()).chain(denials).collect();
         let body = match self.place(6) {
             // Quotas are never reached here; tests of the replica cover refusals.
             5 => Body::SetQuota(Quota {
@@ -466,6 +474,7 @@ impl Run {
                 self.world.rng.fill_bytes(&mut id);
                 Body::DeclareLost(vec![NodeId::from_bytes(id)])
             }
+            2 if !undone.is_empty() => Body::UndoDeactivations(undone.remove(0)),
             _ if said.is_empty() => return,
             _ => Body::Lift(vec![said[self.place(said.len())]]),
         };

@@ -90,6 +90,10 @@ fn the_mesh_recovers_from_random_scenarios() {
         "AddClient",
         "RevokeClient",
         "SetAttributes",
+        // `mesh/src/state/tests/one_key.rs` covers these.
+        "SetName",
+        "ReplaceAgents",
+        "UndoDeactivations",
     ];
     everything_is_exercised(&coverage, &seldom);
     assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");

@@ -21,7 +21,8 @@ use crate::commands::settings::Settings;
 /// Changes a volume to the newest version of its key, after `keymesh key rotate`. Also completes an interrupted change,
 /// and replaces damaged key slots. The newest version may belong to another root with the public hash `new_root`.
 ///
-/// If none of this is needed and the machine owns the key, it generates the next version itself.
+/// A machine that creates its own keys generates the next version of a key that it owns. It takes no other version, because
+/// a key-maker or a previous owner could know that.
 pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let configured = settings.config.nodes.clone();
@@ -44,9 +45,7 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     };
     let mut got = get(&mut settings, token.key, &newest)?;
     let mut complete = key_slots::is_complete(file, &header, got.version()) && slots.is_sound(got.key())?;
-    // The newest version of a key that admins assigned may be one that its previous owner generated.
-    let is_assigned = keyring.is_some() && !settings.config.keys.values().any(|known| *known == token.key);
-    let needs_own = complete || (is_assigned && !slots.opens_with(got.key())?);
+    let needs_own = keyring.is_some() && (complete || !slots.opens_with(got.key())?);
     if let Some(keyring) = keyring.filter(|_| needs_own) {
         let key = OwnedKey::Existing { id: token.key, present: got.key() };
         match keyring.add_version(&mut settings, key, receipt.clone()) {

@@ -36,6 +36,7 @@ use crate::session::saved::{forget_voters_and_admins, remember_card};
 use crate::tenant::placement::placement;
 use crate::text::names::Names;
 use crate::upgrade;
+use crate::warning::WarningKind;
 
 /// The last line before the question whether to continue.
 const NOT_A_TEST: &str = "This is not a test of the backup; for that, use `keymesh backup test`.";
@@ -78,8 +79,7 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
         .map(|old| format!("{} ({}) will never count again, even if it still has data", old.name, old.node))
         .collect();
     let is_operator = state.admins.contains_key(&signer.principal());
-    let warnings = unrecoverable.iter().map(|root| format!("WARNING: {}", root.loss()));
-    warnings.for_each(|warning| env.progress(warning));
+    unrecoverable.iter().for_each(|root| env.warn(WarningKind::LossOfKeys, root.loss()));
     upgraded.values().for_each(|upgrade| env.progress(format_args!("NOTE: {upgrade}")));
     let is_asked = !lost.is_empty() || !upgraded.is_empty();
     let impact = if is_asked { [lost, vec![NOT_A_TEST.to_owned()]].concat() } else { Vec::new() };
@@ -160,8 +160,8 @@ fn prospects(
         };
         if let Some(door) = doors.iter().find(|door| lacks_keys(&held, door)) {
             let (node, name) = (&door.name, name_of(&held.document));
-            env.progress(format_args!(
-                "WARNING: {node} lacks keys of {name} that another new node has, so they come from different backups. It gets \
+            env.warn(WarningKind::LossOfKeys, format_args!(
+                "{node} lacks keys of {name} that another new node has, so they come from different backups. It gets \
                  them only after the restore; it is safer to restore all nodes from the newest backup"
             ));
         }

@@ -21,6 +21,7 @@ use crate::session::env::{Door, Env};
 use crate::session::holder_exchange::read_card;
 use crate::session::tenant_lookup;
 use crate::text::format::count;
+use crate::warning::WarningKind;
 
 /// A backup to write.
 #[derive(Debug, Clone, Default)]
@@ -114,7 +115,7 @@ pub fn write<'e>(
         tenants
             .extend(contained.map(|document| (document.document.into(), document.tenant.clone().unwrap_or_default())));
         if let Err(error) = last.save(key, tenants) {
-            env.progress(format_args!("WARNING: the next backup will not notice if it lacks a tenant: {error}"));
+            env.warn(WarningKind::File, format_args!("the next backup will not notice if it lacks a tenant: {error}"));
         }
     }
     Ok(report)

@@ -34,6 +34,7 @@ use crate::text::Render;
 use crate::text::one_of::OneOf;
 use crate::text::time::moment;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// Stricter ratings are not postponed once the current edition has less time left. A daily timer then has two attempts or more.
 const LAST_DAYS: Millis = Millis::seconds(3 * 24 * 3600);
@@ -201,8 +202,7 @@ pub fn firmware(env: &Env, lowest: Firmware, allow_milan: bool) -> Result<TrustP
             if lowest.family != lowest.family.of_root() {
                 return Err(needs_upgrade(part.tenant()));
             }
-            env.progress(
-                "WARNING: under this tenant's rules, the entry covers all models with the same root, and neither the firmware at a \
+            env.warn(WarningKind::WeakProtection, "under this tenant's rules, the entry covers all models with the same root, and neither the firmware at a \
                  machine's launch nor aliases in its memory are checked; see `keymesh tenant upgrade`",
             );
         }

@@ -24,6 +24,7 @@ use crate::session::partial_tenant::excerpts;
 use crate::text::Render;
 use crate::text::format::path_text;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 use crate::{agent, generated};
 
 /// The version of the file format.
@@ -109,7 +110,7 @@ pub fn write_with(
             if *obstacle == Obstacle::Conflict {
                 return Err(AdminError::usage(what).hint(obstacle.remedy(fleet)));
             }
-            env.progress(format!("WARNING: {what}; {}", obstacle.remedy(fleet)));
+            env.warn(WarningKind::JoinFile, format!("{what}; {}", obstacle.remedy(fleet)));
         }
         let tenant = part.confirmed_tenant(env)?;
         JoinFile::prepare(env, tenant, fleet, out)?.with_user_data(fleet, template, permit::is_shared(tenant, fleet))

@@ -11,6 +11,7 @@ use keymesh_wire::printable::shell_word;
 use crate::session::env::Env;
 use crate::session::equal_proposal;
 use crate::text::format::printable;
+use crate::warning::WarningKind;
 
 /// Warns for the fleets whose keyrings are about to leave this root.
 pub(crate) fn before_root_replacement(env: &Env, tenant: &TenantState, root: RootId) {
@@ -42,7 +43,10 @@ fn fleets(tenant: &TenantState) -> impl Iterator<Item = &NewFleet> {
 
 fn warn(env: &Env, tenant: &TenantState, NewFleet { name, .. }: &NewFleet, what: &str) {
     let command = format!("keymesh fleet file {name} --tenant {}", shell_word(&tenant.name));
-    env.warn_once(printable(&format!(
-        "the join files of fleet {name} {what}. Afterwards, run `{command}`, and update the launch template"
-    )));
+    env.warn(
+        WarningKind::JoinFile,
+        printable(&format!(
+            "the join files of fleet {name} {what}. Afterwards, run `{command}`, and update the launch template"
+        )),
+    );
 }

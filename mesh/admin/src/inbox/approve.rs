@@ -13,7 +13,6 @@ use crate::session::names;
 use crate::session::subject::{self, Spelling};
 use crate::text::Render;
 use crate::text::view::View;
-use crate::text::words::machine;
 
 /// Something to agree to.
 #[derive(Debug)]
@@ -37,7 +36,7 @@ pub fn named<'i>(inbox: &'i Inbox, text: &str, spelling: Spelling) -> Result<Cho
     let instances = inbox.machines.iter().map(|one| one.request.facts.instance.clone());
     let instance = subject::among(instances, text, spelling)?;
     // A machine that waits for a key is meant before a change about it.
-    let is_about = |id: &String| instance.is_none() && (id == text || machine(id) == text);
+    let is_about = |id: &String| instance.is_none() && subject::is_called(id, text);
     let is_meant = |one: &&Proposal| {
         one.name == text
             || one.machine.as_ref().is_some_and(is_about)

@@ -47,7 +47,8 @@ pub fn by(env: &Env, person: &str, keyring: Option<&str>) -> Result<Plan, AdminE
     }
     let mut changes = ChangeSet::on(held, doors, env.signer()?);
     for key in &report.adopted {
-        changes.add(env, &Body::Rename(Renaming { object: Named::Key(key.key), name: key.name.clone() }))?;
+        let new = Renaming { object: Named::Key(key.key), name: key.name.clone() };
+        changes.add(env, &changes.held.tenant().renaming(new))?;
     }
     Ok(Draft::of(env, changes)
         .warn(report.question())
@@ -189,6 +190,9 @@ impl AdoptedKeys {
     fn outcome(&self, sent: SentReport) -> ChangeOutcome {
         let what = match self.adopted.len() {
             0 => format!("there are no keys without a name by {}", self.by),
+            keys if !sent.is_effective() => {
+                format!("proposed to name {} that {} created:", count(keys, "key"), self.by)
+            }
             keys => format!("named {} that {} created:", count(keys, "key"), self.by),
         };
         ChangeOutcome::with_own_status(sent, what).lines(self.lines()).unreached().lines(self.versions()).facts(self)

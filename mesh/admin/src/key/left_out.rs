@@ -28,6 +28,9 @@ pub struct LeftOut {
     /// Keys whose material was imported.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub imported: Vec<ListedKey>,
+    /// Keys whose owners generate the versions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub of_machines: Vec<ListedKey>,
     /// Keys that belong to clients of gateways.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub of_clients: Vec<ListedKey>,
@@ -50,6 +53,8 @@ impl LeftOut {
             &mut self.of_clients
         } else if tenant.rotation_ends_bindings(id) {
             &mut self.of_tang
+        } else if key.owner.is_some() && key.versions.iter().any(|version| version.is_own) {
+            &mut self.of_machines
         } else if newest.is_some_and(|newest| newest.wrapped.origin.is_some()) {
             &mut self.imported
         } else if newest.and_then(|newest| tenant.replaced_root_of(key, newest)).is_some_and(|root| root.ends_versions)
@@ -75,6 +80,11 @@ impl LeftOut {
         let lines = [
             line(&self.imported, "imported key", &|path| {
                 format!("due, but only you can provide the material: keymesh key rotate {path} --import FILE")
+            }),
+            line(&self.of_machines, "key", &|path| {
+                format!(
+                    "of machines due, such as {path}; each owner generates its versions: keymesh-agent volume rotate"
+                )
             }),
             line(&self.of_clients, "key", &|path| format!("of gateways' clients due, such as {path}; {OWN_WAYS}")),
             line(&self.of_tang, "key", &|path| {

@@ -46,7 +46,7 @@ pub struct NewMachine {
     /// A new name, or the machine's id in its cloud.
     pub name: String,
     pub key: KeyChoice,
-    /// True to add a permit even if admins wrote a policy for the key, or another launcher enrolled the machine.
+    /// True to add a permit for this machine even if admins wrote a policy for the key, or another launcher enrolled the machine.
     pub permit: bool,
     /// The launcher who signs the ticket. Without one, the user does, and becomes a launcher if necessary.
     pub launcher: Option<Arc<dyn Signer>>,
@@ -168,13 +168,29 @@ impl Steps {
 
 /// Creates a key that a machine owns, makes sure that a policy permits it, and signs a launch ticket.
 pub fn add(env: &Env, new: &NewMachine) -> Result<Addition, AdminError> {
+    add_with(env, new, Exemption::OneMachine)
+}
+
+/// Like [`add`] with [`NewMachine::permit`], but all owners in the key's keyring bypass the conditions of its policy.
+pub fn add_and_exempt_owners(env: &Env, new: &NewMachine) -> Result<Addition, AdminError> {
+    add_with(env, &NewMachine { permit: true, ..new.clone() }, Exemption::AllOwners)
+}
+
+/// Whom a new permit exempts from a policy that a person wrote.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exemption {
+    OneMachine,
+    AllOwners,
+}
+
+fn add_with(env: &Env, new: &NewMachine, exemption: Exemption) -> Result<Addition, AdminError> {
     if new.valid.0 == 0 {
         return Err(AdminError::usage("with --valid 0, the ticket would expire at once").hint("pass a time such as 1h"));
     }
-    repeated(env, || excerpts::edit_visible(env, NodeSelection::First, |part| plan(env, new, part)))
+    repeated(env, || excerpts::edit_visible(env, NodeSelection::First, |part| plan(env, new, exemption, part)))
 }
 
-fn plan(env: &Env, new: &NewMachine, mut part: PartialTenant) -> Result<Addition, AdminError> {
+fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTenant) -> Result<Addition, AdminError> {
     let signer = env.signer()?;
     let launcher = new.launcher.clone().unwrap_or_else(|| signer.clone());
     if new.replace.is_some() {
@@ -185,6 +201,7 @@ fn plan(env: &Env, new: &NewMachine, mut part: PartialTenant) -> Result<Addition
     let replacement = new.replace.as_ref().map(|old| Replacement::of(&instance, &known.holders, old)).transpose()?;
     let (agent, replaces) = (enrolled_agents(&known.holders).first().copied(), replacement.is_some());
     let mut needs = Needs::of(&part, &known, &launcher.principal(), &signer.principal(), replacement, new.permit)?;
+    needs.exempts_owners = exemption == Exemption::AllOwners;
     if let KeyChoice::CreatedIn(keyring) = &new.key {
         needs.create_keys_in(part.tenant(), keyring, &launcher.principal())?;
     }

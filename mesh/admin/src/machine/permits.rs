@@ -11,6 +11,14 @@ use crate::session::partial_tenant::excerpts::Undecided;
 /// Lets every machine get the keys that it owns.
 pub const FOR_OWNERS: &str = "permit (principal, action == Action::\"release\", resource) when { context.owns };";
 
+/// Returns the permit that lets one machine get the keys that it owns, including those that it creates later.
+pub fn for_one_owner(instance: &str, launcher: &str) -> String {
+    format!(
+        "permit (principal, action == Action::\"release\", resource) \
+         when {{ context.owns && context.instance == {instance:?} && context.launched_by == {launcher:?} }};"
+    )
+}
+
 /// Lets one machine get one key. It names the launcher, too, because any launcher can invent a machine without a cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
@@ -83,8 +91,13 @@ pub fn proposed_machines(undecided: &Undecided) -> impl Iterator<Item = String> 
 
 /// Returns the scopes of a key whose policies contain other rules. Another permit could bypass their conditions.
 pub fn scopes_with_other_rules(tenant: &TenantState, key: &KeyId) -> Vec<Scope> {
-    let of_key = tenant.policies.iter().filter(|(scope, _)| tenant.covers(scope, &tenant.place_of_key(key)));
-    of_key.filter(|(_, heads)| heads.iter().any(|head| has_other_rules(&head.text))).map(|(scope, _)| *scope).collect()
+    scopes_with_rules_around(tenant, &tenant.place_of_key(key))
+}
+
+/// Does the same for all keys in a place.
+pub fn scopes_with_rules_around(tenant: &TenantState, place: &Scope) -> Vec<Scope> {
+    let around = tenant.policies.iter().filter(|(scope, _)| tenant.covers(scope, place));
+    around.filter(|(_, heads)| heads.iter().any(|head| has_other_rules(&head.text))).map(|(scope, _)| *scope).collect()
 }
 
 /// Returns true if a person wrote a line of the policy.

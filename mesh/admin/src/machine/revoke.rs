@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use keymesh_entries::excerpts::machines::NameQuery;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Claim, GrantedRole};
 use keymesh_wire::body::{
-    Body, ClientProtocol, InstanceFacts, Revocation, Role, RoleRevocation, Subject, fleet_of_launcher,
+    Body, ClientProtocol, Credential, InstanceFacts, Revocation, Role, RoleRevocation, Subject, fleet_of_launcher,
 };
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
 use keymesh_wire::ids::{PrincipalId, StatementId};
@@ -254,6 +255,14 @@ fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -
     // A revocation must work even if too few custodians answer.
     let clients = changes.held.load_clients().map(|()| clients_that_trust(changes.held.tenant(), &agents));
     notes.extend(trust_to_end(&clients));
+    notes.extend(logins_to_end(changes.held.tenant(), &agents));
+    if let (Subject::Agent(_), [InstanceEntry { instance, .. }]) = (&subject, &seen[..])
+        && changes.held.tenant().needs_endorsements_under(Rule::NEW_AGENTS_NEED_ENDORSEMENTS)
+    {
+        notes.push(printable(&format!(
+            "Another agent for this machine needs endorsements: keymesh agent replace {instance}"
+        )));
+    }
     let (shown, subject_shown) = (notes.clone(), subject.clone());
     let draft = Draft::of(env, changes)
         .impact(move |env, changes| [impact::of_subject(env, changes, &subject_shown, &seen), shown.clone()].concat());
@@ -290,6 +299,7 @@ pub(super) fn add_agents(
     let mut notes = end_roles(env, changes, agents)?;
     let clients = changes.held.load_clients().map(|()| clients_that_trust(changes.held.tenant(), agents));
     notes.extend(trust_to_end(&clients));
+    notes.extend(logins_to_end(changes.held.tenant(), agents));
     Ok(notes)
 }
 
@@ -339,6 +349,28 @@ fn trust_to_end(clients: &Result<Vec<String>, AdminError>) -> Option<String> {
         ),
     };
     Some(printable(&line))
+}
+
+/// Says how to end the credentials that these gateways saw, because other gateways still accept them.
+fn logins_to_end(tenant: &TenantState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
+    let shared = gateways.iter().flat_map(|gateway| tenant.clients_of(gateway));
+    let shared = shared.filter(|client| client.new.gateways.iter().any(|other| !gateways.contains(other)));
+    let lines = shared.filter_map(|client| {
+        let step = client.new.credentials.iter().find_map(|credential| match credential {
+            Credential::Login(_) => Some("tokens and sessions; to end them, give it a rule with a new --audience"),
+            Credential::Secret(_) => {
+                Some("secret and sessions; to end them, give it a new secret, and then pass --drop-old")
+            }
+            Credential::AccessKey { .. } => Some("access key; to end that, rotate it"),
+            Credential::Token(_) => Some("URL; to end that, give it a new one, and then pass --drop-old"),
+            _ => None,
+        })?;
+        let path = format!("{}/{}", keyring_path(tenant, &client.new.keyring), client.new.name);
+        Some(printable(&format!(
+            "At the other gateways of {path}, a thief can still use its {step} (keymesh client add)."
+        )))
+    });
+    lines.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Returns the paths of these gateways' clients that use TLS.
@@ -402,6 +434,7 @@ pub fn launched_by(env: &Env, launcher: &str, reason: &str) -> Result<Plan, Admi
     }
     notes.extend(end_roles(env, &mut changes, &agents)?);
     notes.extend(trust_to_end(&Ok(clients_that_trust(changes.held.tenant(), &agents))));
+    notes.extend(logins_to_end(changes.held.tenant(), &agents));
     let what = format!("revoke {}:", launched_words(revoked.len(), launcher));
     let machines = revoked.iter().map(RevokedMachine::describe).collect();
     let impact = [vec![what], machines, vec![impact::REVOKED.to_owned(), back], notes.clone()].concat();
@@ -442,7 +475,7 @@ fn notes(subject: &Subject, known: bool, similar: Option<&str>) -> Vec<String> {
 #[cfg(test)]
 pub(crate) mod tests {
     use keymesh_mesh::state::tenant::Client;
-    use keymesh_wire::body::{NewClient, Scope};
+    use keymesh_wire::body::{LoginRule, NewClient, Scope, TokenRule};
     use keymesh_wire::ids::{KeyringId, MeshId, TenantId};
 
     use super::*;
@@ -504,7 +537,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_clients_of_a_revoked_gateway_are_named_if_they_trust_its_certificate() {
+    fn the_clients_of_a_revoked_gateway_are_named_if_its_thief_can_still_harm_them() {
         let (gateway, keyring) = (PrincipalId::from_bytes([11; 32]), KeyringId::from_bytes([3; 32]));
         let mut tenant =
             TenantState::empty(TenantId::from_bytes([9; 32]), MeshId::from_bytes([1; 32]), "acme".into(), 1);
@@ -532,6 +565,21 @@ pub(crate) mod tests {
         tenant.clients.insert(keyring, clients.into());
         let named = clients_that_trust(&tenant, &BTreeSet::from([gateway]));
         assert!(matches!(named.as_slice(), [only] if only.ends_with("/vcenter")), "{named:?}");
+
+        // Other gateways accept the tokens that this one saw.
+        let tokens = TokenRule { issuer: "prod".into(), claims: Default::default() };
+        let rule = LoginRule { tokens, audience: "keys".into(), max_age: Millis::seconds(60) };
+        let [mut shop, mut alone] = ["shop", "alone"].map(|name| client(name, ClientProtocol::Vault, gateway));
+        shop.1.new.gateways.push(other);
+        [&mut shop, &mut alone]
+            .into_iter()
+            .for_each(|(_, one)| one.new.credentials.push(Credential::Login(rule.clone())));
+        tenant.clients.insert(keyring, [shop, alone].into());
+        let steps = logins_to_end(&tenant, &BTreeSet::from([gateway]));
+        assert!(
+            matches!(steps.as_slice(), [only] if only.contains("/shop") && only.contains("--audience")),
+            "{steps:?}"
+        );
     }
 
     #[test]

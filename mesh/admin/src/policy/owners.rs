@@ -70,7 +70,7 @@ pub fn ensure_permit(
     if !written.is_empty() && !is_wanted {
         let what = format!("a person wrote the policy of {}, and it has no permit for owners", paths(tenant, &written));
         return Err(AdminError::new(ErrorKind::Policy, what).hint(format!(
-            "add one that requires context.owns, or pass --permit to let all owners in {path} bypass its conditions"
+            "add one that requires context.owns, or make an exception from its conditions in {path}: pass --permit"
         )));
     }
     warnings.extend(bypassed(tenant, &scope, &written));

@@ -196,7 +196,7 @@ fn ensure_intended(
 }
 
 /// Finds the proposals that the user named.
-fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, AdminError> {
+pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, AdminError> {
     let all = &places.read;
     let waiting = all.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
     let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();

@@ -229,7 +229,8 @@ mod tests {
     use crate::testing::reports::sent;
 
     fn holders() -> HolderSet {
-        let holder = |name: &str| Holder { name: name.into(), sealing: [1; 32], key: Vec::new(), hybrid: None };
+        let holder =
+            |name: &str| Holder { name: name.into(), sealing: [1; 32], key: Vec::new(), hybrid: None, card: None };
         HolderSet {
             root: RootId::from_bytes([2; 32]),
             threshold: 2,

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use keymesh_client::holder::HolderCard;
 use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::{MemberIndex, Ristretto};
+use keymesh_mesh::recovery::card_fingerprints;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, Holder, HolderSet};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::limits;
 use serde_json::json;
 
-use crate::error::AdminError;
+use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::post_quantum::NEW_CARDS;
@@ -21,6 +22,7 @@ use crate::session::env::Env;
 use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder_exchange::read_card;
 use crate::session::names::{self, principal_names};
+use crate::session::places::Places;
 use crate::session::root_lookup;
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
@@ -52,7 +54,12 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
             format!("with this card, {} could not restore keys that are protected against quantum computers", old.name);
         return Err(AdminError::usage(what).hint(NEW_CARDS));
     }
-    let set = HolderSet { root: root.id, threshold, holders };
+    let without_cards = holders.iter().map(|holder| Holder { card: None, ..holder.clone() }).collect();
+    let mut set = HolderSet { root: root.id, threshold, holders: without_cards };
+    // Holders from before an upgrade stay the same set.
+    if tenant.has(Rule::HOLDERS_SHOW_CARDS) && tenant.recovery_sets.values().all(|known| known.holders != set) {
+        set.holders = holders;
+    }
     let is_known = tenant.recovery_sets.values().any(|known| known.holders == set);
     let is_newest = tenant.newest_recovery_set(&root.id).is_some_and(|(_, newest)| newest.holders == set);
     if is_known && !is_newest && !tenant.has(Rule::HOLDERS_CAN_RETURN) {
@@ -71,6 +78,43 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
     Ok(draft.send(NodeSelection::All, move |_, sent| {
         named(sent.report(), id, set.root, set.threshold, &holder_names(&set))
     }))
+}
+
+/// Returns the sets of holders among the proposals with these ids, or starts of ids.
+pub fn proposed(env: &Env, proposals: &[String]) -> Result<Vec<HolderSet>, AdminError> {
+    let places = Places::read(env)?;
+    let named = crate::proposal::targets(&places, proposals)?;
+    let body = |id| places.read.iter().find_map(|place| place.held.document.graph().get(id)?.body());
+    let sets =
+        named.iter().filter_map(|id| if let Body::NameHolders(set) = body(id)? { Some(set.clone()) } else { None });
+    Ok(sets.collect())
+}
+
+/// Checks that the holder at this place of a set has the keys of a card. `answer` is the card's file or its fingerprint.
+pub fn confirm(set: &HolderSet, place: usize, answer: &str) -> Result<(), AdminError> {
+    let digits = |text: &str| text.replace([' ', ':', '-'], "").to_ascii_lowercase();
+    let (mut set, mut expected) = (set.clone(), digits(answer));
+    let holder = set.holders.get_mut(place).ok_or_else(|| AdminError::usage("the set has fewer holders"))?;
+    if expected.len() != 32 || !expected.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        let mut card = read_card(Path::new(answer))?;
+        // A proposal below level 4 lacks this key.
+        card.hybrid = card.hybrid.filter(|_| holder.hybrid.is_some());
+        expected = digits(&card.fingerprint());
+        holder.card = Some(card.shares.into());
+    }
+    let has_card = holder.card.is_some();
+    let (name, fingerprint) = card_fingerprints(&set).swap_remove(place);
+    if !has_card {
+        let what = format!("the proposal does not show the fingerprint of {name}");
+        return Err(AdminError::usage(what).hint("enter the file of the card"));
+    }
+    if fingerprint.is_none_or(|fingerprint| digits(&fingerprint) != expected) {
+        let what = format!("the proposal has other keys for {name}; nothing was endorsed");
+        return Err(
+            AdminError::new(ErrorKind::Refused, what).hint("check what you entered, and then tell the other admins")
+        );
+    }
+    Ok(())
 }
 
 /// Reads the cards. The holders are in the order of their names, so that equal proposals of several admins are equal.
@@ -95,7 +139,13 @@ fn holders(paths: &[PathBuf]) -> Result<Vec<Holder>, AdminError> {
     let holder = |(index, (card, path)): (MemberIndex, (HolderCard, &Path))| -> Result<Holder, AdminError> {
         let key = public_key::<Ristretto>(&card.shares, index)
             .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
-        Ok(Holder { name: card.name, sealing: card.sealing, key: key.to_bytes(), hybrid: card.hybrid })
+        Ok(Holder {
+            name: card.name,
+            sealing: card.sealing,
+            key: key.to_bytes(),
+            hybrid: card.hybrid,
+            card: Some(card.shares.into()),
+        })
     };
     (1..).filter_map(MemberIndex::new).zip(cards).map(holder).collect()
 }
@@ -129,18 +179,43 @@ mod tests {
         assert_matches("root-holders", &named(sent, set, root, 2, &holders));
     }
 
+    fn new_card(folder: &Path, name: &str) -> PathBuf {
+        let secret = HolderSecret::generate(&mut randomness());
+        let shares = public_keys::<Ristretto>(secret.share_seed().expose_secret());
+        let card =
+            HolderCard { name: name.into(), sealing: *secret.sealing().public().as_bytes(), shares, hybrid: None };
+        let path = folder.join(format!("{name}.holder"));
+        write(&path, &card, false).expect("written");
+        path
+    }
+
+    #[test]
+    fn a_holder_is_confirmed_only_by_the_card_with_all_its_keys() {
+        let [honest, forged] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let [cards, own] = [&honest, &forged].map(|folder| ["dan", "eve"].map(|name| new_card(folder.path(), name)));
+        let set = |cards| HolderSet {
+            root: RootId::from_bytes([2; 32]),
+            threshold: 2,
+            holders: holders(cards).expect("valid"),
+        };
+        let (file, fingerprint) =
+            (cards[1].to_str().expect("text"), read_card(&cards[1]).expect("a card").fingerprint());
+        let confirmed =
+            |set: &HolderSet| [file, &fingerprint.to_uppercase()].map(|answer| confirm(set, 1, answer).is_ok());
+        assert_eq!((confirmed(&set(&cards)), confirmed(&set(&own))), ([true; 2], [false; 2]));
+
+        let mut changed = set(&cards);
+        changed.holders[1].key.clone_from(&set(&own).holders[1].key);
+        assert_eq!(confirmed(&changed), [false; 2], "the card is right, but the share goes to another key");
+        let mut earlier = set(&cards);
+        earlier.holders[1].card = None;
+        assert_eq!(confirmed(&earlier), [true, false], "below level 6");
+    }
+
     #[test]
     fn holders_are_the_same_in_every_order_and_each_once() {
         let folder = tempfile::tempdir().expect("a directory");
-        let card = |name: &str| {
-            let secret = HolderSecret::generate(&mut randomness());
-            let shares = public_keys::<Ristretto>(secret.share_seed().expose_secret());
-            let card =
-                HolderCard { name: name.into(), sealing: *secret.sealing().public().as_bytes(), shares, hybrid: None };
-            let path = folder.path().join(format!("{name}.holder"));
-            write(&path, &card, false).expect("written");
-            path
-        };
+        let card = |name| new_card(folder.path(), name);
         let (eve, dan) = (card("eve"), card("dan"));
         let named = holders(&[eve.clone(), dan.clone()]).expect("valid");
         assert_eq!(named.iter().map(|holder| holder.name.as_str()).collect::<Vec<_>>(), ["dan", "eve"]);

@@ -43,6 +43,7 @@ use crate::error::{AdminError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
 use crate::text::format::list_words;
 use crate::text::names::Names;
+use crate::warning::WarningKind;
 
 /// The state that statements build on: a whole document, or a tenant that was read in part.
 pub trait BaseState {
@@ -360,11 +361,14 @@ impl<G: BaseState> ChangeSet<G> {
         let named = |door: &Door| format!("{} ({})", door.name, door.address);
         let behind: Vec<String> = partition::behind(&doors, delivery).iter().map(named).collect();
         if !behind.is_empty() {
-            env.progress(format_args!(
-                "WARNING: {} refused this change, perhaps because of a partition. Unless you have already made it on \
+            env.warn(
+                WarningKind::Partition,
+                format_args!(
+                    "{} refused this change, perhaps because of a partition. Unless you have already made it on \
                  that side, repeat the command with --node and one of these addresses",
-                list_words(&behind)
-            ));
+                    list_words(&behind)
+                ),
+            );
         }
     }
 
@@ -427,10 +431,13 @@ impl<G: BaseState> ChangeSet<G> {
         }
         if let Err(error) = denial_journal::append(context, &denials) {
             let path = denial_journal::path(context);
-            env.progress(format_args!(
-                "WARNING: cannot write {}: {error}; after a restore from an older backup, repeat this command",
-                path.display()
-            ));
+            env.warn(
+                WarningKind::File,
+                format_args!(
+                    "cannot write {}: {error}; after a restore from an older backup, repeat this command",
+                    path.display()
+                ),
+            );
         }
     }
 
@@ -451,10 +458,10 @@ impl<G: BaseState> ChangeSet<G> {
         let behind: Vec<String> =
             self.awaited().wait(env, accepted, others).into_iter().map(|door| door.name).collect();
         if !behind.is_empty() {
-            env.progress(format_args!(
-                "note: this change has not reached {} yet; see `keymesh status`",
-                list_words(&behind)
-            ));
+            env.warn(
+                WarningKind::Behind,
+                format_args!("this change has not reached {} yet; see `keymesh status`", list_words(&behind)),
+            );
         }
     }
 

@@ -23,6 +23,7 @@ use super::env::{Door, Env};
 use super::vouching::nodes_to_vouch;
 use crate::error::AdminError;
 use crate::text::time::{Offset, moment};
+use crate::warning::WarningKind;
 
 /// Differences up to this are ignored: the network causes them, and nodes tolerate more.
 const IGNORED_DIFFERENCE: Millis = Millis::seconds(30);
@@ -60,12 +61,15 @@ pub fn now(env: &Env) -> Result<WallTime, AdminError> {
     let now = env.now();
     match corrected(now, &answers) {
         Ok(time) if time != now => {
-            env.progress(format!(
-                "note: this machine's clock shows {}, the nodes' clocks {}, which keymesh uses; correct this machine's \
+            env.warn(
+                WarningKind::Clock,
+                format!(
+                    "this machine's clock shows {}, the nodes' clocks {}, which keymesh uses; correct this machine's \
                  clock",
-                moment(now),
-                moment(time)
-            ));
+                    moment(now),
+                    moment(time)
+                ),
+            );
             Ok(time)
         }
         Ok(time) => Ok(time),

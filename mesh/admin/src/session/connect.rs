@@ -36,6 +36,7 @@ use super::folding::{InvalidAnswer, fold, merge};
 use super::vouching::nodes_to_vouch;
 use super::{batches, known_admins, tenant_lookup};
 use crate::error::{AdminError, ErrorKind, without_address};
+use crate::warning::WarningKind;
 
 /// Time for which a command sends the same statements again if a node accepts no more for now.
 const THROTTLED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -331,7 +332,8 @@ impl<'e> Reader<'e> {
                 let error = AdminError::new(ErrorKind::FalseDocument, format!("{address} {what}"));
                 return Err(error.hint("use another node (--node IP:PORT)"));
             }
-            self.env.progress(format!("WARNING: {name} {what}; continuing without it. Tell an operator"));
+            self.env
+                .warn(WarningKind::FalseDocument, format!("{name} {what}; continuing without it. Tell an operator"));
             errors.push(ClientError::Useless { address, what, passing: false });
         }
         Err(AdminError::no_node_succeeded(format!("no node showed {what}"), errors))
@@ -473,7 +475,7 @@ pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -
     }
     known_admins::examine(env, &fetched.document);
     if let Some((_, what)) = fetched.only_source(env) {
-        env.warn_once(what);
+        env.warn(WarningKind::OneNode, what);
     }
     // Nodes on which the tenant is not placed would refuse its statements.
     let is_placed = |door: &Door| door.node.is_none_or(|node| state.nodes.contains_key(&node));

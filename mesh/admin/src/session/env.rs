@@ -1,6 +1,6 @@
 //! The environment of operations: the context, the options that override it, the user and the platform.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,7 @@ use super::signer;
 use crate::error::AdminError;
 use crate::report::outcome::Unconfirmed;
 use crate::text::ids::short;
+use crate::warning::{Warning, WarningKind};
 
 pub use super::door_flag::DoorFlag;
 
@@ -97,7 +98,7 @@ pub struct Env {
     loaded: Context,
     options: Options,
     silent: Mutex<BTreeMap<SocketAddr, Instant>>,
-    warnings: Mutex<BTreeSet<String>>,
+    warnings: Mutex<Vec<Warning>>,
     /// The key that signs, or the reason why it cannot be used.
     signer: OnceLock<Result<Arc<dyn Signer>, AdminError>>,
     /// The mesh's state as this command first read it.
@@ -121,6 +122,9 @@ pub enum ChangedDocument {
 /// Time during which a door that did not answer is not tried again. A command should not wait for it twice, but a
 /// long-running one should notice when it is back.
 pub(crate) const SILENCE_MEMORY: Duration = Duration::from_secs(5);
+
+/// Maximum number of remembered warnings of one kind, because a program can use one environment for months.
+const WARNINGS_OF_A_KIND: usize = 1000;
 
 /// Time during which a command's proposals belong to one change.
 const CHANGE_SPAN: Millis = Millis::seconds(30);
@@ -186,7 +190,7 @@ impl Env {
 
     /// Warns of a change that too few nodes acknowledged, and remembers it.
     pub(super) fn note_unconfirmed(&self, unconfirmed: Unconfirmed) {
-        self.progress(format_args!("WARNING: {unconfirmed}"));
+        self.warn(WarningKind::Unconfirmed, unconfirmed);
         self.unconfirmed.get_or_init(|| unconfirmed);
     }
 
@@ -315,19 +319,29 @@ impl Env {
         self.options.json
     }
 
-    /// Shows progress to the user. With `--json`, shows nothing, because scripts read only the result.
+    /// Shows progress to the user. With `--json`, shows nothing, so use [`Env::warn`] for what scripts have to know.
     pub fn progress(&self, what: impl fmt::Display) {
         if !self.options.json {
             self.user.progress(&what.to_string());
         }
     }
 
-    /// Shows a warning, unless this command has shown it. Commands that wait read the same document many times.
-    pub(crate) fn warn_once(&self, what: String) {
-        let warning = format!("WARNING: {what}");
-        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(what) {
-            self.progress(warning);
+    /// Shows a warning and remembers it, unless this command has done so. Commands that wait read the same document many times.
+    pub fn warn(&self, kind: WarningKind, message: impl fmt::Display) {
+        let warning = Warning { kind, message: message.to_string() };
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.contains(&warning) {
+            return;
         }
+        self.progress(&warning);
+        if warnings.iter().filter(|known| known.kind == kind).count() < WARNINGS_OF_A_KIND {
+            warnings.push(warning);
+        }
+    }
+
+    /// Returns the warnings of all operations so far, oldest first.
+    pub fn warnings(&self) -> Vec<Warning> {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Shows a person who watches what the command waits for.

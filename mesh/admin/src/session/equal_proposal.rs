@@ -120,7 +120,7 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         // Of several reshares for one epoch, custodians carry out the newest.
         (Body::ReshareRoot(_), _, Some(_)) => !is_corrected(document, statement),
         // It names what it changes, which happens only once.
-        (Body::Lift(_), _, Some(_)) => true,
+        (Body::Lift(_) | Body::ReplaceAgents(_) | Body::UndoDeactivations(_), _, Some(_)) => true,
         (_, _, Some(tenant)) => tenant.shows(body) == Some(true),
         _ => false,
     }
@@ -221,6 +221,7 @@ fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
             proposed.references().empowers.contains(&gone.principal)
         }
         (Body::SetPolicy(policy), Body::SetPolicy(other)) => policy.scope == other.scope,
+        (Body::SetName(new), Body::SetName(other) | Body::Rename(other)) => new.object == other.object,
         (Body::SetOwner(new), Body::SetOwner(other)) => new.key == other.key,
         (Body::SetFleet(fleet), Body::SetFleet(other)) => fleet.name == other.name,
         (Body::SetQuota(quota), Body::SetQuota(other)) => quota.scope == other.scope,

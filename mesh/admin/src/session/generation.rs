@@ -27,6 +27,7 @@ use crate::error::{AdminError, ErrorKind};
 use crate::report::generations::{Members, Readiness, best_readiness, readiness};
 use crate::text::format::count;
 use crate::text::names::keyring_path;
+use crate::warning::WarningKind;
 
 /// Time that a command waits for a lessee.
 const ATTESTATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -229,16 +230,20 @@ fn warn_if_exposed(env: &Env, tenant: &TenantState, recipient: &Recipient, path:
     let best = tenant.best_protection(keyring);
     let generation = recipient.generation.and_then(|id| keyring.generation(&id));
     if generation.is_some_and(|generation| tenant.protection_of_generation(keyring, generation) < best) {
-        env.progress(format!(
-            "warning: this version is not fully protected against quantum computers, because its generation is older than \
+        env.warn(
+            WarningKind::WeakProtection,
+            format!(
+                "this version is not fully protected against quantum computers, because its generation is older than \
              the protection; run `keymesh key rotate --due --keyring {path}` before you use it"
-        ));
+            ),
+        );
     } else if best == 0
         && tenant.masks.covers(keyring.mask_scope())
         && !tenant.masks.is_awaited(&keyring.root, keyring.mask_scope())
     {
-        env.progress(
-            "warning: this version is not protected against quantum computers yet; `keymesh tenant post-quantum` shows why",
+        env.warn(
+            WarningKind::WeakProtection,
+            "this version is not protected against quantum computers yet; `keymesh tenant post-quantum` shows why",
         );
     }
 }

@@ -21,6 +21,7 @@ use keymesh_wire::ids::TenantId;
 use super::env::Env;
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::{list_words, path_text, printable};
+use crate::warning::WarningKind;
 
 /// The tenants of which a command has read a doubted document, each with the reason.
 #[derive(Debug, Default)]
@@ -66,7 +67,10 @@ pub(super) fn examine(env: &Env, document: &Document) {
         Ok(Some(admins)) => remember(env, tenant, &admins),
         Ok(None) => {}
         Err(doubt) => {
-            env.warn_once([std::slice::from_ref(&doubt.message), &doubt.hints].concat().join("; "));
+            env.warn(
+                WarningKind::DoubtedHistory,
+                [std::slice::from_ref(&doubt.message), &doubt.hints].concat().join("; "),
+            );
             env.doubts.lock().insert(tenant, doubt);
         }
     }

@@ -35,6 +35,7 @@ use crate::report::tenant::readers;
 use crate::text::format::count;
 use crate::text::ids::short;
 use crate::text::natural_order::natural_key;
+use crate::warning::WarningKind;
 
 /// Up to this many keys are requested one by one.
 const MAX_SINGLE_REQUESTS: usize = 100;
@@ -187,7 +188,7 @@ impl PartialTenant {
     /// Prints a note if the signer's roles may hide entries of a list.
     pub fn warn_hidden(&self, env: &Env, entries: &str) {
         if !self.is_reader {
-            env.progress(format!("note: your roles may hide {entries}: {}", readers(self.tenant())));
+            env.warn(WarningKind::Hidden, format!("your roles may hide {entries}: {}", readers(self.tenant())));
         }
     }
 
@@ -540,9 +541,12 @@ impl PartialTenant {
             && quorum.disagreements() > 0
         {
             let entries = count(quorum.disagreements(), "entry").replace("entrys", "entries");
-            env.progress(format!(
-                "note: the nodes do not agree yet on {entries} of this list; `keymesh status` shows which are behind"
-            ));
+            env.warn(
+                WarningKind::Disagreement,
+                format!(
+                    "the nodes do not agree yet on {entries} of this list; `keymesh status` shows which are behind"
+                ),
+            );
         }
     }
 }

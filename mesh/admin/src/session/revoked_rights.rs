@@ -7,6 +7,7 @@ use keymesh_wire::ids::PrincipalId;
 use super::env::Env;
 use super::names::principal_names;
 use crate::error::{AdminError, ErrorKind};
+use crate::warning::WarningKind;
 
 /// Returns an error if this statement gives `what` again that someone else has revoked, or a warning if the signer may do that.
 pub fn check(env: &Env, tenant: &TenantState, signer: &PrincipalId, body: &Body, what: &str) -> Result<(), AdminError> {
@@ -19,9 +20,10 @@ pub fn check(env: &Env, tenant: &TenantState, signer: &PrincipalId, body: &Body,
         )
         .hint("nothing was changed. If the key was stolen, use a new one; otherwise, let an admin run this command"));
     }
-    env.progress(format!(
-        "WARNING: {by} has revoked {what}, and this undoes the revocation. If the key was stolen, revoke it again"
-    ));
+    env.warn(
+        WarningKind::WiderAccess,
+        format!("{by} has revoked {what}, and this undoes the revocation. If the key was stolen, revoke it again"),
+    );
     Ok(())
 }
 

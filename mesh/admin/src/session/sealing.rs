@@ -50,7 +50,10 @@ pub enum Material {
 }
 
 /// Returns the public keys of a root's committees and of its hardware terms.
-fn publics(tenant: &TenantState, root: &RootId) -> Result<(Vec<RootPublic<Ristretto>>, Vec<TermKey>), AdminError> {
+pub(crate) fn publics(
+    tenant: &TenantState,
+    root: &RootId,
+) -> Result<(Vec<RootPublic<Ristretto>>, Vec<TermKey>), AdminError> {
     let none = || AdminError::no_root(&tenant.name);
     let root = tenant.roots.get(root).filter(|root| root.live).ok_or_else(none)?;
     let public = |bytes: &Option<Vec<u8>>| {
@@ -78,7 +81,7 @@ fn to_root<T>(
     Ok(seal(Recipient { committees: &committees, terms: &terms, sets: tenant.masks.keys_for(&root, scope) })?)
 }
 
-fn label(tenant: &TenantState, root: RootId, keyring: KeyringId, purpose: CapsulePurpose) -> Vec<u8> {
+pub(crate) fn label(tenant: &TenantState, root: RootId, keyring: KeyringId, purpose: CapsulePurpose) -> Vec<u8> {
     CapsuleLabel { suite: Suite::V1, mesh: tenant.mesh, tenant: tenant.tenant, root, keyring, purpose }.bytes()
 }
 

@@ -113,12 +113,19 @@ pub fn among(
 ) -> Result<Option<String>, AdminError> {
     let text = normalised(text);
     let ids: BTreeSet<String> = ids.into_iter().collect();
-    let mut fits: Vec<String> = ids.iter().filter(|id| **id == text || machine(id) == text).cloned().collect();
+    let mut fits: Vec<String> = ids.iter().filter(|id| is_called(id, &text)).cloned().collect();
     // A name that someone chose, such as `db-1`, is not the start of `db-10`.
     if fits.is_empty() && spelling == Spelling::Start && text.len() >= MIN_START {
         fits.extend(ids.into_iter().filter(|id| !id.starts_with("join:") && machine(id).starts_with(&text)));
     }
     if fits.len() > 1 { Err(AdminError::ambiguous("machine", text, fits)) } else { Ok(fits.pop()) }
+}
+
+/// Returns true if a text is an instance's id, or its last part. Several instances can have that part, so a command that acts on
+/// one uses [`among`].
+pub(crate) fn is_called(instance: &str, text: &str) -> bool {
+    let text = normalised(text);
+    instance.eq_ignore_ascii_case(&text) || machine(instance).eq_ignore_ascii_case(&text)
 }
 
 /// Like [`instance`], for a text that may name something else.

@@ -239,8 +239,13 @@ fn a_backup_is_reported_if_it_is_older_than_the_shares_of_the_recovery_holders()
         for node in NODES {
             builder.sign(node, &Body::Block(BlockStatement { number, act: BlockMessage::Commit { ballot: 0, block } }));
         }
-        let holder =
-            |name: &str| Holder { name: name.into(), sealing: *who(name).as_bytes(), key: name.into(), hybrid: None };
+        let holder = |name: &str| Holder {
+            name: name.into(),
+            sealing: *who(name).as_bytes(),
+            key: name.into(),
+            hybrid: None,
+            card: None,
+        };
         let holders = HolderSet { root, threshold: 2, holders: ["dan", "eve"].map(holder).to_vec() };
         if number == 1 {
             builder.propose_and_endorse(&["ann", "bob"], &Body::NameHolders(holders));

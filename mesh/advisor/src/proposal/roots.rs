@@ -73,6 +73,12 @@ impl Details {
         self.fact("root", new.root);
         self.fact("recovery_holders_needed", new.threshold);
         self.fact_as("recovery_holders", &holders, holders.join(", "));
+        let cards = keymesh_mesh::recovery::card_fingerprints(new);
+        for (name, fingerprint) in &cards {
+            let unknown = "unknown; to agree only to the cards that you have, run `keymesh root holders` with them";
+            self.lines.push(format!("fingerprint of {name}: {}", fingerprint.as_deref().unwrap_or(unknown)));
+        }
+        self.json.insert("fingerprints".to_owned(), cards.into_iter().map(|(_, fingerprint)| fingerprint).collect());
         let others = tenant.recovery_sets.values().filter(|set| set.holders.root == new.root);
         self.fact("other_sets", others.count());
     }

@@ -238,7 +238,12 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         Body::CreateKey(new) => format!("create key {}/{}", scope(&Scope::Keyring(new.keyring)), new.name),
         Body::AddVersion(new) => format!("add version {} to key {}", short(&new.version.version), key(&new.key)),
         Body::SetOwner(new) => format!("assign key {} to {}", key(&new.key), crate::words::owner(new.owner.as_ref())),
-        Body::Rename(new) => {
+        Body::ReplaceAgents(old) => format!("let a new agent get all keys of {}", exact(&old.instance)),
+        Body::UndoDeactivations(undone) => {
+            let deactivations = count(undone.statements.len(), "deactivation");
+            format!("turn {deactivations} by {} into suspensions", names.with_id(&undone.author))
+        }
+        Body::Rename(new) | Body::SetName(new) => {
             let object = match &new.object {
                 Named::Namespace(id) => scope(&Scope::Namespace(*id)),
                 Named::Keyring(id) => scope(&Scope::Keyring(*id)),
@@ -305,6 +310,7 @@ pub fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Opti
         Body::Delegate(new) => new.name.clone(),
         Body::AssignRoles(new) => new.name.clone(),
         Body::SetFleet(new) => new.name.clone(),
+        Body::SetName(new) => new.name.clone(),
         Body::AdmitNode(card) => card.name.clone(),
         Body::PlaceNode(placed) => names.name(&placed.node),
         Body::RemoveAdmin(who) | Body::LiftSuspension(who) | Body::RemoveNode(who) | Body::DisplaceNode(who) => {

@@ -1,7 +1,10 @@
 //! Compares the clients' count of admins with the fold's.
 
 use keymesh_client::committee_proof::KnownAdmins;
-use keymesh_wire::body::{BlockMessage, BlockStatement, CommitteeSpec, Person, Placement, RootSpec, TenantGenesis};
+use keymesh_wire::body::{
+    BlockMessage, BlockStatement, CommitteeSpec, HardwareTerm, Person, Placement, RootSpec, TenantGenesis,
+};
+use keymesh_wire::entries::{CommitteeEntry, RootEntry};
 use keymesh_wire::ids::{MeshId, Nonce, RootId, StatementId};
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
@@ -135,6 +138,38 @@ impl Tenant {
             [None].into_iter().chain(self.remembered.iter().map(Some)).map(count).collect();
         self.remembered.extend(counts.pop());
     }
+}
+
+#[test]
+fn a_root_counts_only_with_all_its_committees_and_hardware_terms() {
+    let committee = |nodes: [u8; 2]| {
+        let members = BTreeSet::from(nodes.map(|node| key(node).principal())).into_iter().collect();
+        CommitteeSpec { members, threshold: 2, faults: 0 }
+    };
+    let term = HardwareTerm { name: "hsm".into(), key: [vec![2], vec![7; 32]].concat() };
+    let spec = RootSpec { committees: vec![committee([11, 12]), committee([13, 14])], hardware: vec![term] };
+    let mut tenant = Tenant::new(1);
+    let (genesis, proposal) = (tenant.document.id(), tenant.sign(0, &Body::ProposeRoot(spec.clone())));
+    let proof = [genesis.into(), proposal].map(|id| tenant.document.graph().envelope(&id).expect("signed"));
+    let endorsed = EndorsedCommittees::verify(genesis.into(), &proof).expect("a proof");
+
+    let entry = |spec: &CommitteeSpec| CommitteeEntry { spec: spec.clone(), epoch: 0, public: Vec::new() };
+    let knows = |committees: &[CommitteeSpec], hardware: &[HardwareTerm]| {
+        endorsed.knows_root(&RootEntry {
+            root: proposal.into(),
+            live: true,
+            committees: committees.iter().map(entry).collect(),
+            hardware: hardware.to_vec(),
+            replaced_by: None,
+            retired: false,
+            seats: Vec::new(),
+            seat_threshold: None,
+        })
+    };
+    let other = HardwareTerm { key: [vec![3], vec![7; 32]].concat(), ..spec.hardware[0].clone() };
+    assert!(knows(&spec.committees, &spec.hardware));
+    assert!(!knows(&spec.committees[..1], &spec.hardware), "the customer's committee is hidden");
+    assert!(!knows(&spec.committees, &[]) && !knows(&spec.committees, &[other]));
 }
 
 #[test]

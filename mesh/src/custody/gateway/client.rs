@@ -3,7 +3,7 @@
 use keymesh_wire::body::{ClientOperation, Credential, NewClient};
 use keymesh_wire::envelope::{EnvelopeError, Verified};
 use keymesh_wire::gateway::{
-    ClientConsent, ClientSession, GatewayRequest, GatewayTask, INDEX_KEY, LoginRefusal, TangMachine,
+    ClientConsent, ClientSession, GatewayRequest, GatewayTask, INDEX_KEY, LoginRefusal, TangMachine, TaskConsent,
 };
 use keymesh_wire::ids::{BlobHash, KeyId, PrincipalId};
 use keymesh_wire::reason::Reason;
@@ -205,10 +205,15 @@ fn session_of(client: &NewClient, request: &GatewayRequest, now: WallTime) -> Re
     if session.until <= now {
         return Err(ClientRefusal::SessionEnded);
     }
-    let consent = Verified::<ClientConsent>::from_bytes(&proof.consent).map_err(ClientRefusal::InvalidConsent)?;
-    let ClientConsent { session: signer, request: id, key, recipient } = &*consent;
-    if (signer, id, key, recipient) != (&session.session, &request.request, &request.key, &request.recipient) {
-        return Err(ClientRefusal::OtherRequest);
-    }
-    Ok(session.into_payload())
+    let is_given = match Verified::<TaskConsent>::from_bytes(&proof.consent) {
+        Ok(consent) => *consent == TaskConsent::new(session.session, request),
+        // Released gateways do not name the task.
+        Err(_) => {
+            let consent =
+                Verified::<ClientConsent>::from_bytes(&proof.consent).map_err(ClientRefusal::InvalidConsent)?;
+            let ClientConsent { session: signer, request: id, key, recipient } = &*consent;
+            (signer, id, key, recipient) == (&session.session, &request.request, &request.key, &request.recipient)
+        }
+    };
+    if is_given { Ok(session.into_payload()) } else { Err(ClientRefusal::OtherRequest) }
 }

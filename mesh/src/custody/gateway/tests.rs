@@ -9,7 +9,7 @@ use keymesh_wire::body::{
     Body, ClientOperation, ClientProtocol, ClientRevocation, Credential, NewClient, NewVersion, WrappedVersion,
 };
 use keymesh_wire::gateway::{
-    ClientConsent, ClientSession, ClientSignature, GatewayAnswers, SignedShare, client_identity,
+    ClientConsent, ClientSession, ClientSignature, GatewayAnswers, SignedShare, TaskConsent, client_identity,
 };
 use keymesh_wire::ids::{KeyId, KeyringId, RequestId};
 use keymesh_wire::label::PartialBinding;
@@ -336,6 +336,24 @@ fn a_client_with_a_secret_consents_to_exactly_one_request() {
     assert_eq!(scene.refusal(&renamed), ClientRefusal::OtherSession.to_string());
     let guessed = signed_by_client(&scene, &[8; 32], |_, _| {});
     assert_eq!(scene.refusal(&guessed), ClientRefusal::WrongSecret.to_string());
+}
+
+#[test]
+fn a_consent_that_names_the_task_permits_no_other() {
+    let scene = Scene::with_secret();
+    let mut request = signed_by_client(&scene, &SECRET, |_, _| {});
+    let consent = Verified::sign(TaskConsent::new(identity("session").principal(), &request), &identity("session"));
+    request.proof.as_mut().expect("a proof").consent = consent.bytes().to_vec();
+    assert!(scene.decide(&request).0.is_ok());
+
+    let version = Some(scene.fixture.tenant.tenant_now().keys[&scene.key].versions[0].wrapped.version);
+    let others = [
+        GatewayRequest { task: GatewayTask::Unseal(vec![vec![1; 8].into()]), ..request.clone() },
+        GatewayRequest { version: if request.version.is_some() { None } else { version }, ..request },
+    ];
+    for other in others {
+        assert_eq!(scene.refusal(&other), ClientRefusal::OtherRequest.to_string());
+    }
 }
 
 #[test]

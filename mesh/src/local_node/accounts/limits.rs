@@ -231,6 +231,7 @@ pub(super) fn may_use_reserve(body: &Body) -> bool {
             | Body::Withdraw(_)
             | Body::Witness(_)
             | Body::Lift(_)
+            | Body::UndoDeactivations(_)
             | Body::ReportFork(_)
             | Body::BeginHistory(_)
             | Body::AccuseGeneration(_)

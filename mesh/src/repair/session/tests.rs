@@ -258,6 +258,13 @@ fn custodians_use_long_term_keys_only_if_one_time_keys_do_not_work() {
     assert!(!may(&support(&[MEMBER, 1, 2, 3])));
     let may_when_upgraded = |support: &PeerSupport| support.permits_long_term_keys(&node(MEMBER), &node(0), &upgraded);
     assert!(!may_when_upgraded(&support(&[MEMBER, 1, 2])), "no custodian needs long-term keys");
+    assert!(!may_when_upgraded(&support(&[1, 2, 3])), "the member only claims to lack one-time keys");
+    assert!(!may_when_upgraded(&support(&[MEMBER])), "the helpers only claim that");
+
+    let (identity, mut rng) = (identity(MEMBER), ChaCha20Rng::seed_from_u64(2));
+    let (mut session, _) = RepairSession::start(upgraded, &support(&[]), &identity, BootTime(0), &mut rng);
+    let next = session.tick(&identity, session.next_wake(), &mut rng);
+    assert!(matches!(next[..], [Outcome::Send(_, RecipientKeys::Ephemeral, _), ..]), "{next:?}");
 }
 
 #[test]

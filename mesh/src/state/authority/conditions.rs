@@ -7,7 +7,7 @@ use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::kinds::Condition;
 use keymesh_wire::statement::CheckedStatement;
 
-use super::{Authority, Viewpoint};
+use super::{Authority, Rule, Viewpoint};
 use crate::state::layout::{is_enough_at, lone_provider, restricted_providers};
 
 impl Authority<'_> {
@@ -43,6 +43,12 @@ impl Authority<'_> {
             }
             Condition::Replacement(new) => is_root(new.root) && is_root(new.by),
             Condition::ReplacedRoot(root) => self.is_replaced(&root, at),
+            Condition::OneAdminRenames => {
+                !self.has(Rule::RENAMES_NEED_ENDORSEMENTS)
+                    || self.endorsements_at(at) <= 1
+                    || self.admins(at).nth(1).is_none()
+            }
+            Condition::WithoutRights(who) => !self.is_any_admin(&who, at) && !self.has_any_right(&who, at),
         }
     }
 

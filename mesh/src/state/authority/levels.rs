@@ -7,7 +7,7 @@
 //! A statement counts from the level on that its kind and its content need ([`Body::level`]). [`Rule`] lists what a level
 //! changes for statements that earlier versions know, too.
 
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, Renaming};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Level;
 
@@ -115,6 +115,16 @@ impl Rule {
     pub const HOLDERS_CAN_RETURN: Self = Self(Level(5));
     /// Stored audit records have the code of their reason. Earlier nodes could not decode them, and would keep no copies.
     pub const RECORDS_HAVE_CODES: Self = Self(Level(5));
+    /// One admin renames nothing if the tenant needs several endorsements.
+    pub const RENAMES_NEED_ENDORSEMENTS: Self = Self(Level(6));
+    /// One admin gives no instance to another agent if the tenant needs several endorsements.
+    pub const NEW_AGENTS_NEED_ENDORSEMENTS: Self = Self(Level(6));
+    /// A key's creator neither restricts nor names it by using its nonce again in another keyring.
+    pub const ONLY_OWN_KEYRING_COUNTS: Self = Self(Level(6));
+    /// More than half of the admins can undo the deactivations by a key that has lost its rights.
+    pub const DEACTIVATIONS_CAN_BE_UNDONE: Self = Self(Level(6));
+    /// A proposal of recovery holders contains their whole cards.
+    pub const HOLDERS_SHOW_CARDS: Self = Self(Level(6));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 
@@ -135,6 +145,20 @@ impl TenantState {
     /// Returns true if this rule applies to the tenant.
     pub fn has(&self, rule: Rule) -> bool {
         self.level >= Some(rule.0)
+    }
+
+    /// Returns true if this rule applies, and one admin is too few for what needs endorsements.
+    pub fn needs_endorsements_under(&self, rule: Rule) -> bool {
+        self.has(rule) && self.endorsements > 1 && self.admins.len() > 1
+    }
+
+    /// Returns the statement that renames an object in this tenant.
+    pub fn renaming(&self, new: Renaming) -> Body {
+        if self.needs_endorsements_under(Rule::RENAMES_NEED_ENDORSEMENTS) {
+            Body::SetName(new)
+        } else {
+            Body::Rename(new)
+        }
     }
 
     /// Returns true if statements like this one count in the tenant.

@@ -42,8 +42,11 @@ impl Document {
                     .then(|| (statement.id(), (statement.author(), statement.time())))
             })
         };
+        let is_lift =
+            |index| self.graph.entries().visit(index, |entry| matches!(entry.statement.body(), Some(Body::Lift(_))));
         let is_moot = |id: &StatementId| {
-            self.is_interrupted_destruction(id) && !self.fold_cache.lifts_of(id).any(|lift| counts(&lift))
+            self.is_interrupted_destruction(id)
+                && !self.fold_cache.lifts_of(id).any(|lift| counts(&lift) && is_lift(lift))
         };
         let changes = self.fold_cache.statements_of_key(&id).filter(counts).filter_map(change);
         let changes: Vec<_> = changes.filter(|(id, _)| !is_moot(id)).map(|(_, change)| change).collect();

@@ -231,7 +231,7 @@ impl TenantState {
                     }
                     Named::Keyring(id)
                 }
-                Some(Body::Rename(renaming)) => renaming.object,
+                Some(Body::Rename(renaming) | Body::SetName(renaming)) => renaming.object,
                 _ => continue,
             };
             statements.entry(object).or_default().push(*index);

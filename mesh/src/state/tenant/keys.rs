@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
-use keymesh_wire::body::{Body, KeyState, KeyVote, Owner, WrappedVersion};
+use keymesh_wire::body::{Body, KeyState, KeyStateChange, KeyVote, Owner, WrappedVersion};
 use keymesh_wire::ids::{BlobHash, KeyringId, PrincipalId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
@@ -130,12 +130,14 @@ impl Key {
     }
 
     /// Folds the statements about a key, which must be in effect and in the order of their ids. Returns `None` if none
-    /// of them creates it. The result has its first owner. `voted` are the versions that have enough votes.
+    /// of them creates it. The result has its first owner. `voted` are the versions that have enough votes. `is_undone` selects the
+    /// deactivations that only suspend it.
     pub(super) fn fold(
         graph: &Graph,
         authority: &Authority<'_>,
         statements: &[Index],
         voted: Vec<(&KeyVote, KeyVersion)>,
+        is_undone: impl Fn(Index) -> bool,
     ) -> Option<Self> {
         let statement = |index: Index| &graph.entries()[index].statement;
         let makes = |index: &Index| match statement(*index).body() {
@@ -157,7 +159,12 @@ impl Key {
                 several.iter().find(|(index, _)| !later.contains(index))
             }
         };
-        let mut names = names(graph, authority, statements);
+        let is_strict = authority.has(Rule::ONLY_OWN_KEYRING_COUNTS);
+        let is_foreign = |index: &Index| {
+            is_strict && makes(index).zip(first).is_some_and(|((_, new), (_, first))| new.keyring != first.keyring)
+        };
+        let naming: Vec<Index> = statements.iter().copied().filter(|index| !is_foreign(index)).collect();
+        let mut names = names(graph, authority, &naming);
         let (keyring, mut signed, owner) = match first {
             Some((first, new)) => (new.keyring, vec![(*first, &new.version)], owners::named_at_creation(&senior)),
             None => {
@@ -166,9 +173,12 @@ impl Key {
                 (keyring, Vec::new(), Some(Box::new(own.owner.clone())))
             }
         };
-        // Accept state changes that name any of the keyrings in which the key was created, so that creating a key again
-        // does not undo them.
-        let keyrings: BTreeSet<KeyringId> = made.iter().map(|(_, new)| new.keyring).chain([keyring]).collect();
+        // A destruction can name any keyring in which the key was created, so that creating the key again does not undo it.
+        // Only admins sign one. For other changes, a role in the named keyring is enough.
+        let counts = |change: &KeyStateChange| {
+            let may_differ = !is_strict || change.state == KeyState::Destroyed;
+            change.keyring == keyring || (may_differ && made.iter().any(|(_, new)| new.keyring == change.keyring))
+        };
         let mut key = Self {
             keyring,
             names: names.into_iter().collect(),
@@ -186,8 +196,12 @@ impl Key {
                     signed.push((*index, &new.version));
                 }
                 Some(Body::SetAttributes(new)) if new.keyring == key.keyring => attributes.push((*index, new.record)),
-                Some(Body::SetKeyState(change)) if keyrings.contains(&change.keyring) => {
-                    let is_held = change.state == KeyState::Destroyed && is_interrupted(graph, authority, *index);
+                Some(Body::SetKeyState(change)) if counts(change) => {
+                    let is_held = match change.state {
+                        KeyState::Destroyed => is_interrupted(graph, authority, *index),
+                        KeyState::Deactivated | KeyState::Compromised => is_undone(*index),
+                        KeyState::Active | KeyState::Suspended => false,
+                    };
                     let state = if is_held { KeyState::Suspended } else { change.state };
                     key.state = key.state.max(state);
                     if state == KeyState::Destroyed {
@@ -274,7 +288,7 @@ pub(super) fn names(graph: &Graph, authority: &Authority<'_>, statements: &[Inde
             Some(Body::CreateNamespace(new)) => original.push(&new.name),
             Some(Body::CreateKeyring(new)) => original.push(&new.name),
             Some(Body::CreateKey(new)) => original.push(&new.name),
-            Some(Body::Rename(renaming)) => renamings.push((index, &renaming.name)),
+            Some(Body::Rename(renaming) | Body::SetName(renaming)) => renamings.push((index, &renaming.name)),
             _ => {}
         }
     }

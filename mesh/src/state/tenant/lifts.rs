@@ -1,7 +1,8 @@
 //! Refusals that admins undid: revocations of instances and agents, suspensions and ends of keys, and destructions before
 //! their time.
 //!
-//! A lift names the statement that it undoes. A later refusal therefore stays in effect.
+//! A lift names the statement that it undoes. A later refusal therefore stays in effect. A deactivation takes two steps: more
+//! than half of the admins turn it into a suspension, and a later lift ends that.
 
 use keymesh_wire::body::{Body, KeyState};
 
@@ -20,7 +21,13 @@ pub(super) fn is_lifted(
 ) -> bool {
     let statement = &graph.entries()[index].statement;
     // Most statements cannot be lifted, so the index is read only for the others.
-    let lifts = || statement_index.lifts_of(&statement.id()).into_iter().filter(|lift| authority.is_effective(*lift));
+    let is_lift = |lift: &Index| matches!(graph.entries()[*lift].statement.body(), Some(Body::Lift(_)));
+    let lifts = || {
+        statement_index
+            .lifts_of(&statement.id())
+            .into_iter()
+            .filter(|lift| authority.is_effective(*lift) && is_lift(lift))
+    };
     match statement.body() {
         Some(Body::Revoke(_) | Body::SetExpiry(_)) => lifts().next().is_some(),
         Some(Body::SetKeyState(change)) if change.state == KeyState::Suspended => lifts().next().is_some(),
@@ -30,6 +37,25 @@ pub(super) fn is_lifted(
             let is_in_time = |lift| authority.took_effect(lift).is_some_and(|at| at.plus(CANCEL_BEFORE) <= erased);
             lifts().any(|lift| is_in_time(lift) || is_interrupted(graph, authority, index))
         }
+        Some(Body::SetKeyState(_)) => {
+            let undone = undoings(graph, authority, statement_index, index);
+            undone.into_iter().any(|undoing| lifts().any(|lift| graph.precedes(undoing, lift)))
+        }
         _ => false,
     }
+}
+
+/// Returns the statements in effect that turn a deactivation into a suspension.
+pub(super) fn undoings(
+    graph: &Graph,
+    authority: &Authority<'_>,
+    statement_index: &StatementIndex,
+    deactivation: Index,
+) -> Vec<Index> {
+    let statement = &graph.entries()[deactivation].statement;
+    let undoes = |index: &Index| match graph.entries()[*index].statement.body() {
+        Some(Body::UndoDeactivations(undone)) => undone.author == statement.author() && authority.is_effective(*index),
+        _ => false,
+    };
+    statement_index.lifts_of(&statement.id()).into_iter().filter(undoes).collect()
 }

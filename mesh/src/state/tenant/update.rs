@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use keymesh_wire::body::{Body, EpochRef, Subject, TenantGenesis};
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, Nonce, StatementId, TenantId};
 use keymesh_wire::masks::Masks;
@@ -19,7 +19,7 @@ use super::enrolments::{CastVote, EnrolmentVoters};
 use super::forgotten::Forgotten;
 use super::indexes::Indexes;
 use super::key_votes::{KeyVotes, KeyringRoots};
-use super::lifts::is_lifted;
+use super::lifts::{is_lifted, undoings};
 use super::members::FormerMembers;
 use super::owners;
 use super::restrictions::SlowRestrictions;
@@ -70,7 +70,7 @@ impl FoldCache {
         self.statement_index.of_key(key).into_iter()
     }
 
-    /// Returns the statements that undo another one, whether they are in effect or not.
+    /// Returns the lifts and undoings that name a statement, whether they are in effect or not.
     pub(in crate::state) fn lifts_of(&self, statement: &StatementId) -> impl Iterator<Item = Index> + use<> {
         self.statement_index.lifts_of(statement).into_iter()
     }
@@ -142,6 +142,7 @@ impl TenantState {
             last_block: WallTime(0),
             level: None,
             forget_after: None,
+            replaced_agents: OrdSet::new(),
             backup: None,
             restored: None,
             indexes: Indexes::default(),
@@ -307,7 +308,8 @@ impl TenantState {
                 true => self.indexes.undecided.insert(id, is_contested),
                 false => self.indexes.undecided.remove(&id),
             };
-            self.put_key(id, Key::fold(graph, authority, &statements, votes.decided).map(assigned));
+            let is_undone = |index| !undoings(graph, authority, statement_index, index).is_empty();
+            self.put_key(id, Key::fold(graph, authority, &statements, votes.decided, is_undone).map(assigned));
             if state_of(self) != before {
                 touched.headers.extend(self.header_copies_of(id, None).map(|change| (id, change.volume)));
             }
@@ -472,6 +474,7 @@ impl TenantState {
         self.fold_trust(graph, authority, &valid);
         self.fold_clients(graph, &valid);
         self.fold_fleets(graph, &valid);
+        self.fold_replaced_agents(graph, &valid);
         self.fold_revoked_rights(graph, &valid);
         self.fold_quotas(graph, authority);
     }

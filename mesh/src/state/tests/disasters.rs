@@ -282,6 +282,7 @@ fn former_recovery_holders_can_be_named_again() {
                 sealing: *who(name).as_bytes(),
                 key: name.into(),
                 hybrid: None,
+                card: None,
             };
             let holders = HolderSet { root: sharing.root, threshold: 2, holders: vec![holder(name), holder("fay")] };
             let set = tenant.decide(&Body::NameHolders(holders), &NODES);

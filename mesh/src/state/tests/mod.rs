@@ -33,6 +33,7 @@ mod lifts;
 mod lost;
 mod machines;
 mod objects;
+mod one_key;
 mod oracle;
 mod owners;
 mod properties;

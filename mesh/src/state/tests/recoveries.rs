@@ -23,8 +23,13 @@ fn with_holders() -> (Epochs, StatementId) {
     let root = builder.root(&["ann", "bob"], 3, 1);
     agree_on_block(&mut builder, 1);
     raise_level(&mut builder, 2);
-    let holder =
-        |name: &str| Holder { name: name.into(), sealing: *who(name).as_bytes(), key: name.into(), hybrid: None };
+    let holder = |name: &str| Holder {
+        name: name.into(),
+        sealing: *who(name).as_bytes(),
+        key: name.into(),
+        hybrid: None,
+        card: None,
+    };
     let holders = ["dan", "eve", "fay"].map(holder).to_vec();
     let named = Body::NameHolders(HolderSet { root, threshold: 2, holders });
     let (set, _) = builder.propose_and_endorse(&["ann", "bob"], &named);

@@ -173,7 +173,12 @@ impl Body {
                 signed.verify().map_err(|_| BodyError::Range { field: "signature", range: "the volume's signature" })
             }
             Self::Witness(targets) => list("witnessed statements", targets, limits::WITNESS_TARGETS),
-            Self::Rename(renaming) => name(&renaming.name),
+            Self::Rename(renaming) | Self::SetName(renaming) => name(&renaming.name),
+            Self::ReplaceAgents(old) => {
+                text("instance", &old.instance, 256)?;
+                list("agents", &old.agents, limits::LIFT_TARGETS)
+            }
+            Self::UndoDeactivations(undone) => list("deactivations", &undone.statements, limits::LIFT_TARGETS),
             Self::DeclareLost(nodes) => list("lost custodians", nodes, limits::COMMITTEE),
             Self::Lift(targets) => list("reversed statements", targets, limits::LIFT_TARGETS),
             Self::Delegate(delegation) => {

@@ -181,3 +181,19 @@ pub struct Revocation {
     #[n(1)]
     pub reason: String,
 }
+
+/// Revoked agents whose instance another agent may take.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
+pub struct ReplacedAgents {
+    #[n(0)]
+    pub instance: InstanceName,
+    #[n(1)]
+    pub agents: Vec<PrincipalId>,
+}
+
+impl ReplacedAgents {
+    pub fn new(instance: &str, agents: impl IntoIterator<Item = PrincipalId>) -> Self {
+        Self { instance: instance.to_owned(), agents: agents.into_iter().collect() }
+    }
+}

@@ -245,3 +245,19 @@ fn claimed_id(domain: &str, document: &DocumentId, author: &PrincipalId, nonce: 
     hash.update(nonce.as_bytes());
     hash.finalize().into()
 }
+
+/// Statements of one author that deactivated keys, or marked them as compromised.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
+pub struct Deactivations {
+    #[n(0)]
+    pub author: PrincipalId,
+    #[n(1)]
+    pub statements: Vec<StatementId>,
+}
+
+impl Deactivations {
+    pub fn new(author: PrincipalId, statements: Vec<StatementId>) -> Self {
+        Self { author, statements }
+    }
+}

@@ -6,6 +6,7 @@
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::EpochRef;
 use crate::ids::{PrincipalId, RootId, StatementId};
@@ -42,6 +43,21 @@ pub struct Holder {
     #[n(3)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hybrid: Option<HybridPublic>,
+    /// The keys on the holder's card for all indexes, from which endorsers compute its fingerprint. Absent below level 6.
+    #[n(4)]
+    #[serde(skip)]
+    pub card: Option<minicbor::bytes::ByteVec>,
+}
+
+impl Holder {
+    /// Returns the fingerprint of a card with this holder's name and keys, and with these keys for `shares`: eight groups of
+    /// four digits.
+    pub fn fingerprint_with(&self, shares: &[u8]) -> String {
+        let hash = Sha256::new().chain_update(&self.name).chain_update(self.sealing).chain_update(shares);
+        let hash = hash.chain_update(self.hybrid.as_ref().map_or(&[][..], HybridPublic::as_bytes)).finalize();
+        let groups: Vec<String> = hash[..16].chunks(2).map(|pair| data_encoding::HEXLOWER.encode(pair)).collect();
+        groups.join(" ")
+    }
 }
 
 impl HolderSet {

@@ -99,6 +99,10 @@ pub enum Condition<'b> {
     Replacement(RootReplacement),
     /// Another root replaced this one.
     ReplacedRoot(RootId),
+    /// The tenant needs only one endorsement, or its rules let one admin rename anyway.
+    OneAdminRenames,
+    /// This principal is no admin, not even a suspended one, and has no role.
+    WithoutRights(PrincipalId),
 }
 
 /// A decision that ends a principal's rights, from the strongest to the weakest. It voids what the principal signed

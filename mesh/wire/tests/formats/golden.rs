@@ -243,6 +243,19 @@ fn a_key_with_an_owner_matches_the_golden_file_and_needs_level_5() {
 }
 
 #[test]
+fn holders_with_their_cards_match_the_golden_file_and_need_level_6() {
+    let set = bodies().into_iter().find_map(|body| if let Body::NameHolders(set) = body { Some(set) } else { None });
+    let mut set = set.expect("holders");
+    set.holders[0].card = Some(vec![9; 40].into());
+    let body = Body::NameHolders(set);
+    let golden = assert_matches_golden("statement-v1-name-holders-cards", statement(&body).bytes());
+    assert_eq!(
+        (body.level(), CheckedStatement::from_bytes(&golden).expect("readable").body()),
+        (Level(6), Some(&body))
+    );
+}
+
+#[test]
 fn only_generations_under_another_root_need_level_3() {
     let plain = bodies().into_iter().find_map(|body| match body {
         Body::OpenGeneration(new) => Some(new),
@@ -431,7 +444,7 @@ fn messages_of_fleets_match_the_golden_files() {
 fn every_golden_file_is_checked_by_a_test() {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let files = std::fs::read_dir(directory).expect("the directory exists").count();
-    assert_eq!(files, KINDS + 101);
+    assert_eq!(files, KINDS + 102);
 }
 
 fn hybrid_secret() -> HybridSecret {

@@ -304,6 +304,9 @@ pub fn bodies() -> Vec<Body> {
             KeyVote { key: key(), keyring: keyring(), own, agent: who(12), time: WallTime(7), version: version() }
                 .into(),
         ),
+        Body::SetName(Renaming { object: Named::Key(key()), name: "root-volume".into() }),
+        Body::ReplaceAgents(ReplacedAgents::new("join:db-1", [who(12)])),
+        Body::UndoDeactivations(Deactivations::new(who(12), vec![StatementId::from_bytes([8; 32])])),
     ]);
     bodies
 }
@@ -341,6 +344,9 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::Revoke(_)
         | Body::Witness(_)
         | Body::Rename(_)
+        | Body::SetName(_)
+        | Body::ReplaceAgents(_)
+        | Body::UndoDeactivations(_)
         | Body::SetOwner(_)
         | Body::SetFleet(_)
         | Body::VoteKey(_)
@@ -411,7 +417,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 92;
+pub const KINDS: usize = 95;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;
@@ -470,8 +476,13 @@ fn sharing_bodies() -> Vec<Body> {
 /// Returns one body of every kind that concerns recovery holders.
 fn recovery_bodies() -> [Body; 4] {
     let sharing = EpochRef { root: RootId::from_bytes([0x25; 32]), committee: 0, epoch: 3 };
-    let holder =
-        |name: &str, byte: u8| Holder { name: name.into(), sealing: [byte; 32], key: vec![byte; 107], hybrid: None };
+    let holder = |name: &str, byte: u8| Holder {
+        name: name.into(),
+        sealing: [byte; 32],
+        key: vec![byte; 107],
+        hybrid: None,
+        card: None,
+    };
     let holders = vec![holder("ann", 0x78), holder("bob", 0x79), holder("carl", 0x7a)];
     let (set, deal) = (statement_id(0x7b), vec![0x7c; 90]);
     [

@@ -8,7 +8,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::machine::revoke;
 use keymesh_admin::session::env::Env;
 
-use crate::input::confirm::Consent;
+use crate::input::confirm::{Consent, apply};
 use crate::output::Output;
 
 /// Manage agents.
@@ -40,6 +40,16 @@ pub enum Command {
         #[command(flatten)]
         consent: Consent,
     },
+    /// Propose that a new agent may take the place of a machine's revoked one, and get all its keys
+    #[command(after_help = "\
+Example:
+  keymesh agent replace db-1 --as ann.key
+
+Only tenants with several endorsements need this. `keymesh machine add --replace` includes it.")]
+    Replace {
+        /// The machine, by name or id
+        machine: String,
+    },
 }
 
 /// Runs the subcommand.
@@ -48,6 +58,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
         Command::Config { out, metadata, keys } => {
             Ok(Output::summary(&agent::configure(env, &out, metadata.as_deref(), &keys)?))
         }
+        Command::Replace { machine } => apply(env, keymesh_admin::machine::replace::agents(env, &machine)?),
         Command::Revoke { agent, reason, consent } => consent.apply(env, revoke::agent(env, &agent, &reason)?),
     }
 }

@@ -46,6 +46,7 @@ use keymesh_admin::inbox::Inbox;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::right;
 use keymesh_admin::text::format::to_json;
+use keymesh_admin::warning::Warning;
 use keymesh_manual::Shell;
 
 use crate::input::confirm;
@@ -218,8 +219,8 @@ needs a passphrase.")]
     },
 }
 
-/// Runs a command.
-pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
+/// Runs a command, and adds its warnings to `warnings`, even if it fails.
+pub fn run(flags: Flags, command: Command, warnings: &mut Vec<Warning>) -> Result<Output, AdminError> {
     let command = match command {
         // A node has its own configuration, and the others need none.
         Command::Run(run) => return run::run(&run),
@@ -234,19 +235,24 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
         return plan::run(wanted);
     }
     if let Command::Person(command) = command {
-        return person::run(flags, command);
+        return person::run(flags, command, warnings);
     }
     if let Command::Complete { words } = &command {
         return manual::complete(flags, words);
     }
-    with_context(flags, |env| run_in(env, command))
+    with_context(flags, warnings, |env| run_in(env, command))
 }
 
 /// Opens the context for a command, and completes its result.
-fn with_context(flags: Flags, run: impl FnOnce(&mut Env) -> Result<Output, AdminError>) -> Result<Output, AdminError> {
+fn with_context(
+    flags: Flags,
+    warnings: &mut Vec<Warning>,
+    run: impl FnOnce(&mut Env) -> Result<Output, AdminError>,
+) -> Result<Output, AdminError> {
     let env = &mut flags.open()?;
     let done = run(env);
     env.save_new_doors();
+    warnings.extend(env.warnings());
     let mut output = done.map_err(|error| right::explained(env, error))?;
     // A command with several steps may report only some of them.
     if let (Some(fields), Some(unconfirmed)) = (output.json.as_object_mut(), env.unconfirmed()) {
@@ -278,6 +284,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Node(command) => node::run(env, command),
         Command::Pending(proposals) => pending::run(env, &proposals),
         Command::Endorse { statements, by, consent } => {
+            consent.confirm_holders(env, &statements)?;
             consent.apply(env, keymesh_admin::proposal::endorse(env, &statements, by.as_deref())?)
         }
         Command::Admin(command) => admin::run(env, command),

@@ -16,6 +16,7 @@ use keymesh_admin::session::{right, signer};
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::{path_text, printable};
 use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::warning::Warning;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_server::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::PrincipalId;
@@ -84,7 +85,7 @@ Copies of the old file still work without a passphrase. Versions up to 0.1.0 can
 }
 
 /// Runs the subcommand.
-pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
+pub fn run(flags: Flags, command: Command, warnings: &mut Vec<Warning>) -> Result<Output, AdminError> {
     match command {
         Command::New { name, out, passphrase } => create(name, &out, passphrase),
         Command::Show { file, rights } => match signer::whose(&file) {
@@ -102,8 +103,8 @@ pub fn run(flags: Flags, command: Command) -> Result<Output, AdminError> {
                 _ => Err(error),
             },
         },
-        Command::History(history) => super::with_context(flags, |env| history::run(env, &history)),
-        Command::Revoke(revoke) => super::with_context(flags, |env| revoke::run(env, &revoke)),
+        Command::History(history) => super::with_context(flags, warnings, |env| history::run(env, &history)),
+        Command::Revoke(revoke) => super::with_context(flags, warnings, |env| revoke::run(env, &revoke)),
         Command::Protect { file } => protect(&file),
     }
 }

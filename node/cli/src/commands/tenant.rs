@@ -96,14 +96,21 @@ A terminal shows a summary; files and pipes get the whole explanation.")]
     },
     /// Find decisions that rest on a single admin, on a former one, or on an outdated state
     #[command(after_help = "\
-Example:
+Examples:
   keymesh tenant check acme --as ann.key
+  keymesh tenant check acme --keys --pins agent.pins
 
 Until rights are final, an old key can act on an earlier state in which it had rights. Exits with 1 if anything is
 found.")]
     Check {
         /// Tenant, by name or id [default: that of --tenant or the context]
         name: Option<String>,
+        /// Instead, find keys that are not sealed to all committees and HSMs of their root
+        #[arg(long)]
+        keys: bool,
+        /// Also check the roots in these files of agents
+        #[arg(long, value_name = "FILE", num_args = 1.., requires = "keys")]
+        pins: Vec<std::path::PathBuf>,
     },
     /// Propose to place the tenant on a node, or to change whether the node leases keyrings or is your own
     #[command(after_help = "\
@@ -178,7 +185,10 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::TrustReport { name, all } => {
             Ok(Output::summary_unless(&tenant::trust_report(env, name.as_deref())?, all))
         }
-        Command::Check { name } => Ok(Output::summary(&tenant::check(env, name.as_deref())?)),
+        Command::Check { name, keys: true, pins } => {
+            Ok(Output::summary(&tenant::sealing_check::check(env, name.as_deref(), &pins)?))
+        }
+        Command::Check { name, .. } => Ok(Output::summary(&tenant::check(env, name.as_deref())?)),
         Command::Place { who, no_lease, own } => apply(env, tenant::place(env, &who, !no_lease, own)?),
         Command::Displace(command) => displace::run(env, &command),
     }

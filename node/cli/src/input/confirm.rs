@@ -4,9 +4,11 @@ use std::io::{self, BufRead as _, Read as _, Write as _};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::root::holders;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::subject::Spelling;
 use keymesh_admin::text::Render;
+use keymesh_admin::text::format::printable;
 use keymesh_admin::text::format::{count, to_json};
 use keymesh_admin::text::view::Detail;
 use keymesh_admin::{Consequences, Plan, Procedure};
@@ -108,6 +110,21 @@ impl Consent {
             format!("Waits for {}: {}", count(change.missing_endorsements, "more endorsement"), change.summary)
         }));
         self.ask(env, || lines)
+    }
+
+    /// Lets a user confirm each recovery holder in these proposals, because their author chose the names.
+    pub fn confirm_holders(self, env: &Env, proposals: &[String]) -> Result<(), AdminError> {
+        if !self.is_asked(env) {
+            return Ok(());
+        }
+        for set in holders::proposed(env, proposals)? {
+            for (place, holder) in set.holders.iter().enumerate() {
+                let question =
+                    format!("Enter the card's file or the fingerprint that {} gave you personally:", holder.name);
+                holders::confirm(&set, place, &answer(&printable(&question))?)?;
+            }
+        }
+        Ok(())
     }
 
     /// Shows where and what will be lost, and asks whether to continue. Calls `losses` only if there is a user to ask.

@@ -9,6 +9,7 @@ use keymesh_admin::text::Render;
 use keymesh_admin::text::format::{harmless, to_json};
 use keymesh_admin::text::table::TERMINAL_WIDTH;
 use keymesh_admin::text::view::{Detail, View};
+use keymesh_admin::warning::Warning;
 use keymesh_wire::printable::is_hidden;
 use serde_json::{Value, json};
 
@@ -57,6 +58,17 @@ impl Output {
     /// Marks the result as a problem if `bad`.
     pub fn bad_if(mut self, bad: bool) -> Self {
         self.bad |= bad;
+        self
+    }
+
+    /// Adds a command's warnings to its JSON. A list has no place for them, so they go to standard error. A reader of the text has
+    /// seen them already.
+    pub fn with_warnings(mut self, warnings: &[Warning], as_json: bool) -> Self {
+        if self.json.is_object() {
+            self.json = with_warnings(self.json, warnings);
+        } else if as_json && !warnings.is_empty() {
+            let _ = writeln!(io::stderr().lock(), "{}", escaped(&with_warnings(json!({}), warnings).to_string()));
+        }
         self
     }
 
@@ -110,10 +122,18 @@ fn with_colour(text: &str, has_colour: bool) -> String {
 }
 
 /// Writes an error to standard error, as text or JSON.
-pub fn print_error(text: &str, json: &Value, as_json: bool) {
-    let error =
-        if as_json { escaped(&json!({"error": json}).to_string()) } else { harmless(&format!("keymesh: {text}")) };
+pub fn print_error(text: &str, json: &Value, warnings: &[Warning], as_json: bool) {
+    let json = with_warnings(json!({"error": json}), warnings);
+    let error = if as_json { escaped(&json.to_string()) } else { harmless(&format!("keymesh: {text}")) };
     let _ = writeln!(io::stderr().lock(), "{error}");
+}
+
+/// Adds warnings to an object, unless there are none. Several reports have their own texts under the key `warnings`.
+fn with_warnings(mut object: Value, warnings: &[Warning]) -> Value {
+    if !warnings.is_empty() {
+        object["command_warnings"] = to_json(&warnings);
+    }
+    object
 }
 
 /// Escapes characters in JSON that control a terminal or hide or reorder text. The value does not change.

@@ -1,7 +1,7 @@
 //! The clients that are registered for this gateway.
 //!
-//! A client counts if enough custodians return the same registration that one of them is honest. The list is read every few
-//! seconds and kept on disk, so that a gateway that starts without a connection still knows its clients.
+//! Only the gateway checks a client's certificate. So a registration counts only if as many custodians return it as open a key.
+//! The list is read every few seconds and kept on disk, so that a gateway that starts without a connection still knows its clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::client::Session;
 use keymesh_client::custodian_answers::{RootQuorums, agreed};
+use keymesh_client::error::ClientError;
 use keymesh_client::query::query;
 use keymesh_client::system::wall;
 use keymesh_wire::body::{ClientProtocol, Issuer, NewClient};
@@ -21,7 +22,7 @@ use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, NodeId};
 use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 
-use super::connections::Connections;
+use super::connections::{Answers, Connections};
 use super::custodians::{Custodians, Custody};
 use crate::logins::ClientLogin;
 use crate::service::{RegisteredClient, ServiceError};
@@ -30,6 +31,8 @@ use crate::service::{RegisteredClient, ServiceError};
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for reading them.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// Time to wait for further custodians if the first ones disagree.
+const DISPUTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which the names of keys are read again, because admins can rename them.
 const NAMES_AGE: Duration = Duration::from_secs(60);
 
@@ -159,7 +162,8 @@ impl GatewayClients {
 
     async fn read(&self, custody: &Custody) -> Result<(), ServiceError> {
         // These clients stay registered, so that they get a temporary error. They can use no key without their keyring.
-        let mut waiting = self.lock().list.clients.clone();
+        let known = self.lock().list.clients.clone();
+        let mut waiting = known.clone();
         waiting.retain(|entry| custody.unconfirmed.contains(&entry.client.keyring));
         let quorums: BTreeMap<KeyringId, &RootQuorums> =
             custody.keyrings.iter().map(|(id, keyring)| (*id, &keyring.root.quorums)).collect();
@@ -172,7 +176,7 @@ impl GatewayClients {
         let read = move |session: &mut Session| session.get_json::<Clients>(&path);
         let enough = |nodes: &BTreeSet<NodeId>| quorums.values().all(|quorums| quorums.can_survey(nodes));
         let can_serve = |nodes: &BTreeSet<NodeId>| enough(nodes) && quorums.values().all(|all| all.can_open(nodes));
-        let answers = self.connections.gather(members.clone(), TIMEOUT, can_serve, read).await;
+        let answers = self.ask(&members, can_serve, read).await;
         if !enough(&answers.nodes()) {
             return Err(answers.error(&members, enough));
         }
@@ -190,12 +194,9 @@ impl GatewayClients {
                 drop(self.custodians.keyring(&keyring).await);
                 continue;
             };
-            let shown = answers.shown.iter().filter_map(|(node, shown)| {
-                let is_meant =
-                    |entry: &&ClientEntry| (entry.client.keyring, entry.client.name.as_str()) == (keyring, name);
-                Some((*node, shown.clients.iter().find(is_meant)?))
-            });
-            let entry = agreed(shown.collect(), |nodes| quorums.can_vouch(nodes)).cloned();
+            let is_meant = |entry: &&ClientEntry| (entry.client.keyring, entry.client.name.as_str()) == (keyring, name);
+            let shown = answers.shown.iter().map(|(node, shown)| (*node, shown.clients.iter().find(is_meant)));
+            let entry = registration(&shown.collect(), known.iter().find(is_meant), quorums);
             clients.extend(entry.filter(|entry| entry.client.gateways.contains(&own)));
         }
         let unconfirmed = waiting.first().map(|entry| custody.keyring(&entry.client.keyring));
@@ -205,6 +206,21 @@ impl GatewayClients {
         self.replace(ClientList { document: Some(self.document), confirmed: wall(), clients, names, issuers }).await;
         unconfirmed.transpose()?;
         if can_serve(&answers.nodes()) { Ok(()) } else { Err(answers.error(&members, can_serve)) }
+    }
+
+    /// Asks enough custodians, and all of them if these disagree.
+    async fn ask<T: PartialEq + Send + 'static>(
+        &self,
+        members: &BTreeSet<NodeId>,
+        is_enough: impl Fn(&BTreeSet<NodeId>) -> bool + Send + Sync,
+        read: impl Fn(&mut Session) -> Result<T, ClientError> + Clone + Send + 'static,
+    ) -> Answers<T> {
+        let mut answers = self.connections.gather(members.clone(), TIMEOUT, is_enough, read.clone()).await;
+        if answers.shown.values().zip(answers.shown.values().skip(1)).any(|(one, next)| one != next) {
+            let all = self.connections.gather(members.clone(), DISPUTE_TIMEOUT, |nodes| nodes == members, read).await;
+            answers.shown.extend(all.shown);
+        }
+        answers
     }
 
     /// Returns the clients' issuers. One node is enough to show an issuer, because custodians agreed on its fingerprint.
@@ -241,10 +257,9 @@ impl GatewayClients {
             };
             let asked = KeyQuery { id: Some(key.to_string()), ..KeyQuery::default() };
             let path = query(&format!("/v1/documents/{}/keys", self.document), &asked);
-            let read = move |session: &mut Session| session.get_json::<Page<KeyEntry, KeyId>>(&path);
-            let enough = |nodes: &BTreeSet<NodeId>| quorums.can_survey(nodes);
-            let answers = self.connections.gather(quorums.members(), TIMEOUT, enough, read).await;
-            let shown = answers.shown.into_iter().map(|(node, page)| (node, page.entries)).collect();
+            let read = move |session: &mut Session| Ok(session.get_json::<Page<KeyEntry, KeyId>>(&path)?.entries);
+            let enough = |nodes: &BTreeSet<NodeId>| quorums.can_survey(nodes) && quorums.can_open(nodes);
+            let shown = self.ask(&quorums.members(), enough, read).await.shown.into_iter().collect();
             // If too few custodians answer, the last name stays.
             names.extend(name_of(shown, quorums).map(|name| (key, name)));
         }
@@ -276,10 +291,36 @@ impl GatewayClients {
     }
 }
 
+/// Returns the registration on which custodians agree that can open the client's keys.
+///
+/// While they disagree, the `known` one stays, with those of its credentials that enough of them still list. Custodians that are
+/// too few to open a key can only remove credentials.
+fn registration(
+    shown: &BTreeMap<NodeId, Option<&ClientEntry>>,
+    known: Option<&ClientEntry>,
+    quorums: &RootQuorums,
+) -> Option<ClientEntry> {
+    let entries = || shown.iter().filter_map(|(node, entry)| Some((*node, (*entry)?)));
+    if let Some(entry) = agreed(entries().collect(), |nodes| quorums.can_open(nodes)) {
+        return Some(entry.clone());
+    }
+    let is_enough = match quorums.can_open(&shown.keys().copied().collect()) {
+        true => RootQuorums::can_open,
+        false => RootQuorums::can_vouch,
+    };
+    let is_listed = |lists: &dyn Fn(&NewClient) -> bool| {
+        is_enough(quorums, &entries().filter(|(_, entry)| lists(&entry.client)).map(|(node, _)| node).collect())
+    };
+    let mut entry = known.filter(|_| is_listed(&|_| true))?.clone();
+    let had_credentials = !entry.client.credentials.is_empty();
+    entry.client.credentials.retain(|credential| is_listed(&|other| other.credentials.contains(credential)));
+    (!had_credentials || !entry.client.credentials.is_empty()).then_some(entry)
+}
+
 /// Returns the name of a key on which enough of these custodians agree.
 fn name_of(shown: Vec<(NodeId, Vec<KeyEntry>)>, quorums: &RootQuorums) -> Option<String> {
     let named = shown.into_iter().filter_map(|(node, keys)| Some((node, keys.into_iter().next()?.names.pop_first()?)));
-    agreed(named.collect(), |nodes| quorums.can_vouch(nodes))
+    agreed(named.collect(), |nodes| quorums.can_open(nodes))
 }
 
 fn write(path: &std::path::Path, list: &ClientList) -> io::Result<()> {
@@ -290,16 +331,56 @@ fn write(path: &std::path::Path, list: &ClientList) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::{ClientOperation, CommitteeSpec, KeyState};
+    use keymesh_wire::body::{ClientOperation, CommitteeSpec, Credential, KeyState};
     use keymesh_wire::ids::StatementId;
 
     use super::*;
 
+    fn two_of_three() -> (Vec<NodeId>, RootQuorums) {
+        let members: Vec<NodeId> = (0..3).map(|byte| NodeId::from_bytes([byte; 32])).collect();
+        let committee = CommitteeSpec { members: members.clone(), threshold: 2, faults: 0 };
+        (members, RootQuorums::new(vec![committee]).expect("sound"))
+    }
+
+    fn entry(keys: Vec<KeyId>, credentials: &[u8]) -> ClientEntry {
+        let client = NewClient {
+            keyring: KeyringId::from_bytes([3; 32]),
+            name: "etcd".to_owned(),
+            protocol: ClientProtocol::KmsV2,
+            credentials: credentials.iter().map(|byte| Credential::Token(BlobHash::from_bytes([*byte; 32]))).collect(),
+            gateways: vec![NodeId::from_bytes([4; 32])],
+            keys,
+            operations: vec![ClientOperation::Encrypt],
+            hourly: 5,
+            until: None,
+            index: None,
+        };
+        ClientEntry {
+            client,
+            statement: StatementId::from_bytes([5; 32]),
+            revoked_machines: BTreeSet::new(),
+            login: None,
+        }
+    }
+
+    #[test]
+    fn one_custodian_neither_adds_nor_keeps_a_credential() {
+        let (members, quorums) = two_of_three();
+        let [old, both, new] = [&[1][..], &[1, 2], &[2]].map(|credentials| entry(Vec::new(), credentials));
+        let counts = |shown: &[Option<&ClientEntry>], known| {
+            registration(&members.iter().copied().zip(shown.iter().copied()).collect(), known, &quorums)
+        };
+        assert_eq!(counts(&[Some(&old), Some(&new), Some(&new)], Some(&old)).as_ref(), Some(&new));
+        assert_eq!(counts(&[Some(&both), Some(&new)], Some(&both)).as_ref(), Some(&new), "the third is down");
+        assert_eq!(counts(&[Some(&both), Some(&old)], Some(&old)).as_ref(), Some(&old));
+        assert_eq!(counts(&[Some(&old), Some(&new)], Some(&old)), None);
+        assert_eq!(counts(&[Some(&old), None, None], Some(&old)), None, "revoked");
+        assert_eq!(counts(&[Some(&old), None], None), None, "invented");
+    }
+
     #[test]
     fn one_custodian_cannot_rename_a_key() {
-        let members: Vec<NodeId> = (0..5).map(|byte| NodeId::from_bytes([byte; 32])).collect();
-        let committee = CommitteeSpec { members: members.clone(), threshold: 3, faults: 1 };
-        let quorums = RootQuorums::new(vec![committee]).expect("sound");
+        let (members, quorums) = two_of_three();
         let key = |name: &str| KeyEntry {
             key: KeyId::from_bytes([1; 32]),
             keyring: KeyringId::from_bytes([2; 32]),
@@ -324,24 +405,7 @@ mod tests {
     #[test]
     fn a_list_reads_back_and_names_the_keys_of_its_clients() {
         let (known, unknown) = (KeyId::from_bytes([1; 32]), KeyId::from_bytes([2; 32]));
-        let client = NewClient {
-            keyring: KeyringId::from_bytes([3; 32]),
-            name: "etcd".to_owned(),
-            protocol: ClientProtocol::KmsV2,
-            credentials: Vec::new(),
-            gateways: vec![NodeId::from_bytes([4; 32])],
-            keys: vec![known, unknown],
-            operations: vec![ClientOperation::Encrypt],
-            hourly: 5,
-            until: None,
-            index: None,
-        };
-        let entry = ClientEntry {
-            client,
-            statement: StatementId::from_bytes([5; 32]),
-            revoked_machines: BTreeSet::new(),
-            login: None,
-        };
+        let entry = entry(vec![known, unknown], &[]);
         let names = BTreeMap::from([(known, "seeds".to_owned())]);
         let list = ClientList {
             document: None,

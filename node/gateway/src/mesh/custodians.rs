@@ -22,6 +22,7 @@ use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_opening::Authors;
 use keymesh_wire::body::{CommitteeSpec, CustodyClass, HardwareTerm, MaskScope};
 use keymesh_wire::entries::{KeyringEntry, RootEntry, TenantOverview};
+use keymesh_wire::gateway::TaskConsent;
 use keymesh_wire::ids::{DocumentId, KeyringId, NodeId, RootId, TenantId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::masks::SetKeys;
@@ -88,6 +89,8 @@ pub struct Custody {
     pub unconfirmed: BTreeSet<KeyringId>,
     /// The nodes of the tenant, each of which forwards requests to the custodians.
     pub nodes: BTreeSet<NodeId>,
+    /// True if all nodes know [`TaskConsent`].
+    pub knows_task_consent: bool,
 }
 
 impl Custody {
@@ -102,6 +105,7 @@ impl Custody {
         self.unconfirmed.extend(other.unconfirmed);
         self.unconfirmed.retain(|id| !self.keyrings.contains_key(id));
         self.nodes.extend(other.nodes);
+        self.knows_task_consent |= other.knows_task_consent;
         self
     }
 
@@ -284,23 +288,33 @@ impl Custodians {
             );
             return Err(ServiceError::Refused);
         }
-        self.remember_admins(endorsed, &answers).await;
+        self.remember_admins(endorsed, &answers, candidates.members()).await;
         Ok((node, custody))
     }
 
-    /// Remembers the admins that these custodians show. If the first node's proof leads to others, asks the custodians for
-    /// theirs, because one node could otherwise hide a removal indefinitely.
-    async fn remember_admins(&self, first: EndorsedCommittees, answers: &Answers<TenantOverview>) {
-        let is_confirmed = |endorsed: &EndorsedCommittees| {
-            endorsed.is_confirmed_by(answers.shown.iter().map(|(node, overview)| (*node, overview)))
-        };
-        let mut confirmed = Some(first).filter(is_confirmed);
+    /// Remembers the admins that these custodians show. If the first node's proof leads to others, asks all `members` for their
+    /// admins and proofs, because one node could otherwise hide a removal indefinitely.
+    async fn remember_admins(
+        &self,
+        first: EndorsedCommittees,
+        answers: &Answers<TenantOverview>,
+        members: BTreeSet<NodeId>,
+    ) {
+        let mut confirmed =
+            Some(first).filter(|first| first.is_confirmed_by(answers.shown.iter().map(|(node, one)| (*node, one))));
         if confirmed.is_none() {
-            let (admins, nodes) = (self.admins.clone(), answers.nodes());
-            let read = move |session: &mut Session| admins.read_proof(session, &[]);
-            let proofs =
-                self.connections.gather(nodes.clone(), CONFIRMATION_TIMEOUT, |read| *read == nodes, read).await;
-            confirmed = proofs.shown.into_values().find(is_confirmed);
+            let (admins, path) =
+                (self.admins.clone(), format!("/v1/documents/{}/frame", DocumentId::from(self.tenant)));
+            let read = move |session: &mut Session| {
+                Ok(First { overview: session.get_json(&path)?, endorsed: admins.read_proof(session, &[])? })
+            };
+            let all = self
+                .connections
+                .gather(members.clone(), CONFIRMATION_TIMEOUT, |read| *read == members, read)
+                .await
+                .shown;
+            let overviews = || all.iter().map(|(node, shown)| (*node, &shown.overview));
+            confirmed = all.values().map(|shown| &shown.endorsed).find(|one| one.is_confirmed_by(overviews())).cloned();
         }
         if let Some(endorsed) = confirmed {
             self.admins.advance(endorsed.admins());
@@ -384,8 +398,11 @@ impl Candidates {
             }
         }
         // The custodians raise a document's level only once all of its nodes support it.
-        let is_raised = |overview: &TenantOverview| overview.level >= Some(CapsulePurpose::SECRET_LEVEL);
-        let raised = answers.shown.iter().filter(|(_, overview)| is_raised(overview)).map(|(node, _)| *node).collect();
+        let showing = |level| -> BTreeSet<NodeId> {
+            answers.shown.iter().filter(|(_, overview)| overview.level >= Some(level)).map(|(node, _)| *node).collect()
+        };
+        let (raised, newest) = (showing(CapsulePurpose::SECRET_LEVEL), showing(TaskConsent::LEVEL));
+        custody.knows_task_consent = self.quorums.values().any(|quorums| quorums.can_open(&newest));
         let known = answers.shown.values().flat_map(|overview| &overview.keyrings).map(|keyring| keyring.keyring);
         for id in known.collect::<BTreeSet<KeyringId>>() {
             let shown = answers.shown.iter().filter_map(|(node, overview)| {

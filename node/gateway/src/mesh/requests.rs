@@ -20,14 +20,16 @@ use keymesh_opening::{Reply, Unusable};
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::evidence::Challenge;
-use keymesh_wire::gateway::{ClientConsent, ClientSignature, GatewayRequest, GatewayTask, GatewayUse, ORIGIN_BYTES};
+use keymesh_wire::gateway::{
+    ClientConsent, ClientSignature, GatewayRequest, GatewayTask, GatewayUse, ORIGIN_BYTES, TaskConsent,
+};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, MeshId, NodeId, RootId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sign::{Identity, Signer as _, SigningError};
 
 use super::connections::Connections;
-use super::custodians::{Custodians, Root};
+use super::custodians::{Custodians, Custody, Root};
 use super::health::Doubts;
 use super::hourly_use::HourlyUse;
 use crate::service::{Caller, ServiceError};
@@ -115,8 +117,8 @@ impl Requests {
         combine: impl Fn(&Reply) -> Result<T, Unusable> + Clone + Send + 'static,
     ) -> Result<T, ServiceError> {
         let items = task.items();
-        let signed = Arc::new(self.sign(caller, wanted, task));
-        let nodes = self.custodians.all().await?.nodes.clone();
+        let custody = self.custodians.all().await?;
+        let (signed, nodes) = (Arc::new(self.sign(caller, wanted, task, &custody)), custody.nodes.clone());
         let work = move |session: &mut Session| signed.exchange(session, &combine);
         let result = self.connections.first(nodes, within, work).await.map_err(ServiceError::from);
         self.doubts.note(&caller.client, &result);
@@ -124,18 +126,13 @@ impl Requests {
         result.inspect_err(|_| self.custodians.doubt())
     }
 
-    fn sign(&self, caller: &Caller, wanted: &WantedVersion, task: GatewayTask) -> Signed {
+    fn sign(&self, caller: &Caller, wanted: &WantedVersion, task: GatewayTask, custody: &Custody) -> Signed {
         let identity = self.connections.identity().clone();
         let recipient = OneTimeKeys::hybrid(&mut randomness());
         let (request, key) = (recipient.request(), wanted.key);
         let to = recipient.recipient();
-        let proof = caller.session.as_ref().map(|session| {
-            let consent = ClientConsent { session: session.key.principal(), request, key, recipient: to };
-            let consent = Verified::sign(consent, &session.key).bytes().to_vec();
-            ClientSignature { session: session.certificate.clone(), consent }
-        });
         let origin = caller.origin.as_ref().map(|text| text[..text.floor_char_boundary(ORIGIN_BYTES)].to_owned());
-        let request = GatewayRequest {
+        let mut signed = GatewayRequest {
             suite: recipient.suite(),
             tenant: self.tenant,
             request,
@@ -146,12 +143,22 @@ impl Requests {
             version: Some(wanted.version),
             recipient: to,
             task,
-            proof,
+            proof: None,
             origin,
         };
+        signed.proof = caller.session.as_ref().map(|client| {
+            let session = client.key.principal();
+            let consent = match custody.knows_task_consent {
+                true => Verified::sign(TaskConsent::new(session, &signed), &client.key).bytes().to_vec(),
+                false => {
+                    Verified::sign(ClientConsent { session, request, key, recipient: to }, &client.key).bytes().to_vec()
+                }
+            };
+            ClientSignature { session: client.certificate.clone(), consent }
+        });
         let (wanted, publics) = (wanted.clone(), self.publics.clone());
         Signed {
-            request: Verified::sign(request, &identity),
+            request: Verified::sign(signed, &identity),
             recipient,
             identity,
             quote: OnceLock::new(),

@@ -59,7 +59,9 @@ impl Reading<'_, '_> {
                 let is_in_time = |at: WallTime| at.0 + HOUR <= self.erased_after(place) || self.is_interrupted(place);
                 lifts.iter().any(|lift| self.rights.took_effect(*lift).is_some_and(is_in_time))
             }
-            Some(Body::SetKeyState(change)) => change.state == KeyState::Suspended && !lifts.is_empty(),
+            Some(Body::SetKeyState(change)) if change.state != KeyState::Suspended => {
+                self.undoings(place).into_iter().any(|undoing| lifts.iter().any(|lift| self.saw(*lift, undoing)))
+            }
             _ => !lifts.is_empty(),
         }
     }
@@ -124,7 +126,14 @@ impl Reading<'_, '_> {
             }
             let moved = changes.iter().filter_map(|place| match self.log.body(*place) {
                 Some(Body::SetKeyState(change)) if change.key == id && lies_in.contains(&change.keyring) => {
-                    let is_held = change.state == KeyState::Destroyed && self.is_interrupted(*place);
+                    if self.rights.is_at_level_6() && change.keyring != keyring && change.state != KeyState::Destroyed {
+                        return None;
+                    }
+                    let is_held = match change.state {
+                        KeyState::Destroyed => self.is_interrupted(*place),
+                        KeyState::Active => false,
+                        _ => !self.undoings(*place).is_empty(),
+                    };
                     Some(if is_held { KeyState::Suspended } else { change.state })
                 }
                 _ => None,
@@ -184,6 +193,16 @@ impl Reading<'_, '_> {
         counting.iter().max_by_key(|(place, _)| rank(*place)).map(|(_, record)| *record)
     }
 
+    /// Returns the decisions that turn a deactivation into a suspension.
+    pub(super) fn undoings(&self, deactivation: usize) -> Vec<usize> {
+        let (id, author) = (self.log.id(deactivation), self.log.author(deactivation));
+        let names = |place: &usize| match self.log.body(*place) {
+            Some(Body::UndoDeactivations(undone)) => undone.author == author && undone.statements.contains(&id),
+            _ => false,
+        };
+        self.counting("undo-deactivations").into_iter().filter(names).collect()
+    }
+
     /// Returns the newest names that no later renaming replaces. A rename always replaces the original name.
     pub(super) fn names(&self, voted: &BTreeMap<KeyId, Vec<OwnVersion>>) -> BTreeMap<Named, BTreeSet<String>> {
         let mut first: BTreeMap<Named, BTreeSet<String>> = BTreeMap::new();
@@ -204,9 +223,9 @@ impl Reading<'_, '_> {
         for OwnVersion { vote, .. } in voted.values().flatten() {
             first.extend(vote.own.as_ref().map(|own| (Named::Key(vote.key), BTreeSet::from([own.name()]))));
         }
-        let renamings = self.counting("rename");
+        let renamings = [self.counting("rename"), self.counting("set-name")].concat();
         let renaming = |place: usize| match self.log.body(place) {
-            Some(Body::Rename(renaming)) => Some(renaming),
+            Some(Body::Rename(renaming) | Body::SetName(renaming)) => Some(renaming),
             _ => None,
         };
         let mut newer: BTreeMap<Named, BTreeSet<String>> = BTreeMap::new();

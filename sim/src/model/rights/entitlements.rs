@@ -175,8 +175,18 @@ impl<'s> Rights<'s> {
             | Body::Grant(_)
             | Body::SetQuota(_)
             | Body::DistrustEvidence(_)
-            | Body::Revoke(_)
-            | Body::Rename(_) => tenant && self.is_admin(from, &who),
+            | Body::Revoke(_) => tenant && self.is_admin(from, &who),
+            Body::Rename(_) => {
+                let needs_others = self.needed_endorsements(from).min(self.admins_from(from).len()) > 1;
+                tenant && self.is_admin(from, &who) && !(self.is_at_level_6() && needs_others)
+            }
+            Body::SetName(_) | Body::ReplaceAgents(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
+            Body::UndoDeactivations(undone) => {
+                let has_rights = self.admins_from(from).contains(&undone.author)
+                    || self.placed(from).contains_key(&undone.author)
+                    || self.grants_from(from).iter().any(|given| given.what.0 == undone.author);
+                tenant && self.is_at_level_6() && self.is_admin(from, &who) && !has_rights
+            }
             Body::Approve(word) => {
                 tenant
                     && self.namespace_of(from, &word.keyring).is_some()

@@ -431,8 +431,13 @@ impl Writer {
         let root = self.some(view, |s| matches!(s.body(), Some(Body::ProposeRoot(_))).then(|| RootId::from(s.id())))?;
         let named = self.some(view, |s| matches!(s.body(), Some(Body::NameHolders(_))).then(|| s.id()));
         let (Some(set), choice) = (named, self.pick(4)) else {
-            let holder =
-                |name: &str, byte| Holder { name: name.into(), sealing: [byte; 32], key: vec![byte], hybrid: None };
+            let holder = |name: &str, byte| Holder {
+                name: name.into(),
+                sealing: [byte; 32],
+                key: vec![byte],
+                hybrid: None,
+                card: None,
+            };
             let holders = vec![holder("dan", 1), holder("eve", 2)];
             return Some(Body::NameHolders(HolderSet { root, threshold: 2, holders }));
         };

@@ -7,8 +7,8 @@ use super::machines::revocable;
 use crate::error::TestnetError;
 use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::Life;
-use crate::lives::model::FIRST_KEY;
+use crate::lives::life::{Life, list, text};
+use crate::lives::model::{FIRST_KEY, FOUNDERS};
 
 pub const STEPS: &[Step] = &[Step {
     name: "reinstall-machine",
@@ -30,7 +30,14 @@ fn reinstall(life: &mut Life) -> Result<(), Fault> {
     let add = format!("machine add {machine} --key {FIRST_KEY} --launcher-key people/ci.key --out {machine}.join");
     let replace = format!("{add} --replace={agent}");
     life.interrupt(&life.keymesh(&person), &replace)?;
-    life.must(&person, &replace)?;
+    let replaced = life.must(&person, &replace)?;
+    let waiting = list(&replaced.value["changes"]["statements"])
+        .iter()
+        .filter(|one| one["missing_endorsements"].as_u64() > Some(0));
+    for statement in waiting {
+        let colleague = FOUNDERS.into_iter().find(|other| *other != person).unwrap_or_default();
+        life.must(colleague, &format!("endorse {}", text(&statement["statement"])))?;
+    }
     life.say(format!("{machine}$ keymesh-agent join {machine}.join"));
     let new = life.agent_with(&machine, &format!("instances/{machine}/agent.toml"));
     life.soon(|| Ok(new.json(["join", "--json", &format!("{machine}.join")])?))?;

@@ -3,6 +3,7 @@
 mod admins;
 mod declared;
 mod new_disks;
+mod promises;
 mod renewals;
 mod templates;
 mod tenant_file;
@@ -184,7 +185,9 @@ fn new_versions_follow_masks_and_a_replaced_root() {
     fs::copy(machine.dir.join("data.img"), machine.dir.join("behind.img")).expect("a copy");
     let after = ok(&machine, ROTATE);
     assert_ne!(after["root_public"], before["root_public"]);
-    assert_eq!(ok(&machine, "volume rotate --file behind.img")["key_version"], after["key_version"]);
+    // A machine cannot tell who generated a version that none of the volume's slots has.
+    let behind = ok(&machine, "volume rotate --file behind.img");
+    assert!(behind["root_public"] == after["root_public"] && behind["key_version"] != after["key_version"], "{behind}");
     let statements = scene.mesh.net.statements(&scene.mesh.tenant).expect("statements");
     let is_masked = |body: &keymesh_wire::body::Body| {
         matches!(body, keymesh_wire::body::Body::VoteKey(_)) && body.envelope().is_some()

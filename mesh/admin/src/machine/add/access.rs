@@ -47,8 +47,23 @@ impl Needs {
         let mut lines: BTreeMap<Scope, Vec<String>> = BTreeMap::new();
         if let Some(keyring) = self.own_keyring {
             let (permit, scope) = (owners::ensure_permit(env, part, keyring, self.is_wanted)?, Scope::Keyring(keyring));
-            access.notes = permit.warnings;
-            if permit.policy.is_some() {
+            if permit.policy.is_some()
+                && self.is_exception(part, &permits::scopes_with_rules_around(part.tenant(), &scope))
+            {
+                let launcher = self.enrolled.as_ref().map_or(&self.launcher, |facts| &facts.launched_by);
+                let (line, path) =
+                    (permits::for_one_owner(&self.instance, launcher), scope_path(part.tenant(), &scope));
+                if !permits::final_policies(part.tenant(), &scope).iter().any(|text| permits::has_line(text, &line)) {
+                    access.words.push(format!(
+                        "adds a permit to the policy of {path}, to let {} get its own keys",
+                        self.instance
+                    ));
+                    lines.insert(scope, vec![line]);
+                }
+            } else if permit.policy.is_none() {
+                access.notes = permit.warnings;
+            } else {
+                access.notes = permit.warnings;
                 if !part.shows_everything() && !self.is_wanted {
                     return Ok(Access::hidden(part.tenant(), &scope));
                 }
@@ -73,7 +88,8 @@ impl Needs {
         keys.retain(|other| Some(*other) == key || self.was_available(&context, other));
         access.other_keys = keys.iter().copied().filter(|other| Some(*other) != key).collect();
         let (tenant, is_admin) = (context.tenant(), context.tenant().is_admin(&env.signer()?.principal()));
-        let ways = keys.into_iter().map(|key| self.way(&context, key, is_admin)).collect::<Result<Vec<Way>, _>>()?;
+        let ways =
+            keys.into_iter().map(|key| self.way(part, &context, key, is_admin)).collect::<Result<Vec<Way>, _>>()?;
         for Way { key, permit, .. } in &ways {
             let (Some(permit), scope) = (permit, tenant.place_of_key(key)) else { continue };
             if !part.shows_everything() && !self.is_wanted {
@@ -97,8 +113,20 @@ impl Needs {
         Ok(access)
     }
 
+    /// Returns true if the user wants to exempt only this machine from the policies that a person has `written`, or may have
+    /// written where the user cannot see them.
+    fn is_exception(&self, part: &PartialTenant, written: &[Scope]) -> bool {
+        self.is_wanted && !self.exempts_owners && (!written.is_empty() || !part.shows_everything())
+    }
+
     /// Finds out what the machine lacks for a key.
-    fn way(&self, context: &EvaluationContext, key: KeyId, is_admin: bool) -> Result<Way, AdminError> {
+    fn way(
+        &self,
+        part: &PartialTenant,
+        context: &EvaluationContext,
+        key: KeyId,
+        is_admin: bool,
+    ) -> Result<Way, AdminError> {
         let tenant = context.tenant();
         let missing = || AdminError::new(ErrorKind::Disagree, format!("the nodes do not show {key}"));
         let owner = tenant.key(&key).ok_or_else(missing)?.owner.clone();
@@ -122,9 +150,8 @@ impl Needs {
                     true => "a new policy waits for the nodes; see `keymesh status`, and repeat this afterwards".into(),
                     false => format!(
                         "change the policy of {}, sign with a launcher that it permits (--launcher-key), or make an \
-                         exception for {}: pass --permit",
+                         exception for this machine: pass --permit",
                         owners::paths(tenant, &written),
-                        if is_owner { "all owners of keys in this keyring" } else { "this machine" }
                     ),
                 }));
             }
@@ -137,7 +164,15 @@ impl Needs {
             );
         }
         let single = Permit { key, instance: self.instance.clone(), launcher };
-        Ok(Way { key, machine, permit: Some(if is_owner { FOR_OWNERS.to_owned() } else { single.text() }) })
+        Ok(Way {
+            key,
+            machine,
+            permit: Some(if is_owner && !self.is_exception(part, &written) {
+                FOR_OWNERS.to_owned()
+            } else {
+                single.text()
+            }),
+        })
     }
 
     /// Adds the assignment of a key, and what the machine can expect under the new policies.
@@ -224,7 +259,7 @@ impl Access {
     fn hidden(tenant: &TenantState, keyring: &Scope) -> Self {
         let warning = format!(
             "WARNING: no policy that your roles show lets owners get their keys in {}. Unless one further out does, an admin \
-             has to add a machine there first, or a policy-maker has to pass --permit",
+             has to add a machine there first, or a policy-maker has to pass --permit or --permit-owners",
             scope_path(tenant, keyring)
         );
         Self { notes: vec![warning], is_hidden: true, ..Self::default() }

@@ -1,8 +1,8 @@
 //! Replaces the agent of a machine that was reinstalled, and so has lost its key.
 //!
-//! This adds no right. It signs the revocation of `keymesh agent revoke`, and a ticket for the instance. Owners and permits name a
-//! launcher, so the ticket of another launcher needs new ones, with the usual endorsements. Nodes keep receipts for each agent,
-//! so the old headers of the disks raise no alarm.
+//! This adds no right. It signs the statements of `keymesh agent revoke` and `keymesh agent replace`, and a ticket for the
+//! instance. Owners and permits name a launcher, so the ticket of another launcher needs new ones. Nodes keep receipts for each
+//! agent, so the old headers of the disks raise no alarm.
 
 use std::collections::BTreeSet;
 

@@ -8,9 +8,9 @@ use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, InstanceFacts, NewRol
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 
 use super::lookup;
-use super::replacement::Replacement;
+use super::replacement::{Replacement, enrolled_agents};
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::revoke;
+use crate::machine::{replace, revoke};
 use crate::plan::PlannedChange;
 use crate::session::change_set::ChangeSet;
 use crate::session::env::Env;
@@ -32,10 +32,14 @@ pub struct Needs {
     /// True if the tenant has to accept machines without a cloud.
     join_tokens: bool,
     pub replacement: Option<Replacement>,
+    /// True if it had an agent, and gets another one.
+    is_reinstalled: bool,
     /// The facts of its enrolment, unless it gets a new one.
     pub enrolled: Option<InstanceFacts>,
     /// See [`super::NewMachine::permit`].
     pub is_wanted: bool,
+    /// True if a permit may exempt all owners from a policy that a person wrote.
+    pub exempts_owners: bool,
     /// The keyring in which it creates its own keys.
     pub own_keyring: Option<KeyringId>,
 }
@@ -110,9 +114,12 @@ impl Needs {
             scope,
             role,
             join_tokens: !is_trusted,
+            is_reinstalled: !machine.votes.is_empty()
+                && (replacement.is_some() || enrolled_agents(&machine.holders).is_empty()),
             replacement,
             enrolled,
             is_wanted,
+            exempts_owners: false,
             own_keyring: None,
         })
     }
@@ -169,7 +176,7 @@ impl Needs {
 
     /// Leaves only the machine's access to its keys for a further attempt.
     pub fn note_sent(&mut self) {
-        (self.role, self.join_tokens) = (false, false);
+        (self.role, self.join_tokens, self.is_reinstalled) = (false, false, false);
         self.replacement.iter_mut().for_each(|old| old.agents.clear());
     }
 
@@ -200,12 +207,16 @@ impl Needs {
         if !part.shows_everything() {
             notes.push(format!("note: your roles do not show whether {} can enrol, nor all policies", self.instance));
         }
+        let may_replace = self.is_reinstalled && part.tenant().is_admin(&signer);
         if !bodies.is_empty() {
             part.fix_parents(&signer)?;
         }
         let mut changes = ChangeSet::on_part(env, part)?;
         if !revoked.is_empty() {
             notes.extend(revoke::add_agents(env, &mut changes, &revoked, "the machine was reinstalled")?);
+        }
+        if may_replace {
+            words.extend(replace::add(env, &mut changes, &self.instance)?);
         }
         bodies.iter().try_for_each(|body| changes.add(env, body).map(drop))?;
         Ok(Rights { changes, words, notes, other_keys: access.other_keys, policies, is_known: !access.is_hidden })

@@ -10,6 +10,7 @@ pub mod layout;
 pub mod own_hardware;
 pub mod people;
 pub mod root;
+mod single_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -178,7 +179,7 @@ impl TrustReport {
             lines.extend(root.recovery_sets.iter().map(|set| format!("  Recovery holders: {}", set.describe())));
         }
         lines.push(String::new());
-        lines.push(format!("To decide who gets keys: {}", self.people.decide_who_gets_keys.admins()));
+        lines.push(format!("To decide who gets keys: {}", self.people.deciders()));
         lines.push(format!("To change admins and roots: {}", self.people.change_admins.admins()));
         lines.extend(self.post_quantum.facts());
         if !self.keyrings.is_empty() {

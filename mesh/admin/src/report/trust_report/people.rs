@@ -1,4 +1,4 @@
-//! The admins: which of them together can do what.
+//! The admins and the holders of roles: which of them together can do what.
 //!
 //! Follows the rules of [`keymesh_mesh::state::authority`]: policies, placements and evidence need the tenant's number
 //! of endorsements, whereas admins and roots need more than half of the admins. Admins have no shares. Their power over
@@ -8,11 +8,17 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::quorum::majority;
 use serde::Serialize;
 
+use super::single_keys::{SingleKey, irreversible};
 use crate::report::lockout::{Admins, Role};
 use crate::report::minimal_quorums::{PeopleSets, people_sets};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::natural_order::natural_key;
+
+const SINGLE_ADMIN: &str = "any single admin";
+const HOLDERS: &str = "launchers and holders of roles by these alone";
+/// Maximum number of keys that the summary names.
+const MAX_NAMED: usize = 3;
 
 /// The sets of admins that are sufficient for each action.
 #[derive(Debug, Serialize)]
@@ -27,6 +33,12 @@ pub struct People {
     pub lost_key_ends_changes: bool,
     /// Who can never decide who gets keys.
     pub never: Vec<String>,
+    /// What one key can do alone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    single_keys: Vec<SingleKey>,
+    /// What admins cannot undo after a key was stolen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    irreversible: Option<String>,
     /// All admins, including suspended ones.
     #[serde(skip)]
     pub admins: Vec<String>,
@@ -39,7 +51,14 @@ impl People {
         let named = |suspended: bool| {
             names.sorted(tenant.admins.iter().filter(|(_, admin)| admin.suspended == suspended).map(|(id, _)| id))
         };
-        Self::new(named(false), named(true), usize::from(tenant.endorsements))
+        let mut people = Self::new(named(false), named(true), usize::from(tenant.endorsements));
+        people.single_keys = SingleKey::all(tenant, names);
+        people.irreversible = Some(irreversible(tenant));
+        let giving = || people.single_keys.iter().filter(|key| key.gives_keys());
+        let (admin, holder) =
+            (giving().any(|key| key.principal.is_none()), giving().any(|key| key.principal.is_some()));
+        people.never.retain(|who| !(admin && who == SINGLE_ADMIN || holder && who == HOLDERS));
+        people
     }
 
     pub fn new(active: Vec<String>, suspended: Vec<String>, endorsements: usize) -> Self {
@@ -52,12 +71,9 @@ impl People {
         admins.sort_by_cached_key(|name| natural_key(name.as_str()));
         let mut never = Vec::new();
         if policy.required > 1 {
-            never.push("any single admin".to_owned());
+            never.push(SINGLE_ADMIN.to_owned());
         }
-        never.extend(
-            ["the operators of the mesh, in any number", "launchers and holders of roles by these alone"]
-                .map(str::to_owned),
-        );
+        never.extend(["the operators of the mesh, in any number", HOLDERS].map(str::to_owned));
         Self {
             suspended,
             hold_shares: false,
@@ -67,6 +83,8 @@ impl People {
             change_admins: root,
             lost_key_ends_changes: standing.depends_on_each(),
             never,
+            single_keys: Vec::new(),
+            irreversible: None,
             admins,
             standing,
         }
@@ -74,6 +92,19 @@ impl People {
 }
 
 impl People {
+    /// Says who decides which machines get keys.
+    pub fn deciders(&self) -> String {
+        let is_named =
+            |key: &&SingleKey| key.gives_keys() && (key.principal.is_some() || self.change_policy.required > 1);
+        let mut alone: Vec<String> = self.single_keys.iter().filter(is_named).map(SingleKey::who).collect();
+        if alone.len() > MAX_NAMED {
+            let more = alone.split_off(MAX_NAMED).len();
+            alone.push(format!("{more} more"));
+        }
+        let alone = (!alone.is_empty()).then(|| format!("; alone also {} (see --all)", list_words(&alone)));
+        self.decide_who_gets_keys.admins() + &alone.unwrap_or_default()
+    }
+
     /// Returns the warnings in [`People::text`].
     pub fn warnings(&self) -> Vec<String> {
         let alone = "WARNING: each admin alone decides who gets keys; `--endorsements 2` at the tenant's creation prevents that.";
@@ -100,6 +131,9 @@ impl People {
         ));
         lines.push(format!("To create a root, or add or remove an admin: {}.", self.make_root.describe()));
         lines.extend(self.warnings());
+        lines.extend((!self.single_keys.is_empty()).then(|| "With a single key:".to_owned()));
+        lines.extend(self.single_keys.iter().map(|key| format!("  {}", key.describe())));
+        lines.extend(self.irreversible.clone());
         lines.push(format!("Never: {}.", self.never.join("; ")));
         lines.push(
             "The operators of the mesh can remove nodes from this tenant, but cannot open anything. One admin alone can"
@@ -113,8 +147,11 @@ impl People {
 #[cfg(test)]
 mod tests {
     use keymesh_snapshots::assert_snapshot;
+    use keymesh_wire::body::{Body, NewRoles, Scope};
+    use keymesh_wire::suite::LEVEL;
 
     use super::*;
+    use crate::testing::document::{TestDocument, key_of};
 
     fn people(active: &[&str], suspended: &[&str], endorsements: usize) -> People {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
@@ -128,6 +165,24 @@ mod tests {
         assert!(three.never.contains(&"any single admin".to_owned()));
         let alone = people(&["ann"], &[], 1);
         assert!(!alone.never.contains(&"any single admin".to_owned()), "{:?}", alone.never);
+    }
+
+    #[test]
+    fn a_policy_maker_is_named_among_those_who_decide() {
+        let mut tenant = TestDocument::tenant(2);
+        tenant.sign("ann", &Body::AdoptLevel(LEVEL));
+        let scope = Scope::Keyring(tenant.keyring());
+        tenant.make_block();
+        let report = |tenant: &TestDocument| People::of(tenant.state(), &Names::default().with_tenant(tenant.state()));
+        assert_eq!((report(&tenant).deciders().as_str(), report(&tenant).never.len()), ("any 2 of 3 admins", 3));
+
+        let (principal, roles) = (key_of("deploy").principal(), vec![keymesh_wire::body::Role::PolicyMaker]);
+        let new = NewRoles { principal, name: "deploy".into(), scope, roles, until: None };
+        let grant = tenant.sign("ann", &Body::AssignRoles(new));
+        tenant.sign("bob", &Body::Endorse(grant));
+        tenant.make_block();
+        let people = report(&tenant);
+        assert!(people.deciders().contains("deploy in dev/disks") && !people.never.contains(&HOLDERS.to_owned()));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use keymesh_admin::backup::test::{begin, evaluate};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::BackupReport;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::warning::WarningKind;
 use keymesh_client::system::random_bytes;
 use keymesh_server::runtime::new_data::NewData;
 
@@ -74,7 +75,10 @@ fn restore_temporarily(
         ))
     });
     if let Err(error) = fs::remove_dir_all(&dir) {
-        env.progress(format_args!("WARNING: delete {}, which contains the restored data: {error}", dir.display()));
+        env.warn(
+            WarningKind::File,
+            format_args!("delete {}, which contains the restored data: {error}", dir.display()),
+        );
     }
     restored
 }

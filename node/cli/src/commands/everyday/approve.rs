@@ -98,6 +98,9 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
         }
     }
     let listed: Vec<_> = chosen.iter().map(|one| &one.pending).collect();
+    for holders in listed.iter().filter(|one| one.kind == "name-holders") {
+        Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
+    }
     let mut output = Consent::default().apply(env, proposal::endorse_listed(env, &listed)?)?;
     for Proposal { name, .. } in chosen.iter().filter(|one| one.pending.kind == "remove-admin") {
         let advice =

@@ -54,10 +54,12 @@ pub struct Add {
     /// Only let it enrol, for example as a gateway
     #[arg(long, conflicts_with_all = ["key", "permit"])]
     no_key: bool,
-    /// Add a permit even if another launcher enrolled the machine, or a person wrote a policy for the key. For a key that the
-    /// machine owns, all owners in the keyring then bypass the conditions of that policy
+    /// Add a permit for this machine even if another launcher enrolled it, or a person wrote a policy for the key
     #[arg(long)]
     permit: bool,
+    /// Like --permit, but let all present and future owners in the keyring bypass the conditions of that policy
+    #[arg(long, conflicts_with_all = ["permit", "no_key"])]
+    permit_owners: bool,
     /// Revoke the agent of a machine that was reinstalled, and give its keys to the next one. Scripts have to name the agent, so
     /// that a repetition cannot revoke the new one
     #[arg(long, value_name = "AGENT", num_args = 0..=1, require_equals = true)]
@@ -101,7 +103,8 @@ pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
         valid: add.valid,
         replace: add.replace.clone().map(|agent| agent.map_or(OldAgent::Present, OldAgent::Named)),
     };
-    let Addition { instance, agent, mut plan } = add::add(env, &new)?;
+    let Addition { instance, agent, mut plan } =
+        if add.permit_owners { add::add_and_exempt_owners(env, &new)? } else { add::add(env, &new)? };
     let out = add.out.clone().unwrap_or_else(|| format!("{}.join", machine(&instance)).into());
     ensure_replaceable(&out)?;
     match (&new.replace, agent) {

@@ -1,0 +1,65 @@
+//! Proposes that a new agent takes the instance of revoked ones, and so gets its keys.
+
+use keymesh_mesh::state::authority::Rule;
+use keymesh_wire::body::{Body, ReplacedAgents};
+use serde_json::json;
+
+use crate::error::AdminError;
+use crate::plan::{Draft, Plan};
+use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::session::change_set::{BaseState as _, ChangeSet};
+use crate::session::connect::NodeSelection;
+use crate::session::env::Env;
+use crate::session::partial_tenant::{PartialTenant, excerpts};
+use crate::session::subject;
+
+/// Proposes the replacement of a machine's revoked agents.
+pub fn agents(env: &Env, machine: &str) -> Result<Plan, AdminError> {
+    excerpts::edit_visible(env, NodeSelection::First, |mut part| {
+        part.ensure_reader("only admins replace agents")?;
+        let subject::Named { id: instance, seen, .. } = subject::instance(&mut part, machine)?;
+        let mut claims = seen.iter().flat_map(|entry| &entry.claims).peekable();
+        if claims.peek().is_none() {
+            return Err(
+                AdminError::usage(format!("{instance} has no agent to replace")).hint("see `keymesh machine list`")
+            );
+        }
+        if let Some(claim) = claims.find(|claim| !claim.roots.is_empty() && claim.denial.is_none()) {
+            return Err(AdminError::usage(format!("the agent of {instance} is not revoked"))
+                .hint(format!("if its key is lost, first run: keymesh agent revoke {} --reason TEXT", claim.agent)));
+        }
+        let mut changes = ChangeSet::on_part(env, part)?;
+        if add(env, &mut changes, &instance)?.is_none() {
+            let what = format!("a new agent of {instance} needs no further endorsement");
+            let outcome = ChangeOutcome::with_own_status(SentReport::default(), what);
+            return Ok(Plan::done(outcome.facts(json!({ "instance": instance }))));
+        }
+        Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
+            let verb = if sent.is_effective() { "may" } else { "will be able to" };
+            let what =
+                format!("a new agent {verb} enrol as {instance} with a ticket that names it, and get all its keys");
+            sent.outcome(what).facts(json!({ "instance": instance }))
+        }))
+    })
+}
+
+/// Adds the proposal to other changes, if the instance needs one. Returns its description, as the predicate of a sentence.
+///
+/// # Errors
+/// [`excerpts::insufficient`], because an overview does not show replacements.
+pub(super) fn add(
+    env: &Env,
+    changes: &mut ChangeSet<PartialTenant>,
+    instance: &str,
+) -> Result<Option<String>, AdminError> {
+    if !changes.held.tenant().needs_endorsements_under(Rule::NEW_AGENTS_NEED_ENDORSEMENTS) {
+        return Ok(None);
+    }
+    changes.held.whole_document().ok_or_else(excerpts::insufficient)?;
+    let agents = changes.held.tenant().agents_to_replace(instance);
+    if agents.is_empty() {
+        return Ok(None);
+    }
+    changes.add(env, &Body::ReplaceAgents(ReplacedAgents::new(instance, agents)))?;
+    Ok(Some(format!("lets a new agent get all keys of {instance}")))
+}

@@ -1,0 +1,62 @@
+//! Warnings that arise while an operation reads or changes a document.
+//!
+//! They are no part of one report, because any operation can meet them. [`Env::warnings`] returns them.
+//!
+//! [`Env::warnings`]: crate::session::env::Env::warnings
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// A reason to doubt a result, or a consequence that the user may not expect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Warning {
+    pub kind: WarningKind,
+    /// The warning as text. Its wording can change.
+    pub message: String,
+}
+
+/// The subject of a warning. Scripts rely on these names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum WarningKind {
+    /// Only one node shows the tenant, so the result may be out of date.
+    OneNode,
+    /// The nodes show a history that the admins known to this context did not choose.
+    DoubtedHistory,
+    /// A node returned an invalid copy of a document.
+    FalseDocument,
+    /// Custodians return different entries.
+    Disagreement,
+    /// The signer's roles may hide a part of the result.
+    Hidden,
+    /// Too few nodes acknowledged a change.
+    Unconfirmed,
+    /// Some nodes refused a change that others accepted.
+    Partition,
+    /// A change has not reached some nodes yet.
+    Behind,
+    /// A change gives access that the user may not intend.
+    WiderAccess,
+    /// Keys or evidence have less protection than the tenant could give them.
+    WeakProtection,
+    /// Keys may be lost.
+    LossOfKeys,
+    /// A fleet's machines cannot use their join file.
+    JoinFile,
+    /// A file could not be written or deleted.
+    File,
+    /// This machine's clock is wrong.
+    Clock,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use WarningKind::{Behind, Clock, Disagreement, Hidden};
+        // These are common, and rarely need any action.
+        let label = if matches!(self.kind, Behind | Clock | Disagreement | Hidden) { "note" } else { "WARNING" };
+        write!(f, "{label}: {}", self.message)
+    }
+}
