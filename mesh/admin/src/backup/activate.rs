@@ -10,13 +10,13 @@ use std::path::PathBuf;
 
 use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, TenantId};
 use keymesh_wire::limits;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::suite::LEVEL;
 
 use super::previous_nodes::ensure_lost;
 use crate::error::AdminError;
@@ -68,7 +68,9 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
     if !continues_on(&held.document, &cards) {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
-    if let Some(upgrade) = upgraded.values().next().filter(|_| common_level(env, &doors) < LEVEL) {
+    if let Some(upgrade) =
+        upgraded.values().next().filter(|_| common_level(env, &doors) < Rule::RESTORES_RETURN_TO_THE_BACKUP.level())
+    {
         return Err(AdminError::usage(format!(
             "the new nodes have to run this version; nothing was changed. {upgrade}"
         )));

@@ -83,7 +83,8 @@ impl LeftOut {
             }),
             line(&self.of_machines, "key", &|path| {
                 format!(
-                    "of machines due, such as {path}; each owner generates its versions: keymesh-agent volume rotate"
+                    "of machines due, such as {path}; run `keymesh-agent volume rotate` on each owner. If the owner creates no \
+                     keys, first run `keymesh key rotate {path}`"
                 )
             }),
             line(&self.of_clients, "key", &|path| format!("of gateways' clients due, such as {path}; {OWN_WAYS}")),

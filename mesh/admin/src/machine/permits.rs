@@ -19,6 +19,16 @@ pub fn for_one_owner(instance: &str, launcher: &str) -> String {
     )
 }
 
+/// Returns true for a line that [`for_one_owner`] wrote and that no one has changed.
+fn is_for_one_owner(line: &str) -> bool {
+    matches!(line.split('"').collect::<Vec<_>>()[..], [_, _, _, instance, _, launcher, _] if for_one_owner(instance, launcher) == line.trim())
+}
+
+/// Returns true if a person wrote a line of the policy that reads `context.owns`.
+pub fn has_rule_about_owners(policy: &str) -> bool {
+    policy.lines().any(|line| line.contains("owns") && !is_for_one_owner(line))
+}
+
 /// Lets one machine get one key. It names the launcher, too, because any launcher can invent a machine without a cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
@@ -103,7 +113,10 @@ pub fn scopes_with_rules_around(tenant: &TenantState, place: &Scope) -> Vec<Scop
 /// Returns true if a person wrote a line of the policy.
 pub fn has_other_rules(policy: &str) -> bool {
     policy.lines().any(|line| {
-        !["", FOR_OWNERS].contains(&line.trim()) && Permit::parse(line).is_none() && sharing_fleet(line).is_none()
+        !["", FOR_OWNERS].contains(&line.trim())
+            && !is_for_one_owner(line)
+            && Permit::parse(line).is_none()
+            && sharing_fleet(line).is_none()
     })
 }
 
@@ -112,6 +125,14 @@ mod tests {
     use keymesh_mesh::policy::Policy;
 
     use super::*;
+
+    #[test]
+    fn an_exception_for_one_owner_is_no_rule_of_a_person() {
+        let line = for_one_owner("join:db-1", "ann");
+        assert_eq!(Policy::parse(&line).expect("a policy").rules(), 1);
+        assert!(!has_other_rules(&line) && !has_rule_about_owners(&line));
+        assert!(has_other_rules(&line.replace("&&", "||")) && has_rule_about_owners(&line.replace("&&", "||")));
+    }
 
     #[test]
     fn only_unchanged_permits_are_recognised() {

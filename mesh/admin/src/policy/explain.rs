@@ -614,6 +614,10 @@ fn by_state(
     }
 }
 
+fn after_theft() -> String {
+    "if a stolen key did this, remove it, then: keymesh revocation lift --by NAME --deactivations".to_owned()
+}
+
 /// Describes the state of a key that is not released, and how to continue. `once_final` limits when that is possible.
 fn by_key_state(state: KeyState, path: &str, once_final: &str) -> (&'static str, Vec<String>) {
     match state {
@@ -621,12 +625,13 @@ fn by_key_state(state: KeyState, path: &str, once_final: &str) -> (&'static str,
         KeyState::Suspended => {
             ("suspended", vec![format!("resume it{once_final}: keymesh key resume {path} --as KEYFILE")])
         }
-        KeyState::Deactivated => {
-            ("permanently deactivated", vec!["another key: keymesh key create PATH --as KEYFILE".to_owned()])
-        }
+        KeyState::Deactivated => (
+            "permanently deactivated",
+            vec!["another key: keymesh key create PATH --as KEYFILE".to_owned(), after_theft()],
+        ),
         KeyState::Compromised => (
             "permanently marked as compromised",
-            vec!["a new key, and re-encrypt the data: keymesh key create PATH --as KEYFILE".to_owned()],
+            vec!["a new key, and re-encrypt the data: keymesh key create PATH --as KEYFILE".to_owned(), after_theft()],
         ),
         KeyState::Destroyed => (
             "being destroyed",

@@ -61,7 +61,11 @@ pub fn ensure_permit(
     let permits = explanation.policies.iter().flat_map(|policy| &policy.rules).filter(|rule| rule.permits);
     let for_keyring = permits.filter(|rule| rule.false_conditions().all(|one| !one.text.starts_with("resource")));
     let mut facts = for_keyring.flat_map(|rule| &rule.conditions).flat_map(|condition| &condition.facts);
-    let is_written = !written.is_empty() && !is_wanted && facts.any(|fact| fact.name == OWNS);
+    // An exception for one machine is no permit for the other owners.
+    let mut around =
+        tenant.policies.iter().filter(|(outer, _)| tenant.covers(outer, &scope)).flat_map(|(_, heads)| heads);
+    let has_rule = around.any(|head| permits::has_rule_about_owners(&head.text));
+    let is_written = !written.is_empty() && !is_wanted && has_rule && facts.any(|fact| fact.name == OWNS);
     if is_written || has_permit(tenant, &scope) {
         let note = format!("note: the rules of {} decide whether owners get their keys", paths(tenant, &written));
         warnings.extend((!written.is_empty()).then_some(note));

@@ -119,8 +119,8 @@ impl Rule {
     pub const RENAMES_NEED_ENDORSEMENTS: Self = Self(Level(6));
     /// One admin gives no instance to another agent if the tenant needs several endorsements.
     pub const NEW_AGENTS_NEED_ENDORSEMENTS: Self = Self(Level(6));
-    /// A key's creator neither restricts nor names it by using its nonce again in another keyring.
-    pub const ONLY_OWN_KEYRING_COUNTS: Self = Self(Level(6));
+    /// By using a nonce again, the creator of a key or keyring neither gives it a name nor acts on it through another keyring.
+    pub const REPEATED_NONCES_GIVE_NOTHING: Self = Self(Level(6));
     /// More than half of the admins can undo the deactivations by a key that has lost its rights.
     pub const DEACTIVATIONS_CAN_BE_UNDONE: Self = Self(Level(6));
     /// A proposal of recovery holders contains their whole cards.

@@ -228,6 +228,8 @@ impl TenantState {
                             generations: Vec::new(),
                         };
                         self.keyrings.insert(id, keyring);
+                    } else if authority.has(Rule::REPEATED_NONCES_GIVE_NOTHING) {
+                        continue;
                     }
                     Named::Keyring(id)
                 }

@@ -159,11 +159,10 @@ impl Key {
                 several.iter().find(|(index, _)| !later.contains(index))
             }
         };
-        let is_strict = authority.has(Rule::ONLY_OWN_KEYRING_COUNTS);
-        let is_foreign = |index: &Index| {
-            is_strict && makes(index).zip(first).is_some_and(|((_, new), (_, first))| new.keyring != first.keyring)
-        };
-        let naming: Vec<Index> = statements.iter().copied().filter(|index| !is_foreign(index)).collect();
+        let is_strict = authority.has(Rule::REPEATED_NONCES_GIVE_NOTHING);
+        let is_repeated = |index: &Index| makes(index).is_some() && first.is_some_and(|(first, _)| first != index);
+        let naming: Vec<Index> =
+            statements.iter().copied().filter(|index| !(is_strict && is_repeated(index))).collect();
         let mut names = names(graph, authority, &naming);
         let (keyring, mut signed, owner) = match first {
             Some((first, new)) => (new.keyring, vec![(*first, &new.version)], owners::named_at_creation(&senior)),

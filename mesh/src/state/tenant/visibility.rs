@@ -156,6 +156,7 @@ impl TenantState {
         seen.max_ages.retain(|scope, _| is_inside(scope) || own.iter().any(|own| self.covers(scope, own)));
         (seen.pending, seen.quarantined) = (Vec::new(), Vec::new());
         seen.recovery_sets = BTreeMap::new();
+        seen.replaced_agents.clear();
         if !renews {
             // Teams name issuers in the rules of their clients.
             seen.evidence_roots.retain(|_, (kind, _)| *kind == EvidenceKind::OidcToken);

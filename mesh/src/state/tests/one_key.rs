@@ -102,6 +102,19 @@ fn a_former_creator_neither_deactivates_nor_names_its_key_from_another_keyring()
 }
 
 #[test]
+fn a_second_creation_is_no_way_to_rename() {
+    for (level, count) in [(5, 2), (6, 1)] {
+        let mut fixture = Fixture::at(level);
+        let keyring = fixture.keyrings[0];
+        fixture.sign("ci", &new_key(keyring, "aaa", "db"));
+        fixture.sign("ann", &new_keyring(now(&fixture.builder).keyrings[&keyring].namespace, "aaa", "disks"));
+        let of_keyring = now(&fixture.builder).keyrings[&keyring].names.clone();
+        assert_eq!((fixture.names().len(), of_keyring.len()), (count, count), "level {level}");
+        assert!(fixture.names().contains(&"db".to_owned()) && of_keyring.contains("disks"));
+    }
+}
+
+#[test]
 fn a_majority_turns_the_deactivations_of_a_removed_key_into_suspensions() {
     let mut fixture = Fixture::at(6);
     let stolen = [KeyState::Deactivated, KeyState::Compromised].map(|state| fixture.set_state(0, state)).to_vec();

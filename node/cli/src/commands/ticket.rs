@@ -35,7 +35,8 @@ Works without a node if the tenant is in the context or given by id.
   keymesh ticket issue --tenant acme --new-instance --valid 15m --as deploy.key --out launch.ticket   # before it is launched
 
 A ticket that names an instance works for a running one, and binds a new agent's key after `keymesh agent revoke` of
-the old one. A ticket that names only an agent's key, or nothing, is for an instance launched later. Anyone with a
+the old one and `keymesh agent replace`.
+A ticket that names only an agent's key, or nothing, is for an instance launched later. Anyone with a
 ticket that names nothing can enrol an instance of any account, so let policies check `context.account`.")]
     Issue(Issue),
 }

@@ -79,6 +79,17 @@ impl Reading<'_, '_> {
         restored.and_then(|restored| restored.returned_to).is_some_and(|time| self.erased_after(destruction) > time.0)
     }
 
+    /// Returns the creations of a key that became final first, and the one among them that counts.
+    fn senior_creations(&self, made: Vec<usize>) -> (Vec<usize>, Option<usize>) {
+        let mut senior = self.rights.of_earliest_block(made);
+        if self.rights.is_at_level_5() && senior.iter().any(|place| !self.rights.is_late(*place)) {
+            senior.retain(|place| !self.rights.is_late(*place));
+        }
+        let unseen = senior.iter().copied().filter(|place| !senior.iter().any(|other| self.saw(*place, *other)));
+        let first = unseen.min_by_key(|place| self.log.id(*place));
+        (senior, first)
+    }
+
     pub(super) fn keys(&self, voted: &BTreeMap<KeyId, Vec<OwnVersion>>) -> BTreeMap<KeyId, Key> {
         let mut keys = BTreeMap::new();
         let changes = self.counting("set-key-state").into_iter().filter(|place| !self.was_undone(*place));
@@ -89,16 +100,12 @@ impl Reading<'_, '_> {
         creations.extend(self.log.keys().map(|(id, places)| (id, places.to_vec())));
         for (id, mut made) in creations {
             made.retain(|place| self.rights.counts(*place));
-            let mut senior = self.rights.of_earliest_block(made.clone());
-            if self.rights.is_at_level_5() && senior.iter().any(|place| !self.rights.is_late(*place)) {
-                senior.retain(|place| !self.rights.is_late(*place));
-            }
-            let unseen = senior.iter().filter(|place| !senior.iter().any(|other| self.saw(**place, *other)));
+            let (senior, first) = self.senior_creations(made.clone());
             let new = |place: usize| match self.log.body(place) {
                 Some(Body::CreateKey(new)) => Some(new),
                 _ => None,
             };
-            let first = unseen.min_by_key(|place| self.log.id(**place)).and_then(|place| Some((*place, new(*place)?)));
+            let first = first.and_then(|place| Some((place, new(place)?)));
             let voted = voted.get(&id).map_or(&[][..], Vec::as_slice);
             let (in_keyring, own) =
                 voted.iter().find_map(|one| Some((one.vote.keyring, one.vote.own.as_ref()?))).unzip();
@@ -207,6 +214,9 @@ impl Reading<'_, '_> {
     pub(super) fn names(&self, voted: &BTreeMap<KeyId, Vec<OwnVersion>>) -> BTreeMap<Named, BTreeSet<String>> {
         let mut first: BTreeMap<Named, BTreeSet<String>> = BTreeMap::new();
         let made = ["create-namespace", "create-keyring", "create-key"].iter().flat_map(|kind| self.counting(kind));
+        let counting = |places: &[usize]| places.iter().copied().filter(|place| self.rights.counts(*place)).collect();
+        let first_keys: BTreeSet<usize> =
+            self.log.keys().filter_map(|(_, places)| self.senior_creations(counting(places)).1).collect();
         for place in made.filter(|place| !self.rights.is_late(*place)) {
             let statement = self.log.at(place);
             let (document, author) = (statement.document(), statement.author());
@@ -218,7 +228,14 @@ impl Reading<'_, '_> {
                 Some(Body::CreateKey(new)) => (Named::Key(key_id(&document, &author, &new.nonce)), &new.name),
                 _ => continue,
             };
-            first.entry(object).or_default().insert(name.clone());
+            let is_first = match object {
+                Named::Namespace(_) => true,
+                Named::Keyring(id) => self.rights.keyring(&id) == Some(place),
+                Named::Key(_) => first_keys.contains(&place),
+            };
+            if is_first || !self.rights.is_at_level_6() {
+                first.entry(object).or_default().insert(name.clone());
+            }
         }
         for OwnVersion { vote, .. } in voted.values().flatten() {
             first.extend(vote.own.as_ref().map(|own| (Named::Key(vote.key), BTreeSet::from([own.name()]))));
