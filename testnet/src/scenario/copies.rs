@@ -502,6 +502,7 @@ const REJECTED: Step<Copies> = Step {
         promised!(rejected.value["forks"].is_array(), "the output lacks the detected clones: {}", rejected.value);
         scenario.mesh.net.wait_equal(&scenario.mesh.net.all(), EQUAL)?;
         promised!(scenario.opens(&machine, &machine.disk, &[1])?.is_err(), "a rejected machine got its key");
+        scenario.mesh.net.run_endorsed(scenario.mesh.tenant()?, &["agent", "replace", &machine.instance.subject])?;
         machine.instance.replace_key()?;
         let subject = machine.instance.subject.clone();
         let agent = machine.instance.agent_id.clone();
