@@ -176,7 +176,7 @@ pub fn add_and_exempt_owners(env: &Env, new: &NewMachine) -> Result<Addition, Ad
     add_with(env, &NewMachine { permit: true, ..new.clone() }, Exemption::AllOwners)
 }
 
-/// Whom a new permit exempts from a policy that a person wrote.
+/// The machines that a new permit exempts from a written policy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Exemption {
     OneMachine,

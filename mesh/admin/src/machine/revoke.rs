@@ -351,7 +351,7 @@ fn trust_to_end(clients: &Result<Vec<String>, AdminError>) -> Option<String> {
     Some(printable(&line))
 }
 
-/// Says how to end the credentials that these gateways saw, because other gateways still accept them.
+/// Returns the steps that end the credentials that these gateways saw, because other gateways still accept them.
 fn logins_to_end(tenant: &TenantState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
     let shared = gateways.iter().flat_map(|gateway| tenant.clients_of(gateway));
     let shared = shared.filter(|client| client.new.gateways.iter().any(|other| !gateways.contains(other)));

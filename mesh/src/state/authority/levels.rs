@@ -119,7 +119,7 @@ impl Rule {
     pub const RENAMES_NEED_ENDORSEMENTS: Self = Self(Level(6));
     /// One admin gives no instance to another agent if the tenant needs several endorsements.
     pub const NEW_AGENTS_NEED_ENDORSEMENTS: Self = Self(Level(6));
-    /// By using a nonce again, the creator of a key or keyring neither gives it a name nor acts on it through another keyring.
+    /// A second creation with the same nonce gives no name, and no rights through another keyring.
     pub const REPEATED_NONCES_GIVE_NOTHING: Self = Self(Level(6));
     /// More than half of the admins can undo the deactivations by a key that has lost its rights.
     pub const DEACTIVATIONS_CAN_BE_UNDONE: Self = Self(Level(6));

@@ -293,7 +293,7 @@ impl GatewayClients {
 
 /// Returns the registration on which custodians agree that can open the client's keys.
 ///
-/// While they disagree, the `known` one stays, with those of its credentials that enough of them still list. Custodians that are
+/// While they disagree, the `known` one stays, with the credentials that enough of them still list. Custodians that are
 /// too few to open a key can only remove credentials.
 fn registration(
     shown: &BTreeMap<NodeId, Option<&ClientEntry>>,

@@ -47,9 +47,12 @@ impl Needs {
         let mut lines: BTreeMap<Scope, Vec<String>> = BTreeMap::new();
         if let Some(keyring) = self.own_keyring {
             let (permit, scope) = (owners::ensure_permit(env, part, keyring, self.is_wanted)?, Scope::Keyring(keyring));
-            if permit.policy.is_some()
-                && self.is_exception(part, &permits::scopes_with_rules_around(part.tenant(), &scope))
-            {
+            let written = permits::scopes_with_rules_around(part.tenant(), &scope);
+            let is_exception = permit.policy.is_some() && self.is_exception(part, &written);
+            // An exception for this machine lets no other owner bypass anything.
+            let bypass = owners::bypassed(part.tenant(), &scope, &written).filter(|_| is_exception);
+            access.notes = permit.warnings.into_iter().filter(|note| Some(note) != bypass.as_ref()).collect();
+            if is_exception {
                 let launcher = self.enrolled.as_ref().map_or(&self.launcher, |facts| &facts.launched_by);
                 let (line, path) =
                     (permits::for_one_owner(&self.instance, launcher), scope_path(part.tenant(), &scope));
@@ -60,10 +63,7 @@ impl Needs {
                     ));
                     lines.insert(scope, vec![line]);
                 }
-            } else if permit.policy.is_none() {
-                access.notes = permit.warnings;
-            } else {
-                access.notes = permit.warnings;
+            } else if permit.policy.is_some() {
                 if !part.shows_everything() && !self.is_wanted {
                     return Ok(Access::hidden(part.tenant(), &scope));
                 }

@@ -33,10 +33,10 @@ pub struct People {
     pub lost_key_ends_changes: bool,
     /// Who can never decide who gets keys.
     pub never: Vec<String>,
-    /// What one key can do alone.
+    /// The powers of single keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     single_keys: Vec<SingleKey>,
-    /// What admins cannot undo after a key was stolen.
+    /// The acts of a stolen key that admins cannot undo.
     #[serde(skip_serializing_if = "Option::is_none")]
     irreversible: Option<String>,
     /// All admins, including suspended ones.
@@ -92,7 +92,7 @@ impl People {
 }
 
 impl People {
-    /// Says who decides which machines get keys.
+    /// Names the admins and single keys that can give keys to a machine.
     pub fn deciders(&self) -> String {
         let is_named =
             |key: &&SingleKey| key.gives_keys() && (key.principal.is_some() || self.change_policy.required > 1);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_maker_is_named_among_those_who_decide() {
+    fn a_policy_maker_is_named_as_a_decider() {
         let mut tenant = TestDocument::tenant(2);
         tenant.sign("ann", &Body::AdoptLevel(LEVEL));
         let scope = Scope::Keyring(tenant.keyring());
