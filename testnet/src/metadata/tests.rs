@@ -205,6 +205,8 @@ fn a_dropped_emulator_stops_listening() {
     let address = service.address();
     let idle = TcpStream::connect(address).unwrap();
     drop(service);
-    TcpStream::connect(address).unwrap_err();
+    // A process that another test is just starting holds a copy of the socket for a moment.
+    let is_closed = || Ok(TcpStream::connect(address).err().ok_or_else(|| "it accepts connections".to_owned()));
+    crate::wait::until("the end of the emulator", TIMEOUT, is_closed).unwrap();
     drop(idle);
 }
