@@ -101,6 +101,7 @@ kinds! { Body, STATEMENTS, statement,
     SetName by "rename",
     ReplaceAgents by "lose_key",
     UndoDeactivations by "lift_or_limit",
+    CountAdditions by "admins_change",
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

@@ -376,6 +376,7 @@ impl Details {
             | Body::NameVoters(_)
             | Body::VerifyBackup(_)
             | Body::Resubmitted(_)
+            | Body::CountAdditions(_)
             | Body::Edit(_)
             | Body::AttestRoot(_)
             | Body::CreateNamespace(_)

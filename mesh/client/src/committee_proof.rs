@@ -12,6 +12,10 @@
 //! 2. The others come in *rounds*. All changes of a round need a majority of the admins at its start, as in a block. Another copy
 //!    of the genesis begins each round, which released clients skip.
 //!
+//! A node could show removals without the additions before them, so that few admins seem to remain. So from level 6 on, each
+//! signature under a removal names a statement that counts the additions ([`count_named_by`]). If the proof has fewer, the admin
+//! is removed, but later changes need as many signatures as before.
+//!
 //! Admins who were once the majority can also sign another history from then on. Only a client that remembers later admins
 //! ([`KnownAdmins`]) is safe from them.
 
@@ -39,6 +43,17 @@ pub fn is_proposal(body: &Body) -> bool {
     matches!(body, Body::AddAdmin(_) | Body::RemoveAdmin(_) | Body::ProposeRoot(_) | Body::ReshareRoot(_))
 }
 
+/// Returns the [`Body::CountAdditions`] that a signature under a removal names. Released clients must still read such a signature,
+/// so its parents carry this: they are the count and the genesis. No other statement names the genesis next to one other parent.
+pub fn count_named_by(signature: &CheckedStatement) -> Option<StatementId> {
+    let genesis = StatementId::from(signature.document());
+    match *signature.parents() {
+        [one, other] if one == genesis => Some(other),
+        [one, other] if other == genesis => Some(one),
+        _ => None,
+    }
+}
+
 /// The committees on which a tenant's admins agreed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndorsedCommittees {
@@ -48,6 +63,10 @@ pub struct EndorsedCommittees {
     /// The reshares among the proposals, with the admins who signed them.
     reshares: BTreeMap<StatementId, BTreeSet<PrincipalId>>,
     admins: KnownAdmins,
+    /// The counts of additions in the proof.
+    counts: BTreeMap<StatementId, u32>,
+    /// The signatures that changes need at least, because the proof may lack additions.
+    least_required: usize,
 }
 
 /// The admins of a tenant after some changes.
@@ -64,9 +83,17 @@ pub struct KnownAdmins {
     /// The roots and reshares on which the admins agreed. They keep counting after their signers have left.
     #[serde(default)]
     committees: BTreeSet<StatementId>,
+    /// The number of times that a person became an admin after the genesis.
+    #[serde(default)]
+    additions: u32,
 }
 
 impl KnownAdmins {
+    /// Returns the number of times that a person became an admin after the genesis.
+    pub fn additions(&self) -> u32 {
+        self.additions
+    }
+
     /// Returns the statements that led to these admins. A history without one of them is older, or another one.
     pub fn changes(&self) -> impl Iterator<Item = &StatementId> {
         self.changes.iter()
@@ -102,12 +129,14 @@ struct Proposal<'s> {
     required: usize,
     /// The admins who signed it, with their statements. Further ones are left out once these are enough.
     voices: BTreeMap<PrincipalId, StatementId>,
+    /// The signers who know of no addition that the proof lacks.
+    witnesses: BTreeSet<PrincipalId>,
 }
 
 impl<'s> Proposal<'s> {
-    fn new(statement: &CheckedStatement, body: &'s Body, admins: &KnownAdmins) -> Self {
-        let required = majority(admins.admins.len());
-        Self { ids: vec![statement.id()], body, time: statement.time(), required, voices: BTreeMap::new() }
+    fn new(statement: &CheckedStatement, body: &'s Body, required: usize) -> Self {
+        let (voices, witnesses) = Default::default();
+        Self { ids: vec![statement.id()], body, time: statement.time(), required, voices, witnesses }
     }
 
     fn changes_admins(&self) -> bool {
@@ -119,7 +148,10 @@ impl<'s> Proposal<'s> {
         self.changes_admins() && self.body == other.body && self.time.distance(other.time) <= PARALLEL
     }
 
-    fn sign(&mut self, signature: &CheckedStatement) {
+    fn sign(&mut self, signature: &CheckedStatement, proof: &EndorsedCommittees) {
+        if proof.has_additions_before(signature) {
+            self.witnesses.insert(signature.author());
+        }
         if !self.is_agreed() {
             self.voices.insert(signature.author(), signature.id());
         }
@@ -165,15 +197,33 @@ impl EndorsedCommittees {
         let admins = known.cloned().unwrap_or(KnownAdmins { admins: first, ..KnownAdmins::default() });
         let mut endorsed = Self { admins, ..Self::default() };
         let own: Vec<_> = statements[1..].iter().filter(|statement| statement.document() == tenant.into()).collect();
+        let mut added = BTreeSet::new();
         for statement in &own {
-            if let Some(body) = statement.body().filter(|_| endorsed.admins.committees.contains(&statement.id())) {
-                endorsed.add_committees(statement.id(), body);
+            let id = statement.id();
+            match statement.body() {
+                Some(Body::CountAdditions(count)) => _ = endorsed.counts.insert(id, *count),
+                Some(Body::AddAdmin(new)) if endorsed.admins.changes.contains(&id) => _ = added.insert(new.principal),
+                Some(body) if endorsed.admins.committees.contains(&id) => endorsed.add_committees(id, body),
+                _ => {}
             }
         }
+        // Released clients remembered admins without this number.
+        endorsed.admins.additions = endorsed.admins.additions.max(added.len() as u32);
         let mut parts = own.split(|statement| TenantId::from(statement.id()) == tenant);
         endorsed.count_in_order(parts.next().unwrap_or_default());
         parts.for_each(|round| endorsed.count_round(round));
         Ok(endorsed)
+    }
+
+    /// Returns the number of signatures that a change needs now.
+    fn required(&self) -> usize {
+        majority(self.admins.admins.len()).max(self.least_required)
+    }
+
+    /// Returns false if a signature names a count that is missing, or higher than the additions so far.
+    fn has_additions_before(&self, signature: &CheckedStatement) -> bool {
+        count_named_by(signature)
+            .is_none_or(|id| self.counts.get(&id).is_some_and(|count| *count <= self.admins.additions))
     }
 
     /// Carries each proposal out as soon as it has the majority of the admins that there were when the first of them signed it.
@@ -185,7 +235,7 @@ impl EndorsedCommittees {
                 Some(Body::Endorse(target)) => *target,
                 // Its author may have been an admin only before the known changes, so that only the endorsements count.
                 Some(body) if is_proposal(body) && !self.admins.changes.contains(&statement.id()) => {
-                    waiting.insert(statement.id(), Proposal::new(statement, body, &self.admins));
+                    waiting.insert(statement.id(), Proposal::new(statement, body, self.required()));
                     statement.id()
                 }
                 _ => continue,
@@ -194,9 +244,9 @@ impl EndorsedCommittees {
             let Some(proposal) = waiting.get_mut(&about).filter(|_| is_admin) else { continue };
             // Otherwise, a node could put a later admin's proposal where fewer signatures were enough.
             if proposal.voices.is_empty() {
-                proposal.required = majority(self.admins.admins.len());
+                proposal.required = self.required();
             }
-            proposal.sign(statement);
+            proposal.sign(statement, self);
             if proposal.is_agreed() && !too_few.contains(&statement.id()) {
                 self.carry_out(proposal);
                 waiting.remove(&about);
@@ -213,7 +263,7 @@ impl EndorsedCommittees {
             let about = match statement.body() {
                 Some(Body::Endorse(target)) => *target,
                 Some(body) if is_proposal(body) => {
-                    let new = Proposal::new(statement, body, &self.admins);
+                    let new = Proposal::new(statement, body, self.required());
                     let place = proposals.iter().position(|earlier| earlier.includes(&new));
                     places.insert(statement.id(), place.unwrap_or(proposals.len()));
                     match place {
@@ -225,7 +275,7 @@ impl EndorsedCommittees {
                 _ => continue,
             };
             if let Some(place) = places.get(&about).filter(|_| self.admins.admins.contains_key(&statement.author())) {
-                proposals[*place].sign(statement);
+                proposals[*place].sign(statement, self);
                 signed.insert(about);
             }
         }
@@ -240,8 +290,16 @@ impl EndorsedCommittees {
     fn carry_out(&mut self, proposal: &Proposal<'_>) {
         let Proposal { ids, body, voices, .. } = proposal;
         match body {
-            Body::AddAdmin(person) => _ = self.admins.admins.insert(person.principal, person.name.clone()),
-            Body::RemoveAdmin(gone) => _ = self.admins.admins.remove(gone),
+            Body::AddAdmin(person) => {
+                let is_new = self.admins.admins.insert(person.principal, person.name.clone()).is_none();
+                self.admins.additions += u32::from(is_new);
+            }
+            Body::RemoveAdmin(gone) => {
+                if proposal.witnesses.len() < proposal.required {
+                    self.least_required = self.required();
+                }
+                self.admins.admins.remove(gone);
+            }
             Body::ReshareRoot(_) => _ = self.reshares.insert(ids[0], voices.keys().copied().collect()),
             _ => {}
         }

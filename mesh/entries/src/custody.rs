@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use keymesh_client::committee_proof::{CommitteeProofError, EndorsedCommittees};
-use keymesh_client::committee_proof::{STATEMENTS, is_proposal};
+use keymesh_client::committee_proof::{STATEMENTS, count_named_by, is_proposal};
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::graph::Index;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
@@ -25,7 +26,10 @@ pub fn custody_proof(document: &Document) -> Vec<Vec<u8>> {
     let (graph, authority) = (document.graph(), document.authority());
     let with_endorsements = |proposals: &[Index]| -> Vec<Index> {
         let endorsements: BTreeSet<Index> = proposals.iter().flat_map(|one| authority.endorsements_of(*one)).collect();
-        proposals.iter().copied().chain(endorsements).collect()
+        let signatures: Vec<Index> = proposals.iter().copied().chain(endorsements).collect();
+        let named = signatures.iter().filter_map(|one| graph.index(&count_named_by(statement(document, *one))?));
+        let counts = named.filter(|one| matches!(statement(document, *one).body(), Some(Body::CountAdditions(_))));
+        counts.chain(signatures.iter().copied()).collect()
     };
     let Some(mut admins) = Admins::first(document) else { return Vec::new() };
     let mut proof = vec![GENESIS];
@@ -44,6 +48,19 @@ pub fn custody_proof(document: &Document) -> Vec<Vec<u8>> {
         }
     }
     proof.into_iter().take(STATEMENTS + 1).filter_map(|index| graph.envelope(&graph.entries().id(index))).collect()
+}
+
+/// Returns the statement that has to precede a signature with this content, if it supports the removal of a tenant's admin.
+/// See [`count_named_by`].
+pub fn count_before(document: &Document, signature: &Body) -> Option<Body> {
+    let tenant = document.tenant().filter(|tenant| tenant.has(Rule::REMOVALS_COUNT_ADDITIONS))?;
+    let proposal = match signature {
+        Body::Endorse(proposal) => document.graph().get(proposal)?.body()?,
+        own => own,
+    };
+    let Body::RemoveAdmin(_) = proposal else { return None };
+    let endorsed = EndorsedCommittees::verify(tenant.tenant, &custody_proof(document)).ok()?;
+    Some(Body::CountAdditions(endorsed.admins().additions()))
 }
 
 /// The time at which a proposal took effect.

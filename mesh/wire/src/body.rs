@@ -325,6 +325,10 @@ pub enum Body {
     /// Turns deactivations and marks of compromise into suspensions, after their author has lost all rights.
     #[n(99)]
     UndoDeactivations(#[n(0)] Deactivations),
+    /// Says how many additions of admins its author has seen. It changes nothing, but the author's next signature under a
+    /// removal names it, so that a node cannot hide these additions from clients.
+    #[n(100)]
+    CountAdditions(#[n(0)] u32),
 }
 
 /// A person who signs statements.

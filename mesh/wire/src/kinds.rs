@@ -139,6 +139,7 @@ impl Body {
             Self::ReplaceAgents(_)    => ("replace-agents",       6, Endorsed, WhenFinal, Pivotal, Instances),
             Self::UndoDeactivations(undone)
                                       => ("undo-deactivations",   6, Majority, WhenFinal, Pivotal, Lifted(&undone.statements)),
+            Self::CountAdditions(_)   => ("count-additions",      6, Single,   AtOnce,    Free,    Description),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -257,6 +258,7 @@ impl Body {
             Self::ReplaceAgents(_)     => (suspended, ends,  no,  TenantAdmin, Always),
             Self::UndoDeactivations(undone)
                                        => (suspended, ends,  no,  TenantAdmin, WithoutRights(undone.author)),
+            Self::CountAdditions(_)    => (never,     ends,  no,  AnyAdmin, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -526,6 +528,7 @@ impl Body {
             | Self::SetName(_)
             | Self::ReplaceAgents(_)
             | Self::UndoDeactivations(_)
+            | Self::CountAdditions(_)
             | Self::AccuseCustodian(_)
             | Self::DeclareLost(_)
             | Self::Lift(_)

@@ -414,6 +414,14 @@ impl Run {
             (0, Some(other)) => Body::RemoveAdmin(self.tenants[tenant].admins[other].identity.principal()),
             (1 | 2, Some(other)) => Body::SuspendAdmin(self.tenants[tenant].admins[other].identity.principal()),
             (3, Some(other)) => Body::LiftSuspension(self.tenants[tenant].admins[other].identity.principal()),
+            (0, None)
+                if self
+                    .world
+                    .document(node, self.tenants[tenant].id.into())
+                    .is_some_and(|held| held.blocks().has(Rule::REMOVALS_COUNT_ADDITIONS)) =>
+            {
+                Body::CountAdditions(0)
+            }
             _ if count < 6 => {
                 let signer = Signer::new("new", &mut self.world.rng);
                 let person = signer.person();

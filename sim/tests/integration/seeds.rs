@@ -94,6 +94,8 @@ fn the_mesh_recovers_from_random_scenarios() {
         "SetName",
         "ReplaceAgents",
         "UndoDeactivations",
+        // `mesh/entries/src/custody/tests.rs` covers this.
+        "CountAdditions",
     ];
     everything_is_exercised(&coverage, &seldom);
     assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");

@@ -15,7 +15,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_client::committee_proof::count_named_by;
 use keymesh_client::error::ClientError;
+use keymesh_entries::custody::count_before;
 use keymesh_mesh::masks::Sealed;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Admin, Root};
@@ -280,7 +282,9 @@ impl<G: BaseState> ChangeSet<G> {
     /// Sends the statements to the first nodes that accept them, or to all.
     pub fn send(self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
         let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
-        let statements: Vec<Vec<u8>> = signed.map(|statement| statement.bytes().to_vec()).collect();
+        let with_counts =
+            signed.flat_map(|own| count_named_by(own).and_then(|id| self.held.find(&id)).into_iter().chain([own]));
+        let statements: Vec<Vec<u8>> = with_counts.map(|statement| statement.bytes().to_vec()).collect();
         let needed = self.doors.iter().map(|door| (door.address, statements.clone())).collect();
         self.deliver(env, &needed, targets)
     }
@@ -547,8 +551,13 @@ impl BaseState for FetchedDocument {
     /// Folds the document with the new statement, as every node will, to detect a void one.
     fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError> {
         let who = signer.principal();
-        let parents = self.document.graph().parents_for_saying(&who, body);
-        let statement = CheckedStatement::sign_by(body, Some(self.document.id()), parents, time, signer)?;
+        let (id, mut parents) = (self.document.id(), self.document.graph().parents_for_saying(&who, body));
+        if let Some(count) = count_before(&self.document, body) {
+            let count = CheckedStatement::sign_by(&count, Some(id), parents, time, signer)?;
+            parents = vec![id.into(), count.id()];
+            self.document.insert(count);
+        }
+        let statement = CheckedStatement::sign_by(body, Some(id), parents, time, signer)?;
         self.document.insert(statement.clone());
         self.document.refold();
         if status_of(&self.document, &statement.id()) == StatementStatus::Void {

@@ -249,7 +249,11 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
                 Named::Keyring(id) => scope(&Scope::Keyring(*id)),
                 Named::Key(id) => key(id),
             };
-            format!("rename {object} to {}", new.name)
+            // The former name is not known once the change is in effect.
+            match object.rsplit('/').next() == Some(&new.name) {
+                true => format!("give {object} this name"),
+                false => format!("rename {object} to {}", new.name),
+            }
         }
         Body::MeshGenesis(genesis) => {
             let founders: Vec<String> = genesis.founders.iter().map(|person| person.name.clone()).collect();
@@ -269,6 +273,7 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         | Body::ConfirmErasure(_)
         | Body::VerifyBackup(_)
         | Body::Resubmitted(_)
+        | Body::CountAdditions(_)
         | Body::DealToHolders(_)
         | Body::DealForRecovery(_)
         | Body::SetSecrets(_)

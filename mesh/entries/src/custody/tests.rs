@@ -70,11 +70,41 @@ impl Tenant {
         tenant
     }
 
+    fn at_newest_level(admins: u8) -> Self {
+        let mut tenant = Self::new(admins);
+        tenant.agree(&Vec::from_iter(0..admins), &Body::AdoptLevel(LEVEL));
+        tenant.make_block();
+        tenant.make_block_with(BlockMessage::Raise { ballot: 0, level: LEVEL });
+        assert_eq!(tenant.document.blocks().level(), LEVEL);
+        tenant
+    }
+
+    /// Counts a proof from which a node has dropped some statements.
+    fn count_without(&self, is_hidden: impl Fn(&Body) -> bool) -> EndorsedCommittees {
+        let mut proof = custody_proof(&self.document);
+        proof.retain(|bytes| !CheckedStatement::from_bytes(bytes).expect("valid").body().is_some_and(&is_hidden));
+        EndorsedCommittees::verify(self.document.id().into(), &proof).expect("a proof")
+    }
+
     fn heads(&self) -> Vec<StatementId> {
         self.document.graph().parents_for_new()
     }
 
+    /// Signs as the command line does.
     fn sign_after(&mut self, parents: &[StatementId], who: u8, body: &Body) -> StatementId {
+        // The count is that of the whole document, which only an author with its heads has seen.
+        let Some(count) = count_before(&self.document, body).filter(|_| parents == self.heads()) else {
+            return self.sign_alone(parents, who, body);
+        };
+        self.sign_with_count(&count, who, body)
+    }
+
+    fn sign_with_count(&mut self, count: &Body, who: u8, body: &Body) -> StatementId {
+        let count = self.sign_alone(&self.heads(), who, count);
+        self.sign_alone(&[self.document.id().into(), count], who, body)
+    }
+
+    fn sign_alone(&mut self, parents: &[StatementId], who: u8, body: &Body) -> StatementId {
         let signed = CheckedStatement::sign(body, Some(self.document.id()), parents.to_vec(), WallTime(1), &key(who));
         let signed = signed.expect("valid");
         let id = signed.id();
@@ -108,12 +138,15 @@ impl Tenant {
 
     /// Makes everything final, and checks a new client and those that remember any earlier block.
     fn make_block(&mut self) {
+        self.make_block_with(match self.document.blocks().number() {
+            0 => BlockMessage::Raise { ballot: 0, level: LEVEL },
+            _ => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
+        });
+    }
+
+    fn make_block_with(&mut self, act: BlockMessage) {
         let number = self.document.blocks().number() + 1;
         let message = |act| Body::Block(BlockStatement { number, act });
-        let act = match number {
-            1 => BlockMessage::Raise { ballot: 0, level: LEVEL },
-            _ => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
-        };
         // Any node can be the leader.
         let is_made = NODES.into_iter().any(|leader| {
             let block = self.sign(leader, &message(act));
@@ -254,6 +287,48 @@ fn no_arrangement_gives_a_minority_the_majority() {
 }
 
 #[test]
+fn removals_without_the_additions_give_a_minority_no_majority() {
+    let mut tenant = Tenant::at_newest_level(4);
+    for new in [4, 5] {
+        tenant.agree(&[0, 1, 2], &add(new));
+        tenant.make_block();
+    }
+    tenant.agree(&[0, 1, 2, 4], &remove(3));
+    tenant.make_block();
+    // Two of five admins sign a root, and would be two of three without the additions.
+    let root = tenant.agree(&[0, 1], &root());
+    tenant.make_block();
+    assert!(tenant.count_without(|_| false).first(root.into(), 0).is_none());
+
+    let without_additions = tenant.count_without(|body| matches!(body, Body::AddAdmin(_)));
+    let without_counts = tenant.count_without(|body| matches!(body, Body::AddAdmin(_) | Body::CountAdditions(_)));
+    for shown in [without_additions, without_counts] {
+        assert_eq!((shown.admins().admins.len(), shown.first(root.into(), 0)), (3, None));
+    }
+}
+
+#[test]
+fn a_tenant_shrinks_to_one_admin() {
+    let mut tenant = Tenant::at_newest_level(2);
+    for (signers, body) in [(&[0, 1][..], add(2)), (&[0, 1], remove(2)), (&[0, 1], remove(1)), (&[0], root())] {
+        tenant.agree(signers, &body);
+        tenant.make_block();
+    }
+    assert_eq!((tenant.admins(), tenant.document.tenant().map(|state| state.roots.len())), (vec![0], Some(1)));
+}
+
+#[test]
+fn a_false_count_does_not_matter_next_to_a_majority_of_true_ones() {
+    let mut tenant = Tenant::at_newest_level(4);
+    let removal = tenant.sign_with_count(&Body::CountAdditions(9), 3, &remove(3));
+    (0..3).for_each(|who| _ = tenant.sign(who, &Body::Endorse(removal)));
+    tenant.make_block();
+    let root = tenant.agree(&[0, 1], &root());
+    tenant.make_block();
+    assert!(tenant.count_without(|_| false).first(root.into(), 0).is_some());
+}
+
+#[test]
 fn a_later_admin_cannot_use_the_majority_of_the_founder() {
     let mut tenant = Tenant::new(1);
     let [first, second] = [1, 2].map(|new| tenant.sign(0, &add(new)));
@@ -274,7 +349,7 @@ fn clients_count_the_admins_of_random_histories_as_the_fold_does() {
     for seed in 0..seeds {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let mut below = |end: usize| rng.next_u32() as usize % end;
-        let mut tenant = Tenant::new(1 + below(4) as u8);
+        let mut tenant = [Tenant::new, Tenant::at_newest_level][seed as usize % 2](1 + below(4) as u8);
         tenant.story.push(format!("seed {seed}"));
         let (mut proposals, mut heads, mut admins) = (Vec::<(StatementId, u8)>::new(), tenant.heads(), tenant.admins());
         for _ in 0..30 {

@@ -240,6 +240,7 @@ pub(super) fn may_use_reserve(body: &Body) -> bool {
             | Body::ConfirmErasure(_)
             | Body::VerifyBackup(_)
             | Body::Resubmitted(_)
+            | Body::CountAdditions(_)
             | Body::WaiveDenials(_) => true,
             _ => false,
         }

@@ -242,6 +242,7 @@ impl Body {
             | Self::SetExpiry(_)
             | Self::VerifyBackup(_)
             | Self::Resubmitted(_)
+            | Self::CountAdditions(_)
             | Self::ServeHardware(_)
             | Self::ReplaceRoot(_)
             | Self::UseMasks(_)

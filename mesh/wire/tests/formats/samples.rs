@@ -307,6 +307,7 @@ pub fn bodies() -> Vec<Body> {
         Body::SetName(Renaming { object: Named::Key(key()), name: "root-volume".into() }),
         Body::ReplaceAgents(ReplacedAgents::new("join:db-1", [who(12)])),
         Body::UndoDeactivations(Deactivations::new(who(12), vec![StatementId::from_bytes([8; 32])])),
+        Body::CountAdditions(3),
     ]);
     bodies
 }
@@ -347,6 +348,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::SetName(_)
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
+        | Body::CountAdditions(_)
         | Body::SetOwner(_)
         | Body::SetFleet(_)
         | Body::VoteKey(_)
@@ -417,7 +419,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 95;
+pub const KINDS: usize = 96;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

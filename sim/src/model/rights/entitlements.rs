@@ -102,6 +102,7 @@ impl<'s> Rights<'s> {
                 needs(proposal) != Needs::One && self.holds(stage, target) && is_admin
             }
             Body::RemoveAdmin(_) => self.admins_from(from).contains(&who),
+            Body::CountAdditions(_) => self.is_at_level_6() && self.admins_from(from).contains(&who),
             Body::SuspendAdmin(whom) => {
                 *whom != who && self.admins_from(from).contains(whom) && self.is_admin(from, &who)
             }
