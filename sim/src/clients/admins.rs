@@ -54,12 +54,14 @@ impl Story {
     }
 
     /// Returns false if the admin has to repeat the operation.
-    fn attempt(&mut self, operation: &Operation, circumstances: Circumstances) -> bool {
+    pub(super) fn attempt(&mut self, operation: &Operation, circumstances: Circumstances) -> bool {
         let (before, context) = {
             let around = self.host.lock();
             (self.oracle.facts(&around.world), self.context(&around.world, around.liar.node))
         };
         self.arrange(&format!("ann runs `{operation}`"), circumstances);
+        // A provider whose committee every key needs can always refuse.
+        let is_blocked = circumstances.lie.is_some() && !self.host.lock().liar.allies.is_empty();
         let signer = Arc::new(copy_of(&self.admins[0].identity));
         let options = Options { tenant: Some(TENANT.to_owned()), ..Options::default() };
         let (result, process) = self.host.run(circumstances.crash, |platform| {
@@ -81,7 +83,7 @@ impl Story {
                 Ok(Ok(Reported::Time(time))) => oracle::check_time(world, time),
                 Ok(Ok(Reported::Unconfirmed)) => {
                     world.trace.note(world.at(), "it is unconfirmed");
-                    if !operation.may_fail(None, circumstances) {
+                    if !is_blocked && !operation.may_fail(None, circumstances) {
                         world.violation(format!("liveness: `{operation}` is unconfirmed"));
                     }
                 }
@@ -89,7 +91,7 @@ impl Story {
                     world.trace.note(world.at(), format!("it fails: {error}"));
                     let exists =
                         matches!(operation, Operation::CreateKey { name, .. } if keys_named(&before, name) > 0);
-                    if !exists && !operation.may_fail(Some(&error), circumstances) {
+                    if !exists && !is_blocked && !operation.may_fail(Some(&error), circumstances) {
                         world.violation(format!("liveness: `{operation}` fails: {error}"));
                     }
                 }

@@ -22,6 +22,7 @@ use rand_core::Rng as _;
 use super::TENANT;
 use super::call::{Answer, Call, Failure, Part, json, malformed};
 use super::false_root::FalseRoot;
+use super::gaps::Gaps;
 use super::routes::{Door, statements_of};
 use crate::draw;
 use crate::people::{Signer, nonce};
@@ -36,6 +37,8 @@ pub enum Lie {
     OldState,
     /// Shows empty lists, and refuses releases.
     Omission,
+    /// Drops one element of some list from its answers.
+    Gap,
     /// Releases its own bytes for any key, and claims that quorum keys are leased.
     InventedKey,
     /// Answers for any key with its own root, and claims that leased keys are quorum keys.
@@ -65,10 +68,11 @@ pub enum Lie {
 }
 
 impl Lie {
-    pub(super) const TO_AGENTS: [Self; 5] =
-        [Self::OldState, Self::Omission, Self::InventedKey, Self::InventedRoot, Self::Silence];
-    pub(super) const TO_MEMBERS: [Self; 7] = [
+    pub(super) const TO_AGENTS: [Self; 6] =
+        [Self::OldState, Self::Omission, Self::Gap, Self::InventedKey, Self::InventedRoot, Self::Silence];
+    pub(super) const TO_MEMBERS: [Self; 8] = [
         Self::Omission,
+        Self::Gap,
         Self::InventedRoot,
         Self::FalsePublics,
         Self::FalseTime,
@@ -76,11 +80,19 @@ impl Lie {
         Self::Refusal,
         Self::Silence,
     ];
-    pub(super) const TO_READERS: [Self; 6] =
-        [Self::OldState, Self::Omission, Self::Namesake, Self::EndlessPages, Self::InvalidDocument, Self::Silence];
-    pub(super) const TO_WRITERS: [Self; 11] = [
+    pub(super) const TO_READERS: [Self; 7] = [
         Self::OldState,
         Self::Omission,
+        Self::Gap,
+        Self::Namesake,
+        Self::EndlessPages,
+        Self::InvalidDocument,
+        Self::Silence,
+    ];
+    pub(super) const TO_WRITERS: [Self; 12] = [
+        Self::OldState,
+        Self::Omission,
+        Self::Gap,
         Self::FalsePublics,
         Self::OwnCommittee,
         Self::Namesake,
@@ -104,6 +116,9 @@ struct Past {
 #[derive(Debug)]
 pub(super) struct Liar {
     pub node: usize,
+    /// The other nodes of its provider, if they tell the same lies.
+    pub allies: Vec<usize>,
+    pub gaps: Gaps,
     /// What it does at present.
     pub lie: Option<Lie>,
     past: Option<Past>,
@@ -131,7 +146,27 @@ impl Liar {
 
     /// Returns the liar of a story without lies.
     pub fn idle(rng: ChaCha20Rng) -> Self {
-        Self { node: 0, lie: None, past: None, root: None, namesake: None, rng }
+        Self {
+            node: 0,
+            allies: Vec::new(),
+            gaps: Gaps::default(),
+            lie: None,
+            past: None,
+            root: None,
+            namesake: None,
+            rng,
+        }
+    }
+
+    /// Returns true if this node lies.
+    pub fn controls(&self, node: usize) -> bool {
+        node == self.node || self.allies.contains(&node)
+    }
+
+    /// Draws the element for the next [`Lie::Gap`].
+    pub fn draw_gap(&mut self) {
+        let list = draw::place(&mut self.rng, self.gaps.lists() + 1);
+        self.gaps.choose(list, draw::place(&mut self.rng, 60));
     }
 
     fn namesake(&self) -> &CheckedStatement {
@@ -149,6 +184,11 @@ impl Liar {
     pub fn answer(&mut self, door: &mut Door<'_>, call: Call) -> Answer {
         match call {
             _ if self.does(Lie::Silence) => Err(Failure::Silence),
+            call if self.does(Lie::Gap) => {
+                let mut answer = serde_json::from_slice(&door.answer(call)?).map_err(malformed)?;
+                self.gaps.cut("", &mut answer);
+                json(answer)
+            }
             Call::Release(asked) if self.does(Lie::InventedKey) => self.invent_key(door, &asked),
             Call::QuorumRelease(asked, _) if self.does(Lie::InventedRoot) => {
                 let request = Verified::from_bytes(&asked.request).map_err(malformed)?;

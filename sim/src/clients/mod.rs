@@ -5,7 +5,7 @@
 //! and the client may crash between any two requests. The oracle checks I11, I12 and liveness (`oracle`).
 //!
 //! [`half_a_year`] is another story: without a liar, but with the operations that set up a mesh and replace its people and nodes.
-//! [`fleets`] has the machines of a fleet.
+//! [`fleets`] has the machines of a fleet, and in [`hosted`] all nodes of a provider lie together.
 //!
 //! To add an operation, give it a variant of `Operation` in `operations`. A route that it needs goes into `call` and `routes`.
 
@@ -14,7 +14,9 @@ mod approvers;
 mod call;
 mod false_root;
 pub mod fleets;
+mod gaps;
 pub mod half_a_year;
+pub mod hosted;
 mod liar;
 mod machines;
 mod operations;
@@ -116,8 +118,11 @@ struct Story {
 impl Story {
     /// Creates a tenant with a key in each keyring, and enrols its machines.
     fn begin(seed: u64) -> Self {
+        Self::begin_with(seed, Fixture::at_level_3(seed, Plan::calm(NODES), 3, 1))
+    }
+
+    fn begin_with(seed: u64, mut fixture: Fixture) -> Self {
         let stream = |number| stream(seed, number);
-        let mut fixture = Fixture::at_level_3(seed, Plan::calm(NODES), 3, 1);
         let leased = fixture.leased_keyring(0, "leased", Millis::seconds(300), None);
         let keyrings = [leased, fixture.quorum_keyring(0, "quorum")];
         let keys = keyrings.map(|keyring| fixture.key(0, keyring, "first").1.to_vec());
@@ -193,6 +198,9 @@ impl Story {
             Some(only) => Some(only),
             None => Some(lies[draw::place(rng, lies.len())]).filter(|_| draw::chance(rng, 900)),
         };
+        if lie == Some(Lie::Gap) {
+            self.host.lock().liar.draw_gap();
+        }
         let honest = (liar + 1 + draw::place(rng, NODES - 1)) % NODES;
         let trouble = match draw::place(rng, 10) {
             0 => Trouble::NodeDown(honest),
@@ -215,6 +223,9 @@ impl Story {
         let (world, liar) = (&mut around.world, around.liar.node);
         let lie = circumstances.lie.map(|lie| format!("; n{} lies: {lie:?}", liar + 1)).unwrap_or_default();
         world.trace.note(world.at(), format!("{what}{lie}"));
+        if circumstances.lie == Some(Lie::Gap) {
+            world.trace.note(world.at(), format!("it drops {}", around.liar.gaps.describe()));
+        }
         circumstances.lie.inspect(|lie| count(world, &format!("lies {lie:?}")));
         around.liar.lie = circumstances.lie;
         match circumstances.trouble {

@@ -99,7 +99,7 @@ impl Operation {
         // Admins seal nothing while a custodian contradicts the others.
         let is_disputed = error
             .is_some_and(|error| matches!(error.kind, ErrorKind::Disagree | ErrorKind::StoppedAnswering))
-            && matches!(lie, Some(Lie::OldState | Lie::FalsePublics | Lie::EndlessPages));
+            && matches!(lie, Some(Lie::OldState | Lie::Gap | Lie::FalsePublics | Lie::EndlessPages));
         match (self, trouble) {
             (_, Trouble::Partition(None)) => true,
             // One honest node cannot confirm a revocation alone, but must get it.

@@ -249,7 +249,7 @@ impl Link {
         let door =
             &mut Door { world: &mut around.world, node, exporter: self.exporter, session: &mut self.session, deadline };
         let answer = match call {
-            Ok(call) if node == around.liar.node => around.liar.answer(door, call),
+            Ok(call) if around.liar.controls(node) => around.liar.answer(door, call),
             Ok(call) => door.answer(call),
             Err(error) => Err(error.into()),
         };

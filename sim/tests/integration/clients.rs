@@ -36,6 +36,20 @@ fn false_parents_stop_no_operation() {
 }
 
 #[test]
+fn clients_notice_or_outlast_a_gap_in_any_list() {
+    passes(0, 12, Some(Lie::Gap));
+}
+
+/// With seed 1, the provider drops the second element of each list, and so the customer's committee.
+#[test]
+fn a_provider_whose_nodes_all_lie_gets_no_key_for_itself() {
+    let report = clients::hosted::run(1).expect("no panic");
+    assert!(report.violations.is_empty(), "{:?}\n{:#?}", report.violations, report.timeline);
+    assert!(report.timeline.iter().any(|(_, line)| line.contains("`committees`")), "{:#?}", report.timeline);
+    assert!(report.coverage.of("clients: operations done") > 0, "{:?}", report.coverage);
+}
+
+#[test]
 fn a_rotation_continues_after_a_crash() {
     let report = clients::crash_rotations(0, (1..).step_by(7)).expect("no panic");
     assert_eq!(report.violations, Vec::<String>::new());

@@ -32,7 +32,7 @@ use keymesh_wire::sign::Signer;
 use serde::de::DeserializeOwned;
 
 use super::env::{Door, Env};
-use super::merged_page::{MergedPage, Pace, dissenters};
+use super::merged_page::{MergedPage, Pace, dissenters, most_common};
 use super::vouching::nodes_to_vouch;
 use super::{connect, known_admins};
 use crate::error::{AdminError, ErrorKind};
@@ -247,10 +247,7 @@ impl CustodianQuorum {
 
     /// Returns the overview that most members return.
     pub fn overview(&self) -> &TenantOverview {
-        let overviews: Vec<&TenantOverview> = self.overviews().collect();
-        let differing = dissenters(&overviews);
-        let agreeing = (0..overviews.len()).find(|place| !differing.contains(place));
-        overviews[agreeing.unwrap_or(0)]
+        most_common(&Vec::from_iter(self.overviews())).expect("a quorum has members")
     }
 
     /// Returns the overview of each member.

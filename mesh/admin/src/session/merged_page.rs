@@ -111,12 +111,15 @@ impl Pace {
     }
 }
 
-/// Returns the positions of answers that differ from the majority. If two groups are equally large, the one with the
-/// first answer counts as the majority.
+/// Returns the answer that occurs most often. Of several such answers, returns the first.
+pub fn most_common<T: PartialEq>(answers: &[T]) -> Option<&T> {
+    answers.iter().rev().max_by_key(|one| answers.iter().filter(|other| other == one).count())
+}
+
+/// Returns the positions of answers that differ from the [`most_common`] one.
 pub fn dissenters<T: PartialEq>(answers: &[T]) -> Vec<usize> {
-    let count_equal = |one: &T| answers.iter().filter(|other| *other == one).count();
-    let Some(majority) = answers.iter().rev().max_by_key(|one| count_equal(one)) else { return Vec::new() };
-    (0..answers.len()).filter(|place| answers[*place] != *majority).collect()
+    let majority = most_common(answers);
+    (0..answers.len()).filter(|place| Some(&answers[*place]) != majority).collect()
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use super::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
 use super::custodian_quorum::CustodianQuorum;
 use super::env::{Door, Env};
 use super::final_rights::settled_document;
+use super::merged_page::most_common;
 use super::names::{self, parent_and_name};
 use super::tenant_lookup;
 use crate::error::{AdminError, ErrorKind};
@@ -301,8 +302,9 @@ impl PartialTenant {
         let Source::Quorum(quorum) = &mut self.source else { return Ok(decide(self.tenant())) };
         let of_overview = |overview: &TenantOverview| decide(&overview::state(overview.clone(), []));
         let decided = quorum.decide(what, of_overview)?;
-        let agreeing = quorum.overviews().find(|overview| of_overview(overview).as_ref() == Some(&decided)).cloned();
-        if let Some(overview) = agreeing {
+        let agreeing = quorum.overviews().filter(|overview| of_overview(overview).as_ref() == Some(&decided));
+        // A node that agrees on the decision can still lie about the rest.
+        if let Some(overview) = most_common(&Vec::from_iter(agreeing)).copied().cloned() {
             self.rebase(overview);
         }
         Ok(Some(decided))
