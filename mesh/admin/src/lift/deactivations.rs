@@ -61,7 +61,7 @@ pub fn by_author(env: &Env, text: &str) -> Result<Plan, AdminError> {
 }
 
 /// Returns the deactivations by an author that are not undone, with their keys, ordered so that all admins propose the same.
-fn in_force(document: &Document, author: &PrincipalId) -> BTreeSet<(StatementId, KeyId)> {
+pub(crate) fn in_force(document: &Document, author: &PrincipalId) -> BTreeSet<(StatementId, KeyId)> {
     let (authority, undone) = (document.authority(), undone(document));
     let is_destroyed = |key| {
         document.tenant().and_then(|tenant| tenant.keys.get(key)).is_none_or(|key| key.state == KeyState::Destroyed)

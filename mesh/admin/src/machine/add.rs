@@ -73,7 +73,7 @@ impl NewMachine {
 /// The key that a new machine gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyChoice {
-    /// A new key with the machine's name.
+    /// A new key with the machine's name. A machine whose former agent created its own keys continues to do that.
     Own,
     /// The key with this path or id. It is created if it is missing.
     Named(String),
@@ -202,14 +202,20 @@ fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTena
     let (agent, replaces) = (enrolled_agents(&known.holders).first().copied(), replacement.is_some());
     let mut needs = Needs::of(&part, &known, &launcher.principal(), &signer.principal(), replacement, new.permit)?;
     needs.exempts_owners = exemption == Exemption::AllOwners;
-    if let KeyChoice::CreatedIn(keyring) = &new.key {
+    // Otherwise, a new agent would put versions that others know into the machine's volumes.
+    let own_keyring = known.holders.iter().find_map(|holder| holder.facts.own_keyring());
+    let choice = match own_keyring.filter(|_| new.key == KeyChoice::Own && (replaces || agent.is_none())) {
+        Some(keyring) => KeyChoice::CreatedIn(keyring.to_string()),
+        None => new.key.clone(),
+    };
+    if let KeyChoice::CreatedIn(keyring) = &choice {
         needs.create_keys_in(part.tenant(), keyring, &launcher.principal())?;
     }
     let enrolled_agent = agent.filter(|_| !replaces);
     let is_reinstalled = enrolled_agent.is_none() && !known.holders.is_empty();
     let ticket = Ticket { instance: instance.clone(), enrolled_agent, is_reinstalled, launcher, valid: new.valid };
-    let (named, lasting) = (new.key.named(), needs.lasting_changes());
-    let gets_key = matches!(new.key, KeyChoice::Own | KeyChoice::Named(_));
+    let (named, lasting) = (choice.named(), needs.lasting_changes());
+    let gets_key = matches!(choice, KeyChoice::Own | KeyChoice::Named(_));
     let key = if gets_key { lookup::key(&mut part, named, &known, &needs.trusted_launchers())? } else { None };
     if key.is_some() || !gets_key {
         let rights = needs.sign(env, part, key)?;

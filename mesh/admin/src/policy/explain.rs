@@ -512,7 +512,12 @@ fn by_state(
                 "if that was a mistake, lift the revocation{once_final}: keymesh revocation lift {} --as KEYFILE",
                 short(statement)
             );
-            Answer::new("revoked", why, [lift])
+            let replace = format!(
+                "if only its agent was revoked, after a reinstallation: `keymesh agent replace {id}` admits the new one; \
+                 `keymesh pending` shows whether that waits for other admins"
+            );
+            let is_alone = matches!(refused, RefusalReason::Revoked { .. });
+            Answer::new("revoked", why, [lift].into_iter().chain(is_alone.then_some(replace)))
         }
         RefusalReason::Held => {
             let why = "two machines used its agent's key, or its disk was rolled back; an admin has to decide first";

@@ -113,7 +113,7 @@ pub fn describe(committees: &[Committee]) -> String {
         lines.push(match margins.end {
             0 => format!("Too few custodians{of} are left to open the root; restore others, or it is lost."),
             end => format!(
-                "If {}{of} lose their disks, the root is lost permanently, with every key under it.",
+                "If {}{of} lose their disks, only recovery holders can save the root and the keys under it.",
                 count(end, "custodian")
             ),
         });

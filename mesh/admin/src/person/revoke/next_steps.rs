@@ -1,7 +1,7 @@
 //! What remains after a person's rights have ended, with the command for each: some of it is right if a colleague left, and
 //! wrong if a key was stolen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::PrincipalId;
@@ -102,6 +102,15 @@ fn of_key(
              this"
         );
         steps.push(step(what, [format!("keymesh revocation lift --by {who} {option}")]));
+    }
+    let deactivated: BTreeSet<_> =
+        lift::deactivations::in_force(document, who).into_iter().map(|(_, key)| key).collect();
+    if !deactivated.is_empty() {
+        let what = format!(
+            "Keys that {name} deactivated or marked as compromised stay so ({} in total). After a theft, undo this",
+            deactivated.len()
+        );
+        steps.push(step(what, [format!("keymesh revocation lift --by {who} --deactivations {option}")]));
     }
     let unnamed = adopt::unnamed(document, tenant, who);
     if unnamed > 0 {

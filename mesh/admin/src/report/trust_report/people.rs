@@ -134,7 +134,7 @@ impl People {
         lines.extend((!self.single_keys.is_empty()).then(|| "With a single key:".to_owned()));
         lines.extend(self.single_keys.iter().map(|key| format!("  {}", key.describe())));
         lines.extend(self.irreversible.clone());
-        lines.push(format!("Never: {}.", self.never.join("; ")));
+        lines.push(format!("Never able to decide who gets keys: {}.", self.never.join("; ")));
         lines.push(
             "The operators of the mesh can remove nodes from this tenant, but cannot open anything. One admin alone can"
                 .to_owned(),

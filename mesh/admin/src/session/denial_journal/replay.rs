@@ -9,6 +9,7 @@
 //! - An assignment of a key, or a fleet's definition, returns as a proposal, unless it would replace a later one.
 //! - A destruction returns as a suspension, because only a new decision may erase a key (I11).
 //! - The denials of a removed admin return through those who signed the removal, because this person can sign nothing any more.
+//!   Deactivations return as suspensions, because they may be a thief's, and under another name they could not be undone.
 //! - An admin who is newer than the backup returns only as a proposal, which makes the document wait for this person's denials.
 //!   Endorsing it is a new decision, because one more admin can raise the majority that the rest of the restore needs.
 
@@ -108,7 +109,9 @@ impl Journal {
             return Vec::new();
         }
         let original = &decision.proposal;
-        let step = match (&decision.body, twin_body(original)) {
+        let is_own_deactivation = original.author() == decision.signature.author()
+            && matches!(&decision.body, Body::SetKeyState(change) if matches!(change.state, KeyState::Deactivated | KeyState::Compromised));
+        let step = match (&decision.body, twin_body(original).filter(|_| !is_own_deactivation)) {
             (Body::Approve(denied), _) if denied.verdict == Verdict::Deny && denied.until <= now => None,
             (Body::Withdraw(signature), _) if !document.graph().contains(signature) => None,
             (body @ Body::AddAdmin(_), _) => {
@@ -214,7 +217,7 @@ impl Journal {
 /// Returns the content with which a denial returns, if it can be lifted.
 fn twin_body(denial: &CheckedStatement) -> Option<Body> {
     match denial.body()? {
-        Body::SetKeyState(change) if matches!(change.state, KeyState::Suspended | KeyState::Destroyed) => {
+        Body::SetKeyState(change) if change.state != KeyState::Active => {
             Some(Body::SetKeyState(KeyStateChange { state: KeyState::Suspended, ..change.clone() }))
         }
         Body::Halt(halt) => {

@@ -48,13 +48,16 @@ fn a_new_agent_a_new_name_and_recovery_holders_need_the_second_admin() {
     let joined = ok(&machine, "join ../../db.join --size 20M --disk data.img");
     let (agent, key) = (text(&joined["enrolment"]["agent"]), text(&joined["key"]));
 
-    let replace = format!("machine add db-1 --own-keys default/web --replace={agent} --out new.join");
+    let replace = format!("machine add db-1 --replace={agent} --out new.join");
     assert_eq!(scene.admin(&replace)["effective"], false);
     fails(&laptop, "--wait 5s join ../../new.join", "needs-replacement");
     let (is_done, shown) = scene.run_as("bob", "agent replace db-1");
     assert!(is_done && shown["statements"][0]["state"] == "effective", "{shown}");
     ok(&laptop, "--wait 1m join ../../new.join");
     ok(&laptop, &format!("key get {key} --reveal"));
+    let file = fs::read(scene.mesh.net.dir.join("new.join")).expect("written");
+    let file: Value = serde_json::from_slice(&file).expect("JSON");
+    assert_eq!(file["own_keys"]["path"], "default/web", "it continues to create its own keys");
 
     // The second agent is no easier to replace than the first.
     let second = ok(&laptop, "identity show")["agent"].clone();
@@ -84,7 +87,8 @@ fn the_keys_that_a_stolen_key_deactivated_return_suspended() {
     assert!(scene.run_as("ci", &format!("key compromised {key}")).0);
     assert_eq!(scene.run_as("admin", undo).1["kind"], "usage", "it still has its role");
 
-    scene.admin("role revoke ci key-maker --scope default");
+    let revoked = scene.admin("person revoke ci --reason stolen");
+    assert!(revoked.to_string().contains("--deactivations"), "{revoked}");
     assert_eq!(scene.admin(undo)["keys"], json!([key]));
     assert_eq!(scene.admin(&format!("key show {key}"))["state"], "suspended");
     assert_eq!(scene.admin(undo)["keys"], json!([]));

@@ -261,6 +261,21 @@ fn the_revocations_of_a_removed_admin_return_through_the_others_unless_they_were
 }
 
 #[test]
+fn the_deactivation_by_a_removed_admin_returns_as_a_suspension_and_an_own_one_as_it_was() {
+    let mut past = Past::new();
+    let (key, keyring) = (past.key, past.keyring);
+    let state = |past: &Past| past.replayed(&["ann", "bob"]).keys[&key].state;
+    let deactivation = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated });
+    let stolen = past.decide(&["cem"], &deactivation);
+    past.decide(&["ann", "bob"], &Body::RemoveAdmin(key_of("cem").principal()));
+    assert_eq!(state(&past), KeyState::Suspended);
+    past.decide(&["ann", "bob"], &Body::Lift(vec![stolen]));
+    assert_eq!(state(&past), KeyState::Active);
+    past.decide(&["ann"], &deactivation);
+    assert_eq!(state(&past), KeyState::Deactivated);
+}
+
+#[test]
 fn the_last_assignment_of_a_key_returns() {
     let mut tenant = TestDocument::tenant(2);
     tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
