@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -14,15 +13,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::OnceCell;
 
+use crate::dial;
 use crate::https::{HttpsClient, in_time};
 use crate::route::{FetchSettings, Proxy, Route};
 
 /// Time limit for resolving a name. The system's resolver asks its second server after five seconds.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(7);
-/// Time limit for connecting to one address.
+/// Time limit for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of addresses of a host that are tried, for each version of IP.
-const MAX_ADDRESSES: usize = 2;
 /// Maximum size of a key set, in bytes. A key with its certificate takes 2 KiB.
 const MAX_BYTES: usize = 256 * 1024;
 /// Maximum size of a proxy's response, in bytes.
@@ -83,9 +81,9 @@ impl FetchSettings {
     async fn connect(&self, url: &HttpsUrl) -> Result<TcpStream, FetchError> {
         let resolved = in_time(RESOLVE_TIMEOUT, lookup_host((url.host(), url.port()))).await.map(Vec::from_iter);
         match (self.route(resolved.as_deref().unwrap_or_default()), resolved) {
-            (Some(Route::Direct(addresses)), _) => {
-                first_of(addresses).await.map_err(|error| Problem::Connection.with(error))
-            }
+            (Some(Route::Direct(addresses)), _) => in_time(CONNECT_TIMEOUT, dial::first_of(addresses))
+                .await
+                .map_err(|error| Problem::Connection.with(error)),
             (Some(Route::Tunnel(proxy)), _) => {
                 let tunnel = in_time(RESOLVE_TIMEOUT + CONNECT_TIMEOUT, tunnel(proxy, url)).await;
                 tunnel.map_err(|error| Problem::Proxy.with(error))
@@ -108,25 +106,11 @@ async fn client_for(address: &KeyAddress) -> Result<HttpsClient, FetchError> {
     }
 }
 
-async fn first_of(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    let (mut tried, others): (Vec<_>, Vec<_>) = addresses.into_iter().partition(SocketAddr::is_ipv4);
-    tried.truncate(MAX_ADDRESSES);
-    tried.extend(others.into_iter().take(MAX_ADDRESSES));
-    for address in tried {
-        match in_time(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
 /// Opens a tunnel to the host of `url` (RFC 9110, section 9.3.6).
 async fn tunnel(proxy: &Proxy, url: &HttpsUrl) -> io::Result<TcpStream> {
     let (host, port) = (url.host(), url.port());
     let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let mut stream = TcpStream::connect(&proxy.0).await?;
+    let mut stream = dial::name(&proxy.0).await?;
     stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n").as_bytes()).await?;
     let (mut head, mut response) = (String::new(), stream.take(MAX_PROXY_BYTES));
     while !head.ends_with("\r\n\r\n") {

@@ -80,7 +80,7 @@ impl HttpsClient {
             None => request,
         };
         in_time(TIMEOUT, async {
-            let stream = TcpStream::connect((url.host(), url.port())).await?;
+            let stream = crate::dial::name((url.host(), url.port())).await?;
             self.exchange(stream, url, (request.header(ACCEPT, "application/json"), body), MAX_RESPONSE_BYTES).await
         })
         .await

@@ -5,6 +5,7 @@
 //! Guarantees: tenants choose the addresses, so direct connections go only to public ones and to those that the operator lists.
 //! Each fetch is limited in size and time, sends no credentials, and follows no redirects.
 
+pub mod dial;
 mod fetch;
 pub mod https;
 mod key_fetcher;

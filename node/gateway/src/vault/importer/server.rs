@@ -24,7 +24,6 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 
@@ -252,7 +251,7 @@ impl Server {
     }
 
     async fn connect(&self) -> io::Result<SendRequest<Body>> {
-        let stream = TcpStream::connect((self.url.host(), self.url.port())).await?;
+        let stream = keymesh_fetcher::dial::name((self.url.host(), self.url.port())).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return start(stream).await };
         let name = ServerName::try_from(self.url.host().to_owned()).map_err(io::Error::other)?;
