@@ -178,8 +178,8 @@ tests:
       - { series: 'keymesh_disk_free_bytes{job="keymesh",instance="n1"}', values: 4000000000-1000000x180 }
       - { series: 'keymesh_audit_forward_dropped_total{job="keymesh",instance="n1"}', values: 0+1x180 }
       - { series: 'keymesh_console_certificate_end_seconds{job="keymesh",instance="n1"}', values: 93600x180 }
-      - { series: 'keymesh_release_seconds_bucket{job="keymesh",instance="n1",le="0.05"}', values: 0+90x180 }
-      - { series: 'keymesh_release_seconds_bucket{job="keymesh",instance="n1",le="0.1"}', values: 0+100x180 }
+      - { series: 'keymesh_release_seconds_bucket{job="keymesh",instance="n1",le="0.5"}', values: 0+90x180 }
+      - { series: 'keymesh_release_seconds_bucket{job="keymesh",instance="n1",le="2"}', values: 0+100x180 }
       - { series: 'keymesh_release_seconds_bucket{job="keymesh",instance="n1",le="+Inf"}', values: 0+100x180 }
     alert_rule_test:
       - alertname: KeymeshNodeNeedsAttention
@@ -229,7 +229,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: n1 }
             exp_annotations:
-              summary: One release in a hundred takes more than 50 ms at n1; check its disk and load
+              summary: One release in a hundred takes more than 500 ms at n1; check its disk and load
               runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#releases-are-slow
 
   - name: what admins and operators have to do
@@ -239,6 +239,9 @@ tests:
       - { series: 'keymesh_build_info{job="keymesh",instance="n1",version="0.1.0",level="1"}', values: 1x320 }
       - { series: 'keymesh_build_info{job="keymesh",instance="n2",version="0.1.0",level="3"}', values: 1x320 }
       - { series: 'keymesh_halted_tenants{job="keymesh",instance="n1"}', values: 1x320 }
+      - { series: 'keymesh_pending_approvals{job="keymesh",instance="n1"}', values: 2x320 }
+      - series: keymesh_condition{job="keymesh",instance="n2",code="unforwarded-audit-records",severity="warning"}
+        values: 1x320
       # A week and a minute before the test.
       - { series: 'keymesh_backup_verified_timestamp_seconds{job="keymesh",instance="n1"}', values: -604860x320 }
       - { series: 'keymesh_recovery_drill_timestamp_seconds{job="keymesh",instance="n1"}', values: 0x320 }
@@ -323,6 +326,20 @@ tests:
             exp_annotations:
               summary: Leased keys still need a replaced root; see keymesh root replace --status
               runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
+      - alertname: KeymeshAuditNotForwarded
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keymesh, instance: n2 }
+            exp_annotations:
+              summary: A collector does not accept the audit records of n2
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#monitoring-has-gaps
+      - alertname: KeymeshApprovalsWait
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: Requests for keys wait for approvers (2); see keymesh inbox
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#one-machine-gets-no-key
       - alertname: KeymeshProposalsWait
         eval_time: 26h
         exp_alerts:

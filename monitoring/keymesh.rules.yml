@@ -62,14 +62,16 @@ groups:
           runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#the-disk-is-full
       - alert: KeymeshSlowReleases
         expr: >-
-          histogram_quantile(0.99, sum by (instance, le) (rate(keymesh_release_seconds_bucket{job="keymesh"}[5m]))) > 0.05
+          histogram_quantile(0.99, sum by (instance, le) (rate(keymesh_release_seconds_bucket{job="keymesh"}[5m]))) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One release in a hundred takes more than 50 ms at {{ $labels.instance }}; check its disk and load"
+          summary: "One release in a hundred takes more than 500 ms at {{ $labels.instance }}; check its disk and load"
           runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#releases-are-slow
       - alert: KeymeshAuditNotForwarded
-        expr: increase(keymesh_audit_forward_dropped_total{job="keymesh"}[10m]) > 0
+        expr: >-
+          increase(keymesh_audit_forward_dropped_total{job="keymesh"}[10m]) > 0
+          or max by (job, instance) (keymesh_condition{job="keymesh",code="unforwarded-audit-records"}) > 0
         labels: { severity: warning }
         annotations:
           summary: "A collector does not accept the audit records of {{ $labels.instance }}"
@@ -206,6 +208,14 @@ groups:
         annotations:
           summary: Leased keys still need a replaced root; see keymesh root replace --status
           runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
+      - alert: KeymeshApprovalsWait
+        expr: max(keymesh_pending_approvals{job="keymesh"}) > 0
+        for: 5m
+        keep_firing_for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests for keys wait for approvers ({{ $value }}); see keymesh inbox"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#one-machine-gets-no-key
       - alert: KeymeshProposalsWait
         expr: max(keymesh_pending_proposals{job="keymesh"}) > 0
         for: 1d

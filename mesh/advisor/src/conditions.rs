@@ -141,6 +141,8 @@ pub struct Surroundings {
     pub without_token: BTreeSet<NodeId>,
     /// Tenants for which a release on this node got no lease. Only nodes know that.
     pub without_lease: BTreeSet<TenantId>,
+    /// Tenants whose policies refused machines at this node that got the same keys before. Only nodes know that.
+    pub locked_out: BTreeSet<TenantId>,
     /// The levels of the software of nodes that answer, as far as they are known.
     pub levels: BTreeMap<NodeId, Level>,
     /// Nodes that answer but do nothing for the tenant that is checked, as far as that is known.
@@ -300,10 +302,12 @@ pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
 }
 
 /// Returns true if a condition says whether a tenant's machines get keys now, and follows from its document and the nodes that
-/// answer. A missed lease is left out, because a single one says little about the next.
+/// answer. Missed leases and refusals are left out, because a single one says little about the next.
 pub fn decides_releases(condition: &Condition) -> bool {
     let decides = condition.stops.is_some() || condition.code == list::NO_ROOT;
-    decides && matches!(condition.check, Check::Tenant(_)) && condition.code != list::NO_LEASE
+    decides
+        && matches!(condition.check, Check::Tenant(_))
+        && ![list::NO_LEASE, list::LOCKED_OUT].contains(&condition.code)
 }
 
 /// Returns the conditions of a tenant that [decide about its releases](decides_releases).

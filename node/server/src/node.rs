@@ -15,6 +15,7 @@ pub mod document_query;
 pub mod ended_access;
 pub mod entries;
 pub mod health;
+pub mod lockouts;
 pub mod metrics;
 pub mod peers;
 pub mod receipts;
@@ -384,6 +385,7 @@ impl Node {
                 let tenants = view.tenants.values().map(|held| held.tenant());
                 tenants.map(|tenant| awaiting_decision(&tenant.pending, &tenant.admins)).sum()
             },
+            waiting_approvals: self.waiting.count(now.boot),
             ending_certificates: self.health.ending_certificates(),
             ending_clients: self.health.ending_clients.load(Ordering::Relaxed),
             halted_tenants: self.health.halted_tenants(),

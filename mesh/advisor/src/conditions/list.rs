@@ -22,6 +22,7 @@ pub const SUSPENDED_CUSTODY: &str = "suspended-custody";
 pub const NO_LESSEE: &str = "no-lessee";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
+pub const LOCKED_OUT: &str = "locked-out-machines";
 pub const NO_ROOT: &str = "no-root";
 
 /// The codes of the conditions that `/healthz` showed at level 3. This list never grows.
@@ -124,6 +125,12 @@ pub static CONDITIONS: &[Condition] = &[
         )
         .after(10)
         .stops(Stops::Part),
+    Condition::new(LOCKED_OUT, Critical, Check::Tenant(tenant::locked_out))
+        .says("its policies refuse machines that got the same keys before")
+        .remedy("`keymesh why --tenant TENANT` names the policy; if the refusals are intended, revoke or stop these machines")
+        .after(10)
+        .stops(Stops::Part)
+        .without_limit(),
     // The next failure stops machines, locks out admins or destroys keys.
     Condition::new("lost-store", Warning, Check::Node(node::lost_store))
         .says("its store was deleted or replaced while it ran")
@@ -281,7 +288,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("its audit records have had no copy on another node for 5 minutes")
         .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
-        .says("a collector did not accept audit records in the last ten minutes")
+        .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
         .remedy("check the collector in the section `[forward]` of its `node.toml`")
         .without_limit(),
     // A date in the next weeks stops something.

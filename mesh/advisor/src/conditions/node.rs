@@ -44,7 +44,7 @@ pub struct NodeFacts {
     pub events: usize,
     /// Other nodes whose clocks differ from its own, with the difference in milliseconds.
     pub clocks: Vec<(String, i64)>,
-    /// True if a collector did not accept audit records in the last ten minutes.
+    /// True if a collector is unavailable, or rejected audit records in the last ten minutes.
     pub drops_forwarded: bool,
     /// The end of the web console's certificate, if it ends soon and an operator has to replace it.
     pub console_certificate_end: Option<WallTime>,

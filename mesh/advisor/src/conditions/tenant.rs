@@ -83,6 +83,10 @@ pub(super) fn conflicting_policies(tenant: &TenantState, _: &Surroundings) -> Op
     some_of(conflicts.map(|(scope, _)| scope_path(tenant, scope)).collect())
 }
 
+pub(super) fn locked_out(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    around.locked_out.contains(&tenant.tenant).then(String::new)
+}
+
 pub(super) fn outdated_nodes(tenant: &TenantState, around: &Surroundings) -> Option<String> {
     let outdated: Vec<&NodeId> = tenant.nodes.keys().filter(|node| around.is_too_old(tenant, node)).collect();
     (!outdated.is_empty()).then(|| around.name_all(outdated))

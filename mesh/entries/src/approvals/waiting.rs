@@ -87,6 +87,12 @@ impl WaitingReleases {
         here.map(|((_, agent, key), at)| ReceivedEntry { agent: *agent, key: *key, time: at.wall }).collect()
     }
 
+    /// Returns the number of requests that agents still repeat.
+    pub fn count(&self, now: BootTime) -> usize {
+        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.values().filter(|waits| now.since(waits.last.boot) <= MAX_PAUSE).count()
+    }
+
     /// Returns the waiting requests of a tenant for the keys that `sees` accepts.
     pub fn of(&self, tenant: TenantId, sees: impl Fn(&KeyId) -> bool, now: BootTime) -> Vec<AwaitedEntry> {
         let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);

@@ -81,7 +81,7 @@ pub struct DrillEntry {
 
 impl SummaryQuery {
     pub fn new(around: &Surroundings, waiting: BTreeSet<(PrincipalId, String)>) -> Self {
-        // Only conditions of the mesh read the reasons, and only nodes know which tenants lack leases.
+        // Only conditions of the mesh read the reasons, and only nodes know of missed leases and refusals.
         let Surroundings {
             now,
             up,
@@ -92,6 +92,7 @@ impl SummaryQuery {
             hindered,
             reasons: _,
             without_lease: _,
+            locked_out: _,
         } = around.clone();
         Self { now, up, names, without_share, without_token, levels, hindered, waiting, fleets: false }
     }

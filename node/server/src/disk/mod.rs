@@ -45,6 +45,7 @@ pub mod redb_store;
 mod salvage;
 pub mod slots;
 pub mod space;
+pub mod stopwatch;
 pub mod store;
 mod store_file;
 

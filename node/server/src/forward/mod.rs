@@ -1,31 +1,38 @@
 //! Forwards copies of audit records to collectors: a syslog server (`syslog`) or an OpenTelemetry collector
 //! (`otlp`).
 //!
-//! Guarantees: a release never waits for a collector. Up to `MAX_WAITING` copies wait for a slow collector; further ones
-//! are dropped. The number of dropped copies is logged, and sent to the collector as soon as it accepts records again.
-//! Each collector has its own queue, so none waits for another.
+//! Guarantees: a release never waits for a collector, and no collector waits for another. Records are read from the audit log, so
+//! a collector gets those that it missed, even after a restart (`progress`). Records that it rejects or that have left the log are
+//! counted, and it gets a notice of them.
 //!
 //! The audit log remains the authoritative record. Events contain the numbers of their records, so that gaps are
 //! visible.
 
 mod otlp;
+mod outage;
+mod progress;
 mod sent;
 mod syslog;
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keymesh_wire::audit::AuditRecord;
-use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use self::outage::Outage;
+use self::progress::Progress;
 use crate::config::Forward;
 use crate::node::metrics::Metrics;
 
-/// Maximum number of waiting copies: at most some tens of megabytes, normally five.
-const MAX_WAITING: usize = 10_000;
+/// Maximum number of records that are read from the log at once.
+const READ_RECORDS: usize = 1024;
+/// Pause after the newest record, so that a busy node reads many at once.
+const READ_PAUSE: Duration = Duration::from_millis(20);
 /// Time limit for connecting, and for sending one message or request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the first failure. It doubles with each further one, up to [`MAX_RETRY_DELAY`].
@@ -100,25 +107,31 @@ impl DropCounter {
     }
 }
 
-/// Passes copies of records to all collectors. Never waits.
-#[derive(Debug, Default)]
-pub struct Forwarders(Vec<Forwarder>);
+/// The source of the records.
+pub trait Log: Sync {
+    /// Returns at most `most` durable records after a number, with their numbers, oldest first.
+    fn read(&self, after: u64, most: usize) -> impl Future<Output = Vec<(u64, AuditRecord)>> + Send;
+}
 
+/// Wakes the forwarding to all collectors, and shows whether it works. Never waits.
 #[derive(Debug)]
-struct Forwarder {
-    queue: mpsc::Sender<(u64, AuditRecord)>,
-    losses: Arc<DropCounter>,
+pub struct Forwarders {
+    /// The number of the newest durable record.
+    head: watch::Sender<u64>,
+    outages: Vec<Arc<Outage>>,
 }
 
 impl Forwarders {
-    /// Queues a copy of record number `sequence` for each collector whose queue has space.
-    pub fn offer(&self, sequence: u64, record: &AuditRecord) {
-        for forwarder in &self.0 {
-            match forwarder.queue.try_reserve() {
-                Ok(place) => place.send((sequence, record.clone())),
-                Err(_) => forwarder.losses.add(1, sequence, sequence),
-            }
+    /// Announces that a record is durable.
+    pub fn announce(&self, sequence: u64) {
+        if !self.outages.is_empty() {
+            self.head.send_modify(|head| *head = sequence.max(*head));
         }
+    }
+
+    /// Returns true if a collector has been unavailable for longer than a restart takes.
+    pub fn has_outage(&self) -> bool {
+        self.outages.iter().any(|outage| outage.is_lasting(Instant::now()))
     }
 }
 
@@ -179,6 +192,22 @@ impl Destination {
         }
     }
 
+    /// Returns the name of the file with its [`Progress`].
+    fn file_name(&self) -> &'static str {
+        match self {
+            Self::Syslog(_) => "syslog.forwarded",
+            Self::Otlp(_) => "otlp.forwarded",
+        }
+    }
+
+    /// Returns the number of the oldest record that was sent, but has to be sent again.
+    fn oldest_lost(&self) -> Option<u64> {
+        match self {
+            Self::Syslog(sender) => sender.oldest_lost(),
+            Self::Otlp(_) => None,
+        }
+    }
+
     async fn send(&mut self, parcels: &[ForwardItem]) -> Result<(), Failure> {
         match self {
             Self::Syslog(sender) => Ok(sender.send(parcels).await?),
@@ -201,53 +230,93 @@ async fn within<T, E: From<io::Error>>(work: impl Future<Output = Result<T, E>>)
     timeout(TIMEOUT, work).await.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
-/// Sends the copies to one collector.
+/// Sends the records to one collector.
 #[derive(Debug)]
 pub struct Forwarding {
     way: Destination,
     node: String,
-    queue: mpsc::Receiver<(u64, AuditRecord)>,
+    head: watch::Receiver<u64>,
+    /// The number of the last record that was sent.
+    sent: u64,
+    progress: Progress,
+    outage: Arc<Outage>,
     losses: Arc<DropCounter>,
     metrics: Arc<Metrics>,
 }
 
-/// Creates a queue for each configured collector, and returns both ends. `node` is this node's name.
-pub fn begin(to: &Forward, node: &str, metrics: &Arc<Metrics>) -> (Forwarders, Vec<Forwarding>) {
+/// Prepares the forwarding to each configured collector. `node` is this node's name, and `dir` its data directory. A new collector
+/// gets the records after `head`.
+pub fn begin(to: &Forward, node: &str, metrics: &Arc<Metrics>, dir: &Path, head: u64) -> (Forwarders, Vec<Forwarding>) {
     let losses = || Arc::new(DropCounter { dropped: Mutex::default(), metrics: metrics.clone() });
     let syslog = to.syslog.clone().map(|to| {
         let losses = losses();
         (Destination::Syslog(syslog::Sender::new(to, node.to_owned(), losses.clone())), losses)
     });
     let otlp = to.otlp.clone().map(|to| (Destination::Otlp(otlp::Sender::new(to, node.to_owned())), losses()));
-    let way = |(way, losses): (Destination, Arc<DropCounter>)| {
-        let (sender, queue) = mpsc::channel(MAX_WAITING);
-        let forwarder = Forwarder { queue: sender, losses: losses.clone() };
-        (forwarder, Forwarding { way, node: node.to_owned(), queue, losses, metrics: metrics.clone() })
+    let announced = watch::Sender::new(head);
+    let forwarding = |(way, losses): (Destination, Arc<DropCounter>)| {
+        let (progress, sent) = Progress::open(dir.join(way.file_name()), head);
+        let (node, head, outage, metrics) = (node.to_owned(), announced.subscribe(), Arc::default(), metrics.clone());
+        Forwarding { way, node, head, sent, progress, outage, losses, metrics }
     };
-    let (forwarders, forwarding) = [syslog, otlp].into_iter().flatten().map(way).unzip();
-    (Forwarders(forwarders), forwarding)
+    let all: Vec<Forwarding> = [syslog, otlp].into_iter().flatten().map(forwarding).collect();
+    (Forwarders { head: announced, outages: all.iter().map(|one| one.outage.clone()).collect() }, all)
 }
 
 impl Forwarding {
-    /// Sends copies until the node ends.
-    pub async fn run(mut self) {
-        let (mut records, at_once) = (Vec::new(), self.way.at_once());
+    /// Sends records until the node ends.
+    pub async fn run(mut self, log: impl Log) {
         loop {
-            tokio::select! {
-                received = self.queue.recv_many(&mut records, at_once) => if received == 0 { break },
-                // Without a new record, only send again what may be lost. A collector may need some time to come back.
-                () = self.way.interrupted() => sleep(FIRST_RETRY_DELAY).await,
+            if *self.head.borrow() > self.sent {
+                self.send_new(&log).await;
             }
-            let parcels: Vec<ForwardItem> =
-                records.drain(..).map(|(sequence, record)| ForwardItem::Record(sequence, record)).collect();
-            self.deliver(&parcels).await;
             if let Some(dropped) = self.losses.take() {
                 tracing::warn!(to = self.way.server(), "{}", dropped.describe(&self.node));
                 self.deliver(&[ForwardItem::Dropped(dropped)]).await;
             }
+            let sent = self.sent;
+            tokio::select! {
+                biased;
+                // Without a new record, only send again what may be lost. A collector may need some time to come back.
+                () = self.way.interrupted() => {
+                    self.wait_after_failure(FIRST_RETRY_DELAY).await;
+                    self.deliver(&[]).await;
+                }
+                () = self.progress.due(sent) => self.save_progress().await,
+                true = async { self.head.wait_for(|head| *head > sent).await.is_ok() } => {}
+            }
         }
-        // The node is stopping, and its critical tasks must not end before it does.
-        std::future::pending().await
+    }
+
+    async fn send_new(&mut self, log: &impl Log) {
+        let records = log.read(self.sent, READ_RECORDS).await;
+        if records.is_empty() {
+            // The log cannot be read, which its own checks report.
+            return self.wait_after_failure(TIMEOUT).await;
+        }
+        let (mut items, mut previous) = (Vec::new(), self.sent);
+        for (sequence, record) in records {
+            self.losses.add(sequence - previous - 1, previous + 1, sequence - 1);
+            items.push(ForwardItem::Record(sequence, record));
+            previous = sequence;
+        }
+        for parcels in items.chunks(self.way.at_once()) {
+            self.deliver(parcels).await;
+            self.sent = parcels.last().and_then(ForwardItem::number).unwrap_or(self.sent);
+        }
+        if items.len() < READ_RECORDS {
+            sleep(READ_PAUSE).await;
+        }
+    }
+
+    async fn save_progress(&mut self) {
+        self.progress.save(self.way.oldest_lost().map_or(self.sent, |lost| lost.saturating_sub(1))).await;
+    }
+
+    async fn wait_after_failure(&mut self, pause: Duration) {
+        self.outage.note_failure(Instant::now(), pause);
+        self.save_progress().await;
+        sleep(pause).await;
     }
 
     /// Sends items until the collector accepts or rejects them, however long that takes.
@@ -280,7 +349,8 @@ impl Forwarding {
                 let to = self.way.server();
                 tracing::warn!(to, %error, "cannot forward audit records; retrying, and releases continue");
             }
-            sleep(wait.map_or(pause, |wait| wait.clamp(FIRST_RETRY_DELAY, MAX_REQUESTED_DELAY))).await;
+            self.wait_after_failure(wait.map_or(pause, |wait| wait.clamp(FIRST_RETRY_DELAY, MAX_REQUESTED_DELAY)))
+                .await;
             pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
     }

@@ -12,11 +12,11 @@ use axum::http::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER};
 use axum::http::{Request, StatusCode};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use keymesh_fetcher::dial;
 use keymesh_mesh::evidence::rfc3339;
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::time::WallTime;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
 use super::{Failure, ForwardItem, MONTHS};
 use crate::clock;
@@ -46,7 +46,7 @@ impl Sender {
 
     pub(super) async fn send(&self, parcels: &[ForwardItem]) -> Result<(), Failure> {
         let body = export(parcels, &self.node, clock::wall()).to_string();
-        let stream = TcpStream::connect(&self.to.server).await?;
+        let stream = dial::name(&self.to.server).await?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         let request = Request::post(format!("{}/v1/logs", self.to.path))
             .header(HOST, &self.to.server)

@@ -6,8 +6,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::{DropCounter, MAX_WAITING};
+use super::DropCounter;
 
+/// Maximum number of messages that are kept: at most some tens of megabytes, normally five.
+pub(super) const MAX_KEPT: usize = 10_000;
 /// Time for which a message is kept. A connection whose peer confirms nothing for half of it is abandoned.
 pub(super) const MESSAGE_LIFETIME: Duration = Duration::from_secs(20);
 
@@ -37,13 +39,13 @@ impl Messages {
         while let Some(first) = self.sent.front().filter(|first| at - first.at > MESSAGE_LIFETIME) {
             self.forgotten.extend(first.sequence);
             // No operating system buffers more than this for one connection.
-            if self.forgotten.len() > MAX_WAITING {
+            if self.forgotten.len() > MAX_KEPT {
                 self.forgotten.pop_front();
             }
             self.sent.pop_front();
         }
         self.sent.push_back(Sent { at, sequence, text: Some(text) });
-        if let Some(crowded) = self.sent.len().checked_sub(MAX_WAITING + 1) {
+        if let Some(crowded) = self.sent.len().checked_sub(MAX_KEPT + 1) {
             self.sent[crowded].text = None;
         }
     }
@@ -51,6 +53,11 @@ impl Messages {
     /// Returns the next message to send again. It stays until [`Messages::next_was_sent`] is called.
     pub(super) fn next(&self) -> Option<&str> {
         self.again.front().map(|(_, text)| text.as_str())
+    }
+
+    /// Returns the number of the oldest record to send again.
+    pub(super) fn oldest_lost(&self) -> Option<u64> {
+        self.again.iter().find_map(|(sequence, _)| *sequence)
     }
 
     /// Marks the next message as sent again.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use keymesh_fetcher::dial;
 use keymesh_mesh::evidence::rfc3339;
 use keymesh_wire::audit::Outcome;
 use keymesh_wire::time::WallTime;
@@ -47,13 +48,15 @@ pub(super) struct Sender {
     pub(super) to: Syslog,
     node: String,
     connection: Option<Connection>,
+    /// The number of connections that were lost. Each time, datagrams go to the next address of the server's name.
+    lost: usize,
     messages: Messages,
     losses: Arc<DropCounter>,
 }
 
 impl Sender {
     pub(super) fn new(to: Syslog, node: String, losses: Arc<DropCounter>) -> Self {
-        Self { to, node, connection: None, messages: Messages::default(), losses }
+        Self { to, node, connection: None, lost: 0, messages: Messages::default(), losses }
     }
 
     /// Sends what the last connection may have lost, then these items.
@@ -73,6 +76,11 @@ impl Sender {
         Ok(())
     }
 
+    /// Returns the number of the oldest record that has to be sent again.
+    pub(super) fn oldest_lost(&self) -> Option<u64> {
+        self.messages.oldest_lost()
+    }
+
     /// Returns when messages have to be sent again because their connection ended. Can be cancelled.
     pub(super) async fn interrupted(&mut self) {
         if let Some(connection) = &self.connection {
@@ -87,7 +95,7 @@ impl Sender {
     async fn write(&mut self, text: &str) -> io::Result<()> {
         let connection = match self.connection.take().filter(|connection| !connection.is_outdated()) {
             Some(connection) => connection,
-            None => within(Connection::open(&self.to)).await?,
+            None => within(Connection::open(&self.to, self.lost)).await?,
         };
         // A connection that is abandoned within a message is not used again, because the server would take the next
         // message for the rest.
@@ -104,7 +112,7 @@ impl Sender {
     }
 
     fn lose(&mut self, end: &io::Error) {
-        self.connection = None;
+        (self.connection, self.lost) = (None, self.lost + 1);
         let window = match (end.kind(), &self.to) {
             // A broken pipe means that the collector had closed the connection before.
             (io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe, _) | (_, Syslog::Udp(_)) => NETWORK_DELAY,
@@ -167,11 +175,12 @@ enum Connection {
 }
 
 impl Connection {
-    async fn open(to: &Syslog) -> io::Result<Self> {
+    async fn open(to: &Syslog, skipped: usize) -> io::Result<Self> {
         match to {
             Syslog::Udp(server) => {
                 let mut failed = io::Error::from(io::ErrorKind::NotFound);
-                for address in lookup_host(server).await? {
+                let addresses = Vec::from_iter(lookup_host(server).await?);
+                for &address in addresses.iter().cycle().skip(skipped % addresses.len().max(1)).take(addresses.len()) {
                     let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
                     let socket = UdpSocket::bind(any).await?;
                     match socket.connect(address).await {
@@ -182,7 +191,7 @@ impl Connection {
                 Err(failed)
             }
             Syslog::Tcp(server) => {
-                let stream = TcpStream::connect(server).await?;
+                let stream = dial::name(server).await?;
                 // Messages that the peer's system does not confirm within this time are still stored here.
                 SockRef::from(&stream).set_tcp_user_timeout(Some(MESSAGE_LIFETIME / 2))?;
                 Ok(Self::Tcp(stream))

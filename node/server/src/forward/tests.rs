@@ -8,6 +8,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixDatagram};
 
+use super::sent::MAX_KEPT;
 use super::*;
 use crate::config::Syslog;
 
@@ -19,10 +20,35 @@ fn record() -> AuditRecord {
     AuditRecord::new(AuditKind::Release, Outcome::Refused, WallTime(0), node, request)
 }
 
-/// Returns the forwarder for one collector, and the end that accepts records.
-fn one(to: &Forward, metrics: &Arc<Metrics>) -> (Forwarders, Forwarding) {
-    let (outlets, mut forwarding) = begin(to, "n1", metrics);
-    (outlets, forwarding.pop().expect("a collector"))
+type Records = Arc<Mutex<Vec<(u64, AuditRecord)>>>;
+
+impl Log for Records {
+    async fn read(&self, after: u64, most: usize) -> Vec<(u64, AuditRecord)> {
+        self.lock().expect("no panic").iter().filter(|(sequence, _)| *sequence > after).take(most).cloned().collect()
+    }
+}
+
+/// A node with one collector.
+struct TestNode {
+    dir: tempfile::TempDir,
+    records: Records,
+    forwarders: Forwarders,
+}
+
+impl TestNode {
+    /// Appends a record to the log.
+    fn offer(&self, sequence: u64, record: &AuditRecord) {
+        self.records.lock().expect("no panic").push((sequence, record.clone()));
+        self.forwarders.announce(sequence);
+    }
+}
+
+/// Returns a node with an empty log, and the task that forwards its records.
+fn one(to: &Forward, metrics: &Arc<Metrics>) -> (TestNode, impl Future<Output = ()> + use<>) {
+    let (dir, records) = (tempfile::tempdir().expect("a folder"), Records::default());
+    let (forwarders, mut forwarding) = begin(to, "n1", metrics, dir.path(), 0);
+    let task = forwarding.pop().expect("a collector").run(records.clone());
+    (TestNode { dir, records, forwarders }, task)
 }
 
 fn syslog(to: Syslog) -> Forward {
@@ -30,19 +56,44 @@ fn syslog(to: Syslog) -> Forward {
 }
 
 #[tokio::test]
-async fn records_beyond_the_queue_are_dropped_and_reported() {
+async fn a_collector_gets_the_records_that_it_missed_before_a_restart() {
+    let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let to = syslog(Syslog::Tcp(server.local_addr().expect("an address").to_string()));
+    let (node, forwarding) = one(&to, &Arc::default());
+    node.offer(1, &record());
+    let task = tokio::spawn(forwarding);
+    let mut first = accept(&server).await;
+    assert_eq!(numbers(&mut first, 1).await, [1]);
+    let is_saved = || std::fs::read(node.dir.path().join("syslog.forwarded")).is_ok_and(|text| text == b"1\n");
+    let saved = async {
+        while !is_saved() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, saved).await.expect("in time");
+    task.abort();
+
+    let last = 2 * READ_RECORDS as u64;
+    (2..=last).for_each(|sequence| node.offer(sequence, &record()));
+    let (_forwarders, mut forwarding) = begin(&to, "n1", &Arc::default(), node.dir.path(), last);
+    let task = tokio::spawn(forwarding.remove(0).run(node.records.clone()));
+    assert_eq!(numbers(&mut accept(&server).await, last).await, Vec::from_iter(2..=last));
+    task.abort();
+}
+
+#[tokio::test]
+async fn records_that_left_the_log_are_reported() {
     let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let to = syslog(Syslog::Tcp(server.local_addr().expect("an address").to_string()));
     let metrics = Arc::new(Metrics::default());
     let (outlets, forwarding) = one(&to, &metrics);
-    for sequence in 1..=MAX_WAITING as u64 + 3 {
-        outlets.offer(sequence, &record());
-    }
-    assert_eq!(metrics.forward_dropped.load(Ordering::Relaxed), 3);
-    let task = tokio::spawn(forwarding.run());
+    [1, 5].into_iter().for_each(|sequence| outlets.offer(sequence, &record()));
+    let task = tokio::spawn(forwarding);
     let (mut stream, _) = server.accept().await.expect("it connects");
-    let mut bytes = vec![0; 8000];
-    stream.read_exact(&mut bytes).await.expect("messages");
+    let mut bytes = Vec::new();
+    while !bytes.ends_with(b"log of n1") {
+        timeout(PATIENCE, stream.read_buf(&mut bytes)).await.expect("in time").expect("messages");
+    }
     let text = String::from_utf8(bytes).expect("text");
     let (length, rest) = text.split_once(' ').expect("a length first");
     let (first, rest) = rest.split_at(length.parse().expect("a number"));
@@ -50,7 +101,8 @@ async fn records_beyond_the_queue_are_dropped_and_reported() {
     let event = first.split_once(" audit - ").expect("the event last").1;
     let event: Value = serde_json::from_str(event).expect("JSON");
     assert_eq!(event["metadata"]["sequence"], 1);
-    assert!(rest.contains("10001") && rest.contains("10003"), "the missing records are named: {rest}");
+    assert!(rest.contains("between number 2 and 4"), "the missing records are named: {rest}");
+    assert_eq!(metrics.forward_dropped.load(Ordering::Relaxed), 3);
     task.abort();
 }
 
@@ -59,7 +111,7 @@ async fn datagrams_reach_a_server_that_starts_later() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("log");
     let (outlets, forwarding) = one(&syslog(Syslog::Unix(path.clone())), &Arc::default());
-    let task = tokio::spawn(forwarding.run());
+    let task = tokio::spawn(forwarding);
     outlets.offer(7, &record());
     sleep(Duration::from_millis(100)).await;
     let server = UnixDatagram::bind(&path).expect("a socket");
@@ -98,7 +150,7 @@ async fn a_collector_that_restarts_or_closes_idle_connections_gets_every_record_
     let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = server.local_addr().expect("an address");
     let (outlets, forwarding) = one(&syslog(Syslog::Tcp(address.to_string())), &Arc::default());
-    let task = tokio::spawn(forwarding.run());
+    let task = tokio::spawn(forwarding);
     outlets.offer(1, &record());
     let mut first = accept(&server).await;
     assert_eq!(numbers(&mut first, 1).await, [1]);
@@ -128,7 +180,7 @@ async fn messages_that_a_collector_did_not_read_are_sent_again() {
     let to = syslog(Syslog::Tcp(server.local_addr().expect("an address").to_string()));
     let metrics = Arc::new(Metrics::default());
     let (outlets, forwarding) = one(&to, &metrics);
-    let task = tokio::spawn(forwarding.run());
+    let task = tokio::spawn(forwarding);
     outlets.offer(1, &record());
     // The connection ends with the message unread.
     let unread = accept(&server).await;
@@ -136,11 +188,11 @@ async fn messages_that_a_collector_did_not_read_are_sent_again() {
     drop(unread);
     // This one accepts messages until its buffers are full.
     let hangs = accept(&server).await;
-    for sequence in 2..=MAX_WAITING as u64 {
+    for sequence in 2..=MAX_KEPT as u64 {
         outlets.offer(sequence, &record());
     }
     let mut reads = accept(&server).await;
-    assert_eq!(numbers(&mut reads, MAX_WAITING as u64).await, (1..=MAX_WAITING as u64).collect::<Vec<_>>());
+    assert_eq!(numbers(&mut reads, MAX_KEPT as u64).await, (1..=MAX_KEPT as u64).collect::<Vec<_>>());
     assert_eq!(metrics.forward_dropped.load(Ordering::Relaxed), 0);
     drop(hangs);
     task.abort();
@@ -152,7 +204,7 @@ async fn undelivered_datagrams_are_sent_again_and_are_short() {
     let address = server.local_addr().expect("an address");
     drop(server);
     let (outlets, forwarding) = one(&syslog(Syslog::Udp(address.to_string())), &Arc::default());
-    let task = tokio::spawn(forwarding.run());
+    let task = tokio::spawn(forwarding);
     let mut long = record();
     (long.custodians, long.reason) = (vec![long.node; 30], Some("why".repeat(100)));
     outlets.offer(1, &long);
@@ -195,7 +247,7 @@ async fn a_busy_collector_gets_the_records_again_and_learns_what_it_rejected() {
     let (outlets, forwarding) = one(&Forward { syslog: None, otlp: Some(otlp) }, &metrics);
     outlets.offer(1, &record());
     outlets.offer(2, &record());
-    let task = tokio::spawn(forwarding.run());
+    let task = tokio::spawn(forwarding);
     let (head, busy) = answer(&server, "503 Service Unavailable", "").await;
     assert!(head.starts_with("POST /base/v1/logs HTTP/1.1") && head.contains("application/json"), "{head}");
     let (_, again) = answer(&server, "200 OK", "{}").await;
@@ -220,7 +272,7 @@ async fn one_rejected_record_of_a_batch_counts_once() {
     let metrics = Arc::new(Metrics::default());
     let (outlets, forwarding) = one(&Forward { syslog: None, otlp: Some(otlp) }, &metrics);
     (1..=5).for_each(|sequence| outlets.offer(sequence, &record()));
-    let task = tokio::spawn(forwarding.run());
+    let task = tokio::spawn(forwarding);
     let partly = "{\"partialSuccess\":{\"rejectedLogRecords\":\"1\",\"errorMessage\":\"too old\"}}";
     assert_eq!(answer(&server, "200 OK", partly).await.1.len(), 5);
     let (_, told) = answer(&server, "200 OK", "{}").await;

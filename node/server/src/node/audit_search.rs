@@ -27,6 +27,7 @@ use tokio::sync::Semaphore;
 
 use super::{Node, unavailable};
 use crate::disk::audit_log::index::{Index, IndexQuery, SearchKeys};
+use crate::forward;
 
 /// Maximum number of audit records in a response. Clients request the next ones with `after`.
 const PAGE: usize = 10_000;
@@ -115,6 +116,16 @@ impl Node {
             records
         };
         self.audit_search.ask(read).await
+    }
+}
+
+impl forward::Log for Arc<Node> {
+    async fn read(&self, after: u64, most: usize) -> Vec<(u64, AuditRecord)> {
+        let records = self.records_to_copy(None, after, self.audit.head().seq, most).await.unwrap_or_default();
+        let decoded = |(sequence, record): (u64, Option<Outgoing>)| {
+            Some((sequence, codec::decode(&record?.copy.record, AuditRecord::LIMIT).ok()?))
+        };
+        records.into_iter().filter_map(decoded).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use keymesh_mesh::release::Recorded;
@@ -10,10 +11,15 @@ use keymesh_mesh::view::View;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::error::{Code, WireError};
 
+use super::lockouts::Lockouts;
 use super::metrics::Metrics;
 use crate::disk::audit_log::{Appended, AuditLog, Head, Records};
 use crate::disk::error::DiskError;
+use crate::disk::stopwatch::Stopwatch;
 use crate::forward::Forwarders;
+
+/// Age from which on an unfinished write means that the disk hangs. Agents wait no longer for an answer.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn lock(reason: &Mutex<Option<String>>) -> MutexGuard<'_, Option<String>> {
     reason.lock().unwrap_or_else(PoisonError::into_inner)
@@ -30,16 +36,26 @@ pub struct Auditor {
     held: Mutex<Option<String>>,
     /// Shows the levels of the tenants. Only the record of the node's start is written without one.
     view: ArcSwapOption<View>,
-    forwarders: Forwarders,
+    /// Measures the core's writes.
+    pub store_writes: Stopwatch,
+    pub forwarders: Forwarders,
+    pub lockouts: Lockouts,
     metrics: Arc<Metrics>,
 }
 
 impl Auditor {
-    /// Creates an auditor that writes records to `log` and passes copies of them to `forwarders`. The log is in `dir`, and
+    /// Creates an auditor that writes records to `log` and tells `forwarders` and `lockouts` of them. The log is in `dir`, and
     /// its chain starts with `log_id`.
-    pub fn new(log: AuditLog, dir: PathBuf, log_id: [u8; 32], forwarders: Forwarders, metrics: Arc<Metrics>) -> Self {
-        let view = ArcSwapOption::empty();
-        Self { log, dir, log_id, failing: Mutex::default(), held: Mutex::default(), view, forwarders, metrics }
+    pub fn new(
+        log: AuditLog,
+        dir: PathBuf,
+        log_id: [u8; 32],
+        forwarders: Forwarders,
+        lockouts: Lockouts,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let (failing, held, view, store_writes) = Default::default();
+        Self { log, dir, log_id, failing, held, view, store_writes, forwarders, lockouts, metrics }
     }
 
     /// Sets the view that determines the format of each tenant's records.
@@ -84,7 +100,7 @@ impl Auditor {
         record: &AuditRecord,
         written: impl Future<Output = Result<(Appended, T), DiskError>>,
     ) -> Result<(Recorded, T), WireError> {
-        if lock(&self.held).is_some() {
+        if lock(&self.held).is_some() || self.hanging_write().is_some() {
             return Err(WireError::new(
                 Code::Unavailable,
                 "this node cannot write its store and audit log at the moment; ask another",
@@ -112,7 +128,8 @@ impl Auditor {
         appended: Result<(Appended, T), DiskError>,
     ) -> Result<(Recorded, T), DiskError> {
         if let Ok((appended, _)) = &appended {
-            self.forwarders.offer(appended.seq, record);
+            self.forwarders.announce(appended.seq);
+            self.lockouts.note(record, || self.view.load_full());
         }
         let mut failing = lock(&self.failing);
         match appended {
@@ -148,12 +165,23 @@ impl Auditor {
         let changed =
             self.log.changed().map(|what| DiskError::AuditChanged { path: self.dir.clone(), what }.to_string());
         let stopped = changed.or_else(|| self.log.stopped());
-        stopped.or_else(|| lock(&self.held).clone()).or_else(|| lock(&self.failing).clone())
+        let hangs = || {
+            Some(format!(
+                "a write to its disk has not finished for {} s; check the disk",
+                self.hanging_write()?.as_secs()
+            ))
+        };
+        stopped.or_else(|| lock(&self.held).clone()).or_else(hangs).or_else(|| lock(&self.failing).clone())
     }
 
-    /// Returns true while the core waits for disk space.
+    /// Returns the age of the oldest unfinished write, if it is too old.
+    fn hanging_write(&self) -> Option<Duration> {
+        Some(self.log.writing_for().max(self.store_writes.elapsed())).filter(|age| *age > WRITE_TIMEOUT)
+    }
+
+    /// Returns true while the core waits for disk space, or for a disk that hangs.
     pub fn is_held(&self) -> bool {
-        lock(&self.held).is_some()
+        lock(&self.held).is_some() || self.store_writes.elapsed() > WRITE_TIMEOUT
     }
 
     /// Returns what other programs changed in the log's files since this node opened them, if anything. The log then
@@ -174,8 +202,10 @@ impl Auditor {
 
     /// Checks that the log's files are as this node wrote them.
     pub async fn check(&self) {
-        // `changed` returns the result.
-        let _ = self.log.check().await;
+        // `changed` returns the result. The caller also has to report a disk that hangs.
+        if self.hanging_write().is_none() {
+            let _ = tokio::time::timeout(WRITE_TIMEOUT, self.log.check()).await;
+        }
     }
 
     /// Returns why the log accepts no more records in this process, if it has stopped.

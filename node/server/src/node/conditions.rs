@@ -44,6 +44,7 @@ pub fn surroundings(node: &Node, view: &View) -> Surroundings {
         without_share: BTreeSet::new(),
         without_token: token_trouble(node).map(|_| node.me).into_iter().collect(),
         without_lease: node.health.missed_leases(clock::now().boot),
+        locked_out: node.audit.lockouts.tenants(view, clock::wall()),
     }
 }
 

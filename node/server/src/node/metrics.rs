@@ -80,7 +80,7 @@ pub struct Metrics {
     pub audit_appends: AtomicU64,
     /// Copies of audit records sent to collectors.
     pub forwarded: AtomicU64,
-    /// Copies that were dropped because a collector did not accept them.
+    /// Records that a collector rejected, or that left the log before it got them.
     pub forward_dropped: AtomicU64,
     /// Audit records that have a copy on another node.
     pub audit_copied: AtomicU64,
@@ -137,6 +137,8 @@ pub struct Gauges {
     pub missing_shares: usize,
     /// Number of proposals of tenants' admins that wait for endorsements.
     pub tenants_proposals: usize,
+    /// Number of requests for keys that wait for approvers.
+    pub waiting_approvals: usize,
     /// Number of trusted certificates that expire soon and have no successor.
     pub ending_certificates: usize,
     /// Number of gateway clients that stop working soon, or have stopped.
@@ -223,6 +225,8 @@ impl Metrics {
         one("keymesh_missing_shares", "gauge", help, gauges.missing_shares as u64);
         let proposals = read(&self.operators_proposals) + gauges.tenants_proposals as u64;
         one("keymesh_pending_proposals", "gauge", "Proposals that wait for endorsements.", proposals);
+        let help = "Requests for keys that wait for approvers: keymesh inbox.";
+        one("keymesh_pending_approvals", "gauge", help, gauges.waiting_approvals as u64);
         let help = "Trusted certificates that ended or end within 30 days, without a successor.";
         one("keymesh_evidence_certificates_ending", "gauge", help, gauges.ending_certificates as u64);
         let help = "Gateway clients whose certificate or registration ended or ends within 30 days.";

@@ -72,6 +72,7 @@ impl Node {
         caller: Option<&Caller>,
         allowance: &Allowance,
     ) -> Result<QuorumReleased, WireError> {
+        let started = Instant::now();
         self.ensure_serving()?;
         let QuorumRelease { request: envelope, ref without, quote } = asked;
         let request = open_request::<QuorumRequest>(&envelope, without, caller, |request| request.tenant)?;
@@ -115,6 +116,7 @@ impl Node {
             self.announce_receipt(&shown);
         }
         self.metrics.quorum_releases.fetch_add(1, Ordering::Relaxed);
+        self.metrics.release_time.observe(started.elapsed());
         Ok(answer)
     }
 

@@ -183,7 +183,7 @@ impl Core {
             });
             let started = Instant::now();
             let count = writes.len() as u64;
-            let written = write(disk, node, writes);
+            let written = node.audit.store_writes.measure(|| write(disk, node, writes));
             node.metrics.batches.fetch_add(1, Ordering::Relaxed);
             node.metrics.batch_writes.fetch_add(count, Ordering::Relaxed);
             node.metrics.batch_time.observe(started.elapsed());

@@ -204,7 +204,8 @@ fn facts(node: &Node, view: &View, around: &Surroundings, files: &Files, on_disk
         has_plain_key,
         events: node.reported_problems().len(),
         clocks: node.peers.all().iter().filter_map(differing_clock).collect(),
-        drops_forwarded: node.health.drops_forwarded(node.metrics.forward_dropped.load(Ordering::Relaxed)),
+        drops_forwarded: node.health.drops_forwarded(node.metrics.forward_dropped.load(Ordering::Relaxed))
+            || node.audit.forwarders.has_outage(),
         console_certificate_end: node
             .console
             .get()

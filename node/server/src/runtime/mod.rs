@@ -430,7 +430,7 @@ fn start_tasks(
         tasks.push(critical.spawn("hardware term", hardware::watch(node.clone(), token.clone())));
     }
     for forwarding in forwarding {
-        tasks.push(critical.spawn("forwarding of audit records", forwarding.run()));
+        tasks.push(critical.spawn("forwarding of audit records", forwarding.run(node.clone())));
     }
     if !config.hints.is_empty() {
         let roster = RosterFile::new(data.path().join("hints.roster"), config.mesh);

@@ -36,6 +36,7 @@ use crate::forward::{self, Forwarding};
 use crate::node::addresses::Addresses;
 use crate::node::auditor::Auditor;
 use crate::node::custodian::Custodian;
+use crate::node::lockouts::Lockouts;
 use crate::node::metrics::Metrics;
 use crate::node::record_copies::Keeper;
 use crate::node::warnings::Warning;
@@ -138,9 +139,10 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
              lost"
         );
     }
-    recall(&data.audit_dir(), id, &custodian.memory)?;
-    let (forwarders, forwarding) = forward::begin(&config.forward, &config.name, &metrics);
-    let audit = Auditor::new(log, data.audit_dir(), id, forwarders, metrics.clone());
+    let lockouts = Lockouts::default();
+    recall(&data.audit_dir(), id, &custodian.memory, &lockouts)?;
+    let (forwarders, forwarding) = forward::begin(&config.forward, &config.name, &metrics, data.path(), log.head().seq);
+    let audit = Auditor::new(log, data.audit_dir(), id, forwarders, lockouts, metrics.clone());
     let mut start = AuditRecord::new(
         AuditKind::Start,
         Outcome::Allowed,
@@ -272,11 +274,12 @@ fn read_shares(slots: &Slots, stored: &mut Stored, warnings: &mut Vec<Warning>) 
     Ok(())
 }
 
-fn recall(dir: &Path, id: [u8; 32], memory: &CustodianMemory) -> Result<(), DiskError> {
+fn recall(dir: &Path, id: [u8; 32], memory: &CustodianMemory, lockouts: &Lockouts) -> Result<(), DiskError> {
     let now = clock::wall();
     for record in Records::open(dir, id, None)? {
         if let Ok(record) = codec::decode::<AuditRecord>(&record?.payload, AuditRecord::LIMIT) {
             memory.load_record(&record, now);
+            lockouts.note(&record, || None);
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 mod admins;
 mod declared;
 mod new_disks;
+mod observed;
 mod promises;
 mod renewals;
 mod templates;

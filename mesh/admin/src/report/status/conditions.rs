@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::list::{NEWER_TENANTS, NOT_SERVING, REPORTED};
+use keymesh_advisor::conditions::list::{LOCKED_OUT, NEWER_TENANTS, NOT_SERVING, REPORTED};
 use keymesh_advisor::conditions::{
     Check, Condition, Finding, Hindrance, Releases, Severity, Stops, Subject, Surroundings, Survey, joined,
 };
@@ -172,6 +172,7 @@ pub fn surroundings(nodes: &[NodeReport], names: BTreeMap<NodeId, String>, now: 
             .map(|status| status.node)
             .collect(),
         without_lease: BTreeSet::new(),
+        locked_out: BTreeSet::new(),
         levels: statuses().map(|status| (status.node, status.level)).collect(),
         hindered: not_serving.map(|status| (status.node, Hindrance::NotServing)).collect(),
     }
@@ -259,7 +260,13 @@ pub fn releases(
         let leases = nodes.iter().filter_map(NodeReport::status).flat_map(|status| &status.leases);
         let leases: Option<Millis> = leases.filter(|lease| lease.tenant == *tenant).map(|lease| lease.remaining).max();
         let concerns = |finding: &&Finding| finding.subject.tenant().is_none_or(|about| about == *tenant);
-        let own = Releases::under(found.iter().filter(concerns).map(|finding| finding.condition), leases);
+        // Only the nodes that a machine asked know that it was refused.
+        let reported =
+            nodes.iter().filter_map(NodeReport::status).flat_map(|status| status.conditions.iter().flatten());
+        let refusals = reported.filter(|one| one.code == LOCKED_OUT && one.tenants.contains(tenant));
+        let refusals = refusals.filter_map(|one| Condition::with_code(&one.code));
+        let own =
+            Releases::under(found.iter().filter(concerns).map(|finding| finding.condition).chain(refusals), leases);
         // One node that releases the keys is enough.
         let holders = nodes.iter().filter_map(NodeReport::status).filter(|status| {
             status.documents.is_empty() || status.documents.iter().any(|held| held.document == (*tenant).into())
@@ -272,7 +279,9 @@ pub fn releases(
 
 /// Returns true if nodes can differ in a condition. All others follow from the documents.
 fn depends_on_node(condition: &Condition) -> bool {
-    condition.stops == Some(Stops::AfterLeases) || matches!(condition.check, Check::Node(_) | Check::Limit(_))
+    condition.stops == Some(Stops::AfterLeases)
+        || condition.code == LOCKED_OUT
+        || matches!(condition.check, Check::Node(_) | Check::Limit(_))
 }
 
 /// Returns whether machines get the keys of a tenant from this node. If the user has read the tenant, a node of an earlier

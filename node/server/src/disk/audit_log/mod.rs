@@ -18,6 +18,7 @@ mod writer;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use keymesh_wire::ids::{MeshId, NodeId};
 use sha2::{Digest, Sha256};
@@ -32,6 +33,7 @@ use super::error::DiskError;
 use super::files;
 use super::lock::DirLock;
 use super::presence::Present;
+use super::stopwatch::Stopwatch;
 
 /// Returns the id that starts the chain of a node's audit log. Readers of the log need it.
 pub fn log_id(mesh: &MeshId, node: &NodeId) -> [u8; 32] {
@@ -89,6 +91,7 @@ pub struct AuditLog {
     requests: Option<mpsc::Sender<Request>>,
     writer: Arc<Mutex<Writer>>,
     status: Arc<Mutex<WriterStatus>>,
+    stopwatch: Stopwatch,
     torn: Option<TornTail>,
     thread: Option<JoinHandle<()>>,
     dir: PathBuf,
@@ -127,7 +130,7 @@ impl AuditLog {
         files::make_dir(dir)?;
         let lock = DirLock::take(dir)?;
         let (writer, torn) = prepare(dir, options, opener)?;
-        let status = writer.status.clone();
+        let (status, stopwatch) = (writer.status.clone(), writer.stopwatch.clone());
         let writer = Arc::new(Mutex::new(writer));
         let (requests, queue) = mpsc::channel(options.queue.max(1));
         let shared = writer.clone();
@@ -136,7 +139,7 @@ impl AuditLog {
             .spawn(move || writer::run(&shared, queue))
             .map_err(DiskError::io(dir, "starting the writer's thread"))?;
         let (requests, thread, dir) = (Some(requests), Some(thread), dir.to_path_buf());
-        Ok(Self { requests, writer, status, torn, thread, dir, _lock: lock })
+        Ok(Self { requests, writer, status, stopwatch, torn, thread, dir, _lock: lock })
     }
 
     /// Appends a record and waits until it is on stable storage. Also waits while the queue is full.
@@ -205,6 +208,11 @@ impl AuditLog {
     /// Returns the number of syncs since the log was opened. Appends divided by syncs is the average batch size.
     pub fn syncs(&self) -> u64 {
         self.status().syncs
+    }
+
+    /// Returns the age of the unfinished write, or zero.
+    pub fn writing_for(&self) -> Duration {
+        self.stopwatch.elapsed()
     }
 
     /// Returns the reason if the log has stopped accepting records.
@@ -293,6 +301,7 @@ fn prepare(dir: &Path, options: &Options, mut opener: Opener) -> Result<(Writer,
         single_batches: QUIET_BATCHES,
         opener,
         status: Arc::new(Mutex::new(WriterStatus { head, stopped: None, changed: None, syncs: 0 })),
+        stopwatch: Stopwatch::default(),
         file,
         closed: closed.collect::<Result<_, _>>()?,
         head,

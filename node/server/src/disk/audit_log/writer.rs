@@ -27,6 +27,7 @@ use super::{Appended, Head, file_name};
 use crate::disk::error::{DiskError, is_disk_full};
 use crate::disk::files;
 use crate::disk::presence::Present;
+use crate::disk::stopwatch::Stopwatch;
 
 /// Bytes reserved at a time when there is not enough space for more.
 const SMALL_STEP: u64 = 64 << 10;
@@ -71,6 +72,7 @@ pub(super) struct Writer {
     pub(super) single_batches: u32,
     pub(super) opener: Opener,
     pub(super) status: Arc<Mutex<WriterStatus>>,
+    pub(super) stopwatch: Stopwatch,
     pub(super) file: Tail,
     /// The completed files, by number.
     pub(super) closed: BTreeMap<u32, Present>,
@@ -219,7 +221,7 @@ impl Writer {
         let result = match (changed, stopped) {
             (Some(what), _) => Err(Refusal::Changed(what)),
             (None, Some(what)) => Err(Refusal::Stop(what)),
-            (None, None) => self.write(&batch),
+            (None, None) => self.stopwatch.clone().measure(|| self.write(&batch)),
         };
         match &result {
             Ok(_) | Err(Refusal::Full(_)) => {}

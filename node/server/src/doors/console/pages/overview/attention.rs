@@ -1,6 +1,6 @@
 //! What needs attention in the tenant, on this node and in the mesh.
 
-use keymesh_advisor::conditions::list::NOT_SERVING;
+use keymesh_advisor::conditions::list::{LOCKED_OUT, NO_LEASE, NOT_SERVING};
 use keymesh_advisor::conditions::{self, Condition, Severity, Surroundings, joined};
 use keymesh_advisor::words::shorten_ids;
 use keymesh_entries::paths::keyring_path;
@@ -77,12 +77,13 @@ fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
         // The visitor sees a part of the tenant, from which nothing follows about the rest.
         return reported.map(|condition| (condition, condition.sentence.to_owned())).collect();
     }
-    let lacks_lease = reported.into_iter().any(|condition| condition.code == "no-lease");
+    let with = |code| reported.clone().filter(|condition| condition.code == code).map(|_| state.tenant).collect();
     let around = Surroundings {
         now: overview.now,
         up: overview.up.clone(),
         names: state.nodes.keys().map(|node| (*node, overview.name(node))).collect(),
-        without_lease: lacks_lease.then_some(state.tenant).into_iter().collect(),
+        without_lease: with(NO_LEASE),
+        locked_out: with(LOCKED_OUT),
         ..overview.around.clone()
     };
     let of_keys = overview.of_keys.iter().filter(|finding| finding.subject.tenant() == Some(state.tenant)).cloned();

@@ -1,0 +1,87 @@
+//! Health follows from what happens to machines, and a node that hangs counts as failed.
+
+use std::fs;
+use std::process::Command;
+
+use super::{Account, Scene, TEST, TIMEOUT, fails, ok};
+
+/// A library that lets a process wait in every sync while the file `$HANG` exists.
+const HANGING_DISK: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <stdlib.h>
+#include <unistd.h>
+#define HANGS(name) int name(int file) { \
+    while (!access(getenv("HANG"), F_OK)) usleep(20000); \
+    return ((int (*)(int)) dlsym(RTLD_NEXT, #name))(file); }
+HANGS(fsync)
+HANGS(fdatasync)
+"#;
+
+impl Scene {
+    /// Restarts a node on a disk that hangs while the file `hang` exists.
+    fn restart_on_faulty_disk(&self, node: usize) {
+        let net = &self.mesh.net;
+        fs::write(net.dir.join("hang.c"), HANGING_DISK).expect("written");
+        let compile = ["-shared", "-fPIC", "-o", &format!("hang-{node}.so"), "hang.c", "-ldl"];
+        assert!(Command::new("cc").args(compile).current_dir(&net.dir).status().expect("a C compiler").success());
+        net.stop(&[node], TIMEOUT);
+        let line = format!("HANG='{0}/hang' LD_PRELOAD='{0}/hang-{node}.so' exec \"$@\"", net.dir.display());
+        net.start_by(node, &line).expect("started");
+        net.wait_connected(&net.all(), TIMEOUT).expect("connected");
+    }
+
+    /// Waits until `keymesh status` begins with this answer, and returns its text.
+    fn until_status(&self, answer: &str) -> String {
+        let (net, mut text) = (&self.mesh.net, String::new());
+        let waited = net.wait(answer, TIMEOUT, || {
+            text = net.status_text()?;
+            Ok(if text.starts_with(answer) { Ok(()) } else { Err(text.clone()) })
+        });
+        waited.expect(answer);
+        text
+    }
+}
+
+#[test]
+fn nodes_whose_disks_hang_do_not_count_as_serving() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (net, machine) = (&scene.mesh.net, scene.start(1));
+    [0, 1].into_iter().for_each(|node| scene.restart_on_faulty_disk(node));
+    ok(&machine, &format!("--wait 1m {}", scene.join("data.img")));
+
+    fs::write(net.dir.join("hang"), "").expect("written");
+    let reported = net.wait("two nodes that report their disks", TIMEOUT, || {
+        let opened = machine.agent.run(format!("--wait 4s {TEST}").split_whitespace())?;
+        assert!(!opened.succeeded(), "no key leaves without its record (I7)");
+        let health = [net.nodes[0].health()?, net.nodes[1].health()?];
+        let is_reported = health.iter().all(|one| one.as_ref().is_err_and(|why| why.contains("has not finished for")));
+        Ok(if is_reported { Ok(()) } else { Err(format!("{health:?}")) })
+    });
+    reported.expect("/healthz fails");
+    scene.until_status("machines get no keys");
+
+    fs::remove_file(net.dir.join("hang")).expect("removed");
+    scene.until_status("machines get their keys");
+    ok(&machine, &format!("--wait 1m {TEST}"));
+}
+
+#[test]
+fn a_policy_that_locks_out_machines_is_reported_until_it_changes() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (net, machine) = (&scene.mesh.net, scene.start(1));
+    ok(&machine, &scene.join("data.img"));
+    ok(&machine, TEST);
+    let set_policy = |effect: &str| {
+        fs::write(net.dir.join("new.cedar"), format!("{effect} (principal, action, resource);")).expect("written");
+        scene.admin("policy set default/web --file new.cedar --yes");
+    };
+    set_policy("forbid");
+    fails(&machine, TEST, "refused");
+    let text = scene.until_status("machines get only some of their keys");
+    assert!(text.contains("got the same keys before"), "{text}");
+    assert!(net.all().into_iter().all(|node| net.nodes[node].health().expect("an answer").is_ok()));
+
+    set_policy("permit");
+    scene.until_status("machines get their keys");
+}
