@@ -89,3 +89,21 @@ async fn every_request_that_finds_a_key_deleted_ends_its_use() {
     assert_eq!(scene.send("GET /v1/transit/keys/app", &NONE).await.0, 404);
     assert_eq!(scene.version_in_outage().await, None);
 }
+
+#[tokio::test]
+async fn a_decryption_overlaps_the_search_for_its_key_but_needs_its_result() {
+    let scene = Scene::with_deletable_key().await;
+    let ciphertext = json!({ "ciphertext": scene.send(ENCRYPT, &plaintext()).await.1["data"]["ciphertext"] });
+    let decrypt = || scene.send("POST /v1/transit/decrypt/app", &ciphertext);
+    let decryptions = || scene.service.requests().iter().filter(|call| call.starts_with("decrypt ")).count();
+    assert_eq!((decrypt().await.1["data"]["plaintext"].as_str(), decryptions()), (Some("YQ=="), 1));
+
+    // Another gateway has forbidden the version, which this one has not seen yet.
+    let before = scene.service.object("transit/transit/app").expect("the key");
+    scene.succeed(&[(ROTATE, NONE), (CONFIG, json!({ "min_decryption_version": 2 }))]).await;
+    scene.service.find_next(before);
+    scene.succeed(&[("GET /v1/transit/keys/app", NONE)]).await;
+    let (status, answer) = decrypt().await;
+    assert!(status == 400 && answer.to_string().contains("too old"), "{answer}");
+    assert_eq!(decryptions(), 2, "it began with the key that it knew");
+}

@@ -50,9 +50,8 @@ pub(super) async fn encrypt(call: &Call<'_>, mount: &str, name: &str) -> Outcome
 pub(super) async fn decrypt(call: &Call<'_>, mount: &str, name: &str) -> Outcome {
     let batch = Batch::of(&call.fields)?;
     batch.has_context()?;
-    let key = Key::find(call, mount, name).await?.ok_or_else(missing)?;
     let describe = |data: SecretBytes| fields_of([("plaintext", BASE64.encode(data.expose_secret()).into())]);
-    let plaintexts = decrypt_items(call, &key, batch.items()).await?;
+    let (_, plaintexts) = find_and_decrypt(call, mount, name, batch.items()).await?;
     batch.respond(plaintexts.into_iter().map(|result| result.map(describe)).collect())
 }
 
@@ -60,8 +59,7 @@ pub(super) async fn decrypt(call: &Call<'_>, mount: &str, name: &str) -> Outcome
 pub(super) async fn rewrap(call: &Call<'_>, mount: &str, name: &str) -> Outcome {
     let batch = Batch::of(&call.fields)?;
     batch.has_context()?;
-    let key = Key::find(call, mount, name).await?.ok_or_else(missing)?;
-    let plaintexts = decrypt_items(call, &key, batch.items()).await?;
+    let (key, plaintexts) = find_and_decrypt(call, mount, name, batch.items()).await?;
     let inputs = plaintexts.into_iter().zip(batch.items());
     let inputs = inputs.map(|(data, fields)| data.and_then(|data| item(&key, fields, data))).collect();
     let answer = batch.respond(encrypt_items(call, &key, batch.items(), inputs).await?)?;
@@ -122,6 +120,28 @@ async fn encrypt_items(
         Ok(fields_of([("ciphertext", ciphertext.into()), ("key_version", number.into())]))
     };
     Ok(reunite(encrypted.into_iter().map(describe).collect(), errors))
+}
+
+/// Decrypts with the key as this gateway last saw it, while it reads the key again, which saves a round trip. The result counts only
+/// if the key has not changed. Otherwise, it is wiped, and the audit log has one decryption that no client got.
+async fn find_and_decrypt(
+    call: &Call<'_>,
+    mount: &str,
+    name: &str,
+    fields: &[Fields],
+) -> Result<(Key, Vec<ItemResult<SecretBytes>>), Failure> {
+    let known = Key::last_seen(call, mount, name);
+    let early = async {
+        let Some(known) = &known else { return Ok(None) };
+        Ok(Some(decrypt_items(call, known, fields).await))
+    };
+    let (found, early) = tokio::try_join!(biased; Key::find(call, mount, name), early)?;
+    let key = found.ok_or_else(missing)?;
+    let plaintexts = match early.filter(|_| known.is_some_and(|known| known.object == key.object)) {
+        Some(plaintexts) => plaintexts?,
+        None => decrypt_items(call, &key, fields).await?,
+    };
+    Ok((key, plaintexts))
 }
 
 async fn decrypt_items(call: &Call<'_>, key: &Key, fields: &[Fields]) -> Result<Vec<ItemResult<SecretBytes>>, Failure> {

@@ -50,11 +50,15 @@ impl Key {
         }
     }
 
+    /// Returns the key with this name as this gateway last saw it.
+    pub(super) fn last_seen(call: &Call<'_>, mount: &str, name: &str) -> Option<Self> {
+        call.known_keys.get(&(call.caller.client.keyring, object_name(mount, name)))
+    }
+
     /// Returns the key with this name, to encrypt. While too few custodians answer, it is as this gateway last saw it.
     pub(super) async fn find_to_encrypt(call: &Call<'_>, mount: &str, name: &str) -> Result<Option<Self>, Failure> {
-        let id = (call.caller.client.keyring, object_name(mount, name));
         match Self::find(call, mount, name).await {
-            Err(failure) if failure.is_unavailable() => call.known_keys.get(&id).map(Some).ok_or(failure),
+            Err(failure) if failure.is_unavailable() => Self::last_seen(call, mount, name).map(Some).ok_or(failure),
             found => found,
         }
     }
