@@ -271,7 +271,7 @@ impl AdminError {
 
     /// Returns the error for custodians that stopped answering while several were compared.
     pub fn stopped_answering(tried: Vec<ClientError>) -> Self {
-        let what = "custodians stopped answering, so nothing was changed; run the command again";
+        let what = "custodians stopped answering; run the command again";
         Self::new(ErrorKind::StoppedAnswering, format!("{what}: {}", join(&tried)))
     }
 }

@@ -10,7 +10,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use keymesh_wire::api::{
@@ -31,6 +31,7 @@ use keymesh_wire::suite::{LEVEL, Suite};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::asking::SilentNodes;
 use crate::data_key::DataKey;
 use crate::error::ClientError;
 use crate::http::{self, HttpError};
@@ -79,6 +80,8 @@ pub struct Client {
     timeout: Duration,
     round_trip: Duration,
     usable: bool,
+    /// Learns of requests that time out.
+    silent: Option<Arc<Mutex<SilentNodes<SocketAddr>>>>,
 }
 
 impl Client {
@@ -114,6 +117,7 @@ impl Client {
             timeout: timeout.saturating_sub(platform.since(started)),
             round_trip: Duration::ZERO,
             usable: true,
+            silent: None,
         };
         match trust {
             Trust::Pinned(expected) => {
@@ -220,6 +224,12 @@ impl Client {
     /// Sets the timeout of each later request.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
+    }
+
+    /// Notes this node in `silent` whenever a request times out.
+    #[doc(hidden)]
+    pub fn report_timeouts_to(&mut self, silent: Arc<Mutex<SilentNodes<SocketAddr>>>) {
+        self.silent = Some(silent);
     }
 
     /// Returns the mesh: the trusted one, or for a pinned node the one that it names.
@@ -442,6 +452,9 @@ impl Client {
         let doing = "waiting for a response";
         match error {
             HttpError::Io(source) if source.kind() == io::ErrorKind::TimedOut => {
+                if let Some(silent) = &self.silent {
+                    silent.lock().unwrap_or_else(PoisonError::into_inner).note(address, self.platform.instant());
+                }
                 ClientError::Timeout { address, doing, within }
             }
             HttpError::Io(source) => transport(address, doing, source),

@@ -4,7 +4,7 @@
 //! [`keyfile`]. The other modules are what this needs, and what agent and command line must do in the same way:
 //! [`passphrase_input`] reads passphrases, and [`tpm`] seals a launch ticket to a machine and opens it there.
 //!
-//! [`platform`] is the seam to the operating system, which the simulator replaces.
+//! [`platform`] is the seam to the operating system, which the simulator replaces. [`asking`] decides which node to ask next.
 //!
 //! [`committee_proof`] determines who the custodians are, and [`custodian_answers`] whether enough of them agree.
 //! [`pins`] is the file in which an admin names the roots and lessees for agents, and [`admins_file`] the one in which other
@@ -16,6 +16,8 @@
 //! This crate has no async runtime and depends only on `keymesh-wire`, so that the agent stays small.
 
 pub mod admins_file;
+#[doc(hidden)]
+pub mod asking;
 pub mod atomic_file;
 mod certificate;
 pub mod client;

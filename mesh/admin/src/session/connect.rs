@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use keymesh_client::client::{Client, Session, Trust};
@@ -187,16 +187,38 @@ pub fn open(env: &Env, door: &Door, mesh: MeshId) -> Result<Client, ClientError>
     }
     let mut client = connected?;
     client.set_timeout(env.timeout());
+    client.report_timeouts_to(env.silent.clone());
     Ok(client)
 }
 
 /// Connects with another time limit, also for responses. A node that is slower does not count as failed.
 pub fn open_within(env: &Env, door: &Door, mesh: MeshId, within: Duration) -> Result<Client, ClientError> {
     let trust = door.node.map_or_else(|| trust(env, mesh), Trust::Pinned);
+    if env.silent_doors().take_probe(&door.address, env.platform.instant()) {
+        probe(env, door.address, trust.clone(), mesh);
+    }
     if env.was_silent(door.address) {
         return Err(ClientError::Timeout { address: door.address, doing: "connecting", within });
     }
     Client::connect_on(&env.platform, door.address, &trust, within)
+}
+
+/// Finds out in the background whether a silent door answers again. The query needs the node's core, which waits for its disk.
+fn probe(env: &Env, address: SocketAddr, trust: Trust, mesh: MeshId) {
+    if !env.platform.has_threads() {
+        return env.silent_doors().forget(&address);
+    }
+    let (platform, silent, within) = (env.platform.clone(), env.silent.clone(), env.timeout());
+    let document = DocumentId::from(mesh);
+    let path = format!("/v1/documents/{document}/statements/{}", StatementId::from(document));
+    // Without a thread, the door stays silent until the next probe.
+    let _ = env.platform.spawn(move || {
+        let answer =
+            Client::connect_on(&platform, address, &trust, within).and_then(|mut client| client.get_text(&path));
+        if !matches!(answer, Err(ClientError::Timeout { .. })) {
+            silent.lock().unwrap_or_else(PoisonError::into_inner).forget(&address);
+        }
+    });
 }
 
 /// Connects and opens a session for a tenant.

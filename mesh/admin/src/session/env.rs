@@ -1,12 +1,12 @@
 //! The environment of operations: the context, the options that override it, the user and the platform.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
+use keymesh_client::asking::SilentNodes;
 use keymesh_client::platform::{Platform, System};
 use keymesh_mesh::masks::Authors;
 use keymesh_mesh::state::MeshState;
@@ -97,7 +97,8 @@ pub struct Env {
     /// The context as read at the start, to detect what this command has changed.
     loaded: Context,
     options: Options,
-    silent: Mutex<BTreeMap<SocketAddr, Instant>>,
+    /// The doors at which a connection or request timed out.
+    pub(super) silent: Arc<Mutex<SilentNodes<SocketAddr>>>,
     warnings: Mutex<Vec<Warning>>,
     /// The key that signs, or the reason why it cannot be used.
     signer: OnceLock<Result<Arc<dyn Signer>, AdminError>>,
@@ -119,9 +120,9 @@ pub enum ChangedDocument {
     Tenant { id: TenantId, name: String },
 }
 
-/// Time during which a door that did not answer is not tried again. A command should not wait for it twice, but a
-/// long-running one should notice when it is back.
-pub(crate) const SILENCE_MEMORY: Duration = Duration::from_secs(5);
+/// Time between two probes of a door that did not answer. A command does not wait for it twice, but a long-running one
+/// notices when it is back.
+pub(crate) const PROBE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Maximum number of remembered warnings of one kind, because a program can use one environment for months.
 const WARNINGS_OF_A_KIND: usize = 1000;
@@ -164,7 +165,7 @@ impl Env {
             authors: Authors::default(),
             doubts: Doubts::default(),
             options,
-            silent: Mutex::default(),
+            silent: Arc::new(Mutex::new(SilentNodes::new(PROBE_PAUSE))),
             warnings: Mutex::default(),
             signer: OnceLock::new(),
             mesh_document: OnceLock::new(),
@@ -306,9 +307,9 @@ impl Env {
         self.options.nodes.iter().flat_map(|flag| flag.doors().unwrap_or_default()).map(pinned).collect()
     }
 
-    /// Returns true if a connection of this command has timed out.
-    pub(crate) fn has_met_silence(&self) -> bool {
-        !self.silent.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    /// Returns the doors that did not answer this command, and no probe since.
+    pub(crate) fn silent_doors(&self) -> MutexGuard<'_, SilentNodes<SocketAddr>> {
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn timeout(&self) -> Duration {
@@ -361,15 +362,14 @@ impl Env {
         *proposed.insert(time)
     }
 
-    /// Returns true if a door recently did not answer.
+    /// Returns true if a door did not answer, and no probe since.
     pub fn was_silent(&self, address: SocketAddr) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
-        silent.get(&address).is_some_and(|since| self.platform.since(*since) < SILENCE_MEMORY)
+        self.silent_doors().contains(&address)
     }
 
     /// Records that a door did not answer.
     pub fn note_silent(&self, address: SocketAddr) {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner).insert(address, self.platform.instant());
+        self.silent_doors().note(address, self.platform.instant());
     }
 
     /// Saves the new doors of moved nodes to the context. Errors are ignored, because this is only a convenience.

@@ -1,20 +1,23 @@
 //! Sessions with nodes, which stay open for later requests.
 //!
-//! Guarantees: every request has a time limit, and their number is limited. A node that fails is asked last for a while. A
-//! session that the node closed in the meantime is replaced without an error.
+//! Guarantees: every request has a time limit, and their number is limited. A node that fails or is late is asked last, and
+//! on new connections, until it answers again. A session that the node closed in the meantime is replaced without an error.
 //!
 //! The client is blocking, so each request takes a thread. [`Connections::gather`] asks several nodes at once.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::any::{Any as _, TypeId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_access::NodePool;
+use keymesh_client::asking::{AnswerTimes, Next, Round, SilentNodes};
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_client::names::Candidate;
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::{NodeId, TenantId};
 use keymesh_wire::membership::Members;
 use keymesh_wire::sign::Identity;
@@ -36,10 +39,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_IDLE: usize = 16;
 /// Time to connect to a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for which a failed node is asked last.
-const FAILURE_MEMORY: Duration = Duration::from_secs(10);
-/// Time without a response until another node is asked, too.
-const NEXT_NODE_DELAY: Duration = Duration::from_millis(150);
+/// Time between two probes of a node that failed or was late.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The connections of this gateway.
 #[derive(Debug, Clone)]
@@ -55,6 +56,9 @@ struct Shared {
     /// Held while the members are read.
     reading: Mutex<()>,
     nodes: Mutex<BTreeMap<NodeId, KnownNode>>,
+    silent: Mutex<SilentNodes<NodeId>>,
+    /// Requests of one kind have the same type of closure.
+    times: Mutex<AnswerTimes<(TypeId, NodeId)>>,
     threads: Arc<Semaphore>,
     queue: Arc<Semaphore>,
 }
@@ -64,7 +68,8 @@ struct Shared {
 struct KnownNode {
     idle: Vec<(Instant, Session)>,
     connected_in: Option<Duration>,
-    failed: Option<Instant>,
+    /// The number of requests in progress.
+    pending: usize,
 }
 
 /// The responses of several nodes.
@@ -109,6 +114,8 @@ impl Connections {
             members: Mutex::default(),
             reading: Mutex::default(),
             nodes: Mutex::default(),
+            silent: Mutex::new(SilentNodes::new(PROBE_PAUSE)),
+            times: Mutex::default(),
             threads: Arc::new(Semaphore::new(THREADS)),
             queue: Arc::new(Semaphore::new(MAX_QUEUED)),
         }))
@@ -136,7 +143,13 @@ impl Connections {
         within: Duration,
         work: impl Fn(&mut Session) -> Result<T, ClientError> + Send + 'static,
     ) -> Result<T, RequestError> {
-        self.on_thread(within, move |shared, until| shared.run(node, until, &work)).await
+        let run = move |shared: &Shared, until| {
+            shared.known_nodes().entry(node).or_default().pending += 1;
+            let done = shared.run(node, until, &work);
+            shared.known_nodes().entry(node).or_default().pending -= 1;
+            done
+        };
+        self.on_thread(within, run).await
     }
 
     /// Runs `work` with several nodes at once, nearest first, until those that answered are `enough`. If a node fails or is
@@ -180,50 +193,64 @@ impl Connections {
         is_over: impl Fn(&Answers<T>) -> bool + Send,
         work: impl Fn(&mut Session) -> Result<T, ClientError> + Clone + Send + 'static,
     ) -> Answers<T> {
-        let until = Instant::now() + within;
-        let mut waiting = VecDeque::from(self.nearest(nodes));
-        let mut asked = BTreeSet::new();
+        let (until, kind) = (Instant::now() + within, work.type_id());
+        nodes.iter().for_each(|node| self.probe(*node));
+        let mut round = Round::new(self.nearest(nodes), until);
         let mut requests = JoinSet::new();
         let mut answers = Answers { shown: BTreeMap::new(), failed: BTreeMap::new() };
-        let mut is_late = false;
-        while !is_over(&answers) && Instant::now() < until {
-            while (is_late || !enough(&asked))
-                && let Some(node) = waiting.pop_front()
-            {
-                is_late = false;
-                asked.insert(node);
-                let (connections, work) = (self.clone(), work.clone());
-                let left = until.saturating_duration_since(Instant::now());
-                requests.spawn(async move { (node, connections.run(node, left, work).await) });
-            }
-            match tokio::time::timeout(NEXT_NODE_DELAY, requests.join_next()).await {
-                Ok(Some(Ok((node, Ok(value))))) => drop(answers.shown.insert(node, value)),
-                Ok(Some(Ok((node, Err(error))))) => {
-                    asked.remove(&node);
-                    answers.failed.insert(node, error);
+        while !is_over(&answers) {
+            match round.next(Instant::now(), &enough, |node| self.0.answer_times().patience(&(kind, *node))) {
+                Next::Ask(node) => {
+                    let (connections, work, asked) = (self.clone(), work.clone(), Instant::now());
+                    // The time is noted here, so that it also counts if another node was faster.
+                    let timed = move |session: &mut Session| {
+                        work(session).inspect(|_| connections.0.answer_times().note((kind, node), asked.elapsed()))
+                    };
+                    let (connections, left) = (self.clone(), until.saturating_duration_since(asked));
+                    requests.spawn(async move { (node, connections.run(node, left, timed).await) });
                 }
-                Ok(None) => break,
-                // The request panicked, and the log says why.
-                Ok(Some(Err(_))) => is_late = true,
-                // If all threads are busy, it may not have been sent yet, and more requests would only make that worse.
-                Err(_) => is_late = self.0.threads.available_permits() > 0,
+                Next::Late(node) => self.0.silent_nodes().note(node, Instant::now()),
+                Next::Wait(until) => match tokio::time::timeout_at(until.into(), requests.join_next()).await {
+                    Ok(Some(Ok((node, result)))) => {
+                        round.end(node, result.is_ok());
+                        match result {
+                            Ok(value) => drop(answers.shown.insert(node, value)),
+                            Err(error) => drop(answers.failed.insert(node, error)),
+                        }
+                    }
+                    Ok(None) => break,
+                    // If all threads are busy, it may not have been sent yet, and more requests would only make that worse.
+                    Err(_) if self.0.threads.available_permits() == 0 => round.postpone(Instant::now()),
+                    // After a panic, the log says why, and the node becomes late.
+                    Ok(Some(Err(_))) | Err(_) => {}
+                },
+                Next::Over => break,
             }
         }
         answers
     }
 
+    /// Finds out in the background whether a silent node answers again, unless a request in progress will show that.
+    fn probe(&self, node: NodeId) {
+        let is_due = self.0.silent_nodes().take_probe(&node, Instant::now());
+        if is_due && self.0.known_nodes().get(&node).is_none_or(|known| known.pending == 0) {
+            let (connections, probe) =
+                (self.clone(), |session: &mut Session| session.client_mut().get_text("/healthz"));
+            tokio::spawn(async move { connections.run(node, CONNECT_TIMEOUT, probe).await });
+        }
+    }
+
     /// Returns nodes in the order in which to ask them.
     pub fn nearest(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
         let (members, zone) = (self.0.known_members(), &self.0.pool.zone);
-        let known = self.0.known_nodes();
+        let (known, silent) = (self.0.known_nodes(), self.0.silent_nodes());
         let mut order: Vec<NodeId> = nodes.into_iter().collect();
         order.sort_by_cached_key(|node| {
             let state = known.get(node);
-            let has_failed = state.and_then(|state| state.failed).is_some_and(|at| at.elapsed() < FAILURE_MEMORY);
             let card = members.as_ref().and_then(|members| members.node(node));
             let is_far = zone.is_some() && card.map(|card| &card.zone) != zone.as_ref();
             // A node that was never asked could be the nearest.
-            (has_failed, is_far, state.and_then(|state| state.connected_in).unwrap_or_default())
+            (silent.contains(node), is_far, state.and_then(|state| state.connected_in).unwrap_or_default())
         });
         order
     }
@@ -254,6 +281,14 @@ impl Connections {
 impl Shared {
     fn known_nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, KnownNode>> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn silent_nodes(&self) -> MutexGuard<'_, SilentNodes<NodeId>> {
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn answer_times(&self) -> MutexGuard<'_, AnswerTimes<(TypeId, NodeId)>> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn last_members(&self) -> MutexGuard<'_, Option<(Instant, Arc<Members>)>> {
@@ -312,7 +347,7 @@ impl Shared {
                 done => return self.finish(node, session, done),
             }
         }
-        let mut session = self.open(node, until).inspect_err(|_| self.note(node, None))?;
+        let mut session = self.open(node, until).inspect_err(|_| self.note_failure(node))?;
         session.client_mut().set_timeout(until.saturating_duration_since(Instant::now()));
         let done = work(&mut session);
         self.finish(node, session, done)
@@ -320,8 +355,13 @@ impl Shared {
 
     /// Keeps a session for the next request, if it is still usable.
     fn finish<T>(&self, node: NodeId, session: Session, done: Result<T, ClientError>) -> Result<T, RequestError> {
-        if matches!(done, Err(ClientError::Timeout { .. } | ClientError::Transport { .. })) {
-            self.note(node, None);
+        match done {
+            Err(ClientError::Timeout { .. } | ClientError::Transport { .. }) => self.note_failure(node),
+            // It answers, but cannot serve.
+            Err(ref error) if error.code() == Some(Code::Unavailable) && error.awaits_approval().is_none() => {
+                self.silent_nodes().note(node, Instant::now());
+            }
+            _ => self.silent_nodes().forget(&node),
         }
         if session.client().is_usable() {
             let mut known = self.known_nodes();
@@ -334,18 +374,20 @@ impl Shared {
     }
 
     fn take_idle(&self, node: &NodeId) -> Option<Session> {
+        // A firewall may have forgotten the connections, while new ones work.
+        if self.silent_nodes().contains(node) {
+            return None;
+        }
         let mut known = self.known_nodes();
         let idle = &mut known.get_mut(node)?.idle;
         idle.retain(|(since, _)| since.elapsed() < IDLE_TIMEOUT);
         idle.pop().map(|(_, session)| session)
     }
 
-    /// Notes how long it took to connect to a node, or that it failed.
-    fn note(&self, node: NodeId, connected_in: Option<Duration>) {
-        let mut known = self.known_nodes();
-        let state = known.entry(node).or_default();
-        state.failed = if connected_in.is_some() { None } else { Some(Instant::now()) };
-        state.connected_in = connected_in.or(state.connected_in);
+    /// Notes that a node failed, and discards its other sessions, which would each fail in the same way.
+    fn note_failure(&self, node: NodeId) {
+        self.silent_nodes().note(node, Instant::now());
+        self.known_nodes().entry(node).or_default().idle.clear();
     }
 
     fn open(&self, node: NodeId, until: Instant) -> Result<Session, RequestError> {
@@ -357,7 +399,7 @@ impl Shared {
             client => Err(ClientError::OtherNode { address, expected: node, found: client.node() }),
         };
         let client = first_success(&doors, connect).ok_or(RequestError::NoAddress(node))??;
-        self.note(node, Some(client.connected_in()));
+        self.known_nodes().entry(node).or_default().connected_in = Some(client.connected_in());
         Ok(client.open_session(&self.identity, self.tenant)?)
     }
 }

@@ -1,5 +1,6 @@
 //! Tests that dishonest nodes give a gateway neither a false root nor a false capsule, and do not keep it busy.
 
+mod slow;
 mod writes;
 
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use keymesh_wire::error::Code;
 
 use crate::error::{AdminError, ErrorKind};
-use crate::session::env::{Env, SILENCE_MEMORY};
+use crate::session::env::{Env, PROBE_PAUSE};
 
 /// Maximum number of attempts of one step.
 const ATTEMPTS: u32 = 8;
@@ -18,7 +18,7 @@ pub fn repeated<T>(env: &Env, mut step: impl FnMut() -> Result<T, AdminError>) -
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
-        let was_slow = env.has_met_silence() || env.platform.since(started) >= env.timeout();
+        let was_slow = !env.silent_doors().is_empty() || env.platform.since(started) >= env.timeout();
         let [random] = env.platform.random_bytes();
         let Some(pause) = pause(&error, attempt, was_slow, random) else { return Err(error) };
         if was_slow {
@@ -28,6 +28,7 @@ pub fn repeated<T>(env: &Env, mut step: impl FnMut() -> Result<T, AdminError>) -
             ));
         }
         env.platform.sleep(pause);
+        env.silent_doors().clear();
     }
     unreachable!("there is no pause after the last attempt")
 }
@@ -41,7 +42,7 @@ fn pause(error: &AdminError, attempt: u32, was_slow: bool, random: u8) -> Option
     let spread = Duration::from_millis(u64::from(random)) * attempt;
     match was_slow {
         _ if attempt >= ATTEMPTS => None,
-        true => (is_race || is_unanswered).then(|| SILENCE_MEMORY + 24 * spread),
+        true => (is_race || is_unanswered).then(|| PROBE_PAUSE + 24 * spread),
         false => is_race.then(|| Duration::from_millis(100) + 2 * spread),
     }
 }

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use keymesh_client::committee_proof::count_named_by;
 use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_client::platform::System;
 use keymesh_entries::custody::custody_proof;
@@ -20,6 +22,7 @@ use self::fake::{Conversation, FakeNode, Reply, identity};
 use super::*;
 use crate::key::rotate::Which;
 use crate::session::audit_log;
+use crate::session::change_set::BaseState as _;
 use crate::session::context::{Context, ContextNode};
 use crate::session::custodian_quorum::CustodianQuorum;
 use crate::session::env::{Options, Unattended};
@@ -358,4 +361,44 @@ fn one_acknowledgement_confirms_no_change() {
     };
     assert_eq!(create(&NOTHING), (false, vec!["n0".to_owned()]));
     assert_eq!(create(&all), (true, vec!["n0".to_owned(), "n4".to_owned()]));
+}
+
+#[test]
+fn a_command_waits_only_once_for_a_node_that_accepts_requests_and_hangs() {
+    let (mesh, statements) = fake::mesh(&[]);
+    let is_hung = Arc::new(AtomicBool::new(true));
+    let hangs = is_hung.clone();
+    let node = FakeNode::start(&key_of("1"), move |talk, call, body| match hangs.load(Ordering::Relaxed) {
+        true => Reply::Silence(Duration::from_secs(120)),
+        false => talk.honest(call, body, &statements),
+    });
+    let env = Env::in_memory(System::shared(), Context::default(), Options::default(), Arc::new(key_of("bob")));
+    let door = Door { address: node.address, node: Some(node.node), name: "n1".into() };
+    let ask = || open(&env, &door, mesh)?.get_text("/v1/membership");
+    assert!([ask(), ask()].iter().all(|answer| matches!(answer, Err(ClientError::Timeout { .. }))));
+    assert_eq!(node.calls().len(), 1);
+
+    is_hung.store(false, Ordering::Relaxed);
+    let has_returned = |_| {
+        env.platform.sleep(Duration::from_millis(100));
+        ask().is_ok()
+    };
+    assert!((0..600).any(has_returned), "a probe finds it");
+}
+
+#[test]
+fn a_signature_under_a_removal_names_the_count_of_additions() {
+    let mut tenant = TestDocument::tenant(2);
+    tenant.sign("ann", &Body::AdoptLevel(LEVEL));
+    tenant.make_block();
+    let addition = tenant.sign("ann", &Body::AddAdmin(person("dan")));
+    tenant.sign("bob", &Body::Endorse(addition));
+    tenant.make_block();
+    let mut held = FetchedDocument::unread(tenant.document);
+    let removal = held.sign(&key_of("ann"), WallTime(9), &Body::RemoveAdmin(person("cem").principal)).expect("valid");
+    let endorsement = held.sign(&key_of("bob"), WallTime(9), &Body::Endorse(removal.id())).expect("valid");
+    for signature in [removal, endorsement] {
+        let count = count_named_by(&signature).and_then(|id| held.find(&id)).expect("a count");
+        assert_eq!((count.author(), count.body()), (signature.author(), Some(&Body::CountAdditions(1))));
+    }
 }
