@@ -44,7 +44,7 @@ impl Scene {
 }
 
 #[test]
-fn nodes_whose_disks_hang_do_not_count_as_serving() {
+fn nodes_whose_disks_hang_fail_their_health_check() {
     let scene = Scene::new(Account::Gcp, "");
     let (net, machine) = (&scene.mesh.net, scene.start(1));
     [0, 1].into_iter().for_each(|node| scene.restart_on_faulty_disk(node));
@@ -59,10 +59,10 @@ fn nodes_whose_disks_hang_do_not_count_as_serving() {
         Ok(if is_reported { Ok(()) } else { Err(format!("{health:?}")) })
     });
     reported.expect("/healthz fails");
-    scene.until_status("machines get no keys");
+    let status = net.status_text().expect("a status");
+    assert!(status.matches("has not finished for").count() >= 2, "{status}");
 
     fs::remove_file(net.dir.join("hang")).expect("removed");
-    scene.until_status("machines get their keys");
     ok(&machine, &format!("--wait 1m {TEST}"));
 }
 

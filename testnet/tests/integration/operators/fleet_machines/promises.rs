@@ -87,7 +87,7 @@ fn the_keys_that_a_stolen_key_deactivated_return_suspended() {
     assert!(scene.run_as("ci", &format!("key compromised {key}")).0);
     assert_eq!(scene.run_as("admin", undo).1["kind"], "usage", "it still has its role");
 
-    let revoked = scene.admin("person revoke ci --reason stolen");
+    let revoked = scene.admin("person revoke ci");
     assert!(revoked.to_string().contains("--deactivations"), "{revoked}");
     assert_eq!(scene.admin(undo)["keys"], json!([key]));
     assert_eq!(scene.admin(&format!("key show {key}"))["state"], "suspended");
