@@ -63,7 +63,8 @@ fn dependencies_point_one_way() {
     };
     // Each crate with those that it may use directly.
     let direct: BTreeMap<&str, &[&str]> = BTreeMap::from([
-        ("wire", &[][..]),
+        ("kem", &[][..]),
+        ("wire", &["kem"]),
         ("custody", &[]),
         ("manual", &[]),
         ("opening", &["wire", "custody"]),

@@ -38,7 +38,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, MeshId, NodeId, TenantId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, PartialPurpose};
 use keymesh_wire::limits;
 use keymesh_wire::request::{QuorumRequest, Receipt};
-use keymesh_wire::sealing::recipient::OneTimeKeys;
+use keymesh_wire::sealing::recipient::{OneTimeKeys, Open as _};
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::{Identity, Signer as _, SigningError};
 use keymesh_wire::suite::Suite;
@@ -395,11 +395,14 @@ impl BlindReleaseRequest {
             root: answer.root,
         };
         let mut opened = Partials { partials: Vec::new(), values: BTreeMap::new(), warnings: Vec::new() };
-        for from in &answer.partials {
-            let part = match from.expires < now {
+        let parts: Vec<_> = self.recipient.with_prepared(|key| {
+            let open = |from: &SealedPartial| match from.expires < now {
                 true => Err(Fault::Expired.into()),
-                false => target.part(&request, &self.recipient, &from.into()),
+                false => target.part(&request, &key, &from.into()),
             };
+            answer.partials.iter().map(open).collect()
+        });
+        for (from, part) in answer.partials.iter().zip(parts) {
             match part {
                 Ok(Part::Partial(partial)) if partial.committee() != usize::from(from.committee) => {
                     let invalid = Invalid { fault: Fault::OtherCommittee, proof: target.proof(&partial) };

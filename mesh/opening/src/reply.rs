@@ -73,14 +73,17 @@ impl Reply {
             root: released.root,
         };
         let (mut parts, mut culprits) = (Vec::new(), BTreeSet::new());
-        for sealed in &released.partials {
-            let is_fresh = sealed.expires >= now;
-            let (items, is_masked) = (asked.task.items(), released.envelope.is_some());
-            match ItemAnswers::open_masked(&request, secret, &sealed.into(), items, is_masked).filter(|_| is_fresh) {
-                Some(part) => parts.push(part),
-                None => drop(culprits.insert(sealed.custodian)),
+        secret.with_prepared(|secret| {
+            for sealed in &released.partials {
+                let is_fresh = sealed.expires >= now;
+                let (items, is_masked) = (asked.task.items(), released.envelope.is_some());
+                match ItemAnswers::open_masked(&request, &secret, &sealed.into(), items, is_masked).filter(|_| is_fresh)
+                {
+                    Some(part) => parts.push(part),
+                    None => drop(culprits.insert(sealed.custodian)),
+                }
             }
-        }
+        });
         (Self { capsule: released.capsule, envelope: released.envelope, publics, parts }, culprits)
     }
 

@@ -20,16 +20,15 @@ use data_encoding::HEXLOWER;
 use hpke::aead::{AeadCtxR, AeadCtxS, AesGcm256};
 use hpke::kdf::HkdfSha256;
 use hpke::{Deserializable as _, Kem, OpModeR, OpModeS, Serializable as _};
+use keymesh_kem::dhkem::{self, Dhkem, Private};
 use rand_core::CryptoRng;
 
 use crate::secret::{Secret32, SecretBytes, wipe_stack_after};
 
 pub mod hybrid;
-mod kem;
 mod known;
 pub mod recipient;
 
-use kem::{Dhkem, Private};
 use known::SecretCache;
 
 #[doc(hidden)]
@@ -189,7 +188,7 @@ impl SealingSecret {
     /// used.
     pub fn from_secret(scalar: Secret32) -> Self {
         // A clamped scalar times the base point is never of small order and always has a canonical encoding.
-        let public = SealingPublic(kem::public_half(scalar.expose_secret()));
+        let public = SealingPublic(dhkem::public_half(scalar.expose_secret()));
         Self { scalar, public, cache: SecretCache::default() }
     }
 

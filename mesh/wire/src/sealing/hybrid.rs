@@ -11,8 +11,8 @@ use std::sync::Arc;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use hpke::aead::AesGcm256;
 use hpke::kdf::HkdfSha256;
-use hpke::kem::XWing;
 use hpke::{Deserializable as _, Kem, OpModeR, OpModeS, Serializable as _};
+use keymesh_kem::xwing::{Private, XWing};
 use rand_core::CryptoRng;
 use sha2::{Digest as _, Sha256};
 
@@ -117,7 +117,8 @@ impl HybridSecret {
 
     /// Creates a key pair from its seed, which is X-Wing's private key. All 32-byte values are valid.
     pub fn from_secret(seed: Secret32) -> Self {
-        let public = wipe_deep_stack_after(|| XWing::sk_to_pk(&private(&seed)).to_bytes().into());
+        let public =
+            wipe_deep_stack_after(|| XWing::sk_to_pk(&Private::expand(seed.expose_secret(), None)).to_bytes().into());
         Self { seed, public: HybridPublic(Arc::new(public)) }
     }
 
@@ -129,6 +130,11 @@ impl HybridSecret {
     /// Returns the seed, to be sealed by the caller.
     pub fn expose_secret(&self) -> &Secret32 {
         &self.seed
+    }
+
+    /// Runs `work` with the expanded key, which is wiped afterwards. Expanding takes as long as opening.
+    pub(super) fn with_expanded<T>(&self, work: impl FnOnce(&Private) -> T) -> T {
+        wipe_deep_stack_after(|| work(&Private::expand(self.seed.expose_secret(), self.public.0.last_chunk().copied())))
     }
 }
 
@@ -154,22 +160,22 @@ pub fn seal_to(public: &HybridPublic, info: &[u8], aad: &[u8], plaintext: &[u8],
 /// # Errors
 /// [`SealError::Refused`] for every cause.
 pub fn open_with(secret: &HybridSecret, info: &[u8], aad: &[u8], sealed: &[u8]) -> Result<SecretBytes, SealError> {
+    secret.with_expanded(|key| open_expanded(key, info, aad, sealed))
+}
+
+/// Does the same as [`open_with`] with an expanded key.
+pub(super) fn open_expanded(key: &Private, info: &[u8], aad: &[u8], sealed: &[u8]) -> Result<SecretBytes, SealError> {
     let (encapsulated, ciphertext) = sealed.split_at_checked(ENCAPSULATED).ok_or(SealError::Refused)?;
     if info.len() > MAX_INFO {
         return Err(SealError::Refused);
     }
     let open = || {
         let encapsulated = <XWing as Kem>::EncappedKey::from_bytes(encapsulated)?;
-        let key = private(&secret.seed);
         let mut context =
-            hpke::setup_receiver::<AesGcm256, HkdfSha256, XWing>(&OpModeR::Base, &key, &encapsulated, info)?;
+            hpke::setup_receiver::<AesGcm256, HkdfSha256, XWing>(&OpModeR::Base, key, &encapsulated, info)?;
         context.open(ciphertext, aad).map(SecretBytes::from_vec)
     };
     wipe_deep_stack_after(open).map_err(|_| SealError::Refused)
-}
-
-fn private(seed: &Secret32) -> <XWing as Kem>::PrivateKey {
-    <XWing as Kem>::PrivateKey::from_bytes(seed.expose_secret()).expect("32 bytes")
 }
 
 #[cfg(test)]
@@ -225,7 +231,7 @@ mod tests {
             hex("17cd532d657e44c897ca6583e548a5424fc70bf54f99515a4d2bcf99e3469f33")
         );
         let encapsulated = <XWing as Kem>::EncappedKey::from_bytes(encapsulated).expect("its length");
-        let shared = XWing::decap(&private(secret.expose_secret()), None, &encapsulated).expect("a secret");
+        let shared = secret.with_expanded(|key| XWing::decap(key, None, &encapsulated)).expect("a secret");
         assert_eq!(shared.0[..], hex("d2df0522128f09dd8e2c92b1e905c793d8f57a54c3da25861f10bf4ca613e384"));
     }
 

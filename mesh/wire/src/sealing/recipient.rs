@@ -4,6 +4,7 @@
 //! beginning of that key's hash, and the key itself is sent along. So every signature over the id also covers the key,
 //! while nodes of earlier versions can still read the request, and seal to the X25519 key in it.
 
+use keymesh_kem::xwing;
 use rand_core::CryptoRng;
 
 use super::hybrid::{self, HybridPublic, HybridSecret};
@@ -25,6 +26,20 @@ pub trait Open {
     /// # Errors
     /// [`SealError::Refused`] for every cause.
     fn open(&self, info: &[u8], sealed: &[u8]) -> Result<SecretBytes, SealError>;
+
+    /// Runs `work` with a form of this key that opens several messages faster.
+    fn with_prepared<T>(&self, work: impl FnOnce(&dyn Open) -> T) -> T
+    where
+        Self: Sized,
+    {
+        work(self)
+    }
+}
+
+impl Open for &dyn Open {
+    fn open(&self, info: &[u8], sealed: &[u8]) -> Result<SecretBytes, SealError> {
+        (**self).open(info, sealed)
+    }
 }
 
 impl Seal for SealingPublic {
@@ -111,10 +126,28 @@ impl OneTimeKeys {
 }
 
 impl Open for OneTimeKeys {
+    fn open(&self, info: &[u8], sealed: &[u8]) -> Result<SecretBytes, SealError> {
+        self.with_prepared(|keys| keys.open(info, sealed))
+    }
+
+    fn with_prepared<T>(&self, work: impl FnOnce(&dyn Open) -> T) -> T {
+        match &self.hybrid {
+            Some(secret) => secret.with_expanded(|hybrid| work(&PreparedKeys { hybrid, classical: &self.classical })),
+            None => work(&self.classical),
+        }
+    }
+}
+
+/// Both one-time keys, of which the hybrid one is expanded.
+struct PreparedKeys<'k> {
+    hybrid: &'k xwing::Private,
+    classical: &'k SealingSecret,
+}
+
+impl Open for PreparedKeys<'_> {
     /// Accepts either key. The sender decides which one is safe to use, because only the sender can prevent a leak.
     fn open(&self, info: &[u8], sealed: &[u8]) -> Result<SecretBytes, SealError> {
-        let opened = self.hybrid.as_ref().and_then(|secret| hybrid::open_with(secret, info, &[], sealed).ok());
-        opened.map_or_else(|| self.classical.open(info, sealed), Ok)
+        hybrid::open_expanded(self.hybrid, info, &[], sealed).or_else(|_| self.classical.open(info, sealed))
     }
 }
 

@@ -186,3 +186,11 @@ fn data_at_rest_opens_only_at_its_own_location() {
     assert_eq!(open_at_rest(&key, b"share/2", &sealed).err(), Some(SealError::Refused));
     assert_eq!(open_at_rest(&other, b"share/1", &sealed).err(), Some(SealError::Refused));
 }
+
+#[test]
+fn points_of_small_order_give_no_secret() {
+    let private = Private::with_public(&[7; 32], dhkem::public_half(&[7; 32]));
+    for point in SMALL_ORDER {
+        assert!(private.shared_with(&point).is_none());
+    }
+}

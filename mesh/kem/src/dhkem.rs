@@ -4,8 +4,6 @@
 //! tests compare both and open the CFRG's vectors), and all copies of private scalars are wiped. This second
 //! implementation exists because a lessee opens one grant per release, and X25519 in aws-lc takes a third of the time
 //! of `x25519-dalek`. The `hpke` crate still does the key derivation, the key schedule and the encryption.
-//!
-//! [`super::SealingPublic`] checks which public keys may be used.
 
 use aws_lc_rs::agreement::{self, X25519};
 use hpke::kdf::{HkdfSha256, Kdf as _};
@@ -21,11 +19,14 @@ type Encapsulated = <Reference as Kem>::EncappedKey;
 /// "KEM" and the mechanism's number (RFC 9180, section 4.1).
 const SUITE: [u8; 5] = [b'K', b'E', b'M', 0x00, 0x20];
 
-pub(super) struct Dhkem;
+/// The mechanism.
+#[derive(Debug)]
+pub struct Dhkem;
 
 /// A private scalar with its public half, which is also needed for receiving.
 #[derive(Clone)]
-pub(super) struct Private {
+#[allow(missing_debug_implementations, reason = "it is secret")]
+pub struct Private {
     scalar: Zeroizing<[u8; 32]>,
     public: [u8; 32],
     /// An encapsulated key with its shared secret, if that was computed before.
@@ -34,17 +35,17 @@ pub(super) struct Private {
 
 impl Private {
     /// Creates a key from a scalar and its known public half.
-    pub(super) fn with_public(scalar: &[u8; 32], public: [u8; 32]) -> Self {
+    pub fn with_public(scalar: &[u8; 32], public: [u8; 32]) -> Self {
         Self { scalar: Zeroizing::new(*scalar), public, known: None }
     }
 
     /// Adds the shared secret that [`Private::shared_with`] returned for `encapsulated`.
-    pub(super) fn knowing(self, encapsulated: [u8; 32], shared: Zeroizing<[u8; 32]>) -> Self {
+    pub fn knowing(self, encapsulated: [u8; 32], shared: Zeroizing<[u8; 32]>) -> Self {
         Self { known: Some((encapsulated, shared)), ..self }
     }
 
     /// Computes the secret shared with the sender of `encapsulated`; `None` if that is a point of small order.
-    pub(super) fn shared_with(&self, encapsulated: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
+    pub fn shared_with(&self, encapsulated: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
         let shared = shared_secret(&self.scalar, encapsulated, encapsulated, &self.public)?;
         let mut copy = Zeroizing::new([0; 32]);
         copy.copy_from_slice(&shared.0);
@@ -77,7 +78,7 @@ impl Deserializable for Private {
 }
 
 /// Computes the public half of `scalar`, clamped as in RFC 7748.
-pub(super) fn public_half(scalar: &[u8; 32]) -> [u8; 32] {
+pub fn public_half(scalar: &[u8; 32]) -> [u8; 32] {
     let key = agreement::PrivateKey::from_private_key(&X25519, scalar).expect("32 bytes");
     let public = key.compute_public_key().expect("the public half of a scalar");
     public.as_ref().try_into().expect("32 bytes")
@@ -104,7 +105,7 @@ fn shared_secret(
 /// The safe interface accepts only key pairs and recomputes the public half of each, which takes a sixth of the time
 /// although it is already known here.
 #[allow(unsafe_code)]
-fn product(scalar: &[u8; 32], peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
+pub(crate) fn product(scalar: &[u8; 32], peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
     let mut product = Zeroizing::new([0; 32]);
     // SAFETY: the function reads 32 bytes from each of the last two pointers and writes 32 to the first, to which no
     // other reference exists. It keeps none of the pointers.
@@ -235,14 +236,6 @@ mod tests {
             ],
         ] {
             assert_eq!(product(&bytes(scalar), &bytes(point)).as_deref(), Some(&bytes(expected)));
-        }
-    }
-
-    #[test]
-    fn points_of_small_order_give_no_secret() {
-        let (ours, _) = Dhkem::derive_keypair(&[7; 32]);
-        for point in super::super::SMALL_ORDER {
-            assert!(Dhkem::decap(&ours, None, &Encapsulated::from_bytes(&point).expect("32 bytes")).is_err());
         }
     }
 
