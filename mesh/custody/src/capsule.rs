@@ -73,6 +73,8 @@ pub enum CapsuleError {
 pub struct Capsule<C: Suite> {
     r: Element<C>,
     r_bar: Element<C>,
+    /// The encodings of both points, which take long to compute.
+    points: [Vec<u8>; 2],
     proof: Proof<C>,
     commitment: [u8; 32],
     ciphertext: Vec<u8>,
@@ -138,14 +140,11 @@ impl<C: Suite> Capsule<C> {
     /// [`CapsuleError::ProofRefused`] if any part was replaced; the other variants for invalid arguments.
     pub fn verify(self, label: &[u8], publics: &[RootPublic<C>]) -> Result<VerifiedCapsule<C>, CapsuleError> {
         let context = Context::new(label, publics)?;
-        // Parsing and sealing have excluded the identity.
-        let points = self.points().ok_or(CapsuleError::Degenerate)?;
-        let challenge = |nonces: &[_]| context.challenge::<C>(&points, nonces, &self.commitment, &self.ciphertext);
+        let challenge = |nonces: &[_]| context.challenge::<C>(&self.points, nonces, &self.commitment, &self.ciphertext);
         if !self.proof.holds(self.r, &[(C::second_generator(), self.r_bar)], challenge) {
             return Err(CapsuleError::ProofRefused);
         }
-        let [r_bytes, _] = points;
-        let head = CapsuleHead { hash: self.hash(), r: self.r, r_bytes };
+        let head = CapsuleHead { hash: self.hash(), r: self.r, r_bytes: self.points[0].clone() };
         Ok(VerifiedCapsule { capsule: self, context, head })
     }
 
@@ -156,12 +155,11 @@ impl<C: Suite> Capsule<C> {
 
     /// Returns the canonical bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Parsing and sealing reject the identity, the only point without bytes.
-        let point = |point| suite::point_bytes::<C>(point).unwrap_or_default();
+        let [r, r_bar] = self.points.clone();
         codec::encode(&RawCapsule {
             suite: C::SUITE_ID,
-            r: point(&self.r),
-            r_bar: point(&self.r_bar),
+            r,
+            r_bar,
             challenge: suite::scalar_bytes::<C>(&self.proof.challenge),
             response: suite::scalar_bytes::<C>(&self.proof.response),
             commitment: self.commitment.to_vec(),
@@ -182,6 +180,7 @@ impl<C: Suite> Capsule<C> {
         Ok(Capsule {
             r: codec::point::<C>("R", &raw.r)?,
             r_bar: codec::point::<C>("R-bar", &raw.r_bar)?,
+            points: [raw.r, raw.r_bar],
             proof: codec::proof::<C>(&raw.challenge, &raw.response)?,
             commitment: codec::array32("commitment", &raw.commitment)?,
             ciphertext: raw.ciphertext,
@@ -207,11 +206,7 @@ impl<C: Suite> Capsule<C> {
         let points = [bytes(&r)?, bytes(&r_bar)?];
         let challenge = |nonces: &[_]| context.challenge::<C>(&points, nonces, &commitment, &ciphertext);
         let proof = Proof::new(&[base], secret, nonce, challenge).ok_or(CapsuleError::Degenerate)?;
-        Ok(Capsule { r, r_bar, proof, commitment, ciphertext })
-    }
-
-    fn points(&self) -> Option<[Vec<u8>; 2]> {
-        Some([suite::point_bytes::<C>(&self.r)?, suite::point_bytes::<C>(&self.r_bar)?])
+        Ok(Capsule { r, r_bar, points, proof, commitment, ciphertext })
     }
 
     /// Makes a capsule with a valid proof but an arbitrary commitment and ciphertext, as a dishonest sealer could.

@@ -43,7 +43,7 @@ impl<C: Suite> Proof<C> {
         challenge: impl FnOnce(&[Vec<u8>]) -> Scalar<C>,
     ) -> bool {
         let further = further.iter().map(|(base, point)| self.nonce(*base, *point));
-        self.matches(std::iter::once(self.nonce(suite::generator::<C>(), point)).chain(further), challenge)
+        self.matches(std::iter::once(self.first_nonce(point)).chain(further), challenge)
     }
 
     /// Returns true if the proof is valid for `point` over the first generator and for `secret` over `base`. It is
@@ -55,7 +55,12 @@ impl<C: Suite> Proof<C> {
         challenge: impl FnOnce(&[Vec<u8>]) -> Scalar<C>,
     ) -> bool {
         let second = C::sum_of_two([(self.response, &base), (suite::zero::<C>() - self.challenge, secret.expose())]);
-        self.matches([self.nonce(suite::generator::<C>(), point), second], challenge)
+        self.matches([self.first_nonce(point), second], challenge)
+    }
+
+    /// Computes the nonce point that the prover must have used for `point` over the first generator.
+    fn first_nonce(&self, point: Element<C>) -> Element<C> {
+        C::public_sum_with_generator(&self.response, (suite::zero::<C>() - self.challenge, point))
     }
 
     /// Computes the nonce point that the prover must have used for this pair.

@@ -69,6 +69,11 @@ pub trait Suite: Ciphersuite {
         terms.iter().fold(identity::<Self>(), |sum, (scalar, point)| sum + *point * *scalar)
     }
 
+    /// Returns `scalar` times the first generator, plus `term`. Use it only for public values, like [`Suite::public_sum`].
+    fn public_sum_with_generator(scalar: &Scalar<Self>, term: (Scalar<Self>, Element<Self>)) -> Element<Self> {
+        Self::public_sum(&[(*scalar, generator::<Self>()), term])
+    }
+
     /// Returns the sum of two public scalars times their points, which may be secret. Its duration does not depend on the
     /// points, and no copy of them remains on the heap.
     fn sum_of_two([one, other]: [(Scalar<Self>, &Element<Self>); 2]) -> Element<Self> {
@@ -98,6 +103,10 @@ impl Suite for Ristretto {
 
     fn generator_times(scalar: &Scalar25519) -> RistrettoPoint {
         RistrettoPoint::mul_base(scalar)
+    }
+
+    fn public_sum_with_generator(scalar: &Scalar25519, term: (Scalar25519, RistrettoPoint)) -> RistrettoPoint {
+        RistrettoPoint::vartime_double_scalar_mul_basepoint(&term.0, &term.1, scalar)
     }
 
     fn public_sum(terms: &[(Scalar25519, RistrettoPoint)]) -> RistrettoPoint {
