@@ -73,6 +73,11 @@ impl ActiveSyncs {
         self.partners.get(document).filter(|(_, until)| now < *until).map(|(partner, _)| *partner)
     }
 
+    /// Returns true if a document has changed so recently that it is likely to change again.
+    pub(super) fn is_changing(&self, document: &DocumentId, now: BootTime) -> bool {
+        self.changes.get(document).is_some_and(|at| now.since(*at) < QUIET)
+    }
+
     /// Returns true if any sync is active.
     pub(super) fn is_busy(&self, now: BootTime) -> bool {
         self.partners.values().any(|(_, until)| now < *until)
@@ -82,8 +87,7 @@ impl ActiveSyncs {
     pub(super) fn wait(&mut self, document: &DocumentId, peer: &NodeId, now: BootTime) -> Option<BootTime> {
         let differed = now.since(*self.differs.entry((*peer, *document)).or_insert(now));
         let elsewhere = self.partner(document, now).is_some_and(|partner| partner != *peer);
-        let changing = self.changes.get(document).is_some_and(|at| now.since(*at) < QUIET);
-        let waits = elsewhere && differed < MAX_WAIT || changing && differed < QUIET;
+        let waits = elsewhere && differed < MAX_WAIT || self.is_changing(document, now) && differed < QUIET;
         waits.then(|| now.plus(QUIET))
     }
 }

@@ -96,6 +96,8 @@ pub struct Gossip {
     streams: BTreeMap<(NodeId, DocumentId), Stream>,
     credits: BTreeMap<(NodeId, DocumentId), Credit>,
     checks: BTreeMap<(NodeId, DocumentId), BootTime>,
+    /// A missing statement that a peer announced, and the time by which it should have arrived.
+    awaited: BTreeMap<(NodeId, DocumentId), (StatementId, BootTime)>,
     schedule: SyncSchedule,
     syncs: ActiveSyncs,
     /// Statements to announce to a few peers, each with the peers that are known to have it.
@@ -129,6 +131,7 @@ impl Gossip {
             streams: BTreeMap::new(),
             credits: BTreeMap::new(),
             checks: BTreeMap::new(),
+            awaited: BTreeMap::new(),
             schedule: SyncSchedule::default(),
             syncs: ActiveSyncs::default(),
             news: BTreeMap::new(),
@@ -180,6 +183,7 @@ impl Gossip {
         self.streams.retain(|(of, _), _| *of != peer);
         self.credits.retain(|(of, _), _| *of != peer);
         self.checks.retain(|(of, _), _| *of != peer);
+        self.awaited.retain(|(of, _), _| *of != peer);
     }
 
     /// Handles a frame from a connected peer. Frames from other nodes are ignored.
@@ -318,6 +322,7 @@ impl Gossip {
         self.expire_sessions(&mut step);
         self.send_streams(&mut step);
         self.send_credits(&mut step);
+        self.check_awaited(&step);
         self.compare_due(&mut step);
         self.scan_blobs(&mut step);
         self.pull_blobs_due(&mut step);
@@ -334,6 +339,7 @@ impl Gossip {
             .chain(streams)
             .chain(credits)
             .chain(self.checks.values().copied())
+            .chain(self.awaited.values().map(|(_, due)| *due))
             .chain(fixed)
             .chain(self.fetches.next())
             .chain(self.blob_fetches.next())

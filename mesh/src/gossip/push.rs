@@ -21,15 +21,25 @@ use super::step::Step;
 
 /// The maximum number of ids in one pull.
 const PULL: usize = 1024;
-/// The maximum number of ids to announce individually. After a partition heals there are more, and the peer is most
-/// likely reconciling them, too. Then a digest is shorter and costs nothing extra.
+/// The maximum number of ids to announce individually. Of more, only the heads are announced, whose hashes cover the others.
 const NEWS: usize = 4;
+/// The most statements that are usually in flight between two nodes. After a partition heals there are more, and the peer is
+/// most likely reconciling them, too. Then a digest is shorter than their heads and costs nothing extra.
+pub(super) const IN_FLIGHT: usize = 128;
 /// The longest delay between two tries, in multiples of the first.
 const BACKOFF: u64 = 4;
 
 /// Returns the ciphertext that a statement names and that is sent with it.
 pub(super) fn named_blob(statement: &CheckedStatement) -> Option<BlobHash> {
     statement.body()?.references().ciphertext
+}
+
+/// Returns the statements among `ids` on which none of the others builds.
+fn heads(mut ids: Vec<StatementId>, document: &DocumentId, inventory: &impl Inventory) -> Vec<StatementId> {
+    let parents: BTreeSet<&StatementId> =
+        ids.iter().filter_map(|id| inventory.parents(document, id)).flatten().collect();
+    ids.retain(|id| !parents.contains(id));
+    ids
 }
 
 /// The new content in a list of statements from a peer.
@@ -261,9 +271,21 @@ impl Gossip {
             let is_here = step.inventory.contains(&document, id) || self.orphans.contains(id);
             if !is_here && !self.refused.bars(&document, id, step.inventory) {
                 self.fetches.add((document, *id), FetchReason::Announced, Some(from), step.now, &self.limits);
+                self.awaited.entry((from, document)).or_insert((*id, step.now.plus(self.limits.retry)));
             }
         }
         self.pull_due(step);
+    }
+
+    /// Compares documents in which an announced statement is still missing, because pulls get only one generation of its
+    /// ancestors in each round trip.
+    pub(super) fn check_awaited(&mut self, step: &Step<'_, impl Inventory, impl CryptoRng>) {
+        self.awaited.retain(|(peer, document), (id, due)| {
+            if *due <= step.now && !step.inventory.contains(document, id) {
+                self.checks.entry((*peer, *document)).or_insert(step.now);
+            }
+            *due > step.now
+        });
     }
 
     /// Answers a peer's request for statements.
@@ -495,9 +517,10 @@ impl Gossip {
             step.shuffle(&mut peers);
             for peer in peers.into_iter().take(self.limits.announce_fanout) {
                 let ids: Vec<_> = news.iter().filter(|(_, known)| !known.contains(&peer)).map(|(id, _)| *id).collect();
-                if ids.len() > NEWS {
+                if ids.len() > IN_FLIGHT {
                     self.send_summaries(peer, &[document], step);
                 } else {
+                    let ids = if ids.len() > NEWS { heads(ids, &document, step.inventory) } else { ids };
                     step.send(peer, &Message::Announce { document, ids });
                 }
             }

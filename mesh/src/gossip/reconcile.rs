@@ -9,7 +9,8 @@
 //!    initiator knows both differences.
 //! 4. The initiator closes with the salted ids that it lacks. Each side streams what the other lacks in causal order,
 //!    one chunk per credit. The receiver grants credit as fast as it can verify signatures.
-//! 5. When a stream ends, the summaries are compared again, both the ids and the folded state.
+//! 5. When a stream ends, the summaries are compared again, both the ids and the folded state. If only a few statements of a
+//!    changing document were missing, that waits for the peer's next turn, because the summaries would differ again.
 //!
 //! A session compares the sets as they were at its start. Later statements are pushed, or found by the next session.
 
@@ -28,6 +29,7 @@ use super::comparison::{Comparison, Part};
 use super::inventory::Inventory;
 use super::message::{DocumentSummary, LACKING, LIST, Message, SaltedId, Summary};
 use super::peer::{Digests, Lag, Peer, QUIET};
+use super::push::IN_FLIGHT;
 use super::salted::{SaltHalf, Salted, Sides};
 use super::session::{Credit, Flow, Rest, Session, Stream};
 use super::step::Step;
@@ -455,6 +457,7 @@ impl Gossip {
         // peer has what it lacks, it holds more, starts a session itself and streams everything in order. But a peer that
         // refuses statements never holds more. Then request another part each time.
         let is_unchanged = |peer: &Peer| peer.lag.get(&document).is_some_and(|lag| lag.unchanged > 0);
+        let difference = have.len() + lack.len();
         let is_too_much = lack.len() > LACKING && !self.peers.get(&peer).is_some_and(is_unchanged);
         let lacking: Vec<_> = if is_too_much { Vec::new() } else { lack.into_iter().take(LACKING).collect() };
         step.send(peer, &Message::Close { document, session, lacking });
@@ -466,7 +469,7 @@ impl Gossip {
             lag.quiet_until = step.now.plus(Millis(QUIET.0 << lag.unchanged));
         }
         let have = set.originals(&have);
-        self.stream(peer, document, session, have, step);
+        self.stream((peer, document), session, have, difference, step);
     }
 
     /// Handles the end of a session. If the peer initiated it, this side now streams what the peer lacks. If this side
@@ -496,20 +499,23 @@ impl Gossip {
             return;
         }
         if self.may_work(&from, 1 + ids.len() as u64 / IDS_PER_CHECK, step.now) {
-            self.stream(from, document, session, ids, step);
+            let difference = ids.len();
+            self.stream(key, session, ids, difference, step);
         }
     }
 
+    /// Starts to send the statements `ids`. `difference` is the number of statements that either side is known to lack.
     fn stream(
         &mut self,
-        peer: NodeId,
-        document: DocumentId,
+        (peer, document): (NodeId, DocumentId),
         session: u64,
         ids: BTreeSet<StatementId>,
+        difference: usize,
         step: &mut Step<'_, impl Inventory, impl CryptoRng>,
     ) {
         let rest = Rest::Listed(causal_order(ids, &document, step.inventory).into_iter().peekable());
-        self.streams.insert((peer, document), Stream { session, rest, state: Flow::Ready(step.now) });
+        let rechecks = difference > IN_FLIGHT || !self.syncs.is_changing(&document, step.now);
+        self.streams.insert((peer, document), Stream { session, rest, state: Flow::Ready(step.now), rechecks });
         self.send_chunk(peer, document, step);
     }
 
@@ -525,7 +531,9 @@ impl Gossip {
             return;
         }
         if stream.rest.is_empty(step.inventory.count(&document)) {
-            self.send_summaries(peer, &[document], step);
+            if stream.rechecks {
+                self.send_summaries(peer, &[document], step);
+            }
             return;
         }
         if self.may_serve(&peer, self.limits.chunk_bytes, step.now) {

@@ -45,6 +45,8 @@ pub(super) struct Stream {
     pub(super) session: u64,
     pub(super) rest: Rest,
     pub(super) state: Flow,
+    /// True if summaries are compared after the last chunk.
+    pub(super) rechecks: bool,
 }
 
 /// The statements of a stream that are not sent yet.

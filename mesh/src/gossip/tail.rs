@@ -56,7 +56,7 @@ impl Gossip {
         let Some(overlap) = OVERLAPS.get(attempt) else { return false };
         lag.quiet_until = step.now.plus(QUIET);
         let rest = Rest::Tail { next: held.saturating_sub(*overlap), overlap_ends: held + overlap };
-        let stream = Stream { session: step.rng.next_u64(), rest, state: Flow::Ready(step.now) };
+        let stream = Stream { session: step.rng.next_u64(), rest, state: Flow::Ready(step.now), rechecks: true };
         self.streams.insert((peer, document), stream);
         self.send_chunk(peer, document, step);
         true

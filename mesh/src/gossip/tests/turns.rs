@@ -2,7 +2,7 @@
 
 use keymesh_wire::body::{Body, EditOp};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::net::Net;
 use crate::gossip::{Action, DocumentSummary, GossipLimits, Message, Summary, is_comparison};
@@ -159,4 +159,44 @@ fn a_peer_that_rejects_everything_is_retried_less_often_until_it_reconnects() {
     net.nodes[1].refuses = false;
     net.heal();
     assert!(net.run_until_equal(document, 5_000).is_some(), "a peer that comes again is given everything at once");
+}
+
+#[test]
+fn a_document_that_keeps_changing_is_reconciled_only_in_turns() {
+    let mut net = Net::new(3, 98, &GossipLimits::default());
+    let document = net.history(&[0, 1, 2], 5);
+    net.connect();
+    net.run(5000);
+    net.frames.clear();
+    // 20 seconds have two turns for each of the six ordered pairs.
+    for round in 0..400 {
+        for _ in 0..6 {
+            let heads = net.nodes[round % 3].replica.heads(&document);
+            let edit = net.edit(document, heads);
+            net.submit(round % 3, &edit);
+        }
+        net.run(50);
+    }
+    let messages = net.frames.iter().filter_map(|frame| Message::from_frame(frame).ok());
+    let sessions = messages.filter(|message| matches!(message, Message::Close { .. })).count();
+    assert!(sessions <= 16, "{sessions} sessions");
+    net.run(2000);
+    assert!(net.equal(document));
+}
+
+#[test]
+fn a_head_with_many_missing_ancestors_starts_a_session_before_the_next_turn() {
+    let limits = GossipLimits { reconcile_every: Millis::seconds(600), ..GossipLimits::default() };
+    let mut net = Net::new(2, 99, &limits);
+    let document = net.history(&[0, 1], 5);
+    net.connect();
+    net.run(5000);
+    for _ in 0..500 {
+        let edit = net.edit(document, net.nodes[1].replica.heads(&document));
+        net.seed([1], &edit);
+    }
+    let announced = Message::Announce { document, ids: net.nodes[1].replica.heads(&document) };
+    net.inject(net.ids()[1], 0, &announced.to_frame());
+    net.run(2000);
+    assert!(net.equal(document));
 }
