@@ -131,6 +131,14 @@ pub(crate) fn pack<K: Ord, V>(map: &mut BTreeMap<K, V>) {
     *map = std::mem::take(map).into_iter().collect();
 }
 
+/// Appends to a list that stays in memory. A full one grows by an eighth instead of doubling.
+pub(crate) fn push_sparingly<T>(list: &mut Vec<T>, item: T) {
+    if list.len() == list.capacity() {
+        list.reserve_exact(list.len() / 8 + 4);
+    }
+    list.push(item);
+}
+
 fn encode(value: &impl Encode<()>) -> Vec<u8> {
     minicbor::to_vec(value).expect("encoding into memory cannot fail")
 }

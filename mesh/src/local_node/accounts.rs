@@ -209,7 +209,7 @@ impl Ledger {
             (document.graph().frame().len() + document.graph().archived_frame(), document.blocks().number());
         if self.rights_of != rights_of {
             self.rights_of = rights_of;
-            self.known.extend(document.known_principals());
+            self.known.append(&mut document.known_principals());
             self.nodes = nodes_of(document);
             self.holders = self.nodes.iter().copied().chain(people_of(document.state())).collect();
         }

@@ -239,7 +239,7 @@ impl Graph {
         earlier: &BTreeSet<Index>,
         candidates: &BTreeSet<Index>,
     ) -> BTreeSet<Index> {
-        let floor = earlier.iter().map(|index| self.entries[*index].height).min().unwrap_or(u64::MAX);
+        let floor = earlier.iter().map(|index| self.entries[*index].height).min().unwrap_or(u32::MAX);
         let mut visited: BTreeSet<Index> = BTreeSet::new();
         let mut open: Vec<Index> = candidates.iter().copied().collect();
         while let Some(next) = open.pop() {

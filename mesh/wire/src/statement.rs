@@ -96,10 +96,10 @@ pub enum Content {
 pub struct CheckedStatement {
     id: StatementId,
     author: PrincipalId,
-    document: Option<DocumentId>,
-    parents: Vec<StatementId>,
+    document: DocumentId,
+    parents: Box<[StatementId]>,
     time: WallTime,
-    bytes: Vec<u8>,
+    bytes: Box<[u8]>,
     content: Content,
 }
 
@@ -182,7 +182,8 @@ impl CheckedStatement {
             _ => {
                 let id = StatementId::from_bytes(*verified.digest());
                 let (Statement { author, document, parents, time, .. }, bytes) = verified.into_parts();
-                Ok(Self { id, author, document, parents, time, bytes, content })
+                let document = document.unwrap_or_else(|| id.into());
+                Ok(Self { id, author, document, parents: parents.into(), time, bytes: bytes.into(), content })
             }
         }
     }
@@ -193,7 +194,7 @@ impl CheckedStatement {
 
     /// Returns the statement's document. For a genesis statement this is the document that it creates.
     pub fn document(&self) -> DocumentId {
-        self.document.unwrap_or_else(|| self.id().into())
+        self.document
     }
 
     /// Returns the principal that signed the statement.
@@ -227,7 +228,7 @@ impl CheckedStatement {
     /// Drops the envelope of a statement that can be read again from the store. [`CheckedStatement::bytes`] is then
     /// empty.
     pub fn forget_envelope(&mut self) {
-        self.bytes = Vec::new();
+        self.bytes = Box::default();
     }
 
     /// Returns the envelope in the form that is sent and stored.

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use super::equal_proposals::EqualProposals;
 use super::role_assignment::{RoleAssignment, What};
 use super::series::{History, Series};
-use crate::archive::{pack, record};
+use crate::archive::{pack, push_sparingly, record};
 use crate::state::graph::{Graph, Index};
 
 /// The positions in the graph of all statements that affect rights, by kind and with the data that is needed.
@@ -204,7 +204,7 @@ impl Kinds {
         if let Some(name) = given.name(graph).filter(|_| given.role == Role::Launcher) {
             self.launchers.entry(name.to_owned()).or_default().push(self.roles.len());
         }
-        self.roles.push(given);
+        push_sparingly(&mut self.roles, given);
     }
 
     /// Records that a statement is valid in a pass, in which it needs this number of admins. `waits` selects the proposals

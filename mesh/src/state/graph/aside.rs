@@ -208,4 +208,10 @@ mod tests {
         let late = add(&mut graph, &BTreeSet::from([idle]));
         assert!(!graph.is_aside(idle) && graph.ancestors(late).contains(&idle));
     }
+
+    /// Nodes keep one entry for each change of rights, and each is as large as the largest body.
+    #[test]
+    fn an_entry_does_not_grow() {
+        assert!(size_of::<super::super::Entry>() <= 656, "box the new field, and run `just decade`");
+    }
 }

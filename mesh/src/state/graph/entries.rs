@@ -9,7 +9,7 @@ use keymesh_wire::statement::CheckedStatement;
 use smallvec::SmallVec;
 
 use super::{Index, PivotalAncestors};
-use crate::archive::{DocumentArchive, Table, record};
+use crate::archive::{DocumentArchive, Table, push_sparingly, record};
 
 /// One statement in the graph.
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ pub struct Entry {
     pub statement: CheckedStatement,
     /// The indexes of its parents.
     pub parents: SmallVec<[Index; 2]>,
-    pub(super) height: u64,
+    pub(super) height: u32,
     pub(super) past: PivotalAncestors,
     pub(super) column: Option<u32>,
     /// True if all earlier statements are ancestors of this one, except those that were set aside. Searches for
@@ -28,7 +28,7 @@ pub struct Entry {
 impl Entry {
     /// Returns the number of statements on the longest way from this one back to the document's beginning.
     pub fn height(&self) -> u64 {
-        self.height
+        self.height.into()
     }
 }
 
@@ -37,7 +37,7 @@ impl Entry {
 pub(super) struct Place {
     id: StatementId,
     parents: Vec<Index>,
-    height: u64,
+    height: u32,
     past: PivotalAncestors,
     column: Option<u32>,
     covers: bool,
@@ -68,7 +68,7 @@ impl Place {
 /// The part of an [`Entry`] that searches for ancestors need.
 pub(super) struct Links {
     pub(super) parents: SmallVec<[Index; 2]>,
-    pub(super) height: u64,
+    pub(super) height: u32,
     pub(super) covers: bool,
 }
 
@@ -133,7 +133,7 @@ impl Entries {
     }
 
     pub(super) fn push(&mut self, entry: Entry) {
-        self.recent.push(entry);
+        push_sparingly(&mut self.recent, entry);
     }
 
     pub(super) fn reserve(&mut self, statements: usize) {

@@ -20,7 +20,7 @@ impl Graph {
 
     /// Returns the number of statements on the longest way from a statement back to the document's beginning.
     pub fn height(&self, id: &StatementId) -> Option<u64> {
-        self.resident(id).map(|entry| entry.height).or_else(|| self.archived(id).map(|(_, height)| height))
+        self.resident(id).map(|entry| entry.height()).or_else(|| self.archived(id).map(|(_, height)| height))
     }
 
     /// Returns the index and the height of an archived statement.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+use smallvec::SmallVec;
 
 use crate::archive::record;
 
@@ -20,22 +21,27 @@ struct Words {
     /// The number of words up to the last one that is not zero.
     len: usize,
     /// The words before `len` that lack a column, ordered by place. All others are full.
+    partial: SmallVec<[(usize, u64); 1]>,
+}
+
+/// [`Words`] in the archive.
+struct StoredWords {
+    len: usize,
     partial: Vec<(usize, u64)>,
 }
 
-record!(Words { len, partial });
+record!(StoredWords { len, partial });
 
 impl<C> Encode<C> for PivotalAncestors {
     fn encode<W: encode::Write>(&self, to: &mut Encoder<W>, context: &mut C) -> Result<(), encode::Error<W::Error>> {
-        self.0.encode(to, context)
+        StoredWords { len: self.0.len, partial: self.0.partial.to_vec() }.encode(to, context)
     }
 }
 
 impl<'b, C> Decode<'b, C> for PivotalAncestors {
     fn decode(from: &mut Decoder<'b>, context: &mut C) -> Result<Self, decode::Error> {
-        let mut words = Words::decode(from, context)?;
-        words.partial.shrink_to_fit();
-        Ok(Self(Arc::new(words)))
+        let StoredWords { len, partial } = StoredWords::decode(from, context)?;
+        Ok(Self(Arc::new(Words { len, partial: SmallVec::from_slice(&partial) })))
     }
 }
 
