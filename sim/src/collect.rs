@@ -190,7 +190,8 @@ impl World {
         };
         let round_trip = |custodian: &NodeId| {
             let place = self.index_of(custodian)?;
-            Some(Duration::from_millis(self.network.round_trip(node, place)))
+            let round_trip = Duration::from_millis(self.network.round_trip(node, place));
+            self.nodes[node].running.as_ref()?.recent_answers.distance(custodian, Some(round_trip))
         };
         let (collector, receipt) = match &request {
             CustodyRequest::Gateway(asked, ..) => {
@@ -266,8 +267,11 @@ impl World {
         collector: Collector,
     ) {
         let began = self.nodes[node].now(self.at()).boot;
-        let collection = Collection { request, frame: message.to_frame(), began, wake: None, collector };
+        let mut collection = Collection { request, frame: message.to_frame(), began, wake: None, collector };
         if let Some(running) = &mut self.nodes[node].running {
+            if let Collector::Partials(collector, _) = &mut collection.collector {
+                collector.adapt(&mut running.recent_answers, !running.collections.is_empty(), began);
+            }
             running.collections.insert(handle, collection);
             self.collect(node, handle);
         }
@@ -330,11 +334,14 @@ impl World {
 
     /// Ends a collection with the node's answer to the agent.
     pub(crate) fn collected(&mut self, node: usize, handle: Handle, result: Result<Collected, WireError>) {
+        let now = self.nodes[node].now(self.at()).boot;
         let running = self.nodes[node].running.as_mut();
         let ended = running.and_then(|running| {
             let ended = running.collections.remove(&handle)?;
             // The agent does not get partials that arrive later.
-            if matches!(ended.collector, Collector::Partials(..)) {
+            if let Collector::Partials(collector, _) = &ended.collector {
+                let took = result.is_ok().then(|| Duration::from_millis(now.since(ended.began).0));
+                collector.report_to(&mut running.recent_answers, took, now);
                 running.forwarded.remove(&ended.request);
             }
             Some(ended.collector)
@@ -415,6 +422,9 @@ impl World {
     /// Passes a custodian's response to those that wait for it. Returns false if there are none.
     pub(crate) fn responded(&mut self, node: usize, from: NodeId, answer: &Answer) -> bool {
         let is_forwarded = self.note_verdict(node, from, answer.request, &answer.verdict);
+        if let (Verdict::Partial(_), Some(running)) = (&answer.verdict, &mut self.nodes[node].running) {
+            running.recent_answers.note_partial(&from);
+        }
         let waiting = self.collections_of(node, answer.request);
         for handle in &waiting {
             let running = self.nodes[node].running.as_mut();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use keymesh_entries::approvals::WaitingReleases;
+use keymesh_mesh::custody::collect::RecentAnswers;
 use keymesh_mesh::custody::memory::CustodianMemory;
 use keymesh_mesh::custody::seats::{SeatRef, SeatSeeds};
 use keymesh_mesh::relay::Relays;
@@ -101,6 +102,8 @@ pub struct Running {
     pub forwarded: BTreeMap<RequestId, Handle>,
     /// The collections of custodians' responses that are in progress.
     pub(crate) collections: BTreeMap<Handle, Collection>,
+    /// How custodians answered in earlier collections.
+    pub(crate) recent_answers: RecentAnswers,
     /// Pending votes, with the node to reply to and its request.
     pub votes: BTreeMap<u64, (NodeId, RequestId)>,
     /// What it remembers as a custodian.

@@ -6,12 +6,14 @@ mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::conditions::list::LOCKED_OUT;
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey};
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::api::Status;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
+use keymesh_wire::rfc3339;
 use serde::Serialize;
 
 use self::waiting::Waiting;
@@ -31,6 +33,7 @@ use crate::session::node_reports::query_nodes;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::Render;
 use crate::text::format::list_words;
+use crate::text::names::scope_path;
 use crate::text::natural_order::natural_key;
 use crate::text::view::View;
 use crate::text::words::holder_name;
@@ -263,7 +266,11 @@ impl CheckedTenant {
         let waiting = approval::is_required(&state).then(|| approval::reported(env, &part).ok()).flatten();
         let around = reports::in_tenant(around, nodes, state.tenant);
         let summary = part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()))?;
-        let findings = summary.findings(state.tenant).ok_or_else(excerpts::insufficient)?;
+        let mut findings = summary.findings(state.tenant).ok_or_else(excerpts::insufficient)?;
+        if reports::has_locked_out_machines(nodes, &state.tenant) {
+            let details = latest_policy_change(env, &mut part).unwrap_or_default();
+            findings.extend(Finding::about(&state, LOCKED_OUT, details));
+        }
         Ok(Self { forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
     }
 
@@ -290,6 +297,15 @@ impl CheckedTenant {
             };
         self.summary.revocations.iter().map(report).collect()
     }
+}
+
+/// Describes the newest of a tenant's policies, if the user may see it.
+fn latest_policy_change(env: &Env, part: &mut PartialTenant) -> Option<String> {
+    let (statement, origin) = part.policies().ok()?.origins.into_iter().max_by_key(|(_, origin)| origin.time)?;
+    let tenant = part.tenant();
+    let (scope, _) = tenant.policies.iter().find(|(_, heads)| heads.iter().any(|head| head.statement == statement))?;
+    let (path, author) = (scope_path(tenant, scope), principal_names(env, tenant).name(&origin.author));
+    Some(format!("the newest policy is that of {path}, which {author} set at {}", rfc3339::format(origin.time)))
 }
 
 /// Names the nodes on which a tenant is placed, but that have none of its data.

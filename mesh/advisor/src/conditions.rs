@@ -139,7 +139,7 @@ pub struct Surroundings {
     pub without_share: BTreeSet<(NodeId, RootId)>,
     /// Nodes that cannot use their key of a hardware term, as far as that is known.
     pub without_token: BTreeSet<NodeId>,
-    /// Tenants for which a release on this node got no lease. Only nodes know that.
+    /// Tenants for which a release on this node got no lease or too few partials. Only nodes know that.
     pub without_lease: BTreeSet<TenantId>,
     /// Tenants whose policies refused machines at this node that got the same keys before. Only nodes know that.
     pub locked_out: BTreeSet<TenantId>,

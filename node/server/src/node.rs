@@ -17,6 +17,7 @@ pub mod entries;
 pub mod health;
 pub mod lockouts;
 pub mod metrics;
+mod missed_releases;
 pub mod peers;
 pub mod receipts;
 mod recent_votes;
@@ -289,7 +290,7 @@ impl Node {
     /// # Errors
     /// [`Code::Unavailable`].
     pub async fn send_query(&self, query: Command) -> Result<(), WireError> {
-        if self.audit.is_held() {
+        if self.audit.blocks_core() {
             return Err(unavailable());
         }
         self.commands.send(query).await.map_err(|_| unavailable())
@@ -300,8 +301,8 @@ impl Node {
     /// # Errors
     /// The core's error, or [`Code::Unavailable`] if there is no reply.
     pub async fn input_with_reply(&self, input: impl FnOnce(ReplyTo) -> Input) -> Result<Submitted, WireError> {
-        // The core does not reply while it waits for disk space, so let the caller try another node at once.
-        if self.audit.is_held() {
+        // The core does not reply while it waits for its disk, so let the caller try another node at once.
+        if self.audit.blocks_core() {
             return Err(unavailable());
         }
         let (to, answer) = self.replies.expect();

@@ -1,5 +1,6 @@
 //! How nodes start, stop and crash.
 
+use keymesh_mesh::custody::collect::RecentAnswers;
 use keymesh_mesh::custody::memory::CustodianMemory;
 use keymesh_mesh::relay::Relays;
 use keymesh_mesh::replica::TenantCreators;
@@ -119,6 +120,7 @@ impl World {
                     replica,
                     view: None,
                     inbox: VecDeque::new(),
+                    recent_answers: RecentAnswers::default(),
                     writing: None,
                     wake: None,
                     peers: BTreeSet::new(),

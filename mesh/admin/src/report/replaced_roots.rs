@@ -199,7 +199,8 @@ impl ReplacedRoot {
         }));
         if self.generations_to_copy > 0 {
             let copies = count(self.generations_to_copy, "generation");
-            steps.push(format!("lessees still have to copy {copies}, which happens automatically"));
+            steps
+                .push(format!("lessees still have to copy {copies}, which happens automatically except during a halt"));
         }
         if !self.copies_unchecked_by.is_empty() {
             let nodes = list_words(&self.copies_unchecked_by);

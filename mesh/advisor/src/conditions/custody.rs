@@ -98,7 +98,7 @@ pub(super) fn no_hardware_term(state: &TenantState, around: &Surroundings) -> Op
     Some(format!("hardware term {}", silent.term.name))
 }
 
-/// A release got no lease although enough custodians answer.
+/// A release got no lease or too few partials although enough custodians are connected.
 pub(super) fn no_lease(state: &TenantState, around: &Surroundings) -> Option<String> {
     (around.without_lease.contains(&state.tenant) && too_few(state, around).is_none()).then(String::new)
 }

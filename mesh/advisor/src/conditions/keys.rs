@@ -73,9 +73,11 @@ pub(super) fn exposed(tenant: &TenantState, _: &Surroundings) -> Option<String> 
     (exposed > 0).then(|| count(exposed, "key"))
 }
 
-pub(super) fn uncopied_generations(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+pub(super) fn uncopied_generations(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    let is_halted = tenant.halts.values().any(|halt| halt.is_active(around.now));
+    let waiting = if is_halted { "; copies of halted keys wait until the halt is lifted" } else { "" };
     let uncopied = tenant.keyrings.values().map(|keyring| tenant.uncopied(keyring).count()).sum();
-    (uncopied > 0).then(|| count(uncopied, "generation"))
+    (uncopied > 0).then(|| count(uncopied, "generation") + waiting)
 }
 
 pub(super) fn ending_clients(tenant: &TenantState, around: &Surroundings) -> Option<String> {

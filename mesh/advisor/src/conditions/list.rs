@@ -94,7 +94,7 @@ pub static CONDITIONS: &[Condition] = &[
         .after(10)
         .stops(Stops::AfterLeases),
     Condition::new(NO_LEASE, Critical, Check::Tenant(custody::no_lease))
-        .says("a node gets no leases although enough custodians answer, so it releases no leased keys")
+        .says("a node gets no leases or too few partials although enough custodians are connected, so its releases fail")
         .remedy("see the log of this node and of the custodians, and the other warnings of `keymesh status`")
         .after(10)
         .stops(Stops::AfterLeases),
@@ -285,7 +285,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("nodes have different versions of documents")
         .remedy("some are briefly behind, or the network is partitioned: `keymesh digest`"),
     Condition::new("uncopied-audit-records", Warning, Check::Node(node::uncopied_records))
-        .says("its audit records have had no copy on another node for 5 minutes")
+        .says("its audit records have had no copy on another node for a minute")
         .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
         .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
@@ -380,7 +380,7 @@ pub static CONDITIONS: &[Condition] = &[
         .after(3600),
     Condition::new("uncopied-generations", Info, Check::Keys(keys::uncopied_generations))
         .says("leased keys still need a replaced root")
-        .remedy("nodes copy them automatically; `keymesh root replace --status --tenant TENANT` shows the progress")
+        .remedy("nodes copy them automatically, except during a halt; `keymesh root replace --status --tenant TENANT` shows the progress")
         .after(3600),
     Condition::new("replaced-root", Info, Check::Tenant(tenant::replaced_roots))
         .says("a replaced root still exists")

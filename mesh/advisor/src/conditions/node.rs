@@ -36,7 +36,7 @@ pub struct NodeFacts {
     pub token_trouble: Option<String>,
     /// The problem of each issuer whose keys it cannot fetch.
     pub issuer_problems: Vec<String>,
-    /// Audit records that have had no copy on another node for minutes.
+    /// Audit records that have had no copy on another node for a minute.
     pub uncopied: Option<UncopiedRecords>,
     /// True if everyone who can read its key file can use the key.
     pub has_plain_key: bool,

@@ -21,6 +21,11 @@ pub trait Goal {
 
     /// Returns the response if the custodians of any root have cast enough votes, and all these roots.
     fn reached(&self, tenant: &TenantView) -> (Option<Self::Answer>, BTreeSet<RootId>);
+
+    /// Returns true if the agent asks several nodes for this answer, so that each can give it without the others.
+    fn is_compared_by_agent(_: &Self::Answer) -> bool {
+        false
+    }
 }
 
 /// An agent's key is bound. In a fleet, its membership also needs no renewal at the time of its request.
@@ -56,6 +61,10 @@ impl Goal for Enrolling {
         let claim = current().next().map(|(_, agent)| &agent.claim);
         let enrolled = claim.map(|claim| Enrolled { facts: claim.facts.clone(), votes: claim.votes.len(), membership });
         (enrolled, current().map(|(root, _)| *root).collect())
+    }
+
+    fn is_compared_by_agent(enrolled: &Enrolled) -> bool {
+        enrolled.membership.is_some()
     }
 }
 

@@ -3,11 +3,14 @@
 //! The nearest custodians that suffice, and one spare, are queried at once. If all of them are honest and up, the
 //! response takes one round trip to the farthest one needed, and the other custodians have no work with it. The others
 //! are queried after a pause, or as soon as one of the first cannot contribute.
+//!
+//! A busy node leaves out the spare, whose work would delay its other requests. It relies on [`RecentAnswers`] instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::time::{BootTime, Millis};
 
 /// Number of custodians that are queried in addition to those needed.
 const SPARES: usize = 1;
@@ -19,11 +22,59 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// Distance of a custodian that is to be queried last.
 pub(super) const LAST: Duration = Duration::from_secs(3600);
 
+/// Maximum pause of a busy node. All custodians are queried after two pauses, and then still have time to answer.
+const MAX_BUSY_PAUSE: Duration = Duration::from_millis(400);
+/// Time between two queries that show whether an overdue custodian answers again.
+const PROBE_PAUSE: Millis = Millis::seconds(1);
+
+/// What a node has observed in its recent collections of partials.
+#[derive(Debug, Default)]
+pub struct RecentAnswers {
+    /// The usual time of a collection, by the binary logarithm of its number of items.
+    usual: BTreeMap<u32, Duration>,
+    /// The custodians that have sent no partial since they were late, each with the time of its next probe.
+    overdue: BTreeMap<NodeId, BootTime>,
+}
+
+impl RecentAnswers {
+    /// Returns the distance by which a custodian is ranked. Overdue ones come after all others, except accused ones.
+    pub fn distance(&self, custodian: &NodeId, round_trip: Option<Duration>) -> Option<Duration> {
+        if self.overdue.contains_key(custodian) { Some(LAST / 2) } else { round_trip }
+    }
+
+    /// Notes that a custodian has sent a partial, even if no collection waits for it any more.
+    pub fn note_partial(&mut self, custodian: &NodeId) {
+        self.overdue.remove(custodian);
+    }
+
+    pub(super) fn note_overdue(&mut self, custodian: NodeId, now: BootTime) {
+        self.overdue.entry(custodian).or_insert(now.plus(PROBE_PAUSE));
+    }
+
+    /// Notes the time of a successful collection. A single slow one changes little.
+    pub(super) fn note_time(&mut self, items: usize, took: Duration) {
+        let usual = self.usual.entry(items.max(1).ilog2()).or_insert(took);
+        *usual = (*usual * 7 + took) / 8;
+    }
+
+    /// Returns the pause of a busy node: twice the usual time, and at least `least`.
+    pub(super) fn pause(&self, items: usize, least: Duration) -> Duration {
+        self.usual.get(&items.max(1).ilog2()).map_or(least, |usual| (*usual * 2).min(MAX_BUSY_PAUSE).max(least))
+    }
+
+    /// Returns true if a collection should query this custodian in addition now.
+    pub(super) fn take_probe(&mut self, custodian: &NodeId, now: BootTime) -> bool {
+        self.overdue.get_mut(custodian).filter(|due| **due <= now).map(|due| *due = now.plus(PROBE_PAUSE)).is_some()
+    }
+}
+
 /// The order in which custodians are queried.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Plan {
     /// Queried at once.
     pub(super) first: BTreeSet<NodeId>,
+    /// Those of the first that no sharing needs.
+    pub(super) spares: BTreeSet<NodeId>,
     /// Queried after the pause.
     pub(super) rest: BTreeSet<NodeId>,
     /// Time that the first ones get.
@@ -37,16 +88,17 @@ pub(super) fn plan<'s>(
     distance: impl Fn(&NodeId) -> Option<Duration>,
 ) -> Plan {
     let far = |member: &NodeId| distance(member).unwrap_or(MAX_PAUSE);
-    let (mut first, mut all) = (BTreeSet::new(), BTreeSet::new());
+    let (mut needed, mut first, mut all) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (members, threshold) in sharings {
         let mut nearest: Vec<NodeId> = members.iter().copied().collect();
         nearest.sort_by_key(far);
+        needed.extend(nearest.iter().copied().take(threshold));
         first.extend(nearest.into_iter().take(threshold + SPARES));
         all.extend(members.iter().copied());
     }
     let pause = first.iter().map(|member| 2 * far(member) + MIN_PAUSE).max().unwrap_or(MIN_PAUSE).min(MAX_PAUSE);
     let rest = all.difference(&first).copied().collect();
-    Plan { first, rest, pause }
+    Plan { spares: first.difference(&needed).copied().collect(), first, rest, pause }
 }
 
 #[cfg(test)]

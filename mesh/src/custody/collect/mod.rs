@@ -28,6 +28,7 @@ use keymesh_wire::error::WireError;
 use keymesh_wire::ids::NodeId;
 
 pub use goals::{AddingVersion, Enrolling, Goal};
+pub use hedge::RecentAnswers;
 pub use openings::OpeningCollector;
 pub use partials::{Intake, PartialCollector, intake};
 pub use votes::VoteCollector;

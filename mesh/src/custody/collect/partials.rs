@@ -20,9 +20,10 @@ use keymesh_wire::ids::{KeyId, NodeId, TenantId, VersionId};
 use keymesh_wire::quorum::Quorum;
 use keymesh_wire::request::QuorumRequest;
 use keymesh_wire::sealing::hybrid;
+use keymesh_wire::time::BootTime;
 
 use super::Next;
-use super::hedge::{self, Plan};
+use super::hedge::{self, Plan, RecentAnswers};
 use super::refusals::{describe_shortfall, missing_term, most_common_refusal, wrong_class_error};
 use crate::custody::message::{PartialReply, RefusalCode, Verdict};
 use crate::custody::seats::SeatTable;
@@ -122,6 +123,7 @@ struct Wanted {
     key: KeyId,
     version: Option<VersionId>,
     needed: Needed,
+    items: usize,
     max_sealed: usize,
 }
 
@@ -146,8 +148,15 @@ impl Wanted {
             GatewayTask::Exchange(..) => Needed::Seats,
             GatewayTask::Advertise(_) => Needed::AgreeingSeats,
         };
-        let max_sealed = MAX_SEALED + request.task.items() * MAX_ITEM;
-        Self { tenant: request.tenant, key: request.key, version, needed, max_sealed }
+        let items = request.task.items();
+        Self {
+            tenant: request.tenant,
+            key: request.key,
+            version,
+            needed,
+            items,
+            max_sealed: MAX_SEALED + items * MAX_ITEM,
+        }
     }
 }
 
@@ -155,6 +164,7 @@ impl Wanted {
 #[derive(Debug)]
 pub struct PartialCollector {
     me: NodeId,
+    items: usize,
     /// The maximum size of a custodian's sealed part.
     max_sealed: usize,
     /// The response without its partials.
@@ -164,8 +174,12 @@ pub struct PartialCollector {
     due: BTreeSet<NodeId>,
     /// The custodians to query later.
     rest: BTreeSet<NodeId>,
-    /// When the others are queried even if none of the first refused.
+    /// The custodians that are not needed if all others of the first answer. They are part of `due` or of `rest`.
+    spares: BTreeSet<NodeId>,
+    /// When more are queried even if none of the first refused.
     hedge_at: Duration,
+    /// The custodians that had not answered by then.
+    late: BTreeSet<NodeId>,
     /// The custodians that may still contribute.
     pending: BTreeSet<NodeId>,
     /// True if the first custodians do not suffice.
@@ -187,7 +201,7 @@ impl PartialCollector {
         distance: impl Fn(&NodeId) -> Option<Duration>,
     ) -> Result<Self, WireError> {
         let (tenant, key, needed) = (request.tenant, request.key, Needed::Capsule);
-        let wanted = Wanted { tenant, key, version, needed, max_sealed: MAX_SEALED };
+        let wanted = Wanted { tenant, key, version, needed, items: 1, max_sealed: MAX_SEALED };
         Self::begin(view, &wanted, without, distance)
     }
 
@@ -224,18 +238,22 @@ impl PartialCollector {
             false => distance(member),
         };
         let sharings = committees.iter().flat_map(|committee| &committee.sharings);
-        let Plan { first: mut due, mut rest, pause } =
+        let Plan { first: mut due, mut spares, mut rest, pause } =
             hedge::plan(sharings.map(|sharing| (&sharing.members, sharing.threshold)), distance);
         due.remove(&view.me);
+        spares.remove(&view.me);
         rest.remove(&view.me);
         Ok(Self {
             me: view.me,
+            items: wanted.items,
             max_sealed: wanted.max_sealed,
             answer,
             committees,
             due,
             rest,
+            spares,
             hedge_at: pause.min(TIMEOUT),
+            late: BTreeSet::new(),
             pending: BTreeSet::new(),
             is_short: false,
             refusals: BTreeMap::new(),
@@ -246,6 +264,25 @@ impl PartialCollector {
     /// `next`.
     pub fn expect_own_contribution(&mut self) {
         self.pending.insert(self.me);
+    }
+
+    /// Adapts the first queries to the node's situation. It `is_busy` if other collections run. Call it before the first `next`.
+    pub fn adapt(&mut self, recent: &mut RecentAnswers, is_busy: bool, now: BootTime) {
+        if is_busy {
+            self.due.retain(|custodian| !self.spares.contains(custodian));
+            self.rest.extend(&self.spares);
+            self.hedge_at = recent.pause(self.items, self.hedge_at);
+        }
+        self.due.extend(self.rest.extract_if(.., |custodian| recent.take_probe(custodian, now)));
+    }
+
+    /// Notes what the finished collection has shown. `took` is its time, if it succeeded.
+    pub fn report_to(&self, recent: &mut RecentAnswers, took: Option<Duration>, now: BootTime) {
+        let silent = self.late.intersection(&self.pending);
+        silent.filter(|custodian| **custodian != self.me).for_each(|custodian| recent.note_overdue(*custodian, now));
+        if let Some(took) = took {
+            recent.note_time(self.items, took);
+        }
     }
 
     /// Returns what to do at this time.
@@ -260,8 +297,15 @@ impl PartialCollector {
         if elapsed >= TIMEOUT || hopeful.iter().any(|(may_give, threshold)| may_give < threshold) {
             return Next::Done(Err(self.failure()));
         }
-        if self.is_short || self.pending.is_empty() || elapsed >= self.hedge_at {
+        if self.is_short || self.pending.is_empty() {
             self.due = std::mem::take(&mut self.rest);
+        } else if elapsed >= self.hedge_at && !self.rest.is_empty() {
+            self.late.extend(&self.pending);
+            // Spares that were left out get a pause of their own.
+            let spares: BTreeSet<NodeId> =
+                self.rest.extract_if(.., |custodian| self.spares.contains(custodian)).collect();
+            self.due = if spares.is_empty() { std::mem::take(&mut self.rest) } else { spares };
+            self.hedge_at *= 2;
         }
         if !self.due.is_empty() {
             return self.query();

@@ -22,6 +22,9 @@ use crate::view::View;
 /// Time limit for votes. They are statements and have to be gossiped first.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Time for which a custodian tries to confirm a complete enrolment alone. Its disk may hang.
+const ALONE: Duration = Duration::from_millis(500);
+
 /// The custodians of one live root: the members of each committee, and the number of votes that it needs.
 #[derive(Debug)]
 struct RootVoters {
@@ -105,6 +108,11 @@ impl<G: Goal> VoteCollector<G> {
     /// Returns what to do at this time. Call it again when there is a new view.
     pub fn next(&mut self, view: &View, elapsed: Duration) -> Next<G::Answer> {
         if !self.due.is_empty() {
+            match self.complete_answer(view) {
+                Some(answer) if self.is_confirmed() => return Next::Done(Ok(answer)),
+                Some(_) if self.needs_own_vote() && elapsed < ALONE => return Next::Wait(ALONE),
+                Some(_) | None => {}
+            }
             let due = std::mem::take(&mut self.due);
             self.queried.extend(&due);
             self.pending.extend(&due);
@@ -124,6 +132,15 @@ impl<G: Goal> VoteCollector<G> {
             _ if is_over || !is_open => Next::Done(Err(self.failure(hopeful))),
             _ => Next::Wait(TIMEOUT),
         }
+    }
+
+    /// Returns the answer if the agent only asks for its confirmation: the custodians of all roots have cast enough votes.
+    fn complete_answer(&self, view: &View) -> Option<G::Answer> {
+        let tenant = view.tenant(&self.tenant)?;
+        let (answer, bound) = self.goal.reached(tenant);
+        answer.filter(|answer| {
+            G::is_compared_by_agent(answer) && tenant.tenant().roots.keys().all(|root| bound.contains(root))
+        })
     }
 
     /// Stops waiting for custodians that cannot be reached.

@@ -174,6 +174,11 @@ impl Auditor {
         stopped.or_else(|| lock(&self.held).clone()).or_else(hangs).or_else(|| lock(&self.failing).clone())
     }
 
+    /// Returns true if the core cannot reply, because it waits for disk space or for a write that hangs.
+    pub(crate) fn blocks_core(&self) -> bool {
+        self.is_held() || self.store_writes.elapsed() > WRITE_TIMEOUT
+    }
+
     /// Returns the age of the oldest unfinished write, if it is too old.
     fn hanging_write(&self) -> Option<Duration> {
         Some(self.log.writing_for().max(self.store_writes.elapsed())).filter(|age| *age > WRITE_TIMEOUT)

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::{self, Finding, Hindrance, PublicCondition, Surroundings};
+use keymesh_advisor::conditions::list::NOT_SERVING;
+use keymesh_advisor::conditions::{self, Finding, Hindrance, NodeFacts, PublicCondition, Surroundings};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::View;
 use keymesh_wire::ids::NodeId;
@@ -14,10 +15,12 @@ use crate::clock;
 /// lasted, but a script that has just stopped a node must not be told that machines get their keys.
 pub fn present(node: &Node, view: &View) -> Vec<PublicCondition> {
     let around = surroundings(node, view);
-    let found: Vec<Finding> =
+    let mut found: Vec<Finding> =
         served_tenants(view).flat_map(|tenant| conditions::of_releases(tenant, &around)).collect();
+    let of_node = conditions::of_node(&NodeFacts { not_serving: node.not_serving_reason(), ..NodeFacts::default() });
+    found.extend(of_node.into_iter().filter(|finding| finding.condition.code == NOT_SERVING));
     let mut all = Vec::clone(&node.health.conditions());
-    all.retain(|lasting| !conditions::decides_releases(lasting.condition));
+    all.retain(|lasting| !conditions::decides_releases(lasting.condition) && lasting.condition.code != NOT_SERVING);
     all.extend(conditions::public(&found));
     all.sort_by_key(|one| one.condition.place());
     all
@@ -34,6 +37,7 @@ pub fn surroundings(node: &Node, view: &View) -> Surroundings {
     let up: BTreeSet<NodeId> = node.peers.up().into_iter().chain(node.relayed()).chain([node.me]).collect();
     // Removed nodes stay connected while they vote.
     let removed = up.iter().filter(|id| !view.members.contains_key(*id));
+    let boot = clock::now().boot;
     Surroundings {
         now: clock::wall(),
         hindered: removed.map(|id| (*id, Hindrance::NotServing)).collect(),
@@ -43,7 +47,7 @@ pub fn surroundings(node: &Node, view: &View) -> Surroundings {
         reasons: BTreeMap::new(),
         without_share: BTreeSet::new(),
         without_token: token_trouble(node).map(|_| node.me).into_iter().collect(),
-        without_lease: node.health.missed_leases(clock::now().boot),
+        without_lease: &node.health.missed_leases.tenants(boot) | &node.health.missed_quorums.tenants(boot),
         locked_out: node.audit.lockouts.tenants(view, clock::wall()),
     }
 }

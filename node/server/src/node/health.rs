@@ -1,8 +1,7 @@
 //! What a node knows about its own health: see [`crate::runtime::health`], which checks it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -14,6 +13,7 @@ use keymesh_wire::api::DocumentStatus;
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::time::{BootTime, Millis};
 
+use super::missed_releases::MissedReleases;
 use crate::clock;
 use crate::disk::Space;
 
@@ -21,6 +21,10 @@ use crate::disk::Space;
 const STEP_TIMEOUT: Millis = Millis::seconds(30);
 /// Time for which a missed lease is remembered if no agent requests its keys again.
 const MISSED_LEASE_LIFETIME: Millis = Millis::seconds(300);
+/// The same for quorum keys.
+const MISSED_QUORUM_LIFETIME: Millis = Millis::seconds(60);
+/// Time for which quorum keys have to fail. Single requests also fail while a new key is on its way to the custodians.
+const MISSED_QUORUM_SPAN: Millis = Millis::seconds(10);
 
 /// Time for which lost copies of audit records are reported.
 const DROP_WARNING_TIME: Millis = Millis::seconds(600);
@@ -51,9 +55,10 @@ pub struct Health {
     pub(crate) of_keys: ArcSwap<Vec<Finding>>,
     /// The limits of tenants that are nearly used up.
     pub(crate) limits: ArcSwap<LimitStatus>,
-    /// Tenants for which a release got no lease in time, with the latest such time.
-    missed: Mutex<BTreeMap<TenantId, BootTime>>,
-    has_missed: AtomicBool,
+    /// Releases that got no lease in time.
+    pub(crate) missed_leases: MissedReleases,
+    /// Releases that got too few partials.
+    pub(crate) missed_quorums: MissedReleases,
     /// The problem of each issuer whose keys cannot be fetched.
     pub(crate) issuer_problems: ArcSwap<Vec<String>>,
     /// Free disk space, in bytes.
@@ -95,8 +100,8 @@ impl Health {
             conditions: ArcSwap::default(),
             of_keys: ArcSwap::default(),
             limits: ArcSwap::default(),
-            missed: Mutex::default(),
-            has_missed: AtomicBool::new(false),
+            missed_leases: MissedReleases::new(Millis(0), MISSED_LEASE_LIFETIME),
+            missed_quorums: MissedReleases::new(MISSED_QUORUM_SPAN, MISSED_QUORUM_LIFETIME),
             issuer_problems: ArcSwap::default(),
             free: AtomicU64::new(0),
             size: AtomicU64::new(0),
@@ -207,22 +212,11 @@ impl Health {
 
     /// Records that a release got no lease in time.
     pub fn missed_lease(&self, tenant: TenantId) {
-        self.missed.lock().unwrap_or_else(PoisonError::into_inner).insert(tenant, clock::now().boot);
-        self.has_missed.store(true, Ordering::Relaxed);
+        self.missed_leases.note(tenant, clock::now().boot);
     }
 
     /// Forgets that a release got no lease. Costs nothing unless one was missed.
     pub fn forget_missed_lease(&self, tenant: &TenantId) {
-        if self.has_missed.load(Ordering::Relaxed) {
-            self.missed.lock().unwrap_or_else(PoisonError::into_inner).remove(tenant);
-        }
-    }
-
-    /// Returns the tenants without a lease.
-    pub(crate) fn missed_leases(&self, now: BootTime) -> BTreeSet<TenantId> {
-        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
-        missed.retain(|_, at| now.since(*at) < MISSED_LEASE_LIFETIME);
-        self.has_missed.store(!missed.is_empty(), Ordering::Relaxed);
-        missed.keys().copied().collect()
+        self.missed_leases.forget(tenant);
     }
 }

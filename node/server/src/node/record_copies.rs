@@ -17,7 +17,7 @@ use crate::clock;
 use crate::disk::AuditLog;
 
 /// Age at which a record without a copy causes a warning.
-const OVERDUE_AGE: Millis = Millis::seconds(5 * 60);
+const OVERDUE_AGE: Millis = Millis::seconds(60);
 
 /// The log of copies.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl AuditCopier {
 }
 
 impl Node {
-    /// Returns the records that have had no copy for minutes although another node may keep one.
+    /// Returns the records that have had no copy for a minute although another node may keep one.
     pub fn overdue_copies(&self, view: &View) -> Option<UncopiedRecords> {
         let state = self.copying.state();
         let may = |owner: &Owner| !allowed(view, owner).is_empty();

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use keymesh_mesh::custody::collect::RecentAnswers;
 use keymesh_mesh::custody::message::Verdict;
 use keymesh_wire::ids::{NodeId, RequestId};
 use tokio::sync::mpsc;
@@ -23,11 +24,15 @@ struct Open {
 #[derive(Debug, Default)]
 pub struct ResponseRouter {
     open: Mutex<Open>,
+    recent: Mutex<RecentAnswers>,
 }
 
 impl ResponseRouter {
     /// Delivers a response to the collectors of its request. Returns the response if there are none.
     pub fn deliver(&self, request: RequestId, from: NodeId, verdict: Verdict) -> Option<Verdict> {
+        if matches!(verdict, Verdict::Partial(_)) {
+            self.recent().note_partial(&from);
+        }
         let open = self.lock();
         let Some(gathering) = open.by_request.get(&request) else { return Some(verdict) };
         for (_, sender) in gathering {
@@ -56,6 +61,16 @@ impl ResponseRouter {
                 open.by_request.remove(&request);
             }
         }
+    }
+
+    /// Returns true if any request collects responses.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.lock().by_request.is_empty()
+    }
+
+    /// Returns how custodians have answered lately.
+    pub(crate) fn recent(&self) -> MutexGuard<'_, RecentAnswers> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {

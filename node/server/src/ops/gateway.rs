@@ -69,8 +69,8 @@ impl Node {
                 return Err(refusal);
             }
         };
-        let round_trip = |custodian: &NodeId| self.transport.round_trip(custodian);
-        let collector = PartialCollector::for_gateway(&view, &request, record.version, without, round_trip)?;
+        let distance = |custodian: &NodeId| self.distance_to(custodian);
+        let collector = PartialCollector::for_gateway(&view, &request, record.version, without, distance)?;
         let message = CustodyMessage::GatewayAsk(envelope, hybrid, quote_to_forward(tenant, quote));
         let answered = self.gather(request.request, &message, collector, own).await;
         let error = match answered {

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use keymesh_mesh::custody::answering::Decided;
 use keymesh_mesh::custody::collect::{Intake, Next, PartialCollector, intake};
@@ -99,8 +100,8 @@ impl Node {
                 return Err(refusal);
             }
         };
-        let round_trip = |custodian: &NodeId| self.transport.round_trip(custodian);
-        let collector = PartialCollector::start(&view, &request, record.version, without, round_trip)?;
+        let distance = |custodian: &NodeId| self.distance_to(custodian);
+        let collector = PartialCollector::start(&view, &request, record.version, without, distance)?;
         let message = CustodyMessage::QuorumAsk(envelope, hybrid, quote_to_forward(tenant, quote));
         let answered = self.gather(request.request, &message, collector, own).await;
         if let Err(error) = &answered
@@ -110,7 +111,12 @@ impl Node {
             self.audit.record(&record).await?;
             self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
         }
+        // An agent that excludes custodians could cause the failure itself.
+        if answered.as_ref().is_err_and(|error| error.code == Code::QuorumUnavailable) && without.is_empty() {
+            self.health.missed_quorums.note(request.tenant, clock::now().boot);
+        }
         let answer = answered?;
+        self.health.missed_quorums.forget(&request.tenant);
         self.waiting.released((request.tenant, request.agent, request.key), is_approved, clock::now());
         if let Some(shown) = VerifiedReceipt::of(&request) {
             self.announce_receipt(&shown);
@@ -118,6 +124,12 @@ impl Node {
         self.metrics.quorum_releases.fetch_add(1, Ordering::Relaxed);
         self.metrics.release_time.observe(started.elapsed());
         Ok(answer)
+    }
+
+    /// Returns the distance by which a custodian is ranked, if it is known.
+    pub(super) fn distance_to(&self, custodian: &NodeId) -> Option<Duration> {
+        let round_trip = self.transport.round_trip(custodian);
+        self.responses.recent().distance(custodian, round_trip)
     }
 
     /// Collects partials, including this node's `own` if it has decided to contribute. `message` forwards the request.
@@ -129,6 +141,8 @@ impl Node {
         own: Option<Decided>,
     ) -> Result<QuorumReleased, WireError> {
         let started = Instant::now();
+        let is_busy = self.responses.is_busy();
+        collector.adapt(&mut self.responses.recent(), is_busy, clock::now().boot);
         let mut responses = ResponseCollector::start(self, request);
         let mut contributes = own.is_some();
         if contributes {
@@ -158,7 +172,11 @@ impl Node {
                     (from, verdict) = responses.next() => collector.receive(from, verdict),
                     () = tokio::time::sleep_until(started + until) => {}
                 },
-                Next::Done(answer) => return answer,
+                Next::Done(answer) => {
+                    let took = answer.is_ok().then(|| started.elapsed());
+                    collector.report_to(&mut self.responses.recent(), took, clock::now().boot);
+                    return answer;
+                }
             }
         }
     }

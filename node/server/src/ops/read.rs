@@ -51,8 +51,8 @@ impl Node {
     /// [`Code::Unavailable`].
     pub async fn status(&self) -> Result<Status, WireError> {
         let known = self.peers.all();
-        // The core does not reply while it waits for disk space.
-        let (documents, lags) = match self.audit.is_held() {
+        // The core does not reply while it waits for its disk.
+        let (documents, lags) = match self.audit.blocks_core() {
             true => (self.health.kept_documents(), vec![0; known.len()]),
             false => self.documents_and_lags(&known).await?,
         };

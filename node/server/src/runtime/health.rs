@@ -163,11 +163,12 @@ fn find(node: &Node, view: &View, files: &Files) -> Vec<Finding> {
         found.extend(conditions::of_limits(&node.health.limits.load()));
         found.extend(node.health.of_keys.load().iter().cloned());
     }
-    // These custodians explain the missed leases, which must not be reported once they are back.
+    // These custodians explain the missed releases, which must not be reported once they are back.
     let explained = found.iter().filter(|finding| finding.condition.code == TOO_FEW_CUSTODIANS);
-    explained
-        .filter_map(|finding| finding.subject.tenant())
-        .for_each(|tenant| node.health.forget_missed_lease(&tenant));
+    for tenant in explained.filter_map(|finding| finding.subject.tenant()) {
+        node.health.missed_leases.forget(&tenant);
+        node.health.missed_quorums.forget(&tenant);
+    }
     let now = around.now;
     let has_halt = |tenant: &TenantState| view.halt.is_some() || tenant.halts.values().any(|halt| halt.is_active(now));
     let halted = view.tenants.values().filter(|held| has_halt(held.tenant())).count();

@@ -103,8 +103,11 @@ pub fn reports(
 
 /// Returns the warnings of a node that are not among its conditions. Nodes of earlier versions have only warnings.
 fn events(status: &Status) -> impl Iterator<Item = &String> {
-    let is_condition =
-        |warning: &String| status.conditions.iter().flatten().any(|one| joined(&one.what, &one.remedy) == *warning);
+    let is_condition = |warning: &String| {
+        // For scripts, a node that serves no agents also gives the bare reason.
+        let is_reason = |one: &ConditionStatus| one.code == NOT_SERVING && one.what.ends_with(warning);
+        status.conditions.iter().flatten().any(|one| joined(&one.what, &one.remedy) == *warning || is_reason(one))
+    };
     status.warnings.iter().filter(move |warning| !is_condition(warning))
 }
 
@@ -260,21 +263,28 @@ pub fn releases(
         let leases = nodes.iter().filter_map(NodeReport::status).flat_map(|status| &status.leases);
         let leases: Option<Millis> = leases.filter(|lease| lease.tenant == *tenant).map(|lease| lease.remaining).max();
         let concerns = |finding: &&Finding| finding.subject.tenant().is_none_or(|about| about == *tenant);
-        // Only the nodes that a machine asked know that it was refused.
-        let reported =
-            nodes.iter().filter_map(NodeReport::status).flat_map(|status| status.conditions.iter().flatten());
-        let refusals = reported.filter(|one| one.code == LOCKED_OUT && one.tenants.contains(tenant));
-        let refusals = refusals.filter_map(|one| Condition::with_code(&one.code));
+        let refusals = Condition::with_code(LOCKED_OUT).filter(|_| has_locked_out_machines(nodes, tenant));
         let own =
             Releases::under(found.iter().filter(concerns).map(|finding| finding.condition).chain(refusals), leases);
         // One node that releases the keys is enough.
         let holders = nodes.iter().filter_map(NodeReport::status).filter(|status| {
             status.documents.is_empty() || status.documents.iter().any(|held| held.document == (*tenant).into())
         });
+        // Nodes count all custodians that are connected. Without the tenant, it is unknown whether enough of them serve.
+        let hindered = holders.clone().filter(|status| has_condition(status, NOT_SERVING)).count();
+        let is_doubtful = !read.contains(tenant) && 2 * hindered > holders.clone().count();
+        let own = if is_doubtful { own.max(Releases::Unknown) } else { own };
         let best = holders.map(|status| seen_by(status, tenant, read.contains(tenant), leases)).min();
         (name.clone(), own.max(best.unwrap_or(Releases::Unknown)))
     };
     places.tenants.iter().map(of_tenant).collect()
+}
+
+/// Returns true if any node reports that a tenant's policies lock out machines. Only the nodes that they asked know it.
+pub(crate) fn has_locked_out_machines(nodes: &[NodeReport], tenant: &TenantId) -> bool {
+    let mut reported =
+        nodes.iter().filter_map(NodeReport::status).flat_map(|status| status.conditions.iter().flatten());
+    reported.any(|one| one.code == LOCKED_OUT && one.tenants.contains(tenant))
 }
 
 /// Returns true if nodes can differ in a condition. All others follow from the documents.
@@ -395,6 +405,12 @@ mod tests {
         assert_eq!(of(&[cut_off, well], &[]), Releases::Work);
         assert_eq!(of(&[reporting(1, "too-few-custodians", vec![ACME])], &[]), Releases::Stopped);
         assert_eq!(of(&[reporting(1, "not-serving", vec![])], &[]), Releases::Stopped);
+        let hanging = [
+            reporting(1, NOT_SERVING, vec![]),
+            reporting(2, NOT_SERVING, vec![]),
+            reporting(3, "old-backup", vec![ACME]),
+        ];
+        assert_eq!((of(&hanging, &[]), of(&hanging[1..], &[])), (Releases::Unknown, Releases::Work));
         assert_eq!(of(&[reporting(1, NEWER_TENANTS, vec![])], &[]), Releases::Unknown);
         let condition = Condition::with_code("releases-halted").expect("a row");
         let halt = Finding { condition, subject: Subject::Tenant(ACME), details: String::new() };

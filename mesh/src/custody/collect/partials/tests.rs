@@ -22,6 +22,10 @@ fn start(node: &str, without: &[NodeId]) -> PartialCollector {
 }
 
 fn start_in(fixture: &TestMesh, node: &str, without: &[NodeId]) -> PartialCollector {
+    start_after(&RecentAnswers::default(), fixture, node, without)
+}
+
+fn start_after(recent: &RecentAnswers, fixture: &TestMesh, node: &str, without: &[NodeId]) -> PartialCollector {
     let view = fixture.node(node).view().clone();
     let request = QuorumRequest {
         suite: Suite::V1,
@@ -36,7 +40,8 @@ fn start_in(fixture: &TestMesh, node: &str, without: &[NodeId]) -> PartialCollec
     };
     let version =
         view.tenant(&fixture.tenant_id()).expect("held").tenant().keys[&fixture.key].versions[0].wrapped.version;
-    let distance = |member: &NodeId| Some(Duration::from_millis(if *member == who("n5") { 30 } else { 5 }));
+    let round_trip = |member: &NodeId| Duration::from_millis(if *member == who("n5") { 30 } else { 5 });
+    let distance = |member: &NodeId| recent.distance(member, Some(round_trip(member)));
     PartialCollector::start(&view, &request, Some(version), without, distance).expect("all data is there")
 }
 
@@ -233,4 +238,30 @@ fn only_a_decision_about_the_agent_refuses_its_request() {
     record.refuse(keymesh_wire::reason::Reason::KeyIsLeased, IS_LEASED);
     let Intake::Fail(error) = after(RefusalCode::Refused, &record) else { panic!("only the wrong way to ask") };
     assert!(error.message.contains("--class leased"), "{error}");
+}
+
+#[test]
+fn a_busy_node_asks_no_spare_and_waits_for_a_hanging_custodian_once() {
+    let (fixture, mut recent) = (TestMesh::new(), RecentAnswers::default());
+    let start = |recent: &mut RecentAnswers, now: u64| {
+        let mut collector = start_after(recent, &fixture, "n2", &[]);
+        collector.adapt(recent, true, BootTime(now));
+        (collector.next(Duration::ZERO), collector)
+    };
+    let (first, mut collector) = start(&mut recent, 0);
+    assert_eq!(first, Next::Query(nodes(&["n1", "n3"])));
+    collector.receive(who("n3"), part(0, 9));
+    let Next::Wait(pause) = collector.next(SOON) else { panic!("too early") };
+    assert_eq!(collector.next(pause), Next::Query(nodes(&["n5"])));
+    collector.receive(who("n5"), part(0, 9));
+    assert_eq!(contributors(collector.next(pause)), nodes(&["n3", "n5"]));
+    collector.report_to(&mut recent, Some(pause), BootTime(0));
+
+    let (without_n1, all) = (Next::Query(nodes(&["n3", "n5"])), Next::Query(nodes(&["n1", "n3", "n5"])));
+    assert_eq!(start(&mut recent, 999).0, without_n1);
+    assert_eq!(start(&mut recent, 1000).0, all, "a probe");
+    assert_eq!(start(&mut recent, 1001).0, without_n1);
+    recent.note_partial(&who("n1"));
+    let (first, mut collector) = start(&mut recent, 1002);
+    assert_eq!((first, collector.next(SOON)), (Next::Query(nodes(&["n1", "n3"])), Next::Wait(2 * pause)));
 }

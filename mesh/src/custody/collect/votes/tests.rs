@@ -80,3 +80,42 @@ fn an_unfinished_enrolment_always_has_a_reason() {
         unfinished(&[(3, 3)])
     );
 }
+
+/// An enrolment that the agent confirms with several nodes, as in a fleet.
+#[derive(Debug)]
+struct Compared(Enrolling);
+
+impl Goal for Compared {
+    type Answer = Enrolled;
+
+    fn root(&self) -> Option<RootId> {
+        None
+    }
+
+    fn reached(&self, tenant: &crate::view::TenantView) -> (Option<Enrolled>, BTreeSet<RootId>) {
+        self.0.reached(tenant)
+    }
+
+    fn is_compared_by_agent(_: &Enrolled) -> bool {
+        true
+    }
+}
+
+#[test]
+fn a_custodian_confirms_a_complete_enrolment_of_a_fleet_alone_if_it_can() {
+    let fixture = TestMesh::new();
+    let view = fixture.node("n1").view().clone();
+    let next = |agent: &str, own: Option<Verdict>, elapsed: Duration| {
+        let state = view.tenant(&fixture.tenant_id()).expect("held").tenant();
+        let goal = Compared(Enrolling { agent: who(agent), issued: NOW.wall });
+        let mut collector = VoteCollector::start(state, view.me, goal).expect("a live root");
+        own.into_iter().for_each(|verdict| collector.receive_own(verdict));
+        collector.next(&view, elapsed)
+    };
+    let others = Next::Query([who("n3"), who("n5")].into());
+    assert_eq!(next("agent", None, SOON), Next::Wait(ALONE));
+    assert!(matches!(next("agent", Some(Verdict::Voted), SOON), Next::Done(Ok(_))));
+    assert_eq!(next("agent", None, ALONE), others);
+    assert_eq!(next("agent", Some(no(RefusalCode::NotReady, "")), SOON), others);
+    assert_eq!(next("other", Some(Verdict::Voted), SOON), others);
+}

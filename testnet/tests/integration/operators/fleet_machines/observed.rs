@@ -44,7 +44,7 @@ impl Scene {
 }
 
 #[test]
-fn nodes_whose_disks_hang_fail_their_health_check() {
+fn nodes_whose_disks_hang_fail_their_health_check_and_status_says_that_machines_get_no_keys() {
     let scene = Scene::new(Account::Gcp, "");
     let (net, machine) = (&scene.mesh.net, scene.start(1));
     [0, 1].into_iter().for_each(|node| scene.restart_on_faulty_disk(node));
@@ -60,10 +60,19 @@ fn nodes_whose_disks_hang_fail_their_health_check() {
     });
     reported.expect("/healthz fails");
     let status = net.status_text().expect("a status");
-    assert!(status.matches("has not finished for").count() >= 2, "{status}");
+    assert_eq!(status.matches("has not finished for").count(), 2, "{status}");
+    assert!(!status.starts_with("machines get their keys"), "{status}");
+    // Without the tenant's document, only the failures at the third node show the effect.
+    let observed = net.wait("machines get no keys", TIMEOUT, || {
+        machine.agent.run(format!("--wait 4s {TEST}").split_whitespace())?;
+        let text = net.status_text()?;
+        Ok(if text.starts_with("machines get no keys") { Ok(()) } else { Err(text) })
+    });
+    observed.expect("the answer follows from what happens");
 
     fs::remove_file(net.dir.join("hang")).expect("removed");
     ok(&machine, &format!("--wait 1m {TEST}"));
+    scene.until_status("machines get their keys");
 }
 
 #[test]
@@ -80,6 +89,8 @@ fn a_policy_that_locks_out_machines_is_reported_until_it_changes() {
     fails(&machine, TEST, "refused");
     let text = scene.until_status("machines get only some of their keys");
     assert!(text.contains("got the same keys before"), "{text}");
+    let for_admins = scene.admin("status");
+    assert!(format!("{for_admins:?}").contains("the newest policy is that of default/web"), "{for_admins:?}");
     assert!(net.all().into_iter().all(|node| net.nodes[node].health().expect("an answer").is_ok()));
 
     set_policy("permit");
