@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use keymesh_access::node_pool::OnDelay;
@@ -46,6 +46,8 @@ pub(super) struct Settings {
     pins: PathBuf,
     /// True if a script reads the result, so that progress would be noise.
     is_json: bool,
+    /// The first agent of this command. Later ones continue with its connections.
+    first_agent: OnceLock<Agent>,
 }
 
 impl Settings {
@@ -61,7 +63,8 @@ impl Settings {
         let config = common.overrides().apply(file);
         let wait = common.wait.map(|span| Duration::from_millis(span.0));
         let pins = Pins::path(common.config_path());
-        Self { config, wait, warnings: Vec::new(), names_nodes: !common.nodes.is_empty(), pins, is_json: common.json }
+        let (names_nodes, is_json) = (!common.nodes.is_empty(), common.json);
+        Self { config, wait, warnings: Vec::new(), names_nodes, pins, is_json, first_agent: OnceLock::new() }
     }
 
     pub(super) fn mesh(&self) -> Result<MeshId, Failure> {
@@ -202,7 +205,9 @@ impl Settings {
 
     /// Returns an agent that tells the user why it waits.
     pub(super) fn agent_of(&self, pool: NodePool, identity: Arc<Identity>) -> Agent {
-        Agent::new(pool, identity).with_progress((!self.is_json).then_some(show_delay as OnDelay))
+        let agent = Agent::new(pool, identity).with_progress((!self.is_json).then_some(show_delay as OnDelay));
+        let first = self.first_agent.get_or_init(|| agent.clone());
+        agent.with_contacts_of(first)
     }
 
     /// Returns the configured nodes. A request to them may take `total`, unless the user set another time.

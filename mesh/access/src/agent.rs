@@ -7,11 +7,14 @@ use keymesh_client::error::ClientError;
 use keymesh_client::platform::{Platform, System};
 use keymesh_wire::sign::Identity;
 
+use crate::contacts::Contacts;
 use crate::node_pool::{Answered, NodePool, NodePoolError, OnDelay};
 use crate::process_key::ProcessKey;
 use crate::tally::{First, Tally};
 
 /// One process of a machine, which sends requests with the machine's identity.
+///
+/// Keep it for further requests: it remembers which nodes are near and which were late, and keeps a few connections open.
 ///
 /// It does not check whether the disk with this identity was copied to another machine; `keymesh-agent` does that first.
 #[derive(Debug, Clone)]
@@ -20,18 +23,28 @@ pub struct Agent {
     pub(crate) pool: NodePool,
     pub(crate) identity: Arc<Identity>,
     pub(crate) process: ProcessKey,
+    pub(crate) contacts: Contacts,
     on_delay: Option<OnDelay>,
 }
 
 impl Agent {
     /// Returns this process as an agent.
     pub fn new(pool: NodePool, identity: Arc<Identity>) -> Self {
-        Self { platform: System::shared(), pool, identity, process: ProcessKey::current().clone(), on_delay: None }
+        let (process, contacts) = (ProcessKey::current().clone(), Contacts::default());
+        Self { platform: System::shared(), pool, identity, process, contacts, on_delay: None }
     }
 
     /// Starts a process on another platform. Nodes distinguish it from all other processes with this identity.
     pub fn on(platform: Arc<dyn Platform>, pool: NodePool, identity: Arc<Identity>) -> Self {
-        Self { process: ProcessKey::random(&*platform), platform, pool, identity, on_delay: None }
+        let (process, contacts) = (ProcessKey::random(&*platform), Contacts::default());
+        Self { platform, pool, identity, process, contacts, on_delay: None }
+    }
+
+    /// Lets this agent use the connections of another one, and what that has learned about the nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_contacts_of(self, other: &Self) -> Self {
+        Self { contacts: other.contacts.clone(), ..self }
     }
 
     /// Sets the function that tells a user about requests that take long.
@@ -76,6 +89,6 @@ impl Agent {
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
-        self.pool.ask_until(&self.platform, self.on_delay, ask, tally)
+        self.pool.ask_until((&self.platform, &self.contacts), self.on_delay, ask, tally)
     }
 }

@@ -44,7 +44,7 @@ impl Agent {
         known: &Known,
         ask: impl Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     ) -> Result<(Answered<T>, BTreeSet<NodeId>), NodePoolError> {
-        let needed = known.faults() + 1;
+        let needed = known.nodes_to_acknowledge();
         let mut tally = Agreement { needed, roll: Roll::new(&self.pool), answers: BTreeMap::new() };
         let failures = match self.ask_until(ask, &mut tally) {
             Ok(answered) => return Ok((answered, tally.answers.into_keys().collect())),

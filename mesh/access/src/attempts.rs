@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SendError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
 use keymesh_client::platform::Platform;
 
+use crate::contacts::Contacts;
 use crate::node_pool::Times;
 
 /// Maximum number of times that the limit of an address doubles.
@@ -52,6 +53,7 @@ pub(crate) enum Stage {
 /// All pending attempts of one request.
 pub(crate) struct Attempts<T> {
     pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) contacts: Contacts,
     times: Times,
     events: Sender<Event<T>>,
     mailbox: Receiver<Event<T>>,
@@ -63,10 +65,10 @@ pub(crate) struct Attempts<T> {
 }
 
 impl<T: Send + 'static> Attempts<T> {
-    pub(crate) fn new(platform: Arc<dyn Platform>, times: Times) -> Self {
+    pub(crate) fn new(platform: Arc<dyn Platform>, contacts: Contacts, times: Times) -> Self {
         let (events, mailbox) = channel();
         let (early, pending, timeouts) = (VecDeque::new(), BTreeMap::new(), BTreeMap::new());
-        Self { platform, times, events, mailbox, early, pending, timeouts }
+        Self { platform, contacts, times, events, mailbox, early, pending, timeouts }
     }
 
     /// Starts an attempt next to the others. `work` gets its time limit, and returns its result.
@@ -79,10 +81,21 @@ impl<T: Send + 'static> Attempts<T> {
         let doublings = self.timeouts.get(&address).map_or(0, |count| (*count).min(MAX_DOUBLINGS));
         let (limit, events) = (self.usual(stage) * 2u32.pow(doublings), self.events.clone());
         self.pending.insert(address, (stage, self.platform.instant()));
-        // If the receiver is gone, the caller already has its result. If the system cannot start a thread, the agent
-        // cannot do its work.
-        let work = move || _ = events.send(work(limit));
+        let contacts = self.contacts.clone();
+        let work = move || {
+            // If the receiver is gone, the caller already has its result.
+            if let Err(SendError(Event::Connected(_, Ok(client)))) = events.send(work(limit)) {
+                contacts.meet(&client);
+                contacts.keep(client);
+            }
+        };
+        // If the system cannot start a thread, the agent cannot do its work.
         self.platform.spawn(work).expect("a thread");
+    }
+
+    /// Makes an open connection the next event.
+    pub(crate) fn reuse(&mut self, client: Client) {
+        self.early.push_back(Event::Connected(client.address(), Ok(client)));
     }
 
     /// Returns the number of attempts in this stage that are not late.

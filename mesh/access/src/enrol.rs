@@ -71,7 +71,7 @@ impl Agent {
         fleet: Option<Application>,
     ) -> impl Fn(Client) -> Result<Enrolled, ClientError> + use<> {
         let (platform, identity, evidence) = (self.platform.clone(), self.identity.clone(), evidence.bytes());
-        let request = CachedRequest::<Enrol>::on(platform.clone(), SIGNED_LIFE);
+        let (request, contacts) = (CachedRequest::<Enrol>::on(platform.clone(), SIGNED_LIFE), self.contacts.clone());
         move |mut client: Client| {
             let enrol = request.get(|| {
                 let request = EnrolmentRequest {
@@ -87,7 +87,7 @@ impl Agent {
                 };
                 Enrol { request: Verified::sign(request, &identity).bytes().to_vec() }
             });
-            client.post_json("/v1/enrol", &*enrol)
+            client.post_json("/v1/enrol", &*enrol).inspect(|_| contacts.keep(client))
         }
     }
 

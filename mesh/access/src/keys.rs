@@ -259,7 +259,7 @@ fn leased(agent: Agent, wanted: &KeyRequest) -> impl Fn(Client) -> Result<Releas
 
 /// Returns the exchange with one node that forwards the request to the custodians.
 pub(crate) fn quorum(agent: Agent, mut wanted: KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> {
-    let Agent { platform, identity, process, .. } = agent;
+    let Agent { platform, identity, process, contacts, .. } = agent;
     if wanted.receipt.counter.is_none() {
         // A request that is signed again gets another id, but uses an approval only once.
         wanted.receipt.boot = Some(HEXLOWER.encode(&platform.random_bytes::<16>()));
@@ -272,6 +272,10 @@ pub(crate) fn quorum(agent: Agent, mut wanted: KeyRequest) -> impl Fn(Client) ->
         let address = client.address();
         let opened = question.ask(&mut client, wanted.root, || platform.wall());
         let accusations = match &opened {
+            Ok(got) if got.warnings.is_empty() => {
+                contacts.keep(client);
+                Vec::new()
+            }
             Ok(got) => accuse_custodians(client, &identity, wanted.tenant, &got.warnings),
             Err(QuorumError::Combine { warnings, .. } | QuorumError::Useless { warnings, .. }) => {
                 accuse_custodians(client, &identity, wanted.tenant, warnings)

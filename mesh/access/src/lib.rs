@@ -22,6 +22,7 @@ mod agent;
 mod agreement;
 mod attempts;
 mod backoff;
+mod contacts;
 #[doc(hidden)]
 pub mod enrol;
 mod evidence;
@@ -34,6 +35,7 @@ pub mod keys;
 #[doc(hidden)]
 pub mod node_pool;
 mod own_keys;
+mod pass;
 #[doc(hidden)]
 pub mod process_key;
 #[doc(hidden)]

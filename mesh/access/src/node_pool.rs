@@ -4,7 +4,8 @@
 //! first ready node of any zone gets it, so "nearest" depends on latency and load. To find it, the agent connects to
 //! all addresses at once (at most [`MAX_CONCURRENT`]). If the zones of all addresses are known, it starts with
 //! [`SPARE`] connections, own zone first, and adds one whenever a connection fails or is late, because every connection
-//! costs its node a handshake for each machine that boots.
+//! costs its node a handshake for each machine that boots. It does the same once it knows the nearest nodes from an earlier
+//! request (`crate::contacts`). `crate::pass` asks the nodes in this order.
 //!
 //! **Retries.** If a node does not respond within [`Times::hedge`], the next one gets the same request, and the first
 //! response wins. Rounds repeat with growing delays until [`Times::total`] is over, so a network that is not up yet at
@@ -34,10 +35,9 @@
 //!
 //! A request may reach several nodes, so the caller must give it one request id.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -52,10 +52,12 @@ use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Millis;
 
 use crate::address_cache::AddressCache;
-use crate::attempts::{Attempts, Event, Stage};
+use crate::attempts::Attempts;
 use crate::backoff::{Backoff, retry_delay};
+use crate::contacts::Contacts;
+use crate::pass::{Ending, Pass};
 pub use crate::released::node_pool::*;
-use crate::tally::{First, Interest, Tally};
+use crate::tally::{First, Tally};
 
 /// Maximum number of simultaneous connection attempts.
 pub const MAX_CONCURRENT: usize = 8;
@@ -119,16 +121,16 @@ pub struct NodePool {
 }
 
 /// The addresses for one request: those known before, and those that nodes sent.
-struct Addresses {
-    known: Vec<Candidate>,
+pub(crate) struct Addresses {
+    pub known: Vec<Candidate>,
     /// Number of known addresses at the start. Only their failures are reported, because users did not configure the
     /// others and cannot correct them.
-    own: usize,
-    shown: VecDeque<Candidate>,
+    pub own: usize,
+    pub shown: VecDeque<Candidate>,
     /// Nodes that named a time for the next request, with that time.
     resting: Vec<(SocketAddr, Instant)>,
     /// The node that was last reached at each address.
-    nodes: BTreeMap<SocketAddr, NodeId>,
+    pub nodes: BTreeMap<SocketAddr, NodeId>,
 }
 
 impl Addresses {
@@ -143,7 +145,7 @@ impl Addresses {
     }
 
     /// Postpones requests to a node until the time that it named.
-    fn rest(&mut self, platform: &Arc<dyn Platform>, address: SocketAddr, wait: Millis, deadline: Instant) {
+    pub fn rest(&mut self, platform: &Arc<dyn Platform>, address: SocketAddr, wait: Millis, deadline: Instant) {
         let now = platform.instant();
         let within = deadline.saturating_duration_since(now);
         let rest = retry_delay(Duration::from_millis(wait.0), within, random_fraction(platform));
@@ -151,7 +153,7 @@ impl Addresses {
         self.resting.push((address, now + rest));
     }
 
-    fn rests(&self, address: SocketAddr, now: Instant) -> bool {
+    pub fn rests(&self, address: SocketAddr, now: Instant) -> bool {
         self.resting.iter().any(|(resting, until)| *resting == address && *until > now)
     }
 
@@ -293,12 +295,6 @@ impl<T: fmt::Display> fmt::Display for Failures<'_, T> {
     }
 }
 
-/// The end of a round without a result.
-enum Ending {
-    Refused(ClientError),
-    Over,
-}
-
 impl NodePool {
     /// Returns the nodes of a mesh that are at these addresses, and those that they name, with the usual time limits.
     pub fn new(mesh: MeshId, addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
@@ -318,13 +314,13 @@ impl NodePool {
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
-        self.ask_until(&System::shared(), None, ask, &mut First)
+        self.ask_until((&System::shared(), &Contacts::default()), None, ask, &mut First)
     }
 
     /// Like [`NodePool::ask`], but continues until `tally` has a result. Calls `on_delay` at most once.
     pub(crate) fn ask_until<T, F>(
         &self,
-        platform: &Arc<dyn Platform>,
+        (platform, contacts): (&Arc<dyn Platform>, &Contacts),
         mut on_delay: Option<OnDelay>,
         ask: F,
         tally: &mut dyn Tally<T>,
@@ -345,10 +341,10 @@ impl NodePool {
         let mut unresolved =
             if addresses.known.is_empty() { addresses.look_up(platform, names, deadline) } else { Vec::new() };
         let mut pauses = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
-        let mut attempts = Attempts::new(platform.clone(), self.times);
+        let mut attempts = Attempts::new(platform.clone(), contacts.clone(), self.times);
         for rounds in 1.. {
             let mut latest = Vec::new();
-            let ended = self.round(&ask, deadline, &mut addresses, &mut attempts, &mut latest, tally);
+            let ended = Pass::new(self, deadline, &mut addresses, &mut attempts, &mut latest, tally).run(&ask);
             let may_still_agree = tally.needs_confirmation() && rounds < ROUNDS_TO_AGREE;
             let ended = match ended.or_else(|ending| tally.settle().ok_or(ending)) {
                 Err(Ending::Refused(source)) if may_still_agree && platform.instant() < deadline => {
@@ -414,7 +410,7 @@ impl NodePool {
     }
 
     /// Stores the addresses of other nodes that a reached node sent.
-    fn learn(&self, client: &Client, addresses: &mut Addresses) {
+    pub(crate) fn learn(&self, client: &Client, addresses: &mut Addresses) {
         let Some(members) = client.members() else { return };
         if let Some(memory) = &self.memory {
             memory.learn(members, &self.candidates);
@@ -433,214 +429,15 @@ impl NodePool {
         }
     }
 
-    fn round<T, F>(
-        &self,
-        ask: &Arc<F>,
-        deadline: Instant,
-        addresses: &mut Addresses,
-        attempts: &mut Attempts<T>,
-        failures: &mut Vec<ClientError>,
-        tally: &mut dyn Tally<T>,
-    ) -> Result<(T, SocketAddr), Ending>
-    where
-        T: Send + 'static,
-        F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
-    {
-        let platform = &attempts.platform.clone();
-        let started = platform.instant();
-        let is_free = |index: &usize| {
-            let address = addresses.known[*index].address;
-            !addresses.rests(address, started) && !attempts.is_busy(address)
-        };
-        let mut waiting: VecDeque<usize> = self.order(platform, &addresses.known).into_iter().filter(is_free).collect();
-        let mut ready: Vec<(usize, Client)> = Vec::new();
-        // Nodes that need no further connection in this round.
-        let resting = addresses.nodes.iter().filter(|(address, _)| addresses.rests(**address, started));
-        let mut met: BTreeSet<NodeId> = resting.map(|(_, node)| *node).collect();
-        let mut first_ready = None;
-        let mut last_asked: Option<Instant> = None;
-        let mut refusal: Option<ClientError> = None;
-        // Without known zones, only connecting shows which nodes are near.
-        let is_first_contact = self.is_first_contact();
-        let is_blind = self.zone.is_none() || waiting.iter().any(|index| addresses.known[*index].zone.is_none());
-        // Number of connections started, number allowed, and the time of the last increase.
-        let (mut started_count, mut allowed, mut since) = (0, if is_blind { MAX_CONCURRENT } else { SPARE }, started);
-        loop {
-            let now = platform.instant();
-            ready.retain(|(_, client)| tally.interest(client) != Interest::None);
-            let is_confirming = tally.needs_confirmation();
-            if is_confirming {
-                allowed = MAX_ADDRESSES;
-            }
-            let may_use_others = is_confirming || (self.is_open && refusal.is_none());
-            let mut connecting = attempts.count(Stage::Connecting, now);
-            let asked = attempts.count(Stage::Answering, now);
-            // Half of the hedging delay, so that another node is ready when that delay is over.
-            let late = since + self.times.hedge / 2;
-            if late <= now && ready.is_empty() {
-                (allowed, since) = (allowed + 1, now);
-            }
-            while started_count < allowed
-                && connecting < MAX_CONCURRENT
-                && let Some(index) = waiting.pop_front()
-            {
-                (connecting, started_count) = (connecting + 1, started_count + 1);
-                self.connect(addresses.known[index].address, attempts);
-            }
-            // The known addresses led to no response, or to none in the usual time, so continue with those that nodes
-            // have sent. After a refusal this is not needed.
-            let is_late = last_asked.unwrap_or(started) + self.times.hedge <= now;
-            let is_stuck = ready.is_empty() && (is_late || connecting + asked == 0);
-            if is_stuck && may_use_others && !addresses.shown.is_empty() {
-                waiting.extend(addresses.known.len()..addresses.known.len() + addresses.shown.len());
-                addresses.known.extend(addresses.shown.drain(..));
-                continue;
-            }
-            // The time from which the next node may get the request.
-            let own_is_ready = ready.iter().any(|(index, client)| self.is_near(&addresses.known[*index], client));
-            let best_is_ready = ready.iter().any(|(_, client)| tally.interest(client) == Interest::High);
-            let due = match (first_ready, last_asked) {
-                _ if ready.is_empty() => None,
-                (_, Some(last)) if asked > 0 || (connecting > 0 && !best_is_ready) => Some(last + self.times.hedge),
-                (Some(first), None) if is_first_contact && ready.len() == 1 && connecting > 0 => {
-                    Some(first + self.times.hedge)
-                }
-                (Some(first), None) if !own_is_ready && connecting > 0 && self.zone.is_some() => {
-                    Some(first + self.times.grace)
-                }
-                _ => Some(now),
-            };
-            if due.is_some_and(|due| due <= now)
-                && let Some((_, client)) = self.take_nearest(&addresses.known, &mut ready, tally)
-            {
-                last_asked = Some(now);
-                self.start(ask.clone(), client, attempts);
-                continue;
-            }
-            if connecting == 0 && asked == 0 && ready.is_empty() && !attempts.has_early_event() {
-                return Err(ending(refusal, failures));
-            }
-            // If there are other addresses, wait no longer than usual for a response.
-            let others = (may_use_others && !addresses.shown.is_empty())
-                .then(|| last_asked.unwrap_or(started) + self.times.hedge);
-            let due = due.or(others.filter(|at| *at > now));
-            let late = Some(since + self.times.hedge / 2).filter(|_| ready.is_empty() && !waiting.is_empty());
-            let until = [due, late, attempts.next_late(now)].into_iter().flatten().fold(deadline, Instant::min);
-            match attempts.receive(until) {
-                Ok(Event::Connected(address, result)) => {
-                    // Names may have changed the order since the attempt began.
-                    let found = addresses.known.iter().position(|known| known.address == address);
-                    let Some(index) = found else { continue };
-                    match result {
-                        Ok(client) if met.contains(&client.node()) => allowed += 1,
-                        Ok(client) => {
-                            met.insert(client.node());
-                            addresses.nodes.insert(address, client.node());
-                            first_ready.get_or_insert_with(|| platform.instant());
-                            self.learn(&client, addresses);
-                            tally.meet(&client);
-                            ready.push((index, client));
-                            if is_first_contact {
-                                drop_former_nodes(&mut ready);
-                            }
-                        }
-                        Err(failure) => {
-                            allowed += 1;
-                            if index < addresses.own {
-                                record_failure(failures, failure);
-                            }
-                        }
-                    }
-                }
-                Ok(Event::Answered(address, Ok(value))) => {
-                    if let Some(result) = tally.add(value, address) {
-                        return Ok(result);
-                    }
-                }
-                Ok(Event::Answered(address, Err(failure))) => {
-                    tally.fail(&failure);
-                    allowed += 1;
-                    if let Some(wait) = failure.retry_after() {
-                        addresses.rest(platform, address, wait, deadline);
-                    }
-                    match &refusal {
-                        _ if failure.retryable() => record_failure(failures, failure),
-                        None => refusal = Some(failure),
-                        // The late answer to an earlier round.
-                        Some(first) if addresses.nodes.get(&first.address()) == addresses.nodes.get(&address) => {}
-                        Some(_) => return Err(Ending::Refused(failure)),
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) if platform.instant() >= deadline => {
-                    return Err(ending(refusal, failures));
-                }
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => unreachable!("`attempts` has a sender"),
-            }
-        }
-    }
-
-    /// Returns the indexes of the candidates, those of the own zone first. Otherwise the order is random, so that
-    /// machines with the same configuration do not all start with the same node.
-    fn order(&self, platform: &Arc<dyn Platform>, candidates: &[Candidate]) -> Vec<usize> {
-        let mut order: Vec<usize> = (0..candidates.len()).collect();
-        order.sort_by_cached_key(|index| {
-            (self.zone.is_none() || candidates[*index].zone != self.zone, platform.random_bytes::<4>())
-        });
-        order
-    }
-
-    fn is_near(&self, candidate: &Candidate, client: &Client) -> bool {
-        let signed = client.members().and_then(|members| members.node(&client.node())).map(|card| &card.zone);
-        // The signed zone takes precedence over the one in the configuration.
-        self.zone.is_some() && signed.or(candidate.zone.as_ref()) == self.zone.as_ref()
-    }
-
-    fn take_nearest<T>(
-        &self,
-        candidates: &[Candidate],
-        ready: &mut Vec<(usize, Client)>,
-        tally: &dyn Tally<T>,
-    ) -> Option<(usize, Client)> {
-        let nearest = (0..ready.len()).min_by_key(|at| {
-            let (index, client) = &ready[*at];
-            (tally.interest(client), !self.is_near(&candidates[*index], client), client.connected_in())
-        })?;
-        Some(ready.swap_remove(nearest))
-    }
-
     /// Returns the rule for authenticating nodes. An agent with a cache also remembers the voters of the mesh, so that
     /// former founders cannot show it false nodes.
-    fn trust(&self) -> Trust {
+    pub(crate) fn trust(&self) -> Trust {
         match (&self.trust, &self.memory) {
             (Trust::Mesh(_), Some(memory)) => {
                 Trust::Remembered(memory.roster_file().with_known_nodes(self.candidates.len() + memory.names().len()))
             }
             (trust, _) => trust.clone(),
         }
-    }
-
-    /// Returns true if the agent remembers no members of the mesh.
-    fn is_first_contact(&self) -> bool {
-        matches!(self.trust(), Trust::Remembered(file) if file.read().is_none())
-    }
-
-    fn connect<T: Send + 'static>(&self, address: SocketAddr, attempts: &mut Attempts<T>) {
-        let (platform, trust) = (attempts.platform.clone(), self.trust());
-        let connect = move |limit| Event::Connected(address, Client::connect_on(&platform, address, &trust, limit));
-        attempts.start(address, Stage::Connecting, connect);
-    }
-
-    fn start<T, F>(&self, ask: Arc<F>, mut client: Client, attempts: &mut Attempts<T>)
-    where
-        T: Send + 'static,
-        F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
-    {
-        let address = client.address();
-        attempts.start(address, Stage::Answering, move |limit| {
-            client.set_timeout(limit);
-            Event::Answered(address, ask(client))
-        });
     }
 }
 
@@ -649,27 +446,8 @@ fn random_fraction(platform: &Arc<dyn Platform>) -> f64 {
     f64::from(u32::from_le_bytes(platform.random_bytes())) / (f64::from(u32::MAX) + 1.0)
 }
 
-/// Drops the nodes that the newest list of members does not contain.
-fn drop_former_nodes(ready: &mut Vec<(usize, Client)>) {
-    let shown = ready.iter().filter_map(|(_, client)| client.members());
-    let Some(newest) = shown.max_by_key(|members| members.block()).cloned() else { return };
-    ready.retain(|(_, client)| newest.node(&client.node()).is_some());
-}
-
-/// Returns the end of a round in which at most one node refused. `failures` are those of the round.
-fn ending(refusal: Option<ClientError>, failures: &mut Vec<ClientError>) -> Ending {
-    match refusal {
-        Some(refusal) if failures.iter().any(|failure| failure.awaits_approval().is_some()) => {
-            record_failure(failures, refusal);
-            Ending::Over
-        }
-        Some(refusal) => Ending::Refused(refusal),
-        None => Ending::Over,
-    }
-}
-
 /// Stores the newest failure of each address.
-fn record_failure(failures: &mut Vec<ClientError>, failure: ClientError) {
+pub(crate) fn record_failure(failures: &mut Vec<ClientError>, failure: ClientError) {
     failures.retain(|earlier| earlier.address() != failure.address());
     failures.push(failure);
 }

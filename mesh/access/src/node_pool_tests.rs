@@ -364,3 +364,58 @@ fn reaches_nodes_that_are_slower_than_the_usual_limits() {
     assert_eq!(release(&pool).expect("an answer").address, ready_soon.address);
     assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
 }
+
+/// Returns an agent in a mesh of four nodes, and these nodes. Each answers `POST /ask` as `behave` says for its number.
+fn agent_of_four(times: Times, behave: fn(u8) -> Reply) -> (crate::Agent, Vec<FakeNode>) {
+    let identities = [1, 2, 3, 4].map(identity);
+    let (mesh, statements) =
+        fake::mesh(&identities.iter().zip(["aws/a", "aws/b", "aws/c", "aws/d"]).collect::<Vec<_>>());
+    let start = |(number, identity)| {
+        let statements = statements.clone();
+        FakeNode::start(identity, move |talk, call, body| match call {
+            "POST /ask" => behave(number),
+            _ => talk.honest(call, body, &statements),
+        })
+    };
+    let nodes: Vec<FakeNode> = (1..).zip(&identities).map(start).collect();
+    let pool = NodePool { times, ..pool(mesh, nodes.iter().map(at).collect()) };
+    (crate::Agent::new(pool, Arc::new(identity(5))), nodes)
+}
+
+/// Sends a request whose connection is kept.
+fn ask_and_keep(agent: &crate::Agent) -> Answered<()> {
+    let contacts = agent.contacts.clone();
+    let ask = move |mut client: Client| client.post_json("/ask", &()).inspect(|()| contacts.keep(client));
+    agent.ask(ask).expect("an answer")
+}
+
+#[test]
+fn further_requests_of_an_agent_need_hardly_any_connections() {
+    let (agent, nodes) = agent_of_four(patient(), |_| Reply::ok(&()));
+    (0..10).for_each(|_| drop(ask_and_keep(&agent)));
+    let connections: usize = nodes.iter().map(|node| node.bodies("GET /v1/membership").len()).sum();
+    // Four for the first request. A spare is opened again if the last one is not ready yet.
+    assert!(connections <= 4 + 9, "{connections} connections");
+}
+
+#[test]
+fn an_agent_waits_for_a_hanging_node_only_once() {
+    let times = Times { hedge: Duration::from_secs(2), ..patient() };
+    let (mut agent, nodes) =
+        agent_of_four(times, |node| if node == 1 { Reply::Silence(LONG * 2) } else { Reply::ok(&()) });
+    agent.pool.zone = Some("aws/a".into());
+    (0..4).for_each(|_| assert_ne!(ask_and_keep(&agent).address, nodes[0].address));
+    assert_eq!(nodes[0].bodies("POST /ask").len(), 1);
+}
+
+#[test]
+fn a_kept_connection_that_the_node_closed_is_replaced_without_a_failure() {
+    static ASKED: AtomicUsize = AtomicUsize::new(0);
+    let behave =
+        |_| if ASKED.fetch_add(1, Ordering::SeqCst) == 1 { Reply::Silence(Duration::ZERO) } else { Reply::ok(&()) };
+    let (mut agent, _nodes) = agent_of_four(patient(), behave);
+    agent.pool.candidates.truncate(1);
+    agent.pool.is_open = false;
+    (0..2).for_each(|_| assert!(ask_and_keep(&agent).failures.is_empty()));
+    assert_eq!(ASKED.load(Ordering::SeqCst), 3);
+}

@@ -120,11 +120,10 @@ impl<N: Ord + Copy> Round<N> {
             *due = None;
             return Next::Late(*node);
         }
-        let on_time = self.pending.iter().filter(|(_, due)| due.is_some()).map(|(node, _)| node);
-        if !enough(&on_time.chain(&self.answered).copied().collect())
+        if !enough(&self.on_time().chain(&self.answered).copied().collect())
             && let Some(node) = self.waiting.pop_front()
         {
-            self.pending.insert(node, Some(now + patience(&node)));
+            self.ask(node, now + patience(&node));
             return Next::Ask(node);
         }
         match self.pending.is_empty() {
@@ -133,10 +132,29 @@ impl<N: Ord + Copy> Round<N> {
         }
     }
 
-    /// Notes that a node has answered or failed.
+    /// Notes that a node has answered or failed. The second also withdraws an earlier answer.
     pub fn end(&mut self, node: N, has_answered: bool) {
         self.pending.remove(&node);
-        self.answered.extend(has_answered.then_some(node));
+        if has_answered {
+            self.answered.insert(node)
+        } else {
+            self.answered.remove(&node)
+        };
+    }
+
+    /// Adds a node after all others.
+    pub fn add(&mut self, node: N) {
+        self.waiting.push_back(node);
+    }
+
+    /// Notes a request to a node that the driver chose itself. It is late from `due` on.
+    pub fn ask(&mut self, node: N, due: Instant) {
+        self.pending.insert(node, Some(due));
+    }
+
+    /// Returns the nodes that were asked, and are not late yet.
+    pub fn on_time(&self) -> impl Iterator<Item = &N> {
+        self.pending.iter().filter(|(_, due)| due.is_some()).map(|(node, _)| node)
     }
 
     /// Gives all nodes that are on time more of it, because the delay is the caller's own.

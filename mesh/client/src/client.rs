@@ -11,7 +11,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keymesh_wire::api::{
     HYBRID_KEY_HEADER, LEVEL_HEADER, Membership, NodeInfo, QuorumReleased, Release, Released, SessionOpen,
@@ -78,6 +78,7 @@ pub struct Client {
     mesh: Option<MeshId>,
     members: Option<Arc<Members>>,
     timeout: Duration,
+    opened: Instant,
     round_trip: Duration,
     usable: bool,
     /// Learns of requests that time out.
@@ -115,6 +116,7 @@ impl Client {
             mesh: None,
             members: None,
             timeout: timeout.saturating_sub(platform.since(started)),
+            opened: started,
             round_trip: Duration::ZERO,
             usable: true,
             silent: None,
@@ -214,6 +216,11 @@ impl Client {
     /// Returns the time from the first packet until the node was authenticated, which reflects distance and load.
     pub fn connected_in(&self) -> Duration {
         self.round_trip
+    }
+
+    /// Returns the time since the first packet.
+    pub fn age(&self) -> Duration {
+        self.platform.since(self.opened)
     }
 
     /// Returns true if another request can be sent.

@@ -7,6 +7,7 @@
 //! |---|---|---|---|
 //! | [open](Quorum::to_open) the root | t | a key is released | t shares determine the root, and fewer reveal nothing |
 //! | [vouch](Quorum::to_vouch) for a fact | f + 1 | an honest member confirms it | only f can invent it |
+//! | [acknowledge](Quorum::to_acknowledge) a client's change, or report the time | f + 1, at least two if there are two | an honest member has the change, and passes it on | as for a fact; and no single node is trusted |
 //! | [enrol](Quorum::to_enrol) a machine | ⌊(n + f) / 2⌋ + 1 | no instance is bound twice (I9) | two such sets have an honest member in common, which votes once |
 //! | [agree](Quorum::to_agree) on a block or an epoch, or store a statement | q = max(⌊(n + f) / 2⌋ + 1, t) | there is only one result, and no t members can miss it | as for a machine; and each set that can deny has an honest member that agreed |
 //! | [deny](Quorum::to_deny) access | n − t + 1 + f | the denial is effective (I6) | any t members include an honest one that knows it |
@@ -80,6 +81,10 @@ impl Quorum {
 
     pub fn to_vouch(self) -> usize {
         self.faults + 1
+    }
+
+    pub fn to_acknowledge(self) -> usize {
+        self.to_vouch().max(self.members.min(2))
     }
 
     pub fn to_enrol(self) -> usize {

@@ -104,10 +104,10 @@ impl Known {
         self.pins.iter().flat_map(|pins| &pins.roots).map(|root| RootQuorums::new(root.committees.clone()))
     }
 
-    /// Returns the number of nodes that may be dishonest: as many as a pinned committee tolerates, and at least one.
-    pub(crate) fn faults(&self) -> usize {
+    /// Returns the number of nodes that have to acknowledge a change: as many as any pinned committee needs, and at least two.
+    pub(crate) fn nodes_to_acknowledge(&self) -> usize {
         let committees = self.pins.iter().flat_map(|pins| &pins.roots).flat_map(|root| &root.committees);
-        committees.map(|committee| committee.quorum().faults).fold(1, usize::max)
+        committees.map(|committee| committee.quorum().to_acknowledge()).fold(2, usize::max)
     }
 
     /// Returns true if nodes agreed on exactly this version and these bytes.

@@ -4,5 +4,5 @@ use keymesh_wire::quorum::Quorum;
 
 /// Returns f + 1 for this number of nodes. One node is enough only if there is no other.
 pub fn nodes_to_vouch(nodes: usize) -> usize {
-    if nodes <= 1 { 1 } else { Quorum::of_voters(nodes).to_vouch().max(2) }
+    Quorum::of_voters(nodes).to_acknowledge()
 }
