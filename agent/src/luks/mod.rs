@@ -254,9 +254,17 @@ impl Cryptsetup {
     /// # Errors
     /// [`LuksError`].
     pub fn import_token_as(&self, volume: &Path, number: Option<u8>, token: &Value) -> Result<(), LuksError> {
+        self.write_token(volume, number.map(|number| format!("--token-id={number}")).as_slice(), token)
+    }
+
+    /// Replaces the token of this number in one write. This needs version 2.5.
+    pub(crate) fn replace_token(&self, volume: &Path, number: u8, token: &Value) -> Result<(), LuksError> {
+        self.write_token(volume, &["--token-replace".to_owned(), format!("--token-id={number}")], token)
+    }
+
+    fn write_token(&self, volume: &Path, options: &[String], token: &Value) -> Result<(), LuksError> {
         let mut command = self.command("token");
-        command.args(["import", "--json-file=-"]).args(number.map(|number| format!("--token-id={number}")));
-        command.arg("--").arg(volume);
+        command.args(["import", "--json-file=-"]).args(options).arg("--").arg(volume);
         let json = token.to_string();
         self.run("token import", volume, &mut command, Some(&Credential(vec![json.as_bytes()])))?;
         Ok(())
@@ -530,7 +538,7 @@ impl Cryptsetup {
     }
 
     /// Returns the key slot that a token names.
-    fn slot_named(&self, volume: &Path, token: &str) -> Result<Option<u8>, LuksError> {
+    pub(crate) fn slot_named(&self, volume: &Path, token: &str) -> Result<Option<u8>, LuksError> {
         let header = self.header(volume)?;
         let token = token.parse::<u8>().ok().and_then(|number| header.tokens.get(&number));
         Ok(token.and_then(|token| header::slots_of(token).first().copied()))

@@ -138,8 +138,12 @@ pub fn last(header: &Header) -> Option<Receipt> {
 fn write_receipt(cryptsetup: &Cryptsetup, volume: &Path, receipt: &Receipt) -> Result<(), LuksError> {
     let header = cryptsetup.header(volume)?;
     if last(&header).as_ref() != Some(receipt) {
-        cryptsetup.import_token(volume, &json_token(receipt))?;
-        for (number, _) in header.tokens_of(TYPE) {
+        let (mut old, token) = (Vec::from_iter(header.tokens_of(TYPE).map(|(number, _)| number)), json_token(receipt));
+        // Earlier versions of `cryptsetup` cannot replace a token.
+        if old.pop_if(|number| cryptsetup.replace_token(volume, *number, &token).is_ok()).is_none() {
+            cryptsetup.import_token(volume, &token)?;
+        }
+        for number in old {
             // An old receipt that remains is harmless, because it has a lower count.
             let _ = cryptsetup.remove_token(volume, number);
         }

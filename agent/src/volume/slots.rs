@@ -54,9 +54,19 @@ impl<'a> Forms<'a> {
     /// # Errors
     /// Errors of reading and testing the volume.
     pub fn damaged(&self, cryptsetup: &Cryptsetup, volume: &Path) -> Result<Vec<u8>, VolumeError> {
+        self.damaged_except(cryptsetup, volume, None)
+    }
+
+    /// Does the same as [`Forms::damaged`], without a key slot that the key's bytes have just opened.
+    fn damaged_except(
+        &self,
+        cryptsetup: &Cryptsetup,
+        volume: &Path,
+        tested: Option<u8>,
+    ) -> Result<Vec<u8>, VolumeError> {
         let header = cryptsetup.header(volume)?;
         let named = token::in_header(volume, &header)?.first().and_then(|(_, token)| token.slot());
-        let bytes = named.map(|slot| (slot, Credential::from(self.key)));
+        let bytes = named.filter(|slot| Some(*slot) != tested).map(|slot| (slot, Credential::from(self.key)));
         let text = Roles::read(&header).text.map(|slot| (slot, Credential::from(&self.text)));
         let mut damaged = Vec::new();
         for (slot, form) in bytes.into_iter().chain(text) {
@@ -71,6 +81,40 @@ impl<'a> Forms<'a> {
 /// Returns false if `key` is certain to open no key slot of a volume. Other errors recur when the caller uses the key.
 pub fn may_open(cryptsetup: &Cryptsetup, volume: &Path, key: &DataKey) -> bool {
     !matches!(Forms::of(key).opening(cryptsetup, volume), Err(VolumeError::WrongKey { .. }))
+}
+
+/// The result of [`check`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fit {
+    /// The key opens the key slot that its token names.
+    Usual,
+    /// It opens another key slot, or that could not be determined.
+    Possible,
+    Wrong,
+}
+
+/// Finds out whether `key` opens a volume. `token` is the number of the token that names the key.
+pub fn check(cryptsetup: &Cryptsetup, volume: &Path, key: &DataKey, token: &str) -> Fit {
+    match cryptsetup.test(volume, key, token) {
+        Ok(()) => Fit::Usual,
+        Err(_) if may_open(cryptsetup, volume, key) => Fit::Possible,
+        Err(_) => Fit::Wrong,
+    }
+}
+
+/// Tests the other key slots of a volume, after [`check`] returned [`Fit::Usual`]. Returns a warning like [`open`].
+///
+/// # Errors
+/// Errors of reading and testing the volume.
+pub fn test_others(
+    cryptsetup: &Cryptsetup,
+    volume: &Path,
+    key: &DataKey,
+    token: &str,
+) -> Result<Option<String>, VolumeError> {
+    let damaged = Forms::of(key).damaged_except(cryptsetup, volume, cryptsetup.slot_named(volume, token)?)?;
+    Ok((!damaged.is_empty()).then(|| damage_warning(volume, &damaged)))
 }
 
 /// Opens a volume as `/dev/mapper/NAME` with `key`, or tests all its key slots if there is no name. `token` is the
@@ -91,10 +135,9 @@ pub fn open(
         None => cryptsetup.test(volume, key, token),
     };
     let forms = Forms::of(key);
-    let is_usual = usual.is_ok();
     match usual {
         Ok(()) if name.is_some() => return Ok(None),
-        Ok(()) => {}
+        Ok(()) => return test_others(cryptsetup, volume, key, token),
         Err(error @ (LuksError::WrongKey { .. } | LuksError::Failed { .. })) => {
             let (slot, form) = match forms.opening(cryptsetup, volume) {
                 // An error of `cryptsetup` itself says more than that no slot opens.
@@ -110,15 +153,18 @@ pub fn open(
         }
         Err(error) => return Err(error.into()),
     }
-    let damaged = forms.damaged(cryptsetup, volume)?;
+    Ok(Some(damage_warning(volume, &forms.damaged(cryptsetup, volume)?)))
+}
+
+/// Describes the first of the `damaged` key slots, or a lost one if there are none.
+fn damage_warning(volume: &Path, damaged: &[u8]) -> String {
     let repair = format!("`keymesh-agent volume rotate --file {}` replaces it", shell::path(volume));
     let volume = volume.display();
-    let what = match &damaged[..] {
-        [] if is_usual => return Ok(None),
+    let what = match damaged {
         [] => "has lost a key slot of the mesh's key".to_owned(),
         [slot, ..] => format!("has a damaged key slot, {slot}, which the mesh's key should open"),
     };
-    Ok(Some(format!("{volume} {what}; another one still opens it. {repair}")))
+    format!("{volume} {what}; another one still opens it. {repair}")
 }
 
 /// Returns true if `form` opens this key slot. A slot that cannot be read, for example because of bad sectors, opens

@@ -1,13 +1,15 @@
 //! Gets the key that a volume's token names.
 
+use std::cell::Cell;
 use std::path::Path;
 
-use keymesh_access::{CheckedKey, Opening};
+use keymesh_access::{Basis, CheckedKey, Opening};
 use keymesh_agent::config::KeyName;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::receipt::History;
-use keymesh_agent::volume::slots::may_open;
+use keymesh_agent::volume::slots::{self, Fit};
 use keymesh_agent::volume::{self, Token, TokenFields};
+use keymesh_client::data_key::DataKey;
 use keymesh_client::names::Candidate;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
@@ -26,6 +28,8 @@ pub struct Opener {
     pub token: Token,
     /// The released key.
     pub got: CheckedKey<Opening>,
+    /// True if the key has just opened the key slot that the token names.
+    pub is_tested: bool,
 }
 
 impl Opener {
@@ -35,8 +39,15 @@ impl Opener {
         let (number, token) = volume::read_token(cryptsetup, file)?;
         configure(settings, file, &token)?;
         let receipt = next_receipt(settings, file);
-        let got = present_key(settings, cryptsetup, file, &token, receipt)?;
-        Ok(Self { number, token, got })
+        // The first key that fits is the result, so the last check is about it.
+        let last = Cell::new(Fit::Wrong);
+        let opens = |key: &DataKey| {
+            last.set(slots::check(cryptsetup, file, key, &number));
+            last.get() != Fit::Wrong
+        };
+        let got = fitting_key(settings, file, &token, receipt, opens)?;
+        let is_tested = *got.basis() == Basis::Volume && last.get() == Fit::Usual;
+        Ok(Self { number, token, got, is_tested })
     }
 }
 
@@ -48,8 +59,18 @@ pub(super) fn present_key(
     token: &Token,
     receipt: Receipt,
 ) -> Result<CheckedKey<Opening>, Failure> {
+    fitting_key(settings, file, token, receipt, |key| slots::may_open(cryptsetup, file, key))
+}
+
+fn fitting_key(
+    settings: &mut Settings,
+    file: &Path,
+    token: &Token,
+    receipt: Receipt,
+    opens: impl Fn(&DataKey) -> bool,
+) -> Result<CheckedKey<Opening>, Failure> {
     let wanted = WantedKey { receipt, ..wanted(token) };
-    let got = get_opening(settings, token.key, &wanted, |key| may_open(cryptsetup, file, key));
+    let got = get_opening(settings, token.key, &wanted, opens);
     got.map_err(|failure| with_needed_version(settings, failure, file, token))
 }
 

@@ -163,9 +163,12 @@ fn open_with(
     file: &Path,
     name: Option<&str>,
     how: Activation,
-    Opener { number, token, got }: Opener,
+    Opener { number, token, got, is_tested }: Opener,
 ) -> CommandResult {
-    settings.warn(slots::open(cryptsetup, file, name, got.key(), &number, how)?);
+    settings.warn(match name {
+        None if is_tested => slots::test_others(cryptsetup, file, got.key(), &number)?,
+        _ => slots::open(cryptsetup, file, name, got.key(), &number, how)?,
+    });
     let text = match name {
         Some(name) => {
             note_use(&mut settings, cryptsetup, file, how);
