@@ -37,6 +37,7 @@ pub use self::liar::Lie;
 use self::machines::Machine;
 use self::oracle::Oracle;
 use self::platform::{Crash, Host};
+use crate::disk::Disk;
 use crate::fixture::Fixture;
 use crate::people::Signer;
 use crate::run::Report;
@@ -47,6 +48,8 @@ use crate::{draw, panics};
 pub const COUNTED: &str = "clients: ";
 /// The number of nodes. All are lessees and custodians; three open the root, which tolerates one fault.
 const NODES: usize = 5;
+/// The time of a write to a hanging disk, in milliseconds. No client waits so long.
+const HANGS_FOR: u64 = 3_600_000;
 /// The name of the tenant.
 const TENANT: &str = "acme";
 /// The keyrings of the tenant, by path.
@@ -85,6 +88,10 @@ pub fn crash_rotations(seed: u64, requests: impl IntoIterator<Item = u64>) -> Re
 enum Trouble {
     None,
     NodeDown(usize),
+    /// The node answers what needs no write, until its first write begins.
+    HangingDisk(usize),
+    /// Each round trip to the node takes up to seconds.
+    SlowNode(usize),
     /// The client reaches only the liar, and this node if there is one.
     Partition(Option<usize>),
 }
@@ -205,6 +212,8 @@ impl Story {
         let trouble = match draw::place(rng, 10) {
             0 => Trouble::NodeDown(honest),
             1 => Trouble::Partition(Some(honest).filter(|_| draw::chance(rng, 500))),
+            2 if honest.is_multiple_of(2) => Trouble::HangingDisk(honest),
+            2 => Trouble::SlowNode(honest),
             _ => Trouble::None,
         };
         let crash = match draw::place(rng, 10) {
@@ -228,9 +237,12 @@ impl Story {
         }
         circumstances.lie.inspect(|lie| count(world, &format!("lies {lie:?}")));
         around.liar.lie = circumstances.lie;
+        around.trouble = circumstances.trouble;
         match circumstances.trouble {
             Trouble::None => {}
             Trouble::NodeDown(node) => world.crash(node),
+            Trouble::HangingDisk(node) => world.set_write_latency(node, (HANGS_FOR, HANGS_FOR)),
+            Trouble::SlowNode(_) => count(world, "slow nodes"),
             Trouble::Partition(other) => world.cut(&other.into_iter().chain([liar]).collect::<Vec<_>>()),
         }
     }
@@ -240,6 +252,10 @@ impl Story {
         let around = &mut *self.host.lock();
         around.liar.lie = None;
         let (world, tenant) = (&mut around.world, self.tenant);
+        if let Trouble::HangingDisk(node) = std::mem::replace(&mut around.trouble, Trouble::None) {
+            world.crash(node);
+            world.set_write_latency(node, Disk::QUICK);
+        }
         if !world.network.is_whole() {
             world.heal();
         }

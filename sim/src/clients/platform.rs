@@ -18,6 +18,7 @@ use keymesh_wire::time::{BootTime, Now, WallTime};
 use rand_chacha::ChaCha20Rng;
 use rand_core::Rng as _;
 
+use super::Trouble;
 use super::call::{Call, Failure, response};
 use super::liar::Liar;
 use super::routes::{Door, statements_of};
@@ -33,6 +34,8 @@ const MAX_TIME: u64 = 300_000;
 const MAX_READINGS: u64 = 1_000_000;
 /// The longest round trip between a client and a node, in milliseconds. It is short, because calls do not overlap.
 const MAX_ROUND_TRIP: u64 = 6;
+/// The same for a slow node.
+const SLOW_ROUND_TRIP: u64 = 3_000;
 
 /// The point at which a client crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +72,7 @@ pub(super) struct Process {
 pub(super) struct Surroundings {
     pub world: World,
     pub liar: Liar,
+    pub trouble: Trouble,
     process: Process,
     rng: ChaCha20Rng,
 }
@@ -92,7 +96,8 @@ impl Surroundings {
 
     /// Lets the time of a round trip to a node pass. In a partition, clients are on the liar's side.
     fn reach(&mut self, node: usize, deadline: u64) -> io::Result<()> {
-        let round_trip = draw::between(&mut self.rng, 1, MAX_ROUND_TRIP);
+        let longest = if self.trouble == Trouble::SlowNode(node) { SLOW_ROUND_TRIP } else { MAX_ROUND_TRIP };
+        let round_trip = draw::between(&mut self.rng, 1, longest);
         let is_reached = node == self.liar.node || self.world.network.reaches(self.liar.node, node);
         if !is_reached || self.world.at() + round_trip > deadline {
             return Err(self.time_out(deadline));
@@ -117,7 +122,7 @@ pub(super) struct Host {
 
 impl Host {
     pub fn new(world: World, liar: Liar, rng: ChaCha20Rng) -> Self {
-        let surroundings = Surroundings { world, liar, process: Process::default(), rng };
+        let surroundings = Surroundings { world, liar, trouble: Trouble::None, process: Process::default(), rng };
         #[expect(
             clippy::disallowed_methods,
             reason = "an `Instant` has no other source, and only differences are used"

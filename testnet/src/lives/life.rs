@@ -98,8 +98,13 @@ impl Life {
 
     /// Returns the command line on a person's computer, which has its own context and journal of denials.
     pub fn keymesh(&self, person: &str) -> Tool {
+        self.keymesh_within(person, RESPONSE_TIME)
+    }
+
+    /// Returns the same command line with another option for the time to wait.
+    pub fn keymesh_within(&self, person: &str, timeout: &str) -> Tool {
         let context = format!("--context=people/{person}.toml");
-        self.tool(&self.net.binaries.keymesh).with([&context, RESPONSE_TIME])
+        self.tool(&self.net.binaries.keymesh).with([&context, timeout])
     }
 
     /// Returns the agent of a machine. All machines have the same `agent.toml`.

@@ -1,6 +1,7 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
 use super::{Step, time};
+use crate::lives::checks;
 use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
@@ -22,6 +23,11 @@ pub const STEPS: &[Step] = &[
             life.net.kill(&index);
             Ok(life.net.start(&index).map(drop)?)
         },
+    },
+    Step {
+        name: "hang-node",
+        weight: |model| model.weight(is_complete(model) && model.unfinished() == 0, 3),
+        run: hang,
     },
     Step {
         name: "lose-node",
@@ -79,6 +85,22 @@ pub const STEPS: &[Step] = &[
         },
     },
 ];
+
+/// A custodian stops answering without closing its connections. All data still opens, and `status` names the node.
+fn hang(life: &mut Life) -> Result<(), Fault> {
+    let node = life.dice.pick(&life.model.root().custodians);
+    life.say(format!("{node} hangs for a while"));
+    let index = [life.net.at(&node)];
+    life.net.pause(&index);
+    let checked = checks::nothing_is_lost(life).and_then(|()| {
+        let ann = life.keymesh_within("ann", "--timeout=5s");
+        let status = ann.json(["--json", "status"])?;
+        let is_named = list(&status.value["nodes"]).iter().any(|one| one["name"] == node && one["reachable"] == false);
+        Check::Status.require(is_named, format!("{node} hangs, but is not shown as unreachable"))
+    });
+    life.net.resume(&index);
+    checked
+}
 
 /// Returns true if this many nodes can be added.
 pub fn has_room(model: &Model, nodes: usize) -> bool {
