@@ -56,6 +56,9 @@ enum Command {
         /// Measure for this many seconds
         #[arg(long, default_value_t = 5)]
         seconds: u64,
+        /// Open a new connection for each key
+        #[arg(long)]
+        reconnect: bool,
     },
     /// Measure how long five nodes take to create a root
     Dkg {
@@ -251,9 +254,15 @@ impl Prepared {
         release::measure(&self.mesh, &self.tenant, &self.keys, &self.agent, connections, length)
     }
 
-    fn quorum(&self, connections: usize, seconds: u64) -> Result<quorum::QuorumFigures, BenchError> {
-        let length = Duration::from_secs(seconds);
-        quorum::measure(&self.mesh, &self.tenant, &self.keys, &self.agent, connections, length)
+    fn quorum(
+        &self,
+        connections: usize,
+        load: quorum::Load,
+        seconds: u64,
+    ) -> Result<quorum::QuorumFigures, BenchError> {
+        let until = std::time::Instant::now() + Duration::from_secs(seconds);
+        let is_over = || std::time::Instant::now() >= until;
+        quorum::measure_until(&self.mesh, (&self.tenant, &self.keys, &self.agent), connections, load, is_over)
     }
 }
 
@@ -285,7 +294,7 @@ fn everything(mesh: Mesh) -> Result<Everything, BenchError> {
     let (dkg, spread, start) = (dkg::measure(&mesh, 5)?, spread::measure(&mesh, 200)?, start::measure(&mesh)?);
     let prepared = Prepared::on(mesh)?;
     Ok(Everything {
-        quorum: prepared.quorum(1, 5)?,
+        quorum: prepared.quorum(1, quorum::Load::Closed, 5)?,
         release_1: prepared.release(1, 10)?,
         release_8: prepared.release(8, 10)?,
         dkg,
@@ -299,7 +308,10 @@ fn run(cli: Cli) -> Result<(), BenchError> {
     let five = || Mesh::begin(programs, &THREE_CLOUDS);
     match cli.command {
         Command::Release { connections, seconds } => show(&Prepared::on(five()?)?.release(connections, seconds)?, json),
-        Command::Quorum { connections, seconds } => show(&Prepared::on(five()?)?.quorum(connections, seconds)?, json),
+        Command::Quorum { connections, seconds, reconnect } => {
+            let load = if reconnect { quorum::Load::Reconnecting } else { quorum::Load::Closed };
+            show(&Prepared::on(five()?)?.quorum(connections, load, seconds)?, json)
+        }
         Command::Dkg { times } => show(&dkg::measure(&five()?, times)?, json),
         Command::Reshare { times } => show(&epochs::reshare(&Mesh::begin(programs, &epochs::ELEVEN)?, times)?, json),
         Command::Refresh { tenants, per_s } => {

@@ -13,8 +13,8 @@ use keymesh_wire::sign::Identity;
 use serde::Serialize;
 
 use crate::error::BenchError;
-use crate::figures::{Figures, Row, Samples};
-use crate::live::Mesh;
+use crate::figures::{Figures, Row, Samples, hundredth};
+use crate::live::{Mesh, cpu_time};
 use crate::people::{Keys, Tenant};
 
 /// Maximum time for the first release, until the new tenant has reached the custodians.
@@ -33,6 +33,10 @@ pub struct QuorumFigures {
     pub connections: usize,
     /// The number of released keys.
     pub releases: usize,
+    /// The processor time of the busiest node for each key. It limits a mesh whose nodes have their own processors.
+    pub busiest_node_ms: f64,
+    /// The same for all nodes together.
+    pub all_nodes_ms: f64,
 }
 
 /// When a connection requests the next key.
@@ -40,28 +44,14 @@ pub struct QuorumFigures {
 pub enum Load {
     /// As soon as it has the previous one, for maximum throughput.
     Closed,
+    /// The same on a new connection each time, as machines do after a boot.
+    Reconnecting,
     /// When the next of this many requests per second, over all connections, is due. Latency counts from then, so it
     /// includes delays by the previous request.
     Open(u32),
 }
 
-/// Measures on `connections` connections for `length`.
-///
-/// # Errors
-/// [`BenchError`].
-pub fn measure(
-    mesh: &Mesh,
-    tenant: &Tenant,
-    keys: &Keys,
-    agent: &Arc<Identity>,
-    connections: usize,
-    length: Duration,
-) -> Result<QuorumFigures, BenchError> {
-    let until = Instant::now() + length;
-    measure_until(mesh, (tenant, keys, agent), connections, Load::Closed, || Instant::now() >= until)
-}
-
-/// Measures like [`measure`], until `is_over` returns true.
+/// Measures on `connections` connections, until `is_over` returns true.
 ///
 /// # Errors
 /// [`BenchError`].
@@ -75,9 +65,11 @@ pub fn measure_until(
     let node = mesh.nearest()?;
     let request = key_request(&mut mesh.client(node)?, mesh, tenant, keys, agent)?;
     let clients = (0..connections.max(1)).map(|_| mesh.client(node)).collect::<Result<Vec<_>, _>>()?;
+    let cpu_times = || Vec::from_iter(mesh.net.nodes.iter().map(|node| node.pid().map(cpu_time).unwrap_or_default()));
+    let before = cpu_times();
     let (started, number) = (Instant::now(), AtomicU32::new(0));
     let due = || match load {
-        Load::Closed => Instant::now(),
+        Load::Closed | Load::Reconnecting => Instant::now(),
         Load::Open(per_s) => {
             let due = started + Duration::from_secs(1) * number.fetch_add(1, Ordering::Relaxed) / per_s.max(1);
             thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -91,6 +83,9 @@ pub fn measure_until(
                 let mut samples = Samples::default();
                 while !is_over() {
                     let asked = due();
+                    if load == Load::Reconnecting {
+                        client = mesh.client(node)?;
+                    }
                     release_once(&mut client, request, agent)?;
                     samples.add(asked.elapsed());
                 }
@@ -103,7 +98,12 @@ pub fn measure_until(
         }
         Ok::<_, BenchError>(samples)
     })?;
+    let used: Vec<Duration> =
+        cpu_times().into_iter().zip(before).map(|(after, before)| after.saturating_sub(before)).collect();
+    let for_each_key = |time: Duration| hundredth(time.as_secs_f64() * 1e3 / samples.len().max(1) as f64);
     Ok(QuorumFigures {
+        busiest_node_ms: for_each_key(used.iter().max().copied().unwrap_or_default()),
+        all_nodes_ms: for_each_key(used.iter().sum()),
         per_s: (samples.len() as f64 / started.elapsed().as_secs_f64() * 10.0).round() / 10.0,
         p50_ms: samples.millis(50),
         p99_ms: samples.millis(99),
@@ -165,6 +165,8 @@ impl Figures for QuorumFigures {
             Row::new(format!("blind releases a second, {n} connections"), format!("{:.0}", self.per_s)),
             Row::new(format!("blind release p50, {n} connections"), format!("{} ms", self.p50_ms)),
             Row::new(format!("blind release p99, {n} connections"), format!("{} ms", self.p99_ms)),
+            Row::new("processor time of the busiest node for each key", format!("{} ms", self.busiest_node_ms)),
+            Row::new("processor time of all nodes for each key", format!("{} ms", self.all_nodes_ms)),
         ]
     }
 }
