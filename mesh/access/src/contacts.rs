@@ -1,5 +1,5 @@
-//! What an agent has learned from its earlier requests: which nodes are near, which were late, and which connections are still
-//! open. With this, a further request needs few new connections or none, and does not wait for a hanging node again.
+//! Remembers from an agent's earlier requests which nodes are near, which were late, and which connections are still open.
+//! With this, a further request needs few new connections or none, and does not wait for a hanging node again.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -36,7 +36,7 @@ pub(crate) struct Pass<'p, T> {
     remembered: Option<u32>,
     started: Instant,
     deadline: Instant,
-    /// A connection counts as an answer here for as long as it may lead to a result.
+    /// A connection counts as an answer here while it may lead to a result.
     connections: Round<SocketAddr>,
     requests: Round<SocketAddr>,
     /// True if only connecting shows which nodes are near.
@@ -290,7 +290,7 @@ impl<'p, T: Send + 'static> Pass<'p, T> {
                 self.attempts.contacts.note_answer(address);
                 return self.tally.add(value, address).map(Ok);
             }
-            // Nodes close unused connections, which says nothing about them.
+            // A healthy node can close an unused connection.
             Err(ClientError::Transport { .. } | ClientError::Tls { .. }) if self.reused.remove(&address) => {
                 self.met.retain(|node| self.addresses.nodes.get(&address) != Some(node));
                 self.connections.add(address);

@@ -1,6 +1,6 @@
 //! X-Wing (draft-connolly-cfrg-xwing-kem), from ML-KEM-768 of the `ml-kem` crate and X25519 of aws-lc.
 //!
-//! Guarantees: the results are identical to those of the `hpke` crate, which the tests compare, and private keys are wiped.
+//! Guarantees: the tests confirm that the `hpke` crate gives the same results, and private keys are wiped.
 //! This second implementation exists because that one generates the key pair twice for each ciphertext that it opens.
 
 use hpke::kem::{SharedSecret, XWing as Reference};
@@ -168,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_and_ciphertexts_are_those_of_the_hpke_crate(ikm: [u8; 32], seed: u64) {
+        fn the_hpke_crate_gives_the_same_keys_and_ciphertexts(ikm: [u8; 32], seed: u64) {
             let ((ours, our_public), (_, their_public)) = (XWing::derive_keypair(&ikm), Reference::derive_keypair(&ikm));
             prop_assert_eq!(our_public.to_bytes(), their_public.to_bytes());
             prop_assert_eq!(Public::from_bytes(&their_public.to_bytes()).ok(), Some(our_public.clone()));

@@ -57,7 +57,7 @@ pub static CONDITIONS: &[Condition] = &[
     // Machines get no keys, or only until leases end.
     Condition::new(NOT_SERVING, Critical, Check::Node(node::not_serving))
         .says("the node serves no agents")
-        .remedy("do what its `/healthz` says; until then, machines use the other nodes")
+        .remedy("do what its `/healthz` says; until then, machines try the other nodes")
         .stops(Stops::All),
     Condition::new("all-releases-halted", Critical, Check::Mesh(mesh::halted))
         .says("operators stopped all key releases")
@@ -88,13 +88,13 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Tenant(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(
-            "start the missing nodes; if their disks are lost, recovery holders can help: `keymesh root recover --to \
-             \"2 of NODE NODE NODE\" --tenant TENANT`",
+            "start the missing nodes, and repair those that serve no agents; if their disks are lost, recovery holders can \
+             help: `keymesh root recover --to \"2 of NODE NODE NODE\" --tenant TENANT`",
         )
         .after(10)
         .stops(Stops::AfterLeases),
     Condition::new(NO_LEASE, Critical, Check::Tenant(custody::no_lease))
-        .says("a node gets no leases or too few partials although enough custodians are connected, so its releases fail")
+        .says("a node's last releases failed for lack of leases or partials, although enough custodians are connected")
         .remedy("see the log of this node and of the custodians, and the other warnings of `keymesh status`")
         .after(10)
         .stops(Stops::AfterLeases),
@@ -146,7 +146,7 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("no-spare-custodian", Warning, Check::Tenant(custody::no_spare))
         .says("if one more custodian fails, no keys are released, and if its disk is lost, all keys may be lost")
         .remedy(
-            "start the missing nodes, or replace them: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant \
+            "start or repair the named nodes, or replace them: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant \
              TENANT`",
         )
         .after(600)

@@ -27,7 +27,7 @@ const MAX_BUSY_PAUSE: Duration = Duration::from_millis(400);
 /// Time between two queries that show whether an overdue custodian answers again.
 const PROBE_PAUSE: Millis = Millis::seconds(1);
 
-/// What a node has observed in its recent collections of partials.
+/// The results of a node's recent collections of partials.
 #[derive(Debug, Default)]
 pub struct RecentAnswers {
     /// The usual time of a collection, by the binary logarithm of its number of items.
@@ -73,7 +73,7 @@ impl RecentAnswers {
 pub(super) struct Plan {
     /// Queried at once.
     pub(super) first: BTreeSet<NodeId>,
-    /// Those of the first that no sharing needs.
+    /// The members of `first` that no sharing needs.
     pub(super) spares: BTreeSet<NodeId>,
     /// Queried after the pause.
     pub(super) rest: BTreeSet<NodeId>,

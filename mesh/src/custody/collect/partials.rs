@@ -301,7 +301,7 @@ impl PartialCollector {
             self.due = std::mem::take(&mut self.rest);
         } else if elapsed >= self.hedge_at && !self.rest.is_empty() {
             self.late.extend(&self.pending);
-            // Spares that were left out get a pause of their own.
+            // Spares that were left out get one more pause before all others are queried.
             let spares: BTreeSet<NodeId> =
                 self.rest.extract_if(.., |custodian| self.spares.contains(custodian)).collect();
             self.due = if spares.is_empty() { std::mem::take(&mut self.rest) } else { spares };

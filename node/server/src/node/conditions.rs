@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::list::NOT_SERVING;
+use keymesh_advisor::conditions::list::{NO_LEASE, NOT_SERVING};
 use keymesh_advisor::conditions::{self, Finding, Hindrance, NodeFacts, PublicCondition, Surroundings};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::View;
@@ -21,6 +21,7 @@ pub fn present(node: &Node, view: &View) -> Vec<PublicCondition> {
     found.extend(of_node.into_iter().filter(|finding| finding.condition.code == NOT_SERVING));
     let mut all = Vec::clone(&node.health.conditions());
     all.retain(|lasting| !conditions::decides_releases(lasting.condition) && lasting.condition.code != NOT_SERVING);
+    all.retain(|lasting| lasting.condition.code != NO_LEASE || !around.without_lease.is_empty());
     all.extend(conditions::public(&found));
     all.sort_by_key(|one| one.condition.place());
     all

@@ -113,7 +113,7 @@ impl Node {
         }
         // An agent that excludes custodians could cause the failure itself.
         if answered.as_ref().is_err_and(|error| error.code == Code::QuorumUnavailable) && without.is_empty() {
-            self.health.missed_quorums.note(request.tenant, clock::now().boot);
+            self.note_missed_quorum(request.tenant);
         }
         let answer = answered?;
         self.health.missed_quorums.forget(&request.tenant);
@@ -124,6 +124,15 @@ impl Node {
         self.metrics.quorum_releases.fetch_add(1, Ordering::Relaxed);
         self.metrics.release_time.observe(started.elapsed());
         Ok(answer)
+    }
+
+    /// Remembers that a release got too few partials. A node that reports its own fault would otherwise blame the custodians,
+    /// even after its repair.
+    fn note_missed_quorum(&self, tenant: TenantId) {
+        match self.not_serving_reason() {
+            Some(_) => self.health.missed_quorums.forget(&tenant),
+            None => self.health.missed_quorums.note(tenant, clock::now().boot),
+        }
     }
 
     /// Returns the distance by which a custodian is ranked, if it is known.

@@ -71,8 +71,17 @@ fn nodes_whose_disks_hang_fail_their_health_check_and_status_says_that_machines_
     observed.expect("the answer follows from what happens");
 
     fs::remove_file(net.dir.join("hang")).expect("removed");
+    let has_recovered = || {
+        Ok(if [0, 1].iter().all(|node| matches!(net.nodes[*node].health(), Ok(Ok(_)))) {
+            Ok(())
+        } else {
+            Err(String::new())
+        })
+    };
+    net.wait("two repaired nodes", TIMEOUT, has_recovered).expect("healthy");
+    let status = net.status_text().expect("a status");
+    assert!(status.starts_with("machines get their keys"), "before any machine has asked again: {status}");
     ok(&machine, &format!("--wait 1m {TEST}"));
-    scene.until_status("machines get their keys");
 }
 
 #[test]
