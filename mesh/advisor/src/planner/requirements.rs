@@ -8,9 +8,9 @@ use super::{Plan, PlannedNode};
 const NODE_MB: u64 = 80;
 /// The memory for each key, in bytes.
 const KEY_BYTES: u64 = 2_400;
-/// The number of machines that a node with two processors serves per second after a common restart, as in
+/// The number of quorum keys that a node with two processors releases per second on new connections, as in
 /// `docs/measurements.md`.
-const SERVED_PER_S: u32 = 750;
+const SERVED_PER_S: u32 = 700;
 
 /// The machine that a node needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
