@@ -102,7 +102,7 @@ pub struct Running {
     pub forwarded: BTreeMap<RequestId, Handle>,
     /// The collections of custodians' responses that are in progress.
     pub(crate) collections: BTreeMap<Handle, Collection>,
-    /// How custodians answered in earlier collections.
+    /// The results of earlier collections of partials.
     pub(crate) recent_answers: RecentAnswers,
     /// Pending votes, with the node to reply to and its request.
     pub votes: BTreeMap<u64, (NodeId, RequestId)>,

@@ -96,7 +96,7 @@ pub struct Gossip {
     streams: BTreeMap<(NodeId, DocumentId), Stream>,
     credits: BTreeMap<(NodeId, DocumentId), Credit>,
     checks: BTreeMap<(NodeId, DocumentId), BootTime>,
-    /// A missing statement that a peer announced, and the time by which it should have arrived.
+    /// A missing statement that a peer announced, with its deadline.
     awaited: BTreeMap<(NodeId, DocumentId), (StatementId, BootTime)>,
     schedule: SyncSchedule,
     syncs: ActiveSyncs,

@@ -37,7 +37,7 @@ pub struct RecentAnswers {
 }
 
 impl RecentAnswers {
-    /// Returns the distance by which a custodian is ranked. Overdue ones come after all others, except accused ones.
+    /// Returns the distance that ranks a custodian. Overdue ones come after all others, except accused ones.
     pub fn distance(&self, custodian: &NodeId, round_trip: Option<Duration>) -> Option<Duration> {
         if self.overdue.contains_key(custodian) { Some(LAST / 2) } else { round_trip }
     }

@@ -138,7 +138,7 @@ impl Open for OneTimeKeys {
     }
 }
 
-/// Both one-time keys, of which the hybrid one is expanded.
+/// Both one-time keys. The hybrid one is expanded.
 struct PreparedKeys<'k> {
     hybrid: &'k xwing::Private,
     classical: &'k SealingSecret,

@@ -23,7 +23,7 @@ const STEP_TIMEOUT: Millis = Millis::seconds(30);
 const MISSED_LEASE_LIFETIME: Millis = Millis::seconds(300);
 /// The same for quorum keys.
 const MISSED_QUORUM_LIFETIME: Millis = Millis::seconds(60);
-/// Time for which quorum keys have to fail. Single requests also fail while a new key is on its way to the custodians.
+/// Time for which quorum keys have to fail. Single requests also fail until a new key has reached the custodians.
 const MISSED_QUORUM_SPAN: Millis = Millis::seconds(10);
 
 /// Time for which lost copies of audit records are reported.

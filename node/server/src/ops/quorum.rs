@@ -135,7 +135,7 @@ impl Node {
         }
     }
 
-    /// Returns the distance by which a custodian is ranked, if it is known.
+    /// Returns the distance that ranks a custodian, if it is known.
     pub(super) fn distance_to(&self, custodian: &NodeId) -> Option<Duration> {
         let round_trip = self.transport.round_trip(custodian);
         self.responses.recent().distance(custodian, round_trip)
