@@ -34,6 +34,11 @@ pub use pivotal_ancestors::PivotalAncestors;
 /// A statement's position in the order of insertion.
 pub type Index = usize;
 
+/// Returns an index in half the memory, for lists that grow with a document's age.
+pub(in crate::state) fn narrow(index: Index) -> u32 {
+    u32::try_from(index).expect("no node stores 4 billion statements of a document")
+}
+
 /// The result of inserting a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Insertion {
@@ -57,7 +62,7 @@ pub struct Graph {
     document: DocumentId,
     entries: Entries,
     /// The indexes of the statements that are not archived.
-    by_id: BTreeMap<StatementId, Index>,
+    by_id: BTreeMap<StatementId, u32>,
     /// The newest statements, except those that were set aside.
     heads: BTreeSet<StatementId>,
     /// See [`Graph::set_aside`].
@@ -154,7 +159,7 @@ impl Graph {
         self.heads.insert(id);
         let index = self.entries.len();
         self.aside.take_back(&parents, index, &self.entries);
-        self.by_id.insert(id, index);
+        self.by_id.insert(id, narrow(index));
         let buckets = buckets::bucket_count(index + 1);
         if self.buckets.len() == buckets {
             self.buckets[buckets::bucket(&id, buckets)] = OnceLock::new();
@@ -267,7 +272,7 @@ impl Graph {
 
     /// Frees the envelope of a statement that is on disk, if it is of a kind of which there can be millions.
     pub fn forget_envelope(&mut self, id: &StatementId) {
-        if let Some(entry) = self.by_id.get(id).and_then(|index| self.entries.resident_mut(*index))
+        if let Some(entry) = self.by_id.get(id).and_then(|index| self.entries.resident_mut(*index as Index))
             && entry.statement.body().is_some_and(Body::is_about_one_object)
         {
             entry.statement.forget_envelope();

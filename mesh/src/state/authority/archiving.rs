@@ -16,20 +16,10 @@ record!(AuthorityState { index, first, valid, settled, void, quarantined, requir
     founders, placed, endorsements, active_denials, revoked,
 });
 
-/// How an archived proposal took effect.
-pub(super) struct Outcome {
-    /// The number of the block.
-    pub(super) block: u32,
-    /// The number of admins that it needed.
-    required: usize,
-}
-
-record!(Outcome { block, required });
-
 impl AuthorityState {
     /// Returns the number of admins that a statement needs, if it is a proposal.
     pub(super) fn required_for(&self, index: Index) -> Option<usize> {
-        self.required.get(&index).copied().or_else(|| Some(self.blocks.outcome(index)?.required))
+        self.required.get(&index).copied().or_else(|| Some(self.blocks.outcome(index)?.required as usize))
     }
 
     /// Returns the endorsements of a proposal, valid or not.
@@ -47,12 +37,11 @@ impl AuthorityState {
         changes: &mut Changes,
     ) {
         self.index.equal.forget_single(|proposal| self.blocks.is_in_effect(proposal));
-        for index in moved {
-            let Some(block) = self.blocks.forget_effect(*index) else { continue };
-            self.first.required.remove(index);
-            let required = self.required.remove(index).unwrap_or(1);
-            changes.put(Table::Outcomes.at(index), &Outcome { block, required });
-        }
+        let required = |proposal: Index| {
+            self.first.required.remove(&proposal);
+            self.required.remove(&proposal).unwrap_or(1)
+        };
+        self.blocks.outcomes.move_to(required, moved, changes);
         self.index.endorse.retain(|proposal, endorsements| {
             for endorsement in endorsements.extract_if(.., |endorsement| moved.contains(endorsement)) {
                 changes.put(Table::Endorsements.at(proposal).and(&endorsement), &());

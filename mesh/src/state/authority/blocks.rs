@@ -19,6 +19,7 @@
 mod chain;
 mod effect;
 mod lost;
+mod outcomes;
 mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,18 +33,18 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
-use super::archiving::Outcome;
 use super::levels::FIRST_LEVEL;
 use super::remembered_chain::RememberedChain;
 use super::restores::Restores;
 use super::rosters::Rosters;
 use super::{Authority, Viewpoint};
-use crate::archive::{Changes, DocumentArchive, Table, pack, record};
+use crate::archive::{Changes, DocumentArchive, Table, record};
 use crate::state::TenantState;
 use crate::state::epochs::EpochLog;
 use crate::state::graph::{Graph, Index};
 use crate::state::tenant::Root;
 use chain::Chain;
+use outcomes::{Outcome, Outcomes};
 use votes::Votes;
 
 /// The block number of statements that are in no block.
@@ -80,8 +81,7 @@ pub struct Blocks {
     chain: Chain,
     /// The number of the block that is being settled.
     settling: Option<u32>,
-    /// Proposals that are not archived, with the number of the block in which they took effect.
-    effect: BTreeMap<Index, u32>,
+    pub(super) outcomes: Outcomes,
     /// Final proposals that can still take effect.
     waiting: BTreeSet<Index>,
     /// The committees that agree on the next block.
@@ -115,7 +115,7 @@ pub struct Blocks {
 
 // Only tenants have checkpoints, and they have no rosters.
 record!(Blocks {
-    level, chain, settling, effect, waiting, voters, substitutes, enrollers, joins, joined_level, urgent, admins, votes, open,
+    level, chain, settling, outcomes, waiting, voters, substitutes, enrollers, joins, joined_level, urgent, admins, votes, open,
     ends, is_awaited, lost, restores, remembered,
 } without { trust, rosters });
 
@@ -245,7 +245,7 @@ impl Blocks {
 
     /// Returns the number of the block in which a proposal took effect.
     pub(super) fn took_effect_in(&self, index: Index) -> Option<u32> {
-        self.effect.get(&index).copied().or_else(|| Some(self.outcome(index)?.block))
+        self.outcomes.recent(index).or_else(|| Some(self.outcome(index)?.block))
     }
 
     /// Returns true if a proposal has taken effect in a block.
@@ -253,20 +253,15 @@ impl Blocks {
         self.took_effect_in(index).is_some()
     }
 
-    /// Returns how a statement took effect, if it is an archived proposal.
+    /// Returns how a statement took effect, if it is a proposal that did so before the last archiving.
     pub(super) fn outcome(&self, index: Index) -> Option<Outcome> {
-        self.chain.archive_of(index)?.get(Table::Outcomes.at(&index))
+        self.outcomes.kept(index).or_else(|| self.chain.archive_of(index)?.get(Table::Outcomes.at(&index)))
     }
 
     /// Returns the archived endorsements of a proposal. Only a proposal in effect has any.
     pub(super) fn archived_endorsements(&self, proposal: Index) -> impl Iterator<Item = Index> + use<> {
         let archive = self.chain.archive().filter(|_| self.is_in_effect(proposal));
         archive.map(|archive| archive.keys(Table::Endorsements.at(&proposal))).into_iter().flatten()
-    }
-
-    /// Forgets and returns the block in which a proposal took effect, because the proposal moves to the archive.
-    pub(super) fn forget_effect(&mut self, index: Index) -> Option<u32> {
-        self.effect.remove(&index)
     }
 
     /// Returns true if the statement is final.
@@ -377,7 +372,6 @@ impl Blocks {
     pub(super) fn move_to(&mut self, len: usize, moved: &BTreeSet<Index>, changes: &mut Changes) {
         self.chain.move_to(len, moved, changes);
         self.remembered.forget_followed();
-        pack(&mut self.effect);
         self.ends = self.ends.split_off(&self.time_before(OPEN));
     }
 

@@ -13,7 +13,7 @@ use super::equal_proposals::EqualProposals;
 use super::role_assignment::{RoleAssignment, What};
 use super::series::{History, Series};
 use crate::archive::{pack, push_sparingly, record};
-use crate::state::graph::{Graph, Index};
+use crate::state::graph::{Graph, Index, narrow};
 
 /// The positions in the graph of all statements that affect rights, by kind and with the data that is needed.
 #[derive(Debug, Clone, Default)]
@@ -127,7 +127,7 @@ impl Kinds {
             self.about_roots.push(index);
         }
         let Some(column) = graph.pivotal_column(index) else { return };
-        self.by_column.push(u32::try_from(index).expect("no node stores 4 billion statements of a document"));
+        self.by_column.push(narrow(index));
         if body.endorsement_rule() != EndorsementRule::Single {
             self.equal.add(graph, index, body, &self.endorse);
         }

@@ -435,7 +435,8 @@ impl<'g> Authority<'g> {
         }
     }
 
-    /// Returns the proposals that need the support of others than their author, except archived ones, which are in effect.
+    /// Returns the proposals that need the support of others than their author, except those that were in effect at the last
+    /// archiving.
     pub(super) fn proposals(&self) -> impl Iterator<Item = Index> {
         self.required.keys().copied()
     }

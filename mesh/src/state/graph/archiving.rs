@@ -7,7 +7,7 @@ use keymesh_wire::ids::{PrincipalId, StatementId};
 
 use super::aside::Aside;
 use super::entries::{Entries, Entry, Place};
-use super::{Graph, Index, is_in_frame};
+use super::{Graph, Index, is_in_frame, narrow};
 use crate::archive::{Changes, DocumentArchive, Table, record};
 use crate::buckets;
 
@@ -59,7 +59,7 @@ impl Graph {
 
     /// Returns a statement if it is not archived.
     pub fn resident(&self, id: &StatementId) -> Option<&Entry> {
-        self.entries.resident(*self.by_id.get(id)?)
+        self.entries.resident(*self.by_id.get(id)? as Index)
     }
 
     /// Returns the number of archived statements that were in [`Graph::frame`].
@@ -87,7 +87,10 @@ impl Graph {
         });
         self.entries = Entries::archived(archive.clone(), len, kept);
         // Collecting builds full nodes, which `retain` would leave half empty.
-        self.by_id = std::mem::take(&mut self.by_id).into_iter().filter(|(_, index)| !moved.contains(index)).collect();
+        self.by_id = std::mem::take(&mut self.by_id)
+            .into_iter()
+            .filter(|(_, index)| !moved.contains(&(*index as Index)))
+            .collect();
         self.archived_frame += self.frame.extract_if(.., |index| moved.contains(index)).count();
         self.frame.shrink_to_fit();
         self.pasts.clear();
@@ -99,7 +102,7 @@ impl Graph {
         self.entries.reserve(archived.len());
         for index in 0..archived.len() {
             let entry = archived.resident(index).cloned().unwrap_or_else(|| archived.load(index));
-            self.by_id.insert(entry.statement.id(), index);
+            self.by_id.insert(entry.statement.id(), narrow(index));
             self.entries.push(entry);
         }
         (self.frame, self.archived_frame) = (frame_of(&self.entries), 0);
@@ -144,7 +147,7 @@ impl Graph {
         let entries = Entries::archived(archive.clone(), len, residents);
         Self {
             document: archive.document(),
-            by_id: entries.residents().map(|(index, entry)| (entry.statement.id(), index)).collect(),
+            by_id: entries.residents().map(|(index, entry)| (entry.statement.id(), narrow(index))).collect(),
             frame: frame_of(&entries),
             buckets: vec![OnceLock::new(); buckets::bucket_count(len)],
             pasts: BTreeMap::new(),

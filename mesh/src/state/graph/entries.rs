@@ -8,7 +8,7 @@ use keymesh_wire::ids::StatementId;
 use keymesh_wire::statement::CheckedStatement;
 use smallvec::SmallVec;
 
-use super::{Index, PivotalAncestors};
+use super::{Index, PivotalAncestors, narrow};
 use crate::archive::{DocumentArchive, Table, push_sparingly, record};
 
 /// One statement in the graph.
@@ -82,7 +82,7 @@ pub struct Entries {
     first_recent: Index,
     recent: Vec<Entry>,
     /// The indexes of the earlier statements that stay in memory, in order.
-    kept_at: Vec<Index>,
+    kept_at: Vec<u32>,
     kept: Vec<Entry>,
     archive: Option<DocumentArchive>,
     read: FrozenBTreeMap<Index, Box<Entry>>,
@@ -144,25 +144,29 @@ impl Entries {
     pub(super) fn resident(&self, index: Index) -> Option<&Entry> {
         match index.checked_sub(self.first_recent) {
             Some(offset) => Some(&self.recent[offset]),
-            None => self.kept_at.binary_search(&index).ok().map(|found| &self.kept[found]),
+            None => self.kept_at.binary_search(&narrow(index)).ok().map(|found| &self.kept[found]),
         }
     }
 
     pub(super) fn resident_mut(&mut self, index: Index) -> Option<&mut Entry> {
         match index.checked_sub(self.first_recent) {
             Some(offset) => Some(&mut self.recent[offset]),
-            None => self.kept_at.binary_search(&index).ok().map(|found| &mut self.kept[found]),
+            None => self.kept_at.binary_search(&narrow(index)).ok().map(|found| &mut self.kept[found]),
         }
     }
 
     /// Returns the statements that are not archived, in order.
     pub(super) fn residents(&self) -> impl Iterator<Item = (Index, &Entry)> {
-        self.kept_at.iter().copied().zip(&self.kept).chain((self.first_recent..).zip(&self.recent))
+        self.kept_at.iter().map(|index| *index as Index).zip(&self.kept).chain((self.first_recent..).zip(&self.recent))
     }
 
     /// Removes and returns the statements that are not archived, in order.
     pub(super) fn into_residents(self) -> impl Iterator<Item = (Index, Entry)> {
-        self.kept_at.into_iter().zip(self.kept).chain((self.first_recent..).zip(self.recent))
+        self.kept_at
+            .into_iter()
+            .map(|index| index as Index)
+            .zip(self.kept)
+            .chain((self.first_recent..).zip(self.recent))
     }
 
     /// Creates a list of `len` statements, which are in the archive unless they are among the `residents`.
@@ -171,7 +175,8 @@ impl Entries {
         len: usize,
         residents: impl Iterator<Item = (Index, Entry)>,
     ) -> Self {
-        let (mut kept_at, mut kept): (Vec<Index>, Vec<Entry>) = residents.unzip();
+        let (mut kept_at, mut kept): (Vec<u32>, Vec<Entry>) =
+            residents.map(|(index, entry)| (narrow(index), entry)).unzip();
         kept_at.shrink_to_fit();
         kept.shrink_to_fit();
         Self { first_recent: len, kept_at, kept, archive: Some(archive), ..Self::default() }

@@ -15,7 +15,7 @@ impl Graph {
     }
 
     pub fn index(&self, id: &StatementId) -> Option<Index> {
-        self.by_id.get(id).copied().or_else(|| self.archived(id).map(|(index, _)| index))
+        self.by_id.get(id).map(|index| *index as Index).or_else(|| self.archived(id).map(|(index, _)| index))
     }
 
     /// Returns the number of statements on the longest way from a statement back to the document's beginning.

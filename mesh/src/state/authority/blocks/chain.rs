@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Block, OPEN};
 use crate::archive::{Changes, DocumentArchive, Table, record};
-use crate::state::graph::{AncestorSet, Graph, Index};
+use crate::state::graph::{AncestorSet, Graph, Index, narrow};
 
 /// The number of the last blocks that stay in memory.
 const KEPT_BLOCKS: usize = 2;
@@ -23,7 +23,7 @@ pub(super) struct Chain {
     /// The numbers of the blocks of these statements. Empty without blocks.
     recent: Vec<u32>,
     /// The same for earlier statements that are final and not archived, in order.
-    kept: Vec<(Index, u32)>,
+    kept: Vec<(u32, u32)>,
     /// The same for earlier statements that became final since.
     settled: BTreeMap<Index, u32>,
     archive: Option<DocumentArchive>,
@@ -79,7 +79,8 @@ impl Chain {
 
     /// Returns the block of a final statement that was added before the last archiving, and is not archived.
     fn since_in_memory(&self, index: Index) -> Option<u32> {
-        let kept = self.kept.binary_search_by_key(&index, |(index, _)| *index).ok().map(|found| self.kept[found].1);
+        let kept =
+            self.kept.binary_search_by_key(&narrow(index), |(index, _)| *index).ok().map(|found| self.kept[found].1);
         kept.or_else(|| self.settled.get(&index).copied())
     }
 
@@ -110,9 +111,10 @@ impl Chain {
         }
         self.last_blocks.shrink_to_fit();
         let recent = (self.first_recent..).zip(std::mem::take(&mut self.recent)).filter(|(_, since)| *since != OPEN);
-        self.kept.extend(std::mem::take(&mut self.settled).into_iter().chain(recent));
-        for (index, since) in self.kept.extract_if(.., |(index, _)| moved.contains(index)) {
-            changes.put(Table::Finality.at(&index), &since);
+        let new = std::mem::take(&mut self.settled).into_iter().chain(recent);
+        self.kept.extend(new.map(|(index, since)| (narrow(index), since)));
+        for (index, since) in self.kept.extract_if(.., |(index, _)| moved.contains(&(*index as Index))) {
+            changes.put(Table::Finality.at(&(index as Index)), &since);
         }
         self.kept.sort();
         self.kept.shrink_to_fit();

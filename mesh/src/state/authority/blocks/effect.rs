@@ -39,8 +39,9 @@ impl Authority<'_> {
         let proposals: Vec<Index> = new.iter().copied().filter(is_proposal).collect();
         if number == 1 {
             let effective = proposals.iter().copied().filter(|index| self.is_effective(*index));
-            let effective: Vec<(Index, u32)> = effective.map(|index| (index, number)).collect();
-            self.blocks.effect.extend(effective);
+            for index in effective.collect::<Vec<_>>() {
+                self.blocks.outcomes.insert(index, number);
+            }
         }
         let waiting = proposals.into_iter().filter(|index| !self.blocks.is_in_effect(*index));
         let waiting: Vec<Index> = waiting.collect();
@@ -68,7 +69,7 @@ impl Authority<'_> {
         let graph = self.graph;
         for index in &agreed {
             self.blocks.waiting.remove(index);
-            self.blocks.effect.insert(*index, number);
+            self.blocks.outcomes.insert(*index, number);
             self.index.back(graph, *index);
         }
         self.update_admins();
