@@ -66,10 +66,28 @@ pub enum Mutant {
     OneVoteRenews,
     /// I9: an instance is no longer bound to its agent's key after it has left its fleet.
     FormerMemberUnbound,
+    /// I2: a step that removes something acts before the rest of its change.
+    RemovalActsAlone,
+    /// I2: a change applies although the block that it names is not in the chain.
+    AnyBlockNamed,
+    /// I2: a change applies although a later block changed one of its objects.
+    OutdatedChangeApplies,
+    /// I2: the endorsements of a closed change count for an equal one.
+    ClosedChangeLends,
+    /// I2: the signature of a proposer counts like that of an admin.
+    ProposerVotes,
+    /// I2: a withdrawal leaves its author's other signatures for the same change.
+    WithdrawalEndsOneSignature,
+    /// I3: a block counts withdrawals that are not final.
+    OpenWithdrawalCounts,
+    /// I2: one block applies two changes of the same object.
+    RivalChangesApply,
+    /// I2: a change from before a restore can still take effect.
+    ChangeSurvivesRestore,
 }
 
 impl Mutant {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 33] = [
         Self::PlacementNotAsked,
         Self::RemovedAdminStays,
         Self::ReconciliationEndsEarly,
@@ -94,10 +112,32 @@ impl Mutant {
         Self::HourlyLimitIgnored,
         Self::OneVoteRenews,
         Self::FormerMemberUnbound,
+        Self::RemovalActsAlone,
+        Self::AnyBlockNamed,
+        Self::OutdatedChangeApplies,
+        Self::ClosedChangeLends,
+        Self::ProposerVotes,
+        Self::WithdrawalEndsOneSignature,
+        Self::OpenWithdrawalCounts,
+        Self::RivalChangesApply,
+        Self::ChangeSurvivesRestore,
     ];
 
     /// Mutants whose situation random scenarios hardly ever contain. Tests with `detected` in their names cover them.
-    pub const RARE: [Self; 3] = [Self::OneWitnessEnough, Self::OmissionAccepted, Self::SeatLostByFew];
+    pub const RARE: [Self; 12] = [
+        Self::OneWitnessEnough,
+        Self::OmissionAccepted,
+        Self::SeatLostByFew,
+        Self::RemovalActsAlone,
+        Self::AnyBlockNamed,
+        Self::OutdatedChangeApplies,
+        Self::ClosedChangeLends,
+        Self::ProposerVotes,
+        Self::WithdrawalEndsOneSignature,
+        Self::OpenWithdrawalCounts,
+        Self::RivalChangesApply,
+        Self::ChangeSurvivesRestore,
+    ];
 
     /// Returns the name for command lines and reports.
     pub fn name(self) -> &'static str {
@@ -126,6 +166,15 @@ impl Mutant {
             Self::HourlyLimitIgnored => "hourly-limit-ignored",
             Self::OneVoteRenews => "one-vote-renews",
             Self::FormerMemberUnbound => "former-member-unbound",
+            Self::RemovalActsAlone => "removal-acts-alone",
+            Self::AnyBlockNamed => "any-block-named",
+            Self::OutdatedChangeApplies => "outdated-change-applies",
+            Self::ClosedChangeLends => "closed-change-lends",
+            Self::ProposerVotes => "proposer-votes",
+            Self::WithdrawalEndsOneSignature => "withdrawal-ends-one-signature",
+            Self::OpenWithdrawalCounts => "open-withdrawal-counts",
+            Self::RivalChangesApply => "rival-changes-apply",
+            Self::ChangeSurvivesRestore => "change-survives-restore",
         }
     }
 }

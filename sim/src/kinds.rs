@@ -102,6 +102,8 @@ kinds! { Body, STATEMENTS, statement,
     ReplaceAgents by "lose_key",
     UndoDeactivations by "lift_or_limit",
     CountAdditions by "admins_change",
+    Step by "propose_change",
+    ProposeChange by "propose_change",
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

@@ -48,7 +48,7 @@ impl Monitor {
         if new {
             match CheckedStatement::from_bytes(bytes) {
                 Ok(statement) if statement.id() == id => {
-                    if let Some(body) = statement.body() {
+                    if let Some(body) = statement.signed_body() {
                         self.coverage.count(format!("statements {}", kinds::statement(body)));
                         if let Body::Sharing(word) = body {
                             self.coverage.count(format!("words on epochs {}", kinds::sharing_act(&word.act)));

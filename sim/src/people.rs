@@ -54,7 +54,7 @@ impl Signer {
     }
 
     /// Like [`Signer::sign`], with the time on the signer's clock.
-    fn sign_at(
+    pub(crate) fn sign_at(
         &self,
         document: Option<DocumentId>,
         parents: Vec<StatementId>,

@@ -472,7 +472,15 @@ impl Testnet {
     /// # Errors
     /// [`TestnetError::Client`].
     pub fn cut(&self, groups: &[&[usize]]) -> Result<(), TestnetError> {
-        for (index, node) in self.nodes.iter().enumerate() {
+        self.cut_among(&self.all(), groups)
+    }
+
+    /// Like [`Testnet::cut`], but tells only these nodes, because the others do not run.
+    ///
+    /// # Errors
+    /// [`TestnetError::Client`].
+    pub fn cut_among(&self, running: &[usize], groups: &[&[usize]]) -> Result<(), TestnetError> {
+        for (index, node) in self.nodes.iter().enumerate().filter(|(index, _)| running.contains(index)) {
             let mine = groups.iter().find(|group| group.contains(&index)).copied().unwrap_or_default();
             let away = self.nodes.iter().enumerate().filter(|(other, _)| *other != index && !mine.contains(other));
             let away: Vec<NodeId> = away.filter_map(|(_, other)| other.id).collect();

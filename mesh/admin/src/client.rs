@@ -4,6 +4,7 @@ pub mod add;
 mod certificate;
 mod configuration;
 mod credentials;
+pub(crate) mod declared;
 pub(crate) mod gateways;
 pub mod login;
 mod place;

@@ -89,6 +89,9 @@ pub struct Proposal {
     machine: Option<String>,
     #[serde(skip)]
     topic: change::Topic,
+    /// The names of the persons, fleets and places that the steps of a change are about.
+    #[serde(skip)]
+    step_names: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -236,9 +239,13 @@ impl Inbox {
         let (mut inbox, tenant) = (Self::default(), place.document().tenant());
         for waiting in place.pending() {
             let body = place.document().graph().get(&waiting.statement).and_then(|statement| statement.body());
-            let name = body.and_then(|body| name_in(body, tenant, &place.names));
+            let steps = place.document().steps_of(&waiting.statement);
+            let steps: Vec<&Body> = steps.into_iter().filter_map(|step| step.body()).collect();
+            let name_of = |body: &Body| name_in(body, tenant, &place.names);
+            let name = body.and_then(name_of).or_else(|| change::name_of_steps(&steps, name_of));
             let machine = body.zip(tenant).and_then(|(body, tenant)| machine_in(body, tenant));
-            inbox.add(proposal::in_place(place, waiting, mesh), (body, name, machine), place.admins(), me);
+            let added = inbox.add(proposal::in_place(place, waiting, mesh), (body, name, machine), place.admins(), me);
+            added.step_names = steps.into_iter().filter_map(name_of).collect();
         }
         let operators = mesh.restored.iter().flat_map(|restored| restored.unconfirmed()).map(|(_, name)| name.clone());
         let awaited = tenant.map_or_else(|| operators.collect(), TenantState::awaited_denials);
@@ -273,7 +280,7 @@ impl Inbox {
         (body, name, machine): (Option<&Body>, Option<String>, Option<String>),
         admins: &BTreeMap<PrincipalId, Admin>,
         me: &PrincipalId,
-    ) {
+    ) -> &mut Proposal {
         let may_endorse =
             admins.get(me).is_some_and(|admin| !admin.suspended || matches!(body, Some(Body::RemoveAdmin(_))));
         let is_mine = may_endorse && !pending.persons.contains(me);
@@ -286,12 +293,16 @@ impl Inbox {
             is_about_person,
             machine,
             topic: change::Topic::of(body),
+            step_names: Vec::new(),
         };
-        match is_mine {
-            _ if proposal.pending.missing_endorsements == 0 => self.agreed.push(proposal),
-            true => self.proposals.push(proposal),
-            false => self.for_others.push(proposal),
-        }
+        let list = match is_mine {
+            _ if proposal.pending.missing_endorsements == 0 => &mut self.agreed,
+            true => &mut self.proposals,
+            false => &mut self.for_others,
+        };
+        let place = list.len();
+        list.push(proposal);
+        &mut list[place]
     }
 }
 

@@ -20,6 +20,7 @@ pub mod approval;
 pub mod audit;
 #[doc(hidden)]
 pub mod backup;
+mod change;
 #[doc(hidden)]
 pub mod client;
 #[doc(hidden)]

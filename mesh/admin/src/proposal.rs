@@ -42,7 +42,7 @@ pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingPr
         what,
         irreversible: body.and_then(permanent_effect),
         time: document.graph().get(id).map(CheckedStatement::time),
-        details: with_source(details(document, id, Some(mesh), names), body),
+        details: with_sources_of_steps(with_source(details(document, id, Some(mesh), names), body), document, id),
     };
     content.with_support(pending, place.admins(), names)
 }
@@ -135,6 +135,21 @@ fn with_source(mut details: Details, body: Option<&Body>) -> Details {
     {
         details.lines.push(format!("built into your program: {source}"));
         details.json.insert("built_in".to_owned(), source.into());
+    }
+    details
+}
+
+/// Adds how many of the certificates in a change the reader's own program contains.
+fn with_sources_of_steps(mut details: Details, document: &Document, id: &StatementId) -> Details {
+    let is_built_in = |step: &&CheckedStatement| matches!(step.body(), Some(Body::TrustEvidence(root)) if published::source_of(root.kind, &root.certificate).is_some());
+    let steps = document.steps_of(id).into_iter().zip(1_usize..);
+    let built_in: Vec<usize> = steps.filter(|(step, _)| is_built_in(step)).map(|(_, number)| number).collect();
+    if !built_in.is_empty() {
+        let numbers: Vec<String> = built_in.iter().map(ToString::to_string).collect();
+        details
+            .lines
+            .insert(0, format!("steps whose certificates are built into your program: {}", numbers.join(", ")));
+        details.json.insert("built_in_steps".to_owned(), built_in.into());
     }
     details
 }

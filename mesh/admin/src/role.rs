@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_wire::body::{Body, Delegation, NewRoles, Person, Role, RoleGrant, RoleRevocation, Scope};
 use keymesh_wire::ids::PrincipalId;
@@ -15,7 +16,7 @@ use crate::plan::{Draft, Plan};
 use crate::session::change_set::{ChangeSet, not_entitled};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules};
+use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, needs_upgrade};
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::right::FROM_ADMINS;
 use crate::session::{clock, names, revoked_rights};
@@ -105,10 +106,19 @@ pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewR
 ///
 /// # Errors
 /// If nodes would accept the statement, but it would have no effect.
-fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
+pub(crate) fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     if new.roles.contains(&Role::CertificateRenewer) && new.scope != Scope::Tenant {
         return Err(AdminError::usage("a tenant trusts certificates as a whole")
             .hint("assign certificate-renewer without --scope"));
+    }
+    if new.roles.contains(&Role::Proposer) {
+        if !tenant.has(Rule::CHANGES_APPLY_TOGETHER) {
+            return Err(needs_upgrade(tenant));
+        }
+        if new.scope != Scope::Tenant {
+            return Err(AdminError::usage("a proposer proposes changes in the whole tenant")
+                .hint("assign proposer without --scope"));
+        }
     }
     let is_taken = |other: &&GrantedRole| {
         other.role == Role::Launcher && other.name == new.name && other.principal != new.principal
@@ -130,6 +140,9 @@ fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) ->
     let NewRoles { principal, name, scope, roles, until } = new;
     if roles.contains(&Role::CertificateRenewer) {
         ensure_newest_rules(env, tenant)?;
+    }
+    if roles.contains(&Role::Proposer) {
+        return Err(needs_upgrade(tenant));
     }
     let is_admin = tenant.admins.contains_key(&signer);
     if let ([role], None) = (roles.as_slice(), until)

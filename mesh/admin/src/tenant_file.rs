@@ -1,96 +1,115 @@
 //! Keeps a tenant in a file: `keymesh apply` and `keymesh export`.
 //!
-//! [`format`] is the syntax. The file and the tenant both become a [`setup::Setup`], and [`difference`] compares the two.
-//! Each step of the result is an ordinary operation of this library ([`operation`]), so a file gives its user no further right.
+//! [`format`] is the syntax. The file and the tenant both become a [`setup::Setup`], and [`difference`] compares the two. [`draft`]
+//! turns the differences into one change, whose effects a user can review. Admins and proposers sign that change ([`together`]).
+//! Other signers, and all below level 6, take each step as its own command would ([`singly`]). So a file gives no further right.
 
+mod comparison;
 mod difference;
+mod draft;
 mod export;
 mod format;
 mod operation;
+mod proposals;
 mod read;
 mod report;
 mod setup;
+mod singly;
+mod together;
 
 use std::path::Path;
 
+use keymesh_mesh::state::authority::Rule;
+
+use self::comparison::Comparison;
 pub use self::difference::Extras;
-use self::difference::{Action, Step};
+use self::draft::Obstacle;
 pub use self::export::{Exported, export};
-use self::report::Entry;
+use self::proposals::ProposalState;
+use self::read::TenantFile;
 pub use self::report::{Applied, State};
-use self::setup::Present;
-use crate::error::{AdminError, ErrorKind};
+use self::report::{Approvers, Review};
+use crate::error::AdminError;
 use crate::plan::Plan;
 use crate::report::outcome::SentReport;
-use crate::session::crossed_proposals;
+use crate::session::change_set::BaseState as _;
 use crate::session::env::Env;
 
 /// The steps that bring a tenant to what a file says. Nothing is signed yet.
 #[derive(Debug)]
 #[must_use = "a difference changes nothing until it is applied"]
 pub struct Difference {
-    tenant: String,
-    steps: Vec<Step>,
+    file: TenantFile,
+    extras: Extras,
+    comparison: Comparison,
+    review: Review,
+    is_one_change: bool,
 }
 
 /// Compares a file with the selected tenant.
 ///
 /// # Errors
-/// [`ErrorKind::Content`] with the line of a fault in the file.
+/// [`ErrorKind::Content`](crate::ErrorKind::Content) with the line of a fault in the file.
 pub fn compare(env: &Env, path: &Path, extras: Extras) -> Result<Difference, AdminError> {
     let file = read::file(path)?;
-    let mut present = Present::read(env)?;
-    let tenant = present.tenant().name.clone();
-    let wanted = file.for_tenant(env, &mut present)?;
-    Ok(Difference { tenant, steps: difference::between(&wanted, &present, extras, env.now()) })
+    let comparison = Comparison::read(env, &file, extras)?;
+    Difference::of(env, file, extras, comparison)
 }
 
 impl Difference {
+    fn of(env: &Env, file: TenantFile, extras: Extras, comparison: Comparison) -> Result<Self, AdminError> {
+        let (signer, present) = (env.signer()?.principal(), &comparison.present);
+        let is_one_change = comparison.is_one_change(&signer);
+        let draft = comparison.draft.as_ref();
+        let with_steps = draft.filter(|draft| !draft.change.steps.is_empty()).zip(present.part.whole_document());
+        let has_decisions = draft.is_some_and(|draft| !draft.change.steps.is_empty() || !draft.left_out.is_empty());
+        let review = Review {
+            effects: with_steps.and_then(|(draft, document)| draft.change.effects(document, env.now())),
+            effects_hidden: draft.is_none() && comparison.steps.iter().any(|step| step.operation().is_some()),
+            not_in_effects: draft.into_iter().flat_map(|draft| draft.left_out.keys().cloned()).collect(),
+            approvers: (is_one_change && has_decisions).then(|| Approvers::of(present.tenant())),
+            could_propose: present.tenant().has(Rule::CHANGES_APPLY_TOGETHER)
+                && !present.tenant().admins.contains_key(&signer)
+                && !is_one_change,
+        };
+        Ok(Self { file, extras, comparison, review, is_one_change })
+    }
+
     /// Returns true if [`Difference::apply`] would try to change something.
     pub fn has_operations(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.action, Action::Run(_)))
+        self.comparison.steps.iter().any(|step| step.operation().is_some()) || self.comparison.has_replaced_proposals()
     }
 
     /// Describes the steps without carrying them out.
     pub fn describe(&self) -> Applied {
-        Applied::new(&self.tenant, self.steps.iter().map(report::planned).collect())
+        let Comparison { present, steps, draft, proposals, .. } = &self.comparison;
+        let entry = |step: &difference::Step| match draft.as_ref().and_then(|draft| draft.left_out.get(&step.subject)) {
+            Some(Obstacle::Invalid(error)) if self.is_one_change => report::planned(step).ended(State::Blocked, error),
+            _ => report::planned(step),
+        };
+        Applied::new(&present.tenant().name, steps.iter().map(entry).collect())
+            .with(self.review.clone(), proposals.clone())
     }
 
-    /// Carries out the steps in their order, each after `agree` has accepted its plan. Skips those that the signer may not take.
-    /// Stops at any other error, because a later step could give a right that the failed one should have limited.
+    /// Carries out the steps. `agree` can refuse the plan of the change, and that of each step that is taken alone.
     pub fn apply(self, env: &Env, mut agree: impl FnMut(&mut Plan<SentReport>) -> Result<(), AdminError>) -> Applied {
-        let (mut has_failed, mut uncreated) = (false, Vec::<String>::new());
-        let take = |step: Step| {
-            let entry = report::planned(&step);
-            let Action::Run(operation) = step.action else { return entry };
-            if has_failed {
-                return entry.ended(State::Failed, "not tried, because an earlier step failed");
-            }
-            // Commands complete a short path, and could find another place than the one that is missing.
-            let is_needed = |path: &&String| operation.places().iter().any(|place| setup::contains(path, place));
-            if let Some(path) = uncreated.iter().find(is_needed) {
-                return entry.ended(State::WaitsForAdmins, format!("{path} does not exist yet"));
-            }
-            let sent = operation.clone().plan(env).and_then(|mut plan| agree(&mut plan).and_then(|()| plan.apply(env)));
-            match sent {
-                Ok(sent) => entry.sent(sent),
-                Err(error) if matches!(error.kind, ErrorKind::NotEntitled | ErrorKind::Hidden) => {
-                    uncreated.extend(operation.created().map(str::to_owned));
-                    entry.ended(State::WaitsForAdmins, error.message)
+        let (tenant, review) = (self.comparison.present.tenant().name.clone(), self.review.clone());
+        let (entries, proposals) = if self.is_one_change {
+            together::apply(env, self, &mut agree)
+        } else {
+            let Comparison { present, steps, mut proposals, .. } = self.comparison;
+            // Revocations come first, because a withdrawal waits for a block.
+            let entries = singly::apply(env, &steps, &mut agree);
+            match proposals::withdraw(env, &present.part, &proposals) {
+                Ok(withdrawn) => {
+                    proposals.retain(|proposal| proposal.state != ProposalState::Replaced);
+                    proposals.extend(withdrawn);
                 }
-                Err(_) if operation.is_overtaken(env) => entry.ended(State::InEffect, "another command created it"),
-                Err(error) => {
-                    has_failed = true;
-                    entry.ended(State::Failed, error)
-                }
+                Err(error) => env.progress(format_args!("note: cannot withdraw your earlier change: {error}")),
             }
+            (entries, proposals)
         };
-        let mut entries: Vec<Entry> = self.steps.into_iter().map(take).collect();
-        // An endorsement is safe after a failed step, too, because the signer has proposed the same already.
-        if let Err(error) = crossed_proposals::settle(env, entries.iter_mut().flat_map(Entry::statements)) {
-            env.progress(format_args!("note: cannot combine the proposals with equal ones of other admins: {error}"));
-        }
-        Applied::new(&self.tenant, entries.into_iter().map(Entry::updated).collect())
+        Applied::new(&tenant, entries).with(review, proposals)
     }
 }
 

@@ -14,10 +14,13 @@
 //! | Did a recorded request end with a key? | [`requests`] |
 //! | Who can enrol in a fleet, and what prevents that? | [`fleets`] |
 //! | What does a proposal change? | [`proposal`] |
+//! | Who gains or loses keys by a change, and what stops working? | [`effects`] |
 //! | What depends on too few admins? | [`trust_basis`] |
 //! | How are concurrent edits of texts merged? | [`materialise`] |
 
+mod access_changes;
 pub mod conditions;
+pub mod effects;
 pub mod expiry;
 pub mod fleets;
 pub mod history;

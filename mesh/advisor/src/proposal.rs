@@ -4,6 +4,7 @@
 //! their full id, because the proposer chooses names. Free text passes through [`exact`], so it cannot hide anything,
 //! control the terminal or look like output of this program.
 
+mod change;
 mod facts;
 mod fleets;
 mod policy;
@@ -24,11 +25,12 @@ use keymesh_wire::body::{
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::printable::{list_words, printable};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 pub use self::policy::PolicyOrder;
+use crate::effects::Preview;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::token_rules::login_warnings;
@@ -46,9 +48,13 @@ pub struct Details {
     pub json: Map<String, Value>,
     /// The policies that are not compared yet: each one in force, and the proposed one.
     policies: Vec<(String, String)>,
+    /// The steps of a change that are not formatted yet, each with its kind and its summary.
+    steps: Vec<(&'static str, String, Details)>,
+    /// The states of a change that are not compared yet, and the time for the comparison.
+    preview: Option<(Preview, WallTime)>,
 }
 
-/// The details of a proposal before the comparison of policies, which can take long and needs no document.
+/// The details of a proposal before the comparison of policies and states, which can take long and needs no document.
 #[derive(Debug)]
 pub struct GatheredDetails(Details);
 
@@ -67,9 +73,10 @@ impl GatheredDetails {
         Self(details)
     }
 
-    /// Compares the policies, and returns all details.
+    /// Compares the policies and states, and returns all details.
     pub fn finish(mut self) -> Details {
         self.0.compare_policies();
+        self.0.complete_change();
         self.0
     }
 }
@@ -317,6 +324,11 @@ impl Details {
                 self.scope(tenant, &policy.scope);
                 self.policy(order, id, tenant, &policy.scope, &policy.text);
             }
+            Body::ProposeChange(_) => {
+                if let Some(document) = document {
+                    self.change_with_steps(document, id, tenant, names);
+                }
+            }
             Body::SetFleet(new) => self.fleet(new, tenant),
             Body::AddClient(new) => self.client(new, tenant),
             Body::TrustEvidence(root) => self.evidence(root, tenant),
@@ -366,7 +378,7 @@ impl Details {
                 let forks = tenant.histories.get(&new.agent).map_or(0, |history| history.forks.len());
                 self.fact("alarms", forks);
             }
-            // These take effect at once or belong to the mesh, so a tenant's admins never endorse them.
+            // A tenant's admins never endorse these alone, or their summary says everything.
             Body::MeshGenesis(_)
             | Body::TenantGenesis(_)
             | Body::AdmitNode(_)
@@ -377,6 +389,7 @@ impl Details {
             | Body::VerifyBackup(_)
             | Body::Resubmitted(_)
             | Body::CountAdditions(_)
+            | Body::Step(_)
             | Body::Edit(_)
             | Body::AttestRoot(_)
             | Body::CreateNamespace(_)

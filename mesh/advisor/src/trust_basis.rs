@@ -65,6 +65,12 @@ pub fn trust_bases(document: &Document) -> Vec<TrustBasis> {
         if authority.is_up_to_its_author(index, body) {
             continue;
         }
+        // Admins support a step through the proposal of its change.
+        let index = authority.proposal_of_step(index).unwrap_or(index);
+        let Some(body) = document.graph().entries()[index].statement.body() else { continue };
+        if statement.is_step() && found.contains_key(&codec::encode(body)) {
+            continue;
+        }
         let basis = trust_basis(document.graph(), tenant, &authority, index, body);
         let best = found.entry(codec::encode(body)).or_insert_with(|| basis.clone());
         if basis.is_sound() && !best.is_sound() {
@@ -84,8 +90,9 @@ fn trust_basis(
     let entries = graph.entries();
     let signed = |index: Index| entries[index].statement.time().0;
     // Precedence is known only for these.
-    let is_pivotal =
-        |index: Index| entries[index].statement.body().is_some_and(|body| body.properties().order == Order::Pivotal);
+    let is_pivotal = |index: Index| {
+        entries[index].statement.signed_body().is_some_and(|body| body.properties().order == Order::Pivotal)
+    };
     let is_apart = |other: &&Index| {
         signed(**other).abs_diff(signed(index)) > APART.0
             && is_pivotal(**other)

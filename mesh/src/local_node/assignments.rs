@@ -55,7 +55,7 @@ fn refused(document: &Document, tenant: &TenantState, statements: &[CheckedState
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::convert::Infallible;
 
     use keymesh_wire::body::{Delegation, NewRoles, Scope};
@@ -69,7 +69,10 @@ mod tests {
     use crate::state::tests::document_builder::{Folded, grant, who};
 
     /// Starts a node with the statements so far, and submits those that `add_statements` adds.
-    fn submitted(fixture: &mut TestMesh, add_statements: impl FnOnce(&mut TestMesh)) -> Result<(), WireError> {
+    pub(in crate::local_node) fn submitted(
+        fixture: &mut TestMesh,
+        add_statements: impl FnOnce(&mut TestMesh),
+    ) -> Result<(), WireError> {
         let mut node = fixture.node("n2");
         let known = fixture.tenant.statements().len();
         add_statements(fixture);

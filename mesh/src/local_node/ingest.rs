@@ -58,6 +58,7 @@ impl LocalNode {
         self.check_quotas(&statements)?;
         self.check_assignments(&statements)?;
         self.check_nesting(&statements)?;
+        self.check_open_changes(&statements, cx.now.wall)?;
         self.check_conflicts(&statements, cx.now.wall)?;
         let request = self.check_limits(&statements, &blobs, cx.now.wall)?;
         let statements = self.adopt_documents(statements, cx)?;

@@ -20,6 +20,7 @@ mod ingest;
 mod key_changes;
 mod nesting;
 mod new_tenants;
+mod open_changes;
 mod partial_uploads;
 mod views;
 mod votes;

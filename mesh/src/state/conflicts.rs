@@ -18,7 +18,8 @@ use crate::policy::Policy;
 impl Document {
     /// Describes the change with which one of these new statements conflicts, as in `created a key named web-1`.
     pub fn conflict(&self, statements: &[&CheckedStatement]) -> Option<String> {
-        let tenant = self.tenant()?;
+        // A block closes a change that conflicts with another one.
+        let tenant = self.tenant().filter(|_| !statements.iter().any(|statement| statement.is_step()))?;
         let submitted = self.with_pasts(statements);
         let new: Vec<_> = submitted.map(|(statement, past)| New { document: self, tenant, statement, past }).collect();
         // An author without the right learns nothing about names.

@@ -1,9 +1,10 @@
 //! One replicated document: its statements, their fold, and the digest by which two nodes compare.
 //!
 //! `loading` reads a document when the node starts, `archiving` moves its past out of memory, and `restoring`
-//! prepares its move to new nodes.
+//! prepares its move to new nodes. `changes` lists the steps of a change, and previews its result.
 
 mod archiving;
+mod changes;
 mod deleted_keys;
 mod loading;
 mod restoring;

@@ -150,7 +150,7 @@ impl Graph {
             }
         }
         self.share(&mut past);
-        let column = statement.body().is_some_and(pivotal).then_some(self.columns);
+        let column = statement.signed_body().is_some_and(pivotal).then_some(self.columns);
         self.columns += u32::from(column.is_some());
         for parent in statement.parents() {
             self.heads.remove(parent);
@@ -273,7 +273,7 @@ impl Graph {
     /// Frees the envelope of a statement that is on disk, if it is of a kind of which there can be millions.
     pub fn forget_envelope(&mut self, id: &StatementId) {
         if let Some(entry) = self.by_id.get(id).and_then(|index| self.entries.resident_mut(*index as Index))
-            && entry.statement.body().is_some_and(Body::is_about_one_object)
+            && entry.statement.signed_body().is_some_and(Body::is_about_one_object)
         {
             entry.statement.forget_envelope();
         }
@@ -421,7 +421,7 @@ impl Graph {
 }
 
 fn is_in_frame(statement: &CheckedStatement) -> bool {
-    !statement.body().is_some_and(Body::is_about_one_object)
+    !statement.signed_body().is_some_and(Body::is_about_one_object)
 }
 
 /// Returns true for kinds that only custodians sign, and that their nodes sign automatically.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_wire::body::ChangeProposal;
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use serde::Serialize;
 
@@ -32,11 +33,18 @@ pub enum LostRight {
 }
 
 impl Pending {
+    /// Returns true if it proposes a change with steps.
+    pub fn is_change(&self) -> bool {
+        self.kind == ChangeProposal::KIND
+    }
+
     /// Returns why the author could not make this proposal any more. Such a proposal can come from a thief or a dismissed
     /// person, so others should not endorse it with the rest. `admins` are those of its document.
     pub fn lost_right(&self, admins: &BTreeMap<PrincipalId, Admin>) -> Option<LostRight> {
         // A proposal by a role needs only its author, who supports it as long as the role lasts.
         let is_by_role = self.required <= 1 && self.persons.contains(&self.author);
+        // A change closes when its author loses the right to it.
+        let is_by_role = is_by_role || self.is_change();
         match admins.get(&self.author) {
             Some(admin) => admin.suspended.then_some(LostRight::Suspended),
             None => (!is_by_role).then_some(LostRight::Ended),
@@ -57,13 +65,15 @@ pub struct Quarantined {
     pub author: PrincipalId,
 }
 
-/// Returns the valid proposals that are not in effect yet.
+/// Returns the valid proposals that are not in effect yet. Of equal changes, the first one stands for all.
 pub(super) fn pending(graph: &Graph, authority: &Authority<'_>) -> Vec<Pending> {
     let waits = |index: &Index| {
         authority.is_valid(*index)
+            && !graph.entries()[*index].statement.is_step()
             && !authority.is_effective(*index)
             && !authority.is_withdrawn(*index, Viewpoint::End)
             && !authority.is_abandoned(*index)
+            && authority.equal_changes(*index).first().is_none_or(|first| first == index)
     };
     let mut pending: Vec<_> = authority
         .proposals()

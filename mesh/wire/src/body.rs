@@ -6,6 +6,7 @@
 
 mod accusation;
 mod block;
+mod change;
 mod check;
 mod client;
 mod epoch;
@@ -32,6 +33,7 @@ use crate::time::{Millis, WallTime};
 pub use crate::released::body::*;
 pub use accusation::{AccusationError, Contribution, CustodianAccusation, PartialClaim};
 pub use block::{BlockMessage, BlockStatement};
+pub use change::{ChangeProposal, Step, Target};
 pub use check::BodyError;
 pub use client::{ClientOperation, ClientProtocol, ClientRevocation, Credential, NewAttributes, NewClient};
 pub use epoch::{EpochMessage, EpochRef, EpochStatement, Reshare, Transcript};
@@ -329,6 +331,13 @@ pub enum Body {
     /// removal names it, so that a node cannot hide these additions from clients.
     #[n(100)]
     CountAdditions(#[n(0)] u32),
+    /// One decision of a change. It takes effect with the change's proposal, and cannot be endorsed.
+    #[n(101)]
+    Step(#[n(0)] Step),
+    /// Proposes a chain of steps. Takes effect by endorsements, unless one of its objects has changed since its author read
+    /// the tenant.
+    #[n(102)]
+    ProposeChange(#[n(0)] ChangeProposal),
 }
 
 /// A person who signs statements.
@@ -500,6 +509,8 @@ open_list! {
     7 Approver "approver";
     /// Replaces certificates that sign evidence by newer ones of the same signer.
     8 CertificateRenewer "certificate-renewer";
+    /// Proposes changes in the whole tenant, and has no vote on them.
+    9 Proposer "proposer";
 }
 
 open_list! {

@@ -24,8 +24,8 @@ mod properties;
 mod rights;
 
 use crate::body::{
-    BlockMessage, Body, CustodyClass, DenialWaiver, EnvelopeRef, EpochMessage, EvidenceKind, KeyState, NewKey,
-    NewKeyring, NewVersion, Role, Scope,
+    BlockMessage, Body, ChangeProposal, CustodyClass, DenialWaiver, EnvelopeRef, EpochMessage, EvidenceKind, KeyState,
+    NewKey, NewKeyring, NewVersion, Role, Scope,
 };
 use crate::ids::{BlobHash, PrincipalId, StatementId};
 use crate::suite::Level;
@@ -140,6 +140,8 @@ impl Body {
             Self::UndoDeactivations(undone)
                                       => ("undo-deactivations",   6, Majority, WhenFinal, Pivotal, Lifted(&undone.statements)),
             Self::CountAdditions(_)   => ("count-additions",      6, Single,   AtOnce,    Free,    Description),
+            Self::Step(step)          => ("step",                 6, Endorsed, WhenFinal, Pivotal, step.body.properties().object),
+            Self::ProposeChange(_)    => (ChangeProposal::KIND,   6, Endorsed, WhenFinal, Pivotal, Change),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -259,6 +261,8 @@ impl Body {
             Self::UndoDeactivations(undone)
                                        => (suspended, ends,  no,  TenantAdmin, WithoutRights(undone.author)),
             Self::CountAdditions(_)    => (never,     ends,  no,  AnyAdmin, Always),
+            Self::Step(_)              => (suspended, ends,  no,  Proposer, Linked),
+            Self::ProposeChange(_)     => (suspended, ends,  no,  Proposer, Linked),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -455,6 +459,12 @@ impl Body {
                 ciphertext: None,
             },
             Self::Endorse(target) | Self::Withdraw(target) => needs(vec![*target]),
+            Self::Step(step) => {
+                let mut references = step.body.references();
+                references.needs.push(step.follows);
+                references
+            }
+            Self::ProposeChange(proposal) => needs(vec![proposal.follows]),
             Self::Restore(restore) => needs(restore.heads.iter().flatten().copied().chain([restore.block]).collect()),
             Self::Resubmitted(block) | Self::WaiveDenials(DenialWaiver { block, .. }) => needs(vec![*block]),
             Self::AttestRoot(attestation) => needs(vec![attestation.root.into()]),

@@ -131,3 +131,8 @@ pub const OWN_VERSION_AGE_MS: u64 = 3600 * 1000;
 pub const HEADER_COPY_BYTES: usize = 2048;
 /// Copies of headers in one response.
 pub const HEADER_COPIES_PAGE: usize = 64;
+
+/// Steps of one change.
+pub const CHANGE_STEPS: usize = 10_000;
+/// Open changes of one proposer who is no admin.
+pub const OPEN_CHANGES: usize = 16;

@@ -217,12 +217,26 @@ impl CheckedStatement {
         &self.content
     }
 
-    /// Returns the content if this version understands it.
+    /// Returns what the statement decides, if this version understands it. For a step of a change, this is the body inside the
+    /// step. Use [`CheckedStatement::signed_body`] to learn who may sign a statement, and when it takes effect.
     pub fn body(&self) -> Option<&Body> {
+        match self.signed_body()? {
+            Body::Step(step) => Some(&step.body),
+            body => Some(body),
+        }
+    }
+
+    /// Returns the body as its author signed it, if this version understands it.
+    pub fn signed_body(&self) -> Option<&Body> {
         match &self.content {
             Content::Known(body) => Some(body),
             Content::NewerLevel(_) | Content::Unreadable => None,
         }
+    }
+
+    /// Returns true if the statement is a step of a change.
+    pub fn is_step(&self) -> bool {
+        matches!(self.content, Content::Known(Body::Step(_)))
     }
 
     /// Drops the envelope of a statement that can be read again from the store. [`CheckedStatement::bytes`] is then

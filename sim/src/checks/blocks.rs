@@ -58,7 +58,7 @@ impl Blocks {
         if new && context.model.id(node) == Some(statement.author()) {
             self.active.entry((node, statement.document())).or_insert(context.at);
         }
-        match statement.body() {
+        match statement.signed_body() {
             Some(Body::Revoke(_) | Body::RevokeGrant(_)) => {
                 self.held.entry(statement.id()).or_default().entry(node).or_insert(context.at);
             }

@@ -50,6 +50,8 @@ pub struct Settled {
     pub is_at_level_4: bool,
     pub is_at_level_5: bool,
     pub is_at_level_6: bool,
+    /// The number of the last block that was settled below level 6.
+    pub raised_to_level_6: usize,
     /// The committees that agree on the next block.
     pub voters: Vec<CommitteeSpec>,
     /// The custodians of all roots, who vote for machines.
@@ -71,6 +73,11 @@ impl Settled {
     /// Returns the proposal of the last block.
     pub fn proposal(&self) -> Option<usize> {
         self.blocks.last().map(|(proposal, _)| *proposal)
+    }
+
+    /// Returns the number of the block that a statement proposed.
+    pub fn number_of(&self, proposal: usize) -> Option<usize> {
+        Some(self.blocks.iter().position(|(place, _)| *place == proposal)? + 1)
     }
 
     /// Returns true if the last block is the next one after those of `before`.
@@ -405,7 +412,9 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
         loop {
             let due: Vec<usize> = after(log, &next, |rights| {
                 let is_due = |place: &usize| {
-                    log.body(*place).is_some_and(|body| widens(body) == widening) && rights.has_enough(*place)
+                    !log.is_of_change(*place)
+                        && log.body(*place).is_some_and(|body| widens(body) == widening)
+                        && rights.has_enough(*place)
                 };
                 next.waiting.iter().copied().filter(is_due).collect()
             });
@@ -421,6 +430,7 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
             widening = due.is_empty();
         }
     }
+    apply_changes(log, &mut next);
     let fresh = next.waiting.iter().copied().filter(|place| next.is_fresh(*place));
     next.waiting = fresh.collect();
     next.is_at_level_3 |= raised(log, block) >= Some(Level(3));
@@ -460,6 +470,28 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
     next.enrollers = enrollers;
     next.clock = log.at(block).time();
     next
+}
+
+/// Applies the changes that enough admins support, one after another, and forgets the closed ones.
+fn apply_changes(log: &StatementLog, next: &mut Settled) {
+    let number = next.number();
+    if !next.is_at_level_6 {
+        next.raised_to_level_6 = number;
+    }
+    let mut changes: Vec<usize> = next.waiting.iter().copied().filter(|place| log.is_of_change(*place)).collect();
+    changes.sort_by_key(|place| log.id(*place));
+    for proposal in changes.iter().copied() {
+        let applied = after(log, next, |rights| match rights.is_agreed_change(proposal) {
+            true => [rights.steps_of(proposal), rights.equal_changes(proposal)].concat(),
+            false => Vec::new(),
+        });
+        next.effect.extend(applied.into_iter().map(|place| (place, number)));
+    }
+    for proposal in changes {
+        if !after(log, next, |rights| rights.is_open_change(proposal)) {
+            next.waiting.remove(&proposal);
+        }
+    }
 }
 
 /// Calls `ask` as if only the final statements were known.

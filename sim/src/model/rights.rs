@@ -15,6 +15,7 @@
 //! can raise the document to level 3, whose rules apply to later statements. [`super::roles`] contains the rules of
 //! roles, [`super::voters`] those of the mesh's nodes.
 
+mod changes;
 mod entitlements;
 
 use std::cell::{Cell, RefCell};
@@ -78,6 +79,8 @@ fn needs(body: &Body) -> Needs {
         | Body::ForgetInstances(_)
         | Body::SetMaxAge(_)
         | Body::SetOwner(_)
+        | Body::Step(_)
+        | Body::ProposeChange(_)
         | Body::SetName(_)
         | Body::ReplaceAgents(_)
         | Body::AddClient(_) => Needs::AsMany,
@@ -192,7 +195,8 @@ impl<'s> Rights<'s> {
             rights.stages.pop();
             rights.settle(&standing);
         }
-        standing.revocations = rights.open_of("revoke-grant").filter(|r| rights.holds(2, *r)).collect();
+        standing.revocations =
+            rights.open_of("revoke-grant").filter(|r| !log.at(*r).is_step() && rights.holds(2, *r)).collect();
         rights.settle(&standing);
         standing.displacements = rights.open_of("displace-node").filter(|d| rights.passed(rights.now(), *d)).collect();
         rights.settle(&standing);
@@ -305,13 +309,16 @@ impl<'s> Rights<'s> {
         self.settled.is_some()
     }
 
-    /// Returns true if a statement needs endorsements.
+    /// Returns true if a statement needs endorsements of its own.
     pub fn is_proposal(&self, place: usize) -> bool {
-        self.log.body(place).is_some_and(|body| needs(body) != Needs::One)
+        !self.log.at(place).is_step() && self.log.body(place).is_some_and(|body| needs(body) != Needs::One)
     }
 
     /// Returns true if enough of the current admins support a proposal, so that only a block is missing.
     pub fn is_agreed(&self, place: usize) -> bool {
+        if self.log.is_of_change(place) {
+            return self.is_agreed_change(place);
+        }
         let Some(settled) = &self.settled else { return false };
         let can_come = !settled.finals.has(place) || settled.waiting.contains(&place);
         can_come && self.waits(place) && self.has_enough(place)
@@ -442,6 +449,10 @@ impl<'s> Rights<'s> {
 
     /// Returns true if a known, valid statement lacks support and was not withdrawn.
     pub fn waits(&self, place: usize) -> bool {
+        if self.log.is_of_change(place) {
+            let first = || self.equal_changes(place).into_iter().min_by_key(|proposal| self.log.id(*proposal));
+            return self.is_proposal(place) && first() == Some(place);
+        }
         self.log.body(place).is_some_and(|body| needs(body) != Needs::One)
             && self.is_rightful(place)
             && !self.counts(place)
@@ -594,7 +605,8 @@ impl<'s> Rights<'s> {
 
     /// Returns true if a statement is kept although its author has lost the right to it.
     fn stays(&self, place: usize) -> bool {
-        let Some(body) = self.log.body(place).filter(|_| self.settled.is_some() && !self.claimed.get()) else {
+        let Some(body) = self.log.at(place).signed_body().filter(|_| self.settled.is_some() && !self.claimed.get())
+        else {
             return false;
         };
         let is_work = matches!(
@@ -681,7 +693,7 @@ impl<'s> Rights<'s> {
         if !self.sees(from, place) || !self.holds(from.stage, place) {
             return false;
         }
-        let Some(body) = self.log.body(place) else { return false };
+        let Some(body) = self.log.at(place).signed_body() else { return false };
         if let Some(settled) = self.settled.as_ref().filter(|_| needs(body) != Needs::One) {
             if let Some(block) = settled.effect.get(&place) {
                 return from.act.and_then(|act| self.block_of(act).map(|of| (act, of))).is_none_or(|(act, of)| {

@@ -82,7 +82,7 @@ impl<'s> Rights<'s> {
     /// Returns true if a proposal was made with a role and not as an admin.
     pub(super) fn is_personal(&self, stage: usize, place: usize) -> bool {
         let can_be = matches!(
-            self.log.body(place),
+            self.log.at(place).signed_body(),
             Some(
                 Body::Delegate(_)
                     | Body::AssignRoles(_)

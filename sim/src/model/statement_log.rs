@@ -115,7 +115,7 @@ impl StatementLog {
             }
             _ => {}
         }
-        if statement.body().is_some_and(|body| body.properties().order == Order::Pivotal) {
+        if statement.signed_body().is_some_and(|body| body.properties().order == Order::Pivotal) {
             self.pivotal.insert(place);
         }
         self.kinds.entry(statement.body().map_or(STRANGE, Body::kind)).or_default().push(place);
@@ -150,6 +150,11 @@ impl StatementLog {
 
     pub fn body(&self, place: usize) -> Option<&Body> {
         self.statements[place].body()
+    }
+
+    /// Returns true for a step, and for the proposal of a change.
+    pub fn is_of_change(&self, place: usize) -> bool {
+        matches!(self.at(place).signed_body(), Some(Body::Step(_) | Body::ProposeChange(_)))
     }
 
     pub fn author(&self, place: usize) -> PrincipalId {

@@ -20,6 +20,7 @@ mod abuse;
 mod agents;
 mod approvals;
 mod backups;
+mod changes;
 mod client_uses;
 mod clients;
 mod conflicts;

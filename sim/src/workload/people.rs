@@ -68,6 +68,7 @@ impl Run {
             12 | 13 => self.edit(tenant, node),
             14 => self.rename(tenant, node),
             15 => self.create_namespace(tenant, node),
+            17 | 91 if self.has_changes(tenant, node) => self.propose_change(tenant, node),
             16 | 17 => self.role(tenant, node),
             18 => self.policy(tenant, node),
             19 => self.evidence(tenant, node),

@@ -274,6 +274,23 @@ impl DocumentBuilder {
         (proposal, last)
     }
 
+    /// Signs a change on a block. Its author has also `seen` these statements. Returns its proposal.
+    pub fn change_after(
+        &mut self,
+        author: &str,
+        block: StatementId,
+        seen: &[StatementId],
+        bodies: &[Body],
+    ) -> StatementId {
+        let (mut bodies, mut last, mut parents) = (bodies.to_vec(), block, [seen, &[block]].concat());
+        bodies.sort_by_key(Body::step_target);
+        for body in bodies {
+            last = self.sign_after(author, &parents, &Body::Step(Step::new(last, body)));
+            parents = vec![last];
+        }
+        self.sign_after(author, &parents, &Body::ProposeChange(ChangeProposal::new(last, Some(Scope::Tenant))))
+    }
+
     /// Creates a root with a committee of all five nodes and lets all of them attest it.
     pub fn root(&mut self, admins: &[&str], threshold: u8, faults: u8) -> RootId {
         let members = NODES.iter().map(|node| who(node)).collect();

@@ -67,6 +67,16 @@ impl Place {
         }
     }
 
+    /// Returns a keyring of the tenant, or `None` if it is unknown.
+    pub fn existing(tenant: &TenantState, keyring: KeyringId) -> Option<Self> {
+        Some(Self {
+            keyring,
+            path: keyring_path(tenant, &keyring),
+            root: tenant.keyrings.get(&keyring)?.root,
+            new: None,
+        })
+    }
+
     /// Returns an error if the keyring's root cannot derive the keys that a protocol needs.
     pub fn check_root(&self, tenant: &TenantState, protocol: ClientProtocol) -> Result<(), AdminError> {
         let Some(root) = tenant.roots.get(&self.root) else { return Ok(()) };

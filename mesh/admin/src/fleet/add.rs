@@ -65,6 +65,22 @@ pub(crate) fn define(env: &Env, name: &str, options: &FleetOptions) -> Result<Pl
     Checked::of(env, name, options)?.plan(env)
 }
 
+/// Returns the definition of a fleet whose keyring exists, from options that name all of its fields.
+pub(crate) fn declared(
+    tenant: &TenantState,
+    name: &str,
+    options: &FleetOptions,
+    keyring: KeyringId,
+) -> Result<NewFleet, AdminError> {
+    InForce::of(tenant, name).changed(tenant, options, keyring)
+}
+
+/// Returns an error if a definition does not fit the tenant's issuer, or if another fleet has its subscription.
+pub(crate) fn ensure_usable(tenant: &TenantState, new: &NewFleet) -> Result<(), AdminError> {
+    let nothing = Undecided::default();
+    ensure_known_issuer(tenant, &nothing, new).and_then(|()| ensure_no_rival(tenant, &nothing, new))
+}
+
 /// A definition that is not signed yet.
 struct Checked {
     changes: ChangeSet<PartialTenant>,

@@ -39,6 +39,7 @@ pub fn named<'i>(inbox: &'i Inbox, text: &str, spelling: Spelling) -> Result<Cho
     let is_about = |id: &String| instance.is_none() && subject::is_called(id, text);
     let is_meant = |one: &&Proposal| {
         one.name == text
+            || one.step_names.iter().any(|name| name == text)
             || one.machine.as_ref().is_some_and(is_about)
             || names::is_id_prefix(&one.pending.statement.to_string(), "stm_", text)
     };

@@ -1,7 +1,9 @@
 //! Changes: the proposals that one command made, which others see and approve together.
 //!
-//! They have the same author and time. An author can join any proposals in this way, so a change always shows each of them.
+//! A change with steps is a single proposal. The others have the same author and time. An author can join any proposals in this way, so a change always shows each of them.
 //! The definition of a fleet also joins its author's proposals for the issuer and the certificates that it needs.
+
+use std::collections::BTreeSet;
 
 use keymesh_advisor::fleets::root_kind;
 use keymesh_wire::body::{Body, EvidenceKind, FleetCloud, Issuer};
@@ -9,6 +11,9 @@ use keymesh_wire::body::{Body, EvidenceKind, FleetCloud, Issuer};
 use super::Proposal;
 use crate::report::pending::PendingProposal;
 use crate::text::format::{count, list_words, printable};
+
+/// The number of names that a user types to confirm a change with steps.
+const TYPED_NAMES: usize = 5;
 
 /// Proposals that belong together; at least one.
 #[derive(Debug)]
@@ -77,6 +82,17 @@ pub(super) fn is_about_person(body: &Body) -> bool {
             | Body::Delegate(_)
             | Body::AssignRoles(_)
     )
+}
+
+/// Returns the words that a user types to confirm a change with these steps: the names of its first fleets and of the first persons
+/// who get roles, or else that of its first place.
+pub(super) fn name_of_steps(steps: &[&Body], name: impl Fn(&Body) -> Option<String>) -> Option<String> {
+    let important = steps.iter().filter(|step| is_about_person(step) || matches!(step, Body::SetFleet(_)));
+    let names: BTreeSet<String> = important.filter_map(|step| name(step)).collect();
+    match names.is_empty() {
+        true => steps.iter().find_map(|step| name(step)).or_else(|| steps.first().map(|_| "change".to_owned())),
+        false => Some(names.into_iter().take(TYPED_NAMES).collect::<Vec<_>>().join(" ")),
+    }
 }
 
 impl<'i> Change<'i> {

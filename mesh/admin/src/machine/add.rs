@@ -139,11 +139,19 @@ pub struct Steps {
     created: Option<ChangeOutcome>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(serialize_with = "or_no_statements")]
     changes: Option<ChangeOutcome>,
     /// The path of a key that was created with the machine's name.
     #[serde(skip)]
     own_key: Option<String>,
+}
+
+/// Serialises an empty list of statements if the machine needed no change, because scripts read that list.
+fn or_no_statements<S: serde::Serializer>(changes: &Option<ChangeOutcome>, serializer: S) -> Result<S::Ok, S::Error> {
+    match changes {
+        Some(changes) => changes.serialize(serializer),
+        None => crate::report::outcome::SentReport::default().serialize(serializer),
+    }
 }
 
 impl Steps {

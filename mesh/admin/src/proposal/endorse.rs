@@ -202,6 +202,9 @@ pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<Stat
     let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();
     let is_settled = |id: &StatementId| all.iter().any(|place| is_settled(&place.held.document, id));
     let body = |id: &StatementId| all.iter().find_map(|place| place.held.document.graph().get(id)?.body());
+    // Equal changes are listed under one id.
+    let listed_as =
+        |id: &StatementId| all.iter().map(|place| place.held.document.listed_as(id)).find(|first| first != id);
     let find = |text: &String| match names::statement(text, &waiting) {
         // Other admins were faster, so the proposal is already in effect.
         Err(AdminError { kind: ErrorKind::NotFound, .. }) => match names::statement(text, &everything) {
@@ -210,7 +213,7 @@ pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<Stat
                 Err(not_pending(statement, what))
             }
             Ok(id) if is_settled(&id) => Ok(id),
-            Ok(statement) => Err(not_pending(statement, "is not a pending proposal")),
+            Ok(id) => listed_as(&id).ok_or_else(|| not_pending(id, "is not a pending proposal")),
             Err(error) if error.kind == ErrorKind::NotFound => Err(places.gaps().iter().fold(error, AdminError::hint)),
             Err(error) => Err(error),
         },

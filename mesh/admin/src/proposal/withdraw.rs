@@ -9,6 +9,7 @@ use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
+use crate::change;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, StatementStatus};
@@ -55,10 +56,15 @@ pub fn withdraw(env: &Env, text: &str) -> Result<Plan, AdminError> {
         let mut sent = if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
         // Others may have agreed in the meantime. Without an answer, the earlier state is all that is known.
         let _ = sent.held.reread(env);
-        let effect = Effect::of(&sent.held.document, &proposal);
+        let (document, is_change) = (&sent.held.document, !sent.held.document.steps_of(&proposal).is_empty());
+        let effect = Effect::of(document, &proposal);
         let id = short(&proposal);
         let outcome = match effect {
             Effect::Withdrawn => sent.outcome(what),
+            Effect::Uncertain if is_change => ChangeOutcome::with_own_status(sent.report(), what).unreached().line(format!(
+                "WARNING: no block has this withdrawal yet, so {id} can still take effect. When the nodes are connected, repeat \
+                 this command; it says whether the change took effect"
+            )),
             Effect::Uncertain => ChangeOutcome::with_own_status(sent.report(), what).unreached().line(format!(
                 "WARNING: this may be too late. Enough admins had agreed to {id}, so the nodes may still confirm it. When they \
                  are connected, repeat this command; it says whether the proposal took effect"
@@ -89,8 +95,18 @@ impl Effect {
         let Some(index) = graph.index(proposal) else { return Self::Withdrawn };
         let signatures = [index].into_iter().chain(authority.endorsements_of(index));
         let signers: BTreeSet<PrincipalId> = signatures.map(|one| graph.entries()[one].statement.author()).collect();
+        let mut statements = graph.frame().iter().map(|index| &graph.entries()[*index].statement);
+        let is_for_it = |one: &CheckedStatement| {
+            let Some(Body::Withdraw(signature)) = one.body() else { return false };
+            signature == proposal
+                || graph.get(signature).and_then(CheckedStatement::body) == Some(&Body::Endorse(*proposal))
+        };
         match authority.is_effective(index) {
             true => Self::TooLate,
+            false if !authority.steps_of(index).is_empty() => {
+                let is_open = statements.any(|one| is_for_it(one) && change::is_open_withdrawal(document, one));
+                if is_open { Self::Uncertain } else { Self::Withdrawn }
+            }
             false if signers.len() >= authority.support(index).required => Self::Uncertain,
             false => Self::Withdrawn,
         }
@@ -129,9 +145,13 @@ fn own_support(
         Some(Body::Endorse(proposal)) => *proposal,
         _ => id,
     };
-    let Some(pending) = pending.iter().find(|pending| pending.statement == proposal) else {
+    let listed = document.listed_as(&proposal);
+    let Some(pending) = pending.iter().find(|pending| pending.statement == listed) else {
         return match status_of(document, &proposal) {
             StatementStatus::Effective => refuse("is in effect, so it cannot be withdrawn"),
+            StatementStatus::Void if Effect::of(document, &proposal) == Effect::Uncertain => {
+                refuse("is withdrawn, but no block has that yet, so it may still take effect")
+            }
             _ if Effect::of(document, &proposal) == Effect::Uncertain && has_open_withdrawal(document, &proposal) => {
                 refuse("had enough endorsements, and its withdrawal is not final, so it may still take effect")
             }
@@ -155,7 +175,8 @@ fn own_support(
         statement.id() == proposal || matches!(statement.body(), Some(Body::Endorse(target)) if *target == proposal)
     };
     let support = own().filter(supports).map(CheckedStatement::id).filter(|id| !withdrawn.contains(id));
-    let support: Vec<StatementId> = support.collect();
+    let support: Vec<StatementId> =
+        if pending.is_change() { change::signatures_of(document, &proposal, who) } else { support.collect() };
     if support.is_empty() {
         return Err(AdminError::usage(format!(
             "{} is a proposal of {}, and you have not endorsed it; only those who support a proposal can withdraw from it",

@@ -9,6 +9,8 @@
 //!
 //! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
 
+mod steps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -117,22 +119,24 @@ pub struct ChangeSet<G = FetchedDocument> {
     pub held: G,
     pub signer: Arc<dyn Signer>,
     doors: Vec<Door>,
-    changes: Vec<Change>,
+    changes: Vec<Item>,
+    /// The steps of a change whose proposal is among `changes`. They are sent first.
+    steps: Vec<CheckedStatement>,
     blobs: Vec<Vec<u8>>,
     is_journaled: bool,
     is_raced: bool,
 }
 
-/// One change of a set.
+/// One statement of a set.
 #[derive(Debug)]
-struct Change {
+struct Item {
     /// The statement to send. Absent if the signer already supports an equal proposal.
     signed: Option<CheckedStatement>,
     /// The pending proposal that the signer supports instead of proposing the same.
     equal: Option<EqualProposal>,
 }
 
-impl Change {
+impl Item {
     /// Returns the statement that makes the change.
     fn statement(&self) -> Option<&CheckedStatement> {
         self.equal.as_ref().map(|equal| &equal.statement).or(self.signed.as_ref())
@@ -199,7 +203,16 @@ impl ChangeSet<PartialTenant> {
 impl<G: BaseState> ChangeSet<G> {
     /// Starts a change set on a document that was fetched before.
     pub fn on(held: G, doors: Vec<Door>, signer: Arc<dyn Signer>) -> Self {
-        Self { held, signer, doors, changes: Vec::new(), blobs: Vec::new(), is_journaled: true, is_raced: false }
+        Self {
+            held,
+            signer,
+            doors,
+            changes: Vec::new(),
+            steps: Vec::new(),
+            blobs: Vec::new(),
+            is_journaled: true,
+            is_raced: false,
+        }
     }
 
     /// Sends the statements to one node first, which all commands choose alike. Otherwise, each node could accept another of
@@ -215,7 +228,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Reads the document again and drops the statements that were not sent.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        (self.changes, self.blobs) = (Vec::new(), Vec::new());
+        (self.changes, self.steps, self.blobs) = (Vec::new(), Vec::new(), Vec::new());
         self.held.reread(env)
     }
 
@@ -264,7 +277,7 @@ impl<G: BaseState> ChangeSet<G> {
             true => None,
             false => Some(self.held.sign(&*self.signer, env.now(), &Body::Endorse(id))?),
         };
-        self.changes.push(Change { signed, equal: Some(equal) });
+        self.changes.push(Item { signed, equal: Some(equal) });
         Ok(id)
     }
 
@@ -275,13 +288,13 @@ impl<G: BaseState> ChangeSet<G> {
     pub fn add_at(&mut self, time: WallTime, body: &Body) -> Result<StatementId, AdminError> {
         let statement = self.held.sign(&*self.signer, time, body)?;
         let id = statement.id();
-        self.changes.push(Change { signed: Some(statement), equal: None });
+        self.changes.push(Item { signed: Some(statement), equal: None });
         Ok(id)
     }
 
     /// Sends the statements to the first nodes that accept them, or to all.
     pub fn send(self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
-        let signed = self.changes.iter().filter_map(|change| change.signed.as_ref());
+        let signed = self.steps.iter().chain(self.changes.iter().filter_map(|change| change.signed.as_ref()));
         let with_counts =
             signed.flat_map(|own| count_named_by(own).and_then(|id| self.held.find(&id)).into_iter().chain([own]));
         let statements: Vec<Vec<u8>> = with_counts.map(|statement| statement.bytes().to_vec()).collect();
@@ -322,7 +335,12 @@ impl<G: BaseState> ChangeSet<G> {
         // The first node cannot delay the change, because the others get it before the wait. A node that lacked its parents
         // accepts it after the wait.
         confirmation.complete(&mut delivery, &self.doors, send);
+        // An equal change may have arrived in the meantime, and its signatures add up. Without an answer, the earlier state counts.
+        if !self.steps.is_empty() {
+            let _ = self.held.reread(env);
+        }
         self.wait_until_usable(env, &delivery);
+        self.record_applied_steps(env);
         // The next command may already meet the history of the removed admin. The removal is remembered only if it is final.
         let removes_admin = self.proposals().any(|made| matches!(made.body(), Some(Body::RemoveAdmin(_))));
         if let Some(document) = self.held.whole_document().filter(|_| removes_admin) {
@@ -340,8 +358,8 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Returns what the nodes need from each other to accept the changes.
     fn other_sides(&self, env: &Env, held: &FetchedDocument) -> OtherSides {
-        let signed =
-            self.changes.iter().filter_map(|change| change.signed.as_ref()).map(CheckedStatement::id).collect();
+        let signed = self.steps.iter().chain(self.changes.iter().filter_map(|change| change.signed.as_ref()));
+        let signed = signed.map(CheckedStatement::id).collect();
         OtherSides::read(env, held, &self.serving_doors(env), &*self.signer, &signed)
     }
 
@@ -413,7 +431,6 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Saves the denials and lifts among the statements before they are sent, because a restored mesh may lack them.
     fn record_denials(&self, env: &Env) {
-        let Ok(context) = env.context_path() else { return };
         let mut denials = Vec::new();
         for signed in self.changes.iter().filter_map(|change| change.signed.as_ref()) {
             let endorsed = match signed.body() {
@@ -433,23 +450,15 @@ impl<G: BaseState> ChangeSet<G> {
                 denials.extend(endorsed.into_iter().chain([signed]));
             }
         }
-        if let Err(error) = denial_journal::append(context, &denials) {
-            let path = denial_journal::path(context);
-            env.warn(
-                WarningKind::File,
-                format_args!(
-                    "cannot write {}: {error}; after a restore from an older backup, repeat this command",
-                    path.display()
-                ),
-            );
-        }
+        record(env, &denials);
     }
 
     /// Waits until the next command can build on the changes, as far as that depends only on nodes.
     fn wait_until_usable(&mut self, env: &Env, delivery: &Delivery) {
         self.wait_while(env, CONFIRMATION_TIMEOUT, |set| {
-            set.changes.iter().filter_map(Change::statement).any(|made| set.held.is_agreed(made))
+            set.changes.iter().filter_map(Item::statement).any(|made| set.held.is_agreed(made))
                 || set.proposals().any(|proposal| set.held.is_provisional(proposal))
+                || set.has_open_withdrawal()
         });
         let absent: BTreeSet<NodeId> = delivery.failed.iter().filter_map(|(door, _)| door.node).collect();
         self.wait_while(env, GENERATION_TIMEOUT, |set| {
@@ -483,7 +492,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Returns the statements that sending would make or endorse.
     pub fn unsent(&self) -> impl Iterator<Item = &CheckedStatement> {
-        let new = self.changes.iter().filter(|change| change.signed.is_some()).filter_map(Change::statement);
+        let new = self.changes.iter().filter(|change| change.signed.is_some()).filter_map(Item::statement);
         new.map(|made| match made.body() {
             Some(Body::Endorse(proposal)) => self.held.find(proposal).unwrap_or(made),
             _ => made,
@@ -492,7 +501,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Returns the proposals that the changes make or endorse.
     fn proposals(&self) -> impl Iterator<Item = &CheckedStatement> {
-        let about = self.changes.iter().filter_map(Change::statement).filter_map(|made| match made.body() {
+        let about = self.changes.iter().filter_map(Item::statement).filter_map(|made| match made.body() {
             Some(Body::Endorse(proposal)) => self.held.find(proposal),
             _ => Some(made),
         });
@@ -520,10 +529,13 @@ impl<G: BaseState> ChangeSet<G> {
 
     fn sent(self, delivery: Delivery, unconfirmed: Option<Unconfirmed>) -> SubmitReport<G> {
         let me = self.signer.principal();
-        let report = |change: &Change| {
+        let report = |change: &Item| {
             let (statement, endorsement) = (change.statement()?, change.signed.as_ref().map(CheckedStatement::id));
             Some(SentStatement {
-                statement: statement.id(),
+                statement: self
+                    .held
+                    .whole_document()
+                    .map_or(statement.id(), |document| document.listed_as(&statement.id())),
                 kind: statement.body().map_or("unknown", Body::kind),
                 status: self.held.status(statement),
                 provisional: self.held.is_provisional(statement),
@@ -614,6 +626,21 @@ impl BaseState for FetchedDocument {
     }
 }
 
+/// Adds statements to the journal of denials, or warns that they are missing there.
+fn record(env: &Env, statements: &[&CheckedStatement]) {
+    let Ok(context) = env.context_path() else { return };
+    if let Err(error) = denial_journal::append(context, statements) {
+        let path = denial_journal::path(context);
+        env.warn(
+            WarningKind::File,
+            format_args!(
+                "cannot write {}: {error}; after a restore from an older backup, repeat this command",
+                path.display()
+            ),
+        );
+    }
+}
+
 /// Returns true if the custodians of a root are about to create it. That needs all of them.
 fn is_in_progress(tenant: &TenantState, root: &Root, absent: &BTreeSet<NodeId>) -> bool {
     (root.committees.iter().any(|committee| committee.public.is_none())
@@ -654,11 +681,11 @@ fn refused(
 /// Returns the status of a statement in a document.
 pub fn status_of(document: &Document, id: &StatementId) -> StatementStatus {
     let graph = document.graph();
-    let (Some(index), Some(body)) = (graph.index(id), graph.get(id).and_then(CheckedStatement::body)) else {
+    let (Some(index), Some(body)) = (graph.index(id), graph.get(id).and_then(CheckedStatement::signed_body)) else {
         return StatementStatus::Void;
     };
     let authority = Authority::made(graph, document.judgement());
-    if !authority.is_valid(index) {
+    if !authority.is_valid(index) || authority.is_closed(index) {
         return StatementStatus::Void;
     }
     if body.endorsement_rule() == EndorsementRule::Single || authority.is_effective(index) {

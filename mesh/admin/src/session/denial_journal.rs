@@ -3,6 +3,7 @@
 //!
 //! The file next to the context has one statement in each line. Before its own signature, a command adds the proposal that it
 //! endorses, the denials that it lifts, and those of an admin that it removes. Only its owner can read the file.
+//! The steps of a change come directly before its proposal, and only after the change has taken effect.
 
 pub mod replay;
 
@@ -110,10 +111,11 @@ impl Journal {
         let mut seen = BTreeSet::new();
         known.retain(|statement| seen.insert(statement.id()));
         let by_id: BTreeMap<StatementId, &CheckedStatement> = known.iter().map(|known| (known.id(), known)).collect();
-        let own = || known.iter().filter(|statement| statement.author() == *who);
-        let withdrawn = own().filter_map(|statement| match statement.body() {
-            Some(Body::Withdraw(signature)) => Some(*signature),
-            _ => None,
+        let withdrawn = known.iter().filter(|statement| statement.author() == *who).filter_map(|statement| {
+            match statement.body() {
+                Some(Body::Withdraw(signature)) => Some(*signature),
+                _ => None,
+            }
         });
         let withdrawn: BTreeSet<StatementId> = withdrawn.collect();
         let decision = |signature: &CheckedStatement| {
@@ -124,8 +126,23 @@ impl Journal {
             let body = proposal.body().filter(|body| is_recorded(body))?.clone();
             Some(Decision { signature: signature.clone(), proposal: proposal.clone(), body })
         };
-        let own = own().filter(|signature| !withdrawn.contains(&signature.id()));
-        let own: Vec<Decision> = own.filter_map(decision).collect();
+        let is_for_change = |signature: &CheckedStatement| {
+            let proposal =
+                if let Some(Body::Endorse(id)) = signature.body() { by_id.get(id).copied() } else { Some(signature) };
+            matches!(proposal.and_then(CheckedStatement::body), Some(Body::ProposeChange(_)))
+        };
+        let (mut own, mut steps) = (Vec::<Decision>::new(), Vec::new());
+        for statement in &known {
+            if statement.is_step() {
+                steps.push(statement);
+            } else if statement.author() == *who && !withdrawn.contains(&statement.id()) {
+                let of_step = |step: &CheckedStatement| {
+                    Some(Decision { signature: statement.clone(), proposal: step.clone(), body: step.body()?.clone() })
+                };
+                own.extend(steps.drain(..).filter(|_| is_for_change(statement)).filter_map(of_step));
+                own.extend(decision(statement));
+            }
+        }
         let removals = own.iter().filter(|own| matches!(own.body, Body::RemoveAdmin(_)));
         let inherited = removals.flat_map(|removal| {
             known.iter().filter(|denial| replay::is_inherited(&removal.proposal, denial)).filter_map(|denial| {

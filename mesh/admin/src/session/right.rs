@@ -43,6 +43,7 @@ impl Right {
             _ if is_reserved(body) => Self::Admin,
             Signer::TenantAdminOr(rule) => Self::by_role(tenant, rule),
             Signer::Approver(keyring) => place(tenant, Scope::Keyring(keyring)).map_or(Self::Admin, Self::Approver),
+            Signer::Proposer => Self::Roles(vec![Role::Proposer], Scope::Tenant),
             Signer::Founder
             | Signer::Admin
             | Signer::AnyAdmin

@@ -4,9 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::fleets::root_kind;
 use keymesh_advisor::policy::weakens;
 use keymesh_mesh::evidence::{describe, is_needed};
 use keymesh_mesh::policy::Policy;
+use keymesh_mesh::policy::facts::OWNS;
 use keymesh_wire::body::{Body, ClientProtocol, EvidenceKind, Issuer, NewRoles, Person, Role};
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::time::{Millis, WallTime};
@@ -47,6 +49,13 @@ pub(super) enum Direction {
     Change,
     Remove,
     Unknown,
+}
+
+impl Step {
+    /// Returns the operation that resolves the difference, if `apply` would run one.
+    pub(super) fn operation(&self) -> Option<&Operation> {
+        if let Action::Run(operation) = &self.action { Some(operation) } else { None }
+    }
 }
 
 #[derive(Debug)]
@@ -144,7 +153,11 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             let lines = known.into_iter().flatten().flat_map(|known| known.lines()).map(str::trim);
-            let mut of_commands = lines.filter(|line| !line.is_empty() && !permits::has_other_rules(line));
+            // A file may narrow the permit for owners, and the effects then show who loses keys.
+            let is_rewritten =
+                |line: &str| line == permits::FOR_OWNERS && Policy::parse(&text).is_ok_and(|new| new.reads(OWNS));
+            let mut of_commands =
+                lines.filter(|line| !line.is_empty() && !permits::has_other_rules(line) && !is_rewritten(line));
             let action = match of_commands.any(|line| !permits::has_line(&text, line)) {
                 true if self.extras == Extras::Keep => Action::Blocked(
                     "machines can lose their keys, because the file lacks permits that commands added; add them to it, or pass --prune"
@@ -232,17 +245,21 @@ impl<'a> Comparison<'a> {
             // A newer edition can make an entry unnecessary.
             let is_missing =
                 |root: &&Vec<u8>| !known.contains(root) && is_needed(*kind, &known, root, self.now) != Ok(false);
-            let missing: Vec<BlobHash> = roots.iter().filter(is_missing).map(|root| BlobHash::of(root)).collect();
+            let missing: Vec<Vec<u8>> = roots.iter().filter(is_missing).cloned().collect();
             if !missing.is_empty() && self.sees(&subject, self.present.is_whole()) {
-                let action = match missing.iter().any(|hash| distrusted.contains(hash)) {
+                let action = match missing.iter().any(|root| distrusted.contains(&BlobHash::of(root))) {
                     true => was_distrusted("evidence"),
-                    false => Action::Run(Operation::Trust(source.clone())),
+                    false => {
+                        Action::Run(Operation::Trust { source: source.clone(), kind: *kind, roots: missing.clone() })
+                    }
                 };
                 let words = (*kind != EvidenceKind::JoinToken).then(|| count(missing.len(), "certificate"));
                 self.change(subject, None, &words.unwrap_or_default(), action);
             }
         }
-        for hash in self.wanted.kept.iter().filter(|hash| !self.present.tenant().evidence_roots.contains_key(hash)) {
+        for hash in
+            self.wanted.kept.iter().filter(|hash| self.present.with_renewals(hash).is_empty()).collect::<Vec<_>>()
+        {
             let subject = format!("evidence {}", hex(hash));
             if self.sees(&subject, self.present.is_whole()) {
                 let why =
@@ -329,19 +346,24 @@ impl<'a> Comparison<'a> {
         Some(format!("{why}; if you want that, register it once with `keymesh client add`"))
     }
 
-    /// Adds the rights that only the tenant has.
+    /// Adds the rights in the file's scope that only the tenant has.
     fn extras(&mut self) {
         let ((wanted, present), tenant) = (self.setups(), self.present.tenant());
-        for path in
-            present.clients.keys().filter(|path| !wanted.clients.contains_key(*path) && self.present.shows(path))
-        {
+        let (scope, shown) = (&self.wanted.scope, self.present);
+        let is_managed = |path: &str| contains(scope, path) && shown.shows(path);
+        for path in present.clients.keys().filter(|path| !wanted.clients.contains_key(*path) && is_managed(path)) {
             self.extra(format!("client {path}"), "", Operation::RevokeClient(path.clone()));
         }
-        let is_extra = |name: &&String| !wanted.fleets.contains_key(*name) && tenant.denial_of_fleet(name).is_none();
-        for name in present.fleets.keys().filter(is_extra) {
+        let is_extra = |(name, known): &(&String, &Vec<Fleet>)| {
+            !wanted.fleets.contains_key(*name)
+                && tenant.denial_of_fleet(name).is_none()
+                && known.iter().all(|fleet| contains(scope, &fleet.keyring))
+        };
+        for (name, _) in present.fleets.iter().filter(is_extra) {
             self.extra(format!("fleet {name}"), "all its machines get no keys", Operation::RevokeFleet(name.clone()));
         }
-        for (scope, texts) in present.policies.iter().filter(|(scope, _)| !wanted.policies.contains_key(*scope)) {
+        let is_extra = |(path, _): &(&String, _)| !wanted.policies.contains_key(*path) && contains(scope, path);
+        for (scope, texts) in present.policies.iter().filter(is_extra) {
             let (subject, text) = (format!("policy of {scope}"), texts.join("\n"));
             let forbids = |text: &String| {
                 Policy::parse(text)
@@ -350,17 +372,16 @@ impl<'a> Comparison<'a> {
                     .is_none_or(|(old, new)| !weakens(&old, &new).is_empty())
             };
             if texts.iter().any(forbids) {
-                let action = Action::Keep("it forbids something; to remove it, give it an empty text in the file");
-                self.steps.push(Step { subject, direction: Direction::Remove, details: Vec::new(), action });
+                self.keep(subject, "it forbids something; to remove it, give it an empty text in the file");
             } else {
                 self.extra(subject, &text, Operation::SetPolicy { scope: scope.clone(), text: String::new() });
             }
         }
-        if self.present.is_whole() {
+        if self.present.is_whole() && scope == TENANT {
             self.extra_evidence();
         }
         // Roles come last, because the signer's own may be among them.
-        let is_extra = |(key, _): &(&RoleKey, _)| !wanted.roles.contains_key(key) && self.present.shows(&key.scope);
+        let is_extra = |(key, _): &(&RoleKey, _)| !wanted.roles.contains_key(key) && is_managed(&key.scope);
         for (key @ RoleKey { scope, holder, role }, holding) in
             present.roles.iter().filter(is_extra).collect::<Vec<_>>()
         {
@@ -372,9 +393,19 @@ impl<'a> Comparison<'a> {
     fn extra_evidence(&mut self) {
         let ((wanted, present), tenant) = (self.setups(), self.present.tenant());
         let named = self.wanted.sources.iter().flat_map(|(.., roots)| roots).map(|root| BlobHash::of(root));
-        let named: BTreeSet<BlobHash> = named.chain(self.wanted.kept.iter().copied()).collect();
+        let kept = self.wanted.kept.iter().flat_map(|hash| self.present.with_renewals(hash));
+        let named: BTreeSet<BlobHash> = named.chain(kept).collect();
+        let fleets = || wanted.fleets.values().flatten();
+        let logins = wanted.clients.values().filter_map(|client| Some(&client.login.as_ref()?.tokens));
+        let in_use: BTreeSet<&String> =
+            fleets().filter_map(|fleet| fleet.cloud.rule()).chain(logins).map(|rule| &rule.issuer).collect();
         for (name, known) in present.issuers.iter().filter(|(name, _)| !wanted.issuers.contains_key(*name)) {
-            if !known.iter().any(|issuer| named.contains(&issuer.fingerprint())) {
+            if known.iter().any(|issuer| named.contains(&issuer.fingerprint())) {
+                continue;
+            }
+            if in_use.contains(name) {
+                self.keep(format!("issuer {name}"), "a fleet or client of the file uses it");
+            } else {
                 self.extra(
                     format!("issuer {name}"),
                     &all_words(known, issuer_words),
@@ -384,11 +415,22 @@ impl<'a> Comparison<'a> {
         }
         for (hash, (kind, root)) in present.evidence.iter().filter(|(hash, _)| !named.contains(hash)) {
             let trusted = describe(*kind, root).ok();
-            if !is_renewed(tenant.unendorsed_roots.contains(hash), trusted.as_ref()) {
+            if is_renewed(tenant.unendorsed_roots.contains(hash), trusted.as_ref()) {
+                continue;
+            }
+            let has_others = self.wanted.sources.iter().any(|(_, of, _)| of == kind)
+                || present.evidence.iter().any(|(other, (of, _))| of == kind && named.contains(other));
+            if !has_others && fleets().any(|fleet| root_kind(&fleet.cloud) == Some(*kind)) {
+                self.keep(format!("evidence {}", hex(hash)), "a fleet of the file needs the certificates of its cloud");
+            } else {
                 let words = trusted.map(|trusted| format!("{kind}: {}", trusted.subject)).unwrap_or_default();
                 self.extra(format!("evidence {}", hex(hash)), &words, Operation::Distrust(*hash));
             }
         }
+    }
+
+    fn keep(&mut self, subject: String, why: &'static str) {
+        self.steps.push(Step { subject, direction: Direction::Remove, details: Vec::new(), action: Action::Keep(why) });
     }
 
     fn extra(&mut self, subject: String, words: &str, removal: Operation) {

@@ -54,6 +54,7 @@ pub(super) fn of(present: &mut Present) -> Result<Exported, AdminError> {
     let file = format::File {
         version: anywhere(VERSION),
         tenant: anywhere(present.tenant().name.clone()),
+        scope: None,
         namespaces: setup.namespaces.iter().cloned().map(anywhere).collect(),
         keyrings: entries(&setup.keyrings, |_, lease| {
             let class = if lease.is_some() { Class::Leased } else { Class::Quorum };

@@ -18,6 +18,8 @@ pub(super) struct File {
     pub version: Spanned<u32>,
     /// The tenant's name, so that a wrong context changes no other tenant.
     pub tenant: Spanned<String>,
+    /// The namespace or keyring that the file describes, if not the whole tenant.
+    pub scope: Option<Spanned<String>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<Spanned<String>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use keymesh_wire::body::{FleetCloud, Issuer, Person, Role};
+use keymesh_wire::body::{EvidenceKind, FleetCloud, Issuer, Person, Role};
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::{Millis, WallTime};
@@ -22,6 +22,9 @@ use crate::session::names::parent_and_name;
 use crate::text::one_of::OneOf;
 use crate::{client, evidence, fleet, issuer, keyring, machine, namespace, policy, role};
 
+/// The reason in the revocation of a fleet.
+pub(super) const REMOVED: &str = "removed from the tenant's file";
+
 /// The origin of certificates to trust.
 #[derive(Debug, Clone)]
 pub(super) enum Source {
@@ -33,15 +36,44 @@ pub(super) enum Source {
 #[derive(Debug, Clone)]
 pub(super) enum Operation {
     CreateNamespace(String),
-    CreateKeyring { path: String, lease: Option<Millis> },
-    SetQuota { scope: String, keys: u64 },
-    SetPolicy { scope: String, text: String },
-    Grant { person: Person, roles: Vec<Role>, scope: String, until: Option<WallTime> },
-    Trust(Source),
+    CreateKeyring {
+        path: String,
+        lease: Option<Millis>,
+    },
+    SetQuota {
+        scope: String,
+        keys: u64,
+    },
+    SetPolicy {
+        scope: String,
+        text: String,
+    },
+    Grant {
+        person: Person,
+        roles: Vec<Role>,
+        scope: String,
+        until: Option<WallTime>,
+    },
+    /// `roots` are the entries of the source that the tenant lacks.
+    Trust {
+        source: Source,
+        kind: EvidenceKind,
+        roots: Vec<Vec<u8>>,
+    },
     TrustIssuer(Issuer),
-    SetFleet { name: String, fleet: Fleet },
-    SetClient { path: String, client: Client },
-    RevokeRole { holder: PrincipalId, role: Role, scope: String },
+    SetFleet {
+        name: String,
+        fleet: Fleet,
+    },
+    SetClient {
+        path: String,
+        client: Client,
+    },
+    RevokeRole {
+        holder: PrincipalId,
+        role: Role,
+        scope: String,
+    },
     Distrust(BlobHash),
     DistrustIssuer(String),
     RevokeFleet(String),
@@ -70,7 +102,7 @@ impl Operation {
             Self::CreateNamespace(path) | Self::CreateKeyring { path, .. } | Self::SetClient { path, .. } => vec![path],
             Self::SetQuota { scope, .. } | Self::SetPolicy { scope, .. } | Self::Grant { scope, .. } => vec![scope],
             Self::SetFleet { fleet, .. } => vec![&fleet.keyring, &fleet.scope],
-            Self::Trust(_)
+            Self::Trust { .. }
             | Self::TrustIssuer(_)
             | Self::RevokeRole { .. }
             | Self::Distrust(_)
@@ -80,7 +112,26 @@ impl Operation {
         }
     }
 
-    /// Plans it on the present state, which includes the earlier steps.
+    /// Returns the path of the keyring in which it registers a client.
+    pub(super) fn keyring_of_client(&self) -> Option<&str> {
+        if let Self::SetClient { path, .. } = self { Some(path.rsplit_once('/')?.0) } else { None }
+    }
+
+    /// Returns the name of the issuer that it trusts.
+    pub(super) fn trusted_issuer(&self) -> Option<&str> {
+        if let Self::TrustIssuer(issuer) = self { Some(&issuer.name) } else { None }
+    }
+
+    /// Returns the name of the issuer whose tokens the fleet or client uses.
+    pub(super) fn needed_issuer(&self) -> Option<&str> {
+        match self {
+            Self::SetFleet { fleet, .. } => Some(&fleet.cloud.rule()?.issuer),
+            Self::SetClient { client, .. } => Some(&client.login.as_ref()?.tokens.issuer),
+            _ => None,
+        }
+    }
+
+    /// Plans it as single statements on the present state, which includes the earlier steps.
     pub(super) fn plan(self, env: &Env) -> Result<Plan<SentReport>, AdminError> {
         let trusted = |outcome: OneOf<ChangeOutcome, _>| match outcome {
             OneOf::Usual(outcome) => outcome.sent,
@@ -96,9 +147,11 @@ impl Operation {
             Self::Grant { person, roles, scope, until } => {
                 role::grant(env, &person, &roles, &scope, until.map(TimeInput::At))
             }
-            Self::Trust(Source::JoinTokens) => evidence::accept_join_tokens(env),
-            Self::Trust(Source::Cloud(_, cloud)) => return Ok(trust::cloud(env, cloud)?.map(trusted)),
-            Self::Trust(Source::File(path)) => return Ok(trust::file(env, &path, None, None)?.map(trusted)),
+            Self::Trust { source: Source::JoinTokens, .. } => evidence::accept_join_tokens(env),
+            Self::Trust { source: Source::Cloud(_, cloud), .. } => return Ok(trust::cloud(env, cloud)?.map(trusted)),
+            Self::Trust { source: Source::File(path), .. } => {
+                return Ok(trust::file(env, &path, None, None)?.map(trusted));
+            }
             Self::TrustIssuer(new) => issuer::propose(env, new),
             Self::SetFleet { name, fleet } => fleet::define(env, &name, &options_of(fleet)?),
             Self::SetClient { path, client } => {
@@ -108,9 +161,7 @@ impl Operation {
             Self::Distrust(hash) => evidence::distrust(env, &evidence::hex(&hash)),
             Self::DistrustIssuer(name) => issuer::distrust(env, &name),
             Self::RevokeFleet(name) => {
-                return Ok(
-                    machine::revoke::fleet(env, &name, "removed from the tenant's file")?.map(|revoked| revoked.sent)
-                );
+                return Ok(machine::revoke::fleet(env, &name, REMOVED)?.map(|revoked| revoked.sent));
             }
             Self::RevokeClient(path) => {
                 parent_and_name(&path).and_then(|(keyring, name)| client::revoke::plan(env, keyring, name, None))
@@ -125,7 +176,9 @@ pub(super) fn claim_options(claims: &BTreeMap<String, String>) -> Vec<String> {
     claims.iter().map(|(name, value)| format!("{name}={value}")).collect()
 }
 
-fn options_of(Fleet { cloud, account, keyring, scope, hourly, term }: Fleet) -> Result<FleetOptions, AdminError> {
+pub(super) fn options_of(
+    Fleet { cloud, account, keyring, scope, hourly, term }: Fleet,
+) -> Result<FleetOptions, AdminError> {
     Ok(FleetOptions {
         account: Some(account.parse().map_err(AdminError::usage)?),
         issuer: cloud.rule().map(|rule| rule.issuer.clone()),

@@ -14,7 +14,7 @@ use toml::Spanned;
 
 use super::format::{self, Class, VERSION};
 use super::operation::{Source, claim_options};
-use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, comparable, in_seconds};
+use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, comparable, contains, in_seconds};
 use crate::client::login::DEFAULT_MAX_AGE;
 use crate::client::{gateways, protocols};
 use crate::error::{AdminError, ErrorKind};
@@ -46,6 +46,8 @@ const FIELDS: [(&str, &str); 10] = [
 /// The setup that a file describes.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
+    /// The path of the part of the tenant that the file describes.
+    pub scope: String,
     /// Its `evidence` is empty, because entries are trusted by their source.
     pub setup: Setup,
     pub sources: Vec<(Source, EvidenceKind, Vec<Vec<u8>>)>,
@@ -82,6 +84,7 @@ impl TenantFile {
             name if name == named => Ok(()),
             name => Err(format!("the selected tenant is {name}; select the file's tenant with --tenant")),
         })?;
+        wanted.scope = self.scope(&mut wanted.setup, present)?;
         self.places(&mut wanted.setup, present)?;
         self.rights(&mut wanted.setup, present)?;
         self.evidence(&mut wanted)?;
@@ -105,6 +108,46 @@ impl TenantFile {
             wanted.setup.clients.insert(path.clone(), client);
         }
         Ok(wanted)
+    }
+
+    /// Returns the file's scope, after checking that all entries are inside it. A scope that is no keyring is a namespace to create.
+    fn scope(&self, setup: &mut Setup, present: &Present) -> Result<String, AdminError> {
+        let file = &self.content;
+        let Some(named) = file.scope.as_ref().filter(|scope| scope.get_ref() != TENANT) else {
+            return Ok(TENANT.to_owned());
+        };
+        let (scope, with_parents) = (named.get_ref(), self.value(named, "scope", |path| with_parents(path))?);
+        if !file.keyrings.contains_key(scope) && !present.setup.keyrings.contains_key(scope) && present.shows(scope) {
+            setup.namespaces.extend(with_parents);
+        }
+        let inside = |path: &str| match contains(scope, path) {
+            true => Ok(()),
+            false => {
+                Err(format!("{} is outside of the file's scope {scope}; move it to another file", printable(path)))
+            }
+        };
+        for path in file.namespaces.iter().filter(|path| !contains(path.get_ref(), scope)) {
+            self.value(path, "namespaces", |path| inside(path))?;
+        }
+        file.keyrings.iter().try_for_each(|(path, entry)| self.value(entry, "keyrings", |_| inside(path)))?;
+        file.quotas.iter().try_for_each(|(path, entry)| self.value(entry, "quotas", |_| inside(path)))?;
+        file.policies.iter().try_for_each(|(path, entry)| self.value(entry, "policies", |_| inside(path)))?;
+        file.clients.iter().try_for_each(|(path, entry)| self.value(entry, "clients", |_| inside(path)))?;
+        file.roles.iter().try_for_each(|entry| self.value(&entry.get_ref().scope, "scope", |path| inside(path)))?;
+        for (name, entry) in &file.fleets {
+            let fleet = entry.get_ref();
+            self.value(&fleet.keyring, "keyring", |path| inside(path))?;
+            fleet.scope.iter().try_for_each(|path| self.value(path, "scope", |path| inside(path)))?;
+            // Fleets have names in the whole tenant, so the present one can belong to another team.
+            let mut known = present.setup.fleets.get(name).into_iter().flatten();
+            known.try_for_each(|known| self.value(entry, "fleets", |_| inside(&known.keyring)))?;
+        }
+        let format::Evidence { join_tokens, clouds, files, keep } = &file.evidence;
+        if *join_tokens || [clouds, files, keep].iter().any(|list| !list.is_empty()) || !file.issuers.is_empty() {
+            let problem = "`evidence` and `issuers` concern the whole tenant; move them to a file without a scope";
+            return Err(self.fault(named, "scope", problem));
+        }
+        Ok(scope.clone())
     }
 
     fn places(&self, setup: &mut Setup, present: &Present) -> Result<(), AdminError> {

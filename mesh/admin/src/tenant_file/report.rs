@@ -2,12 +2,17 @@
 
 use std::fmt::Display;
 
+use keymesh_advisor::effects::Effects;
+use keymesh_mesh::state::TenantState;
 use serde::Serialize;
 
 use super::difference::{Action, Direction, Step};
+use super::proposals::{OtherProposal, ProposalState};
 use crate::report::outcome::{SentReport, SentStatement, StatementStatus};
 use crate::text::Render;
-use crate::text::format::{count, printable};
+use crate::text::format::{count, list_words, printable};
+use crate::text::ids::short;
+use crate::text::names::Names;
 use crate::text::view::View;
 
 /// The state of a step. That of the whole file is the last one in this list that any step has.
@@ -34,6 +39,87 @@ pub struct Applied {
     tenant: String,
     pub state: State,
     steps: Vec<Entry>,
+    #[serde(flatten)]
+    review: Review,
+    /// The proposals in the file's scope that it does not ask for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    other_proposals: Vec<OtherProposal>,
+}
+
+/// What a reviewer needs in addition to the differences. It describes the whole file, also the steps that the signer may not take.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Review {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub effects: Option<Effects>,
+    /// True if the effects are unknown, because the signer's roles hide a part of the tenant.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub effects_hidden: bool,
+    /// The subjects of the steps that the effects do not cover, mostly because their places do not exist yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_in_effects: Vec<String>,
+    /// Set if the steps become one change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approvers: Option<Approvers>,
+    /// True if the role `proposer` would let the signer propose what it may not do.
+    #[serde(skip)]
+    pub could_propose: bool,
+}
+
+/// The admins who decide about a change.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Approvers {
+    required: usize,
+    admins: Vec<String>,
+}
+
+impl Approvers {
+    pub(super) fn of(tenant: &TenantState) -> Self {
+        let active = tenant.admins.keys().filter(|admin| tenant.is_admin(admin));
+        let required = usize::from(tenant.endorsements).min(tenant.admins.len()).max(1);
+        Self { required, admins: Names::of_admins(&tenant.admins).sorted(active) }
+    }
+}
+
+impl Review {
+    fn lines(&self) -> Vec<String> {
+        let mut lines: Vec<String> = self.effects.iter().flat_map(Effects::lines).collect();
+        if self.effects_hidden {
+            lines.push(
+                "your roles do not show which machines lose or gain keys; that needs the role auditor".to_owned(),
+            );
+        }
+        if let [first, others @ ..] = &self.not_in_effects[..] {
+            let others =
+                if others.is_empty() { String::new() } else { format!(" and {}", count(others.len(), "other step")) };
+            lines.push(printable(&format!("note: this check does not cover {first}{others}")));
+        }
+        lines.extend(self.approvers.iter().map(|Approvers { required, admins }| {
+            format!(
+                "the steps take effect together, with the agreement of {required} of these admins: {}",
+                list_words(admins)
+            )
+        }));
+        let title = (!lines.is_empty()).then(|| "effects of the file:".to_owned());
+        title.into_iter().chain(lines.into_iter().map(|line| format!("  {line}"))).collect()
+    }
+}
+
+impl OtherProposal {
+    fn line(&self) -> String {
+        let (id, by, what) = (short(&self.statement), &self.author_name, &self.what);
+        printable(&match self.state {
+            ProposalState::Waits => {
+                format!("note: proposal {id} of {by} also waits, and the file does not ask for it: {what}")
+            }
+            ProposalState::Replaced => {
+                format!("applying the file withdraws your signature under the earlier change {id}: {what}")
+            }
+            ProposalState::Withdrawn => format!("withdrew your signature under the earlier change {id}: {what}"),
+            ProposalState::WithdrawalNotFinal => format!(
+                "WARNING: you withdrew from the earlier change {id}, but it can take effect until the nodes confirm that: {what}"
+            ),
+        })
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -60,6 +146,15 @@ pub(super) fn planned(Step { subject, direction, details, action }: &Step) -> En
 }
 
 impl Entry {
+    pub(super) fn state(&self) -> State {
+        self.state
+    }
+
+    /// Takes over the result of another entry.
+    pub(super) fn like(self, other: &Self) -> Self {
+        Self { state: other.state, reason: other.reason.clone(), sent: other.sent.clone(), ..self }
+    }
+
     pub(super) fn ended(self, state: State, reason: impl Display) -> Self {
         Self { state, reason: Some(reason.to_string()), ..self }
     }
@@ -114,12 +209,23 @@ impl Entry {
 impl Applied {
     pub(super) fn new(tenant: &str, steps: Vec<Entry>) -> Self {
         let state = steps.iter().map(|step| step.state).fold(State::InEffect, State::max);
-        Self { tenant: tenant.to_owned(), state, steps }
+        Self { tenant: tenant.to_owned(), state, steps, review: Review::default(), other_proposals: Vec::new() }
     }
 
-    /// Returns the plan as lines.
+    pub(super) fn with(self, review: Review, other_proposals: Vec<OtherProposal>) -> Self {
+        let of_proposal = |proposal: &OtherProposal| match proposal.state {
+            ProposalState::Waits | ProposalState::Withdrawn => State::InEffect,
+            ProposalState::WithdrawalNotFinal => State::WaitsForNodes,
+            ProposalState::Replaced => State::Differs,
+        };
+        let state = other_proposals.iter().map(of_proposal).fold(self.state, State::max);
+        Self { state, review, other_proposals, ..self }
+    }
+
+    /// Returns the steps, their effects and the other proposals as lines.
     pub fn lines(&self) -> Vec<String> {
-        self.steps.iter().flat_map(Entry::lines).collect()
+        let steps = self.steps.iter().flat_map(Entry::lines);
+        steps.chain(self.review.lines()).chain(self.other_proposals.iter().map(OtherProposal::line)).collect()
     }
 
     /// Returns true if a step is neither finished nor impossible.
@@ -145,7 +251,15 @@ impl Render for Applied {
             }
         });
         if self.steps.iter().any(|step| step.state == State::WaitsForAdmins && step.sent.is_some()) {
-            lines.push("other admins can agree to the proposals with: keymesh approve".to_owned());
+            lines.push("admins can agree with: keymesh approve".to_owned());
+        }
+        if self.review.could_propose
+            && self.steps.iter().any(|step| step.state == State::WaitsForAdmins && step.sent.is_none())
+        {
+            lines.push(
+                "the admins' inbox does not have the steps that your key may not take; it would with the roles proposer and auditor"
+                    .to_owned(),
+            );
         }
         lines.join("\n")
     }

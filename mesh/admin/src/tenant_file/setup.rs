@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_mesh::evidence::is_renewal;
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{
-    Body, ClientOperation, ClientProtocol, CustodyClass, EvidenceKind, FleetCloud, Issuer, LoginRule, NewFleet, Role,
-    Scope,
-};
+use keymesh_wire::body::{Body, CustodyClass, EvidenceKind, EvidenceRoot, FleetCloud, Issuer, NewFleet, Role, Scope};
 use keymesh_wire::ids::{BlobHash, PrincipalId};
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 
+pub(super) use crate::client::declared::Client;
 use crate::client::gateways;
 use crate::error::{AdminError, ErrorKind};
 use crate::session::change_set::BaseState;
@@ -63,15 +63,6 @@ pub(super) struct Fleet {
     pub term: Millis,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Client {
-    pub protocol: ClientProtocol,
-    pub gateways: BTreeSet<PrincipalId>,
-    pub operations: BTreeSet<ClientOperation>,
-    pub hourly: u32,
-    pub login: Option<LoginRule>,
-}
-
 /// A tenant as the signer's roles show it.
 #[derive(Debug)]
 pub(super) struct Present {
@@ -79,6 +70,8 @@ pub(super) struct Present {
     pub setup: Setup,
     /// The scopes that the signer's roles show; `None` if the whole document was read.
     shown: Option<Vec<String>>,
+    /// All scopes by their paths.
+    scopes: BTreeMap<String, Scope>,
 }
 
 impl Present {
@@ -101,7 +94,10 @@ impl Present {
             .whole_document()
             .is_none()
             .then(|| tenant.shown_scopes(me).iter().map(|scope| scope_path(tenant, scope)).collect());
-        Ok(Self { setup: Setup::of(tenant)?, shown, part })
+        let (spaces, rings) = (tenant.namespaces.keys().copied(), tenant.keyrings.keys().copied());
+        let scopes = spaces.map(Scope::Namespace).chain(rings.map(Scope::Keyring)).chain([Scope::Tenant]);
+        let scopes = scopes.map(|scope| (scope_path(tenant, &scope), scope)).collect();
+        Ok(Self { setup: Setup::of(tenant)?, shown, scopes, part })
     }
 
     pub(super) fn tenant(&self) -> &TenantState {
@@ -119,22 +115,38 @@ impl Present {
 
     /// Returns the scope with exactly this path.
     pub(super) fn scope(&self, path: &str) -> Option<Scope> {
-        let tenant = self.tenant();
-        let (spaces, rings) = (tenant.namespaces.keys().copied(), tenant.keyrings.keys().copied());
-        let mut all = spaces.map(Scope::Namespace).chain(rings.map(Scope::Keyring)).chain([Scope::Tenant]);
-        all.find(|scope| scope_path(tenant, scope) == path)
+        self.scopes.get(path).copied()
     }
 
-    /// Returns the valid statements that rights depend on, or none if the signer's roles hide them.
+    /// Returns the valid statements that trust evidence, and the explicit revocations of evidence and clients. A file may bring back
+    /// what a step of a change removed. Returns nothing if the signer's roles hide the statements.
     pub(super) fn decisions(&self) -> impl Iterator<Item = &Body> {
         self.part.whole_document().into_iter().flat_map(|document| {
-            let all = document.graph().entries().iter().map(|entry| &entry.statement);
-            let is_of_interest = |body: &Body| {
-                matches!(body, Body::RevokeClient(_) | Body::DistrustEvidence(_) | Body::TrustEvidence(_))
+            let all = document.graph().frame().iter().map(|index| &document.graph().entries()[*index].statement);
+            let is_of_interest = |one: &&CheckedStatement| match one.body() {
+                Some(Body::RevokeClient(_) | Body::DistrustEvidence(_)) => !one.is_step(),
+                body => matches!(body, Some(Body::TrustEvidence(_))),
             };
-            all.filter(move |one| one.body().is_some_and(is_of_interest) && !document.is_invalid(&one.id()))
-                .filter_map(|one| one.body())
+            all.filter(is_of_interest).filter(|one| !document.is_invalid(&one.id())).filter_map(CheckedStatement::body)
         })
+    }
+
+    /// Returns the trusted entries that are this one or renew it: a certificate of the same signer, or the issuer with its name.
+    pub(super) fn with_renewals(&self, hash: &BlobHash) -> Vec<BlobHash> {
+        let old = self.decisions().find_map(|body| match body {
+            Body::TrustEvidence(root) if BlobHash::of(&root.certificate) == *hash => Some(root),
+            _ => None,
+        });
+        let renews = |old: &EvidenceRoot, (kind, new): &(EvidenceKind, Vec<u8>)| match Issuer::from_trusted(*kind, new)
+        {
+            Some(issuer) => Issuer::from_trusted(old.kind, &old.certificate).is_some_and(|old| old.name == issuer.name),
+            None => old.kind == *kind && is_renewal(*kind, &old.certificate, new),
+        };
+        let trusted = self.tenant().evidence_roots.iter();
+        trusted
+            .filter(|(other, new)| *other == hash || old.is_some_and(|old| renews(old, new)))
+            .map(|(hash, _)| *hash)
+            .collect()
     }
 }
 

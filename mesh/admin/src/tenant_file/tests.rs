@@ -8,8 +8,10 @@ use keymesh_wire::body::{
 use keymesh_wire::ids::{BlobHash, StatementId};
 use serde_json::Value;
 
-use super::difference::Direction;
+use super::difference::{Action, Direction, Step};
+use super::setup::Present;
 use super::*;
+use crate::error::ErrorKind;
 use crate::fleet::test_fleet::issuer;
 use crate::machine::permits::FOR_OWNERS;
 use crate::report::outcome::{SentStatement, StatementStatus};
@@ -43,15 +45,19 @@ fn present(tenant: &TestDocument) -> Present {
         .expect("unique")
 }
 
-/// Returns the subject and the state of each step.
-fn steps(tenant: &TestDocument, text: &str, extras: Extras) -> Result<Vec<String>, AdminError> {
+fn difference(tenant: &TestDocument, text: &str, extras: Extras) -> Result<Difference, AdminError> {
     let env = Env::in_memory(System::shared(), Context::default(), Options::default(), Arc::new(key_of("ann")));
-    let (folder, mut present) = (tempfile::tempdir().expect("a folder"), present(tenant));
+    let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("tenant.toml");
     std::fs::write(&path, text).expect("written");
-    let wanted = read::file(&path)?.for_tenant(&env, &mut present)?;
-    let steps = difference::between(&wanted, &present, extras, env.now());
-    let json = serde_json::to_value(Difference { tenant: "acme".into(), steps }.describe()).expect("JSON");
+    let file = read::file(&path)?;
+    let comparison = Comparison::of(&env, &file, present(tenant), extras)?;
+    Difference::of(&env, file, extras, comparison)
+}
+
+/// Returns the subject and the state of each step.
+fn steps(tenant: &TestDocument, text: &str, extras: Extras) -> Result<Vec<String>, AdminError> {
+    let json = serde_json::to_value(difference(tenant, text, extras)?.describe()).expect("JSON");
     let line = |step: &Value| format!("{}: {}", step["subject"], step["state"]).replace('"', "");
     Ok(json["steps"].as_array().expect("steps").iter().map(line).collect())
 }
@@ -122,6 +128,54 @@ fn a_file_gives_nothing_back_that_was_taken_away() {
         let found = steps(&tenant, &text, Extras::Prune).expect("valid");
         assert_eq!(found.iter().filter(|step| step.ends_with("blocked")).count(), 3, "{found:?}");
     }
+}
+
+#[test]
+fn a_file_with_a_scope_prunes_only_there_and_may_describe_nothing_else() {
+    let (tenant, ..) = furnished();
+    let other_team = format!("{START}scope = \"shop\"\n");
+    assert_eq!(steps(&tenant, &other_team, Extras::Prune).expect("valid"), ["namespace shop: differs"]);
+    let own = steps(&tenant, &format!("{START}scope = \"dev\"\n"), Extras::Prune).expect("valid");
+    assert_eq!(own, ["policy of dev/disks: differs", "role launcher of eve in dev/disks: differs"]);
+    for (entry, place) in
+        [("[quotas]\n\"dev/disks\" = 5", "line 5, quotas"), ("[evidence]\njoin_tokens = true", "line 3, scope")]
+    {
+        let error = steps(&tenant, &format!("{other_team}{entry}"), Extras::Keep).expect_err(entry);
+        assert!(error.kind == ErrorKind::Content && error.message.contains(place), "{error}");
+    }
+}
+
+#[test]
+fn the_permit_for_owners_can_be_narrowed_without_pruning() {
+    let (tenant, _, file) = furnished();
+    let narrower = file.replace("context.owns", "context.owns && context.provider == \"aws\"");
+    assert_eq!(steps(&tenant, &narrower, Extras::Keep).expect("valid"), ["policy of dev/disks: differs"]);
+}
+
+#[test]
+fn pruning_keeps_the_issuer_that_a_fleet_of_the_file_uses() {
+    let (tenant, ..) = furnished();
+    let fleet = "[fleets.web]\naccount = 'aws:123456789012'\nkeyring = 'dev/disks'\nissuer = 'ci'\n\
+                 claims = { sub = 'arn:aws:iam::123456789012:role/web' }";
+    let found = steps(&tenant, &format!("{START}{fleet}"), Extras::Prune).expect("valid");
+    assert!(found.contains(&"issuer ci: kept".to_owned()), "{found:?}");
+}
+
+#[test]
+fn a_kept_issuer_stays_valid_after_its_keys_are_replaced() {
+    let (mut tenant, _) = tenant();
+    let (old, mut new) = (issuer("ci"), issuer("other"));
+    new.name.clone_from(&old.name);
+    [&old, &new].into_iter().for_each(|issuer| decide(&mut tenant, &Body::TrustEvidence(issuer.to_trusted())));
+    let file = format!("{START}[evidence]\nkeep = ['{}']", crate::evidence::hex(&old.fingerprint()));
+    assert_eq!(steps(&tenant, &file, Extras::Prune).expect("valid"), [""; 0]);
+}
+
+#[test]
+fn removals_are_one_change_with_the_rest_unless_the_file_only_revokes() {
+    let (tenant, ..) = furnished();
+    let is_one_change = |text: &str| difference(&tenant, text, Extras::Prune).expect("valid").is_one_change;
+    assert!(!is_one_change(START) && is_one_change(&format!("{START}[quotas]\ndev = 5")));
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub enum State {
     Waits,
     /// It was in force until another policy replaced it.
     Replaced,
-    /// Another policy came into force before this one had enough endorsements.
+    /// Another policy came into force before this one had enough endorsements, or its change was closed.
     Overtaken,
     /// Its author had no right to set it.
     Void,
@@ -96,10 +96,17 @@ pub fn history(document: &Document, only: Option<Scope>) -> Vec<Version> {
             Some(_) => State::InForce,
             None if !authority.is_valid(*index) => State::Void,
             None if authority.is_effective(*index) => State::Replaced,
-            None if effective.iter().any(|other| graph.precedes(*index, *other)) => State::Overtaken,
+            None if authority.is_closed(*index) || effective.iter().any(|other| graph.precedes(*index, *other)) => {
+                State::Overtaken
+            }
             None => State::Waits,
         };
-        let mut endorsements = agreed.get(&statement.id()).cloned().unwrap_or_default();
+        let mut endorsements = {
+            // The signatures of a step are under the proposal of its change and the equal ones.
+            let signatures = authority.signatures_of_step(*index).into_iter().map(|one| &entries[one].statement);
+            let of_change = signatures.map(|one| Endorsement { who: one.author(), time: one.time() });
+            agreed.get(&statement.id()).into_iter().flatten().cloned().chain(of_change).collect::<Vec<_>>()
+        };
         endorsements.retain(|endorsement| endorsement.who != statement.author());
         endorsements.sort_by_key(|endorsement| endorsement.time);
         Version {

@@ -19,20 +19,18 @@ use keymesh_mesh::policy::{Policy, locate};
 use keymesh_mesh::state::tenant::{Lookup, TenantState};
 use keymesh_mesh::view::TenantView;
 use keymesh_wire::body::{Role, Scope, launcher_of_fleet};
-use keymesh_wire::ids::{KeyId, KeyringId, NamespaceId, PrincipalId};
+use keymesh_wire::ids::{KeyId, NamespaceId, PrincipalId};
 use keymesh_wire::spelling::nearest;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::draft::{Draft, with_drafts};
 use super::reading::Reading;
-use crate::outlook::{ApprovalLogs, outlook_for_client};
+use crate::access_changes::{AccessChange, AccessChanges};
+use crate::outlook::ApprovalLogs;
 
 pub use confidential::unmeasured;
 pub use samples::{attestable, completed, facts as other_facts};
-
-/// Maximum number of pairs of an instance and a key that are tried, which takes a second or two.
-const MAX_PAIRS: usize = 50_000;
 
 /// The effects of a policy at a scope, and its likely mistakes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -199,13 +197,28 @@ pub fn review(
     now: WallTime,
     logs: &ApprovalLogs,
 ) -> Review {
-    let known = KnownNames::of(tenant.tenant());
+    let findings = findings(tenant, &KnownNames::of(tenant.tenant()), scope, text, policy);
+    let after = with_drafts(tenant, &[Draft { scope, text: text.to_owned(), policy: policy.clone() }]);
+    let AccessChanges { loses, gains, loses_without_receipt, tried, complete } =
+        AccessChanges::between(tenant, &after, &BTreeSet::from([scope]), now, logs);
+    let [loses, gains, loses_without_receipt] = [loses, gains, loses_without_receipt].map(by_instance);
+    Review { findings, loses, gains, loses_without_receipt, tried, complete }
+}
+
+/// Returns the likely mistakes in the policy of a scope, in the order of its text.
+pub(crate) fn findings(
+    tenant: &Arc<TenantView>,
+    known: &KnownNames<'_>,
+    scope: Scope,
+    text: &str,
+    policy: &Policy,
+) -> Vec<Finding> {
     let targets = samples::targets(tenant, scope);
     let mut findings = unmeasured(text, policy);
     for (id, reading) in policy.policies().filter_map(|rule| Some((rule.id(), Reading::of(rule)?))) {
         let Some((_, label)) = policy.rule(id) else { continue };
         let rule = Rule::new(label, text, &reading);
-        let of_values = reading.values.iter().filter_map(|(attribute, value)| rule.value(&known, attribute, value));
+        let of_values = reading.values.iter().filter_map(|(attribute, value)| rule.value(known, attribute, value));
         let of_patterns = reading.patterns.iter().filter_map(|(attribute, pattern)| rule.pattern(attribute, pattern));
         let found: Vec<Finding> = of_values.chain(of_patterns).collect();
         let explained = found.iter().any(Finding::explains_why_nothing_matches);
@@ -219,8 +232,7 @@ pub fn review(
     }
     findings.sort_by_key(Finding::line);
     findings.dedup();
-    let draft = Draft { scope, text: text.to_owned(), policy: policy.clone() };
-    Review { findings, ..changes(tenant, draft, now, logs) }
+    findings
 }
 
 /// A rule and its position in the text.
@@ -271,91 +283,24 @@ impl<'a> Rule<'a> {
     }
 }
 
-/// Returns a review without findings: the instances that would lose or gain keys if `draft` replaced the policy of its
-/// scope.
-fn changes(before: &Arc<TenantView>, draft: Draft, now: WallTime, logs: &ApprovalLogs) -> Review {
-    let scope = draft.scope;
-    let after = with_drafts(before, &[draft]);
-
-    let tenant = before.tenant();
-    let mut keys = interleaved_keys(tenant, scope);
-    let (agents, all) = (before.agents.len(), keys.len());
-    let untried: BTreeSet<KeyId> = keys.drain((MAX_PAIRS / agents.max(1)).max(1).min(all)..).collect();
-    // The keys that a machine owns resemble no others, so they are always tried.
-    let mut owned: BTreeMap<&str, Vec<KeyId>> = BTreeMap::new();
-    for (key, owner) in tenant.owned_keys().filter(|(key, _)| untried.contains(key)) {
-        owned.entry(&owner.instance).or_default().push(key);
-    }
-    let mut tried = 0;
-    let clients = clients_by_gateway(tenant);
-
-    let (mut loses, mut gains, mut loses_without_receipt) = (Vec::new(), Vec::new(), Vec::new());
-    for (agent, bound) in before.agents.iter().take(MAX_PAIRS) {
-        let (mut lost, mut gained, mut lost_without) = (Vec::new(), Vec::new(), Vec::new());
-        let instance = bound.values().next().map(|bound| bound.claim.facts.instance.clone()).unwrap_or_default();
-        for key in keys.iter().chain(owned.get(instance.as_str()).into_iter().flatten()) {
-            tried += 1;
-            // A gateway also asks for its clients, and policies can distinguish these.
-            let served = tenant.keys.get(key).and_then(|key| clients.get(&(*agent, key.keyring)));
-            let served = served.into_iter().flatten().map(|client| Some(*client));
-            for client in [None].into_iter().chain(served) {
-                let [before, after] =
-                    [before, &after].map(|view| outlook_for_client(view, *agent, client, *key, now, logs));
-                match (before.refused, after.refused) {
-                    (None, Some(_)) => lost.push(*key),
-                    (Some(_), None) => gained.push(*key),
-                    (None, None) if before.without_receipt.is_none() && after.without_receipt.is_some() => {
-                        lost_without.push(*key);
-                    }
-                    (None, None) | (Some(_), Some(_)) => {}
-                }
-            }
-        }
-        [&mut lost, &mut gained, &mut lost_without].into_iter().for_each(Vec::dedup);
-        let access = |keys| Access { instance: instance.clone(), agent: *agent, keys };
-        loses.extend((!lost.is_empty()).then(|| access(lost)));
-        gains.extend((!gained.is_empty()).then(|| access(gained)));
-        loses_without_receipt.extend((!lost_without.is_empty()).then(|| access(lost_without)));
-    }
-    let complete = untried.is_empty() && agents <= MAX_PAIRS;
-    Review { findings: Vec::new(), loses, gains, loses_without_receipt, tried, complete }
-}
-
-/// Returns the keys in a scope: the first one of every keyring, then the second of each, and so on. So the keys at the
-/// end of the list, which may not be tried, resemble the others.
-fn interleaved_keys(tenant: &TenantState, scope: Scope) -> Vec<KeyId> {
-    let is_here = |ring: &KeyringId| tenant.covers(&scope, &Scope::Keyring(*ring));
-    let here: BTreeSet<KeyringId> = tenant.keyrings.keys().copied().filter(is_here).collect();
-    let mut seen: BTreeMap<KeyringId, usize> = BTreeMap::new();
-    let mut keys: Vec<(usize, KeyId)> = Vec::new();
-    for (id, key) in tenant.keys.iter().filter(|(_, key)| here.contains(&key.keyring)) {
-        let place = seen.entry(key.keyring).or_default();
-        keys.push((*place, *id));
-        *place += 1;
-    }
-    keys.sort_unstable();
-    keys.into_iter().map(|(_, id)| id).collect()
-}
-
-/// Returns the names of the clients for which each gateway asks, by keyring.
-fn clients_by_gateway(tenant: &TenantState) -> BTreeMap<(PrincipalId, KeyringId), Vec<&str>> {
-    let mut clients: BTreeMap<(PrincipalId, KeyringId), Vec<&str>> = BTreeMap::new();
-    for client in tenant.clients.values().flat_map(BTreeMap::values) {
-        for gateway in &client.new.gateways {
-            clients.entry((*gateway, client.new.keyring)).or_default().push(&client.new.name);
-        }
-    }
-    clients
+/// Joins what a gateway gains or loses for itself and for its clients.
+fn by_instance(all: Vec<AccessChange>) -> Vec<Access> {
+    let join = |of_agent: &[AccessChange]| {
+        let mut seen = BTreeSet::new();
+        let keys = of_agent.iter().flat_map(|one| &one.keys).copied().filter(|key| seen.insert(*key)).collect();
+        Access { instance: of_agent[0].instance.clone(), agent: of_agent[0].agent, keys }
+    };
+    all.chunk_by(|one, next| one.agent == next.agent).map(join).collect()
 }
 
 /// Names and values that exist in a tenant, by the attribute or the kind of object under which rules refer to them.
-struct KnownNames<'a> {
+pub(crate) struct KnownNames<'a> {
     tenant: &'a TenantState,
     names: BTreeMap<&'static str, BTreeSet<String>>,
 }
 
 impl<'a> KnownNames<'a> {
-    fn of(tenant: &'a TenantState) -> Self {
+    pub(crate) fn of(tenant: &'a TenantState) -> Self {
         let mut known: BTreeMap<&'static str, BTreeSet<String>> = BTreeMap::new();
         let mut add = |attribute, value: String| known.entry(attribute).or_default().insert(value);
         for placed in tenant.nodes.values() {

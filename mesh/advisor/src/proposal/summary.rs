@@ -17,6 +17,9 @@ use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short, shorten_ids};
 
+/// The number of steps that the summary of a change names.
+const NAMED_STEPS: usize = 6;
+
 /// Summarises what a proposal would do in one line. For the full content, see [`details`](super::details).
 pub fn describe(document: &Document, id: &StatementId, names: &Names) -> String {
     let Some(body) = document.graph().get(id).and_then(|statement| statement.body()) else {
@@ -95,6 +98,19 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             let roles: Vec<String> = new.roles.iter().map(ToString::to_string).collect();
             let end = new.until.map(|until| format!(" until {}", moment(until))).unwrap_or_default();
             format!("make {} ({}) {} in {}{end}", new.name, new.principal, list_words(&roles), scope(&new.scope))
+        }
+        Body::Step(step) => describe_body(&step.body, tenant, document, names),
+        Body::ProposeChange(change) => {
+            let previous = |step: &&CheckedStatement| match step.signed_body() {
+                Some(Body::Step(step)) => document?.graph().get(&step.follows),
+                _ => None,
+            };
+            let chain =
+                std::iter::successors(document.and_then(|document| document.graph().get(&change.follows)), previous);
+            let mut steps: Vec<&Body> =
+                chain.take_while(|one| one.is_step()).filter_map(CheckedStatement::body).collect();
+            steps.reverse();
+            of_change(&steps, |step| in_words(step, tenant, document, names))
         }
         Body::Withdraw(target) => format!("withdraw {}", short(target)),
         Body::ForgetInstances(Forgetting::Instances(instances)) => {
@@ -281,6 +297,21 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         | Body::ServeHardware(_)
         | Body::CopyGeneration(_)
         | Body::SetAttributes(_) => body.kind().to_owned(),
+    }
+}
+
+/// Summarises a change by its first steps. The many certificates of a cloud would hide the others, so they are only counted.
+fn of_change(steps: &[&Body], words: impl Fn(&Body) -> String) -> String {
+    let is_certificate = |step: &&Body| matches!(step, Body::TrustEvidence(root) if !matches!(root.kind, EvidenceKind::JoinToken | EvidenceKind::OidcToken));
+    let (certificates, others): (Vec<&Body>, Vec<&Body>) = steps.iter().copied().partition(is_certificate);
+    let mut clauses: Vec<String> = others.iter().take(NAMED_STEPS).map(|step| words(step)).collect();
+    clauses.extend((!certificates.is_empty()).then(|| format!("trust {}", count(certificates.len(), "certificate"))));
+    let more = others.len().saturating_sub(NAMED_STEPS);
+    clauses.extend((more > 0).then(|| format!("take {}", count(more, "further step"))));
+    match &clauses[..] {
+        [] => "apply a change".to_owned(),
+        [only] => only.clone(),
+        [first @ .., last] => format!("{}; and {last}", first.join("; ")),
     }
 }
 

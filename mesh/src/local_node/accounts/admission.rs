@@ -42,7 +42,7 @@ fn cost(statement: &CheckedStatement, ciphertext: usize) -> Used {
     let large = Usage { statements: 0, bytes: if ciphertext > SMALL_CIPHERTEXT { ciphertext } else { 0 } };
     let mut cost = Used::default();
     cost[Limit::Daily] = Usage { statements: 1, bytes: statement.bytes().len() + ciphertext };
-    match statement.body() {
+    match statement.signed_body() {
         Some(
             Body::CreateKey(_)
             | Body::AddVersion(_)
@@ -82,7 +82,7 @@ impl LocalNode {
     ) -> Result<Request, WireError> {
         let (mut request, mut counted) = (self.request(now), BTreeSet::new());
         for statement in statements {
-            let (document, body) = (statement.document(), statement.body());
+            let (document, body) = (statement.document(), statement.signed_body());
             let graph = self.document_store.document(&document).map(Document::graph);
             if document == self.config.mesh.into() || graph.is_some_and(|graph| graph.contains(&statement.id())) {
                 continue;

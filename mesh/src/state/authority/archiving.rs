@@ -82,7 +82,8 @@ impl<'g> Authority<'g> {
         let last = self.blocks.last().map(|last| last.proposal);
         let finals = self.graph.residents().filter(|(index, _)| self.blocks.is_final(*index));
         let needless = finals.filter(|(index, entry)| {
-            Some(entry.statement.id()) != last && entry.statement.body().is_some_and(|body| is_needless(*index, body))
+            Some(entry.statement.id()) != last
+                && entry.statement.signed_body().is_some_and(|body| is_needless(*index, body))
         });
         needless.map(|(index, _)| index).collect()
     }

@@ -33,6 +33,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::WallTime;
 
+use super::changes::withdrawn_change;
 use super::levels::FIRST_LEVEL;
 use super::remembered_chain::RememberedChain;
 use super::restores::Restores;
@@ -44,6 +45,7 @@ use crate::state::epochs::EpochLog;
 use crate::state::graph::{Graph, Index};
 use crate::state::tenant::Root;
 use chain::Chain;
+pub(super) use effect::FRESH;
 use outcomes::{Outcome, Outcomes};
 use votes::Votes;
 
@@ -83,7 +85,7 @@ pub struct Blocks {
     settling: Option<u32>,
     pub(super) outcomes: Outcomes,
     /// Final proposals that can still take effect.
-    waiting: BTreeSet<Index>,
+    pub(super) waiting: BTreeSet<Index>,
     /// The committees that agree on the next block.
     voters: Vec<CommitteeSpec>,
     /// The committees that also can, because all members of a committee were declared lost.
@@ -96,7 +98,8 @@ pub struct Blocks {
     joined_level: BTreeMap<NodeId, Level>,
     /// The members and voters of the mesh.
     rosters: Rosters,
-    /// Restrictions in no block. They are made final soon, so that nobody can undo them by a denial of their author.
+    /// Restrictions in no block. They are made final soon, so that no denial of their author can undo them. So are withdrawals
+    /// from changes, because a block counts only final ones.
     urgent: BTreeSet<Index>,
     /// The admins after the last block. The value is true for suspended ones.
     admins: BTreeMap<PrincipalId, bool>,
@@ -193,6 +196,11 @@ impl Blocks {
     /// Returns the admins after the last block who are not suspended.
     pub(super) fn active_admins(&self) -> impl Iterator<Item = PrincipalId> {
         self.admins.iter().filter(|(_, is_suspended)| !**is_suspended).map(|(admin, _)| *admin)
+    }
+
+    /// Returns true if `who` was an admin after the last block, and not suspended.
+    pub(super) fn is_active_admin(&self, who: &PrincipalId) -> bool {
+        self.admins.get(who) == Some(&false)
     }
 
     /// Returns the number of statements in no block, except those about blocks.
@@ -313,7 +321,7 @@ impl Blocks {
     pub(super) fn record(&mut self, graph: &Graph, new: Range<Index>) {
         for index in new {
             let statement = &graph.entries()[index].statement;
-            if statement.body().is_some_and(Body::restricts) {
+            if statement.signed_body().is_some_and(Body::restricts) || withdrawn_change(graph, index).is_some() {
                 self.urgent.insert(index);
             }
             match statement.body() {
@@ -393,11 +401,12 @@ impl Authority<'_> {
         self.blocks.chain.finals().missing(self.graph.len())
     }
 
-    /// Returns those of the first `until` statements whose results can still change: statements in no block, and
-    /// pending proposals.
+    /// Returns those of the first `until` statements whose results can still change: statements in no block, pending
+    /// proposals, and their steps.
     pub(super) fn unsettled(&self, until: Index) -> Vec<Index> {
         let open = self.blocks.chain.finals().missing(until);
-        open.into_iter().chain(self.blocks.waiting.iter().copied()).collect()
+        let steps = self.index.changes.current().filter(|index| self.blocks.is_final(*index));
+        open.into_iter().chain(self.blocks.waiting.iter().copied()).chain(steps).collect()
     }
 
     /// Returns the tenant's roots according to all statements that count now.

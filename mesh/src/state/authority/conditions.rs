@@ -48,6 +48,7 @@ impl Authority<'_> {
                     || self.endorsements_at(at) <= 1
                     || self.admins(at).nth(1).is_none()
             }
+            Condition::Linked => matches!(at, Viewpoint::Before(index) if self.is_linked(index)),
             Condition::WithoutRights(who) => !self.is_any_admin(&who, at) && !self.has_any_right(&who, at),
         }
     }

@@ -46,7 +46,7 @@ impl Authority<'_> {
 
     /// Applies the valid revocations of roles among the `open` statements to those outside their ancestors.
     pub(super) fn enforce_revocations(&mut self, open: &[Index]) {
-        let revocation = |index: &Index| match self.graph.entries()[*index].statement.body()? {
+        let revocation = |index: &Index| match self.graph.entries()[*index].statement.signed_body()? {
             Body::RevokeGrant(gone) if self.valid[*index] => Some((*index, (gone.principal, gone.role, gone.scope))),
             _ => None,
         };
@@ -82,8 +82,11 @@ impl Authority<'_> {
         all.filter(|given| self.is_of_denied_admin(given, Viewpoint::End)).collect()
     }
 
-    /// Returns true if the author of a pending proposal lost the right to it, so that others cannot complete it.
+    /// Returns true if others cannot complete a pending proposal, because its author lost the right to it, or its change is closed.
     pub(in crate::state) fn is_abandoned(&self, proposal: Index) -> bool {
+        if self.is_part_of_change(proposal) {
+            return self.is_closed(proposal);
+        }
         let statement = &self.graph.entries()[proposal].statement;
         let Some(body) = statement.body().filter(|_| self.has(Rule::DENIALS_END_ALL_RIGHTS)) else { return false };
         match self.is_up_to_its_author(proposal, body) {

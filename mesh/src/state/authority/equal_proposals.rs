@@ -6,11 +6,12 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 
+use super::changes::OpenChanges;
 use super::kinds::content_hash;
 use super::{Authority, AuthorityState, Rule, Viewpoint};
 use crate::archive::record;
@@ -91,15 +92,16 @@ impl EqualProposals {
 /// A group, and the statement before which it is asked about, if any.
 type Question = (Index, Option<Index>);
 
-/// The results of an evaluation, with the supporters of groups that follow from them.
+/// The results of an evaluation, with the supporters of groups and the open changes that follow from them.
 pub(super) struct Held<'g> {
     state: Cow<'g, AuthorityState>,
     supporters: Mutex<BTreeMap<Question, BTreeSet<PrincipalId>>>,
+    pub(super) open_changes: OnceLock<OpenChanges>,
 }
 
 impl<'g> Held<'g> {
     pub(super) fn new(state: Cow<'g, AuthorityState>) -> Self {
-        Self { state, supporters: Mutex::default() }
+        Self { state, supporters: Mutex::default(), open_changes: OnceLock::new() }
     }
 
     /// Returns the results for a change, and forgets what followed from them.
@@ -108,6 +110,7 @@ impl<'g> Held<'g> {
         if !supporters.is_empty() {
             supporters.clear();
         }
+        self.open_changes.take();
         self.state.to_mut()
     }
 

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_wire::body::{Body, Role, Scope, keyring_id};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{BlobHash, KeyringId, NamespaceId, NodeId, PrincipalId, RootId};
-use keymesh_wire::kinds::{EndorsementRule, Object, TakesEffect};
+use keymesh_wire::kinds::{EndorsementRule, Object, Signer, TakesEffect};
 use keymesh_wire::suite::Level;
 use sha2::{Digest, Sha256};
 
+use super::changes::ChangeIndex;
 use super::equal_proposals::EqualProposals;
 use super::role_assignment::{RoleAssignment, What};
 use super::series::{History, Series};
@@ -42,7 +43,7 @@ pub(super) struct Kinds {
     pub(super) roles: Vec<RoleAssignment>,
     /// Assignments and revocations of roles.
     pub(super) role_histories: BTreeMap<What, History>,
-    /// Assignments of roles, by author.
+    /// Assignments of roles, by author. A step is a decision of the admins, so it is not listed.
     pub(super) assigned_by: BTreeMap<PrincipalId, Series>,
     /// The places in `roles` of launchers, by name.
     pub(super) launchers: BTreeMap<String, Vec<usize>>,
@@ -78,6 +79,7 @@ pub(super) struct Kinds {
     /// Proposals that the rules of a higher level apply.
     pub(super) adopt_level: Vec<(Index, Level)>,
     pub(super) equal: EqualProposals,
+    pub(super) changes: ChangeIndex,
 }
 
 record!(Kinds {
@@ -116,6 +118,7 @@ record!(Kinds {
     adopt_level,
     accept_provider,
     equal,
+    changes,
 });
 
 impl Kinds {
@@ -128,7 +131,11 @@ impl Kinds {
         }
         let Some(column) = graph.pivotal_column(index) else { return };
         self.by_column.push(narrow(index));
-        if body.endorsement_rule() != EndorsementRule::Single {
+        self.changes.add(graph, index);
+        if body.endorsement_rule() != EndorsementRule::Single
+            && body.rights().signer != Signer::Proposer
+            && !statement.is_step()
+        {
             self.equal.add(graph, index, body, &self.endorse);
         }
         match statement.body() {
@@ -142,7 +149,9 @@ impl Kinds {
             Some(Body::PlaceNode(new)) => self.placements.entry(new.node).or_default().given.insert(column),
             Some(Body::DisplaceNode(node)) => self.placements.entry(*node).or_default().taken.insert(column),
             Some(body @ (Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_))) => {
-                self.assigned_by.entry(statement.author()).or_default().insert(column);
+                if !statement.is_step() {
+                    self.assigned_by.entry(statement.author()).or_default().insert(column);
+                }
                 RoleAssignment::by(index, body).into_iter().for_each(|given| self.add_role(graph, given));
             }
             Some(Body::RevokeGrant(gone)) => {
@@ -217,7 +226,7 @@ impl Kinds {
             Some(Body::Endorse(target)) => graph.index(target).unwrap_or(index),
             _ => index,
         };
-        if statement(proposal).body().is_some_and(waits) {
+        if statement(proposal).signed_body().is_some_and(waits) {
             return;
         }
         if required <= 1 {

@@ -127,6 +127,8 @@ impl Rule {
     pub const HOLDERS_SHOW_CARDS: Self = Self(Level(6));
     /// Signatures under the removal of an admin name a count of the additions, so that clients notice missing ones.
     pub const REMOVALS_COUNT_ADDITIONS: Self = Self(Level(6));
+    /// Admins endorse the steps of a change as one, and one block applies them.
+    pub const CHANGES_APPLY_TOGETHER: Self = Self(Level(6));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 

@@ -34,6 +34,7 @@
 //! | Which blocks does a node follow after a start or a restore? | `remembered_chain`, `restores` |
 //! | How do agents learn the members of the mesh? | `rosters` |
 //! | Which root replaced which? | `succession` |
+//! | When do the steps of a change take effect together? | `changes` |
 //!
 //! # Blocks
 //!
@@ -54,6 +55,7 @@
 mod active_denial;
 mod archiving;
 mod blocks;
+mod changes;
 mod conditions;
 mod delegations;
 mod denials;
@@ -236,7 +238,7 @@ impl<'g> Authority<'g> {
             changed.extend(authority.differing(&known, &before));
         }
         let is_about_rights =
-            |index: &Index| !graph.entries()[*index].statement.body().is_some_and(Body::is_about_one_object);
+            |index: &Index| !graph.entries()[*index].statement.signed_body().is_some_and(Body::is_about_one_object);
         let may_be_awaited = || authority.blocks.may_be_awaited() || changed.iter().any(is_about_rights);
         if !authority.blocks.is_empty() && (has_new_block || may_be_awaited()) {
             authority.update_awaited();
@@ -272,9 +274,9 @@ impl<'g> Authority<'g> {
     }
 
     fn decides_over_others(&self, index: Index) -> bool {
-        match self.graph.entries()[index].statement.body() {
+        match self.graph.entries()[index].statement.signed_body() {
             Some(Body::Endorse(target)) => {
-                self.graph.get(target).and_then(CheckedStatement::body).is_some_and(decides_over_others)
+                self.graph.get(target).and_then(CheckedStatement::signed_body).is_some_and(decides_over_others)
             }
             body => body.is_some_and(decides_over_others),
         }
@@ -394,7 +396,7 @@ impl<'g> Authority<'g> {
         for index in which.iter().copied() {
             let graph = self.graph;
             let statement = &graph.entries()[index].statement;
-            let Some(body) = statement.body().filter(|_| !self.settled[index]) else { continue };
+            let Some(body) = statement.signed_body().filter(|_| !self.settled[index]) else { continue };
             let (at, mut required) = (Viewpoint::Before(index), 1);
             if body.endorsement_rule() != EndorsementRule::Single {
                 if !self.is_up_to_its_author(index, body) && !self.is_founders_choice(statement, body) {
@@ -557,6 +559,9 @@ impl<'g> Authority<'g> {
     }
 
     fn support_at(&self, index: Index, at: Viewpoint<'_>) -> EndorsementStatus {
+        if self.is_part_of_change(index) {
+            return self.support_of_change(index);
+        }
         self.present_support(index, at).unwrap_or_else(|| EndorsementStatus {
             persons: self.supporters(index, at, |_| true),
             required: self.required_for(index).unwrap_or(1),

@@ -304,7 +304,7 @@ impl Authority<'_> {
             })
     }
 
-    /// Returns true if a restore ended the approval in this statement, because its author had not seen the restore.
+    /// Returns true if a restore ended the approval or the change in this statement, because its author had not seen the restore.
     pub(in crate::state) fn ends_with_restore(&self, approval: Index) -> bool {
         let last = self.blocks.restores.last().filter(|_| self.blocks.restores.may_lack_denials);
         last.is_some_and(|last| !self.has_seen(last, approval))

@@ -133,7 +133,7 @@ impl Authority<'_> {
 
     /// Returns true if a statement about a key that is not in the graph would be valid there, at least as a late one.
     pub(in crate::state) fn would_be_valid(&self, statement: &CheckedStatement, past: &PivotalAncestors) -> bool {
-        let (Some(body), at) = (statement.body(), Viewpoint::New(past, statement.time())) else { return false };
+        let (Some(body), at) = (statement.signed_body(), Viewpoint::New(past, statement.time())) else { return false };
         (!self.is_voided(statement, at) && self.entitled(statement, body, at)) || self.is_late_work(statement, body, at)
     }
 
@@ -155,6 +155,7 @@ impl Authority<'_> {
             Signer::Approver(keyring) => self.may_approve_in(who, &keyring, at),
             Signer::Endorser(proposal) => index.is_some_and(|index| self.may_endorse(who, &proposal, index)),
             Signer::Withdrawer(signature) => index.is_some_and(|index| self.may_withdraw(who, &signature, index)),
+            Signer::Proposer => self.may_propose(who, at),
             Signer::Node => self.is_placed(who, at),
             Signer::Lessee => self.placement(who, at).is_some_and(|placement| placement.lessee),
             // A vote for a key stays as a late one if its author had a seat earlier.
@@ -174,7 +175,8 @@ impl Authority<'_> {
         let at = Viewpoint::Before(index);
         let Some(proposal) = self.graph.index(proposal) else { return false };
         let Some(body) = self.graph.entries()[proposal].statement.body() else { return false };
-        if body.endorsement_rule() == EndorsementRule::Single || !self.graph.precedes(proposal, index) {
+        let is_step = self.graph.entries()[proposal].statement.is_step();
+        if body.endorsement_rule() == EndorsementRule::Single || is_step || !self.graph.precedes(proposal, index) {
             return false;
         }
         self.valid[proposal]
@@ -185,7 +187,9 @@ impl Authority<'_> {
     fn may_withdraw(&self, who: &PrincipalId, signature: &StatementId, index: Index) -> bool {
         let Some(signature) = self.graph.index(signature) else { return false };
         let proposal = self.endorsed(signature).unwrap_or(signature);
-        let proposed = self.graph.entries()[proposal].statement.body();
+        let proposed = Some(&self.graph.entries()[proposal].statement)
+            .filter(|one| !one.is_step())
+            .and_then(CheckedStatement::body);
         // Precedence is known only for proposals and endorsements.
         let is_gone = || self.has(Rule::DENIALS_END_ALL_RIGHTS) && !self.has_any_right(who, Viewpoint::Before(index));
         self.graph.entries()[signature].statement.author() == *who

@@ -93,7 +93,7 @@ impl Authority<'_> {
     }
 
     /// Like [`Authority::may`], but admins need the role, too.
-    fn holds(&self, who: &PrincipalId, role: Role, place: Scope, at: Viewpoint<'_>) -> bool {
+    pub(super) fn holds(&self, who: &PrincipalId, role: Role, place: Scope, at: Viewpoint<'_>) -> bool {
         let Some(scopes) = self.scopes(place, at) else { return false };
         if mutant::is(Mutant::ScopeIgnored) {
             return self.has_one_of(self.index.roles_of(*who).filter(|what| includes(what.1, role)), at);
@@ -181,8 +181,10 @@ impl Authority<'_> {
 
     /// Returns true if a proposal needs no endorsement, because its author acts by a role and not as an admin.
     pub fn is_up_to_its_author(&self, index: Index, body: &Body) -> bool {
-        let author = self.graph.entries()[index].statement.author();
-        body.can_be_proposed_by_role() && !self.is_admin(&author, Viewpoint::Before(index))
+        let statement = &self.graph.entries()[index].statement;
+        body.can_be_proposed_by_role()
+            && !statement.is_step()
+            && !self.is_admin(&statement.author(), Viewpoint::Before(index))
     }
 
     /// Returns true if the role of a proposal's author permits the proposal at `at`.

@@ -127,7 +127,7 @@ fn complete(
 fn read(archive: &DocumentArchive, id: &StatementId) -> Result<Option<CheckedStatement>, StatementError> {
     let Some(bytes) = archive.store().statement(&archive.document(), id) else { return Ok(None) };
     let mut statement = CheckedStatement::from_own_store(&bytes)?;
-    if statement.body().is_some_and(|body| body.is_about_one_object()) {
+    if statement.signed_body().is_some_and(|body| body.is_about_one_object()) {
         statement.forget_envelope();
     }
     Ok(Some(statement))

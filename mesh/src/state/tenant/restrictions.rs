@@ -114,6 +114,7 @@ impl TenantState {
             // A new policy or owner restricts before its block and permits only afterwards.
             Body::SetPolicy(policy) => Some(policy.scope),
             Body::SetOwner(change) => self.key(&change.key).map(|key| Scope::Keyring(key.keyring)),
+            Body::ProposeChange(_) => Some(Scope::Tenant),
             Body::RevokeGrant(gone) => Some(gone.scope),
             Body::Halt(halt) => Some(halt.scope),
             Body::RevokeClient(gone) => Some(Scope::Keyring(gone.keyring)),

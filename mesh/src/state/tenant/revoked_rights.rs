@@ -45,7 +45,8 @@ impl TenantState {
             }
         }
         self.revoked.clear();
-        for (index, body) in bodies() {
+        // A tenant's file may bring back what a change removed.
+        for (index, body) in bodies().filter(|(index, _)| !graph.entries()[*index].statement.is_step()) {
             let ended: Vec<Given> = match body {
                 Body::RevokeGrant(gone) => vec![(of_person(&gone.principal), Some(gone.role), gone.scope)],
                 Body::RemoveAdmin(who) => vec![(of_person(who), None, Scope::Tenant)],

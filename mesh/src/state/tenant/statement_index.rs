@@ -120,6 +120,7 @@ fn object(statement: &CheckedStatement) -> Option<IndexedObject<'_>> {
         | Object::Halts
         | Object::Rules
         | Object::Client
+        | Object::Change
         | Object::Block => return None,
     })
 }

@@ -256,7 +256,7 @@ fn shows_its_scope(role: Role) -> bool {
         | Role::PolicyMaker
         | Role::Delegator
         | Role::Approver => true,
-        Role::Launcher | Role::CertificateRenewer | Role::Other(_) => false,
+        Role::Launcher | Role::CertificateRenewer | Role::Proposer | Role::Other(_) => false,
     }
 }
 

@@ -83,7 +83,7 @@ const EVERYONE: [&str; 17] = [
 /// Those of them who manage the clients of `ours`.
 const MANAGERS: [&str; 4] = ["tenant-wide", "namespace-admin", "keyring-admin", "ann"];
 
-fn client(keyring: KeyringId, name: &str, gateway: &str) -> NewClient {
+pub(super) fn client(keyring: KeyringId, name: &str, gateway: &str) -> NewClient {
     NewClient {
         keyring,
         name: name.into(),

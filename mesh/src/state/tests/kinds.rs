@@ -23,7 +23,8 @@ fn the_state_is_compared_with_all_decisions_that_are_examined() {
 
 #[test]
 fn an_overview_shows_all_rights_and_limits_that_wait_for_a_block() {
-    for body in samples::bodies() {
+    // The state shows the body inside a step.
+    for body in samples::bodies().into_iter().filter(|body| !matches!(body, keymesh_wire::body::Body::Step(_))) {
         let is_in_overview = matches!(
             body.properties().object,
             Object::Roles | Object::Quota | Object::Policy | Object::Evidence | Object::Client | Object::Halts

@@ -8,6 +8,7 @@ mod attributes;
 mod backups;
 pub(crate) mod blocks;
 mod cases;
+mod changes;
 mod clients;
 mod custody;
 mod delegation;

@@ -55,6 +55,7 @@ impl Body {
                 Ok(())
             }
             Self::AddAdmin(person) => name(&person.name),
+            Self::Step(step) => step.check(),
             Self::Edit(ops) => {
                 if ops.is_empty() || ops.len() > limits::EDIT_OPS {
                     return Err(BodyError::List { field: "operations", limit: limits::EDIT_OPS });
@@ -243,6 +244,7 @@ impl Body {
             | Self::VerifyBackup(_)
             | Self::Resubmitted(_)
             | Self::CountAdditions(_)
+            | Self::ProposeChange(_)
             | Self::ServeHardware(_)
             | Self::ReplaceRoot(_)
             | Self::UseMasks(_)

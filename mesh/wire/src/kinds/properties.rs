@@ -115,6 +115,8 @@ pub enum Object<'b> {
     Header(&'b HeaderChange),
     /// A list of final statements.
     Block,
+    /// The steps of a change.
+    Change,
 }
 
 impl Object<'_> {
@@ -150,6 +152,7 @@ impl Object<'_> {
             | Self::Instances
             | Self::Halts
             | Self::Rules
+            | Self::Change
             | Self::Client => false,
         }
     }

@@ -55,6 +55,8 @@ pub enum Signer<'b> {
     ShareHolder(EpochRef),
     /// Such a node, or an admin of the tenant.
     ShareHolderOrAdmin(EpochRef),
+    /// An admin of the tenant, or a holder of the role `proposer`. The role gives no vote.
+    Proposer,
 }
 
 /// The role that permits a statement to principals who are no admins.
@@ -103,6 +105,8 @@ pub enum Condition<'b> {
     OneAdminRenames,
     /// This principal is no admin, not even a suspended one, and has no role.
     WithoutRights(PrincipalId),
+    /// The statement begins a change, or continues one whose earlier steps are valid. The place of a step exists.
+    Linked,
 }
 
 /// A decision that ends a principal's rights, from the strongest to the weakest. It voids what the principal signed

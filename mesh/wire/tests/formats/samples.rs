@@ -308,6 +308,11 @@ pub fn bodies() -> Vec<Body> {
         Body::ReplaceAgents(ReplacedAgents::new("join:db-1", [who(12)])),
         Body::UndoDeactivations(Deactivations::new(who(12), vec![StatementId::from_bytes([8; 32])])),
         Body::CountAdditions(3),
+        Body::Step(Step::new(
+            StatementId::from_bytes([8; 32]),
+            Body::SetQuota(Quota { scope: Scope::Tenant, keys: Some(9) }),
+        )),
+        Body::ProposeChange(ChangeProposal::new(StatementId::from_bytes([8; 32]), Some(Scope::Tenant))),
     ]);
     bodies
 }
@@ -349,6 +354,8 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)
+        | Body::Step(_)
+        | Body::ProposeChange(_)
         | Body::SetOwner(_)
         | Body::SetFleet(_)
         | Body::VoteKey(_)
@@ -419,7 +426,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 96;
+pub const KINDS: usize = 98;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

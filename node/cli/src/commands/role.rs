@@ -109,6 +109,8 @@ pub enum RoleWord {
     Approver,
     /// Replaces trusted certificates by newer ones of the same signer, without endorsements.
     CertificateRenewer,
+    /// Proposes what a tenant's file says, and has no vote on it.
+    Proposer,
 }
 
 impl From<RoleWord> for Role {
@@ -123,6 +125,7 @@ impl From<RoleWord> for Role {
             RoleWord::Delegator => Self::Delegator,
             RoleWord::Approver => Self::Approver,
             RoleWord::CertificateRenewer => Self::CertificateRenewer,
+            RoleWord::Proposer => Self::Proposer,
         }
     }
 }

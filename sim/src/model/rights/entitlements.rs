@@ -88,7 +88,8 @@ impl<'s> Rights<'s> {
         let may_in = |keyring: &KeyringId, role: Role| {
             self.namespace_of(from, keyring).is_some() && self.may(from, &who, role, Scope::Keyring(*keyring))
         };
-        match body {
+        match self.log.at(place).signed_body().unwrap_or(body) {
+            Body::Step(_) | Body::ProposeChange(_) => self.may_continue_change(stage, place),
             Body::MeshGenesis(_) | Body::TenantGenesis(_) => place == 0 && self.founders.contains(&who),
             Body::Endorse(target) => {
                 let Some(target) = self.log.place(target).filter(|target| self.sees(from, *target)) else {
@@ -99,7 +100,7 @@ impl<'s> Rights<'s> {
                     Body::RemoveAdmin(_) => self.admins_from(from).contains(&who),
                     _ => self.is_admin(from, &who),
                 };
-                needs(proposal) != Needs::One && self.holds(stage, target) && is_admin
+                self.is_proposal(target) && self.holds(stage, target) && is_admin
             }
             Body::RemoveAdmin(_) => self.admins_from(from).contains(&who),
             Body::CountAdditions(_) => self.is_at_level_6() && self.admins_from(from).contains(&who),
@@ -115,7 +116,8 @@ impl<'s> Rights<'s> {
             Body::Withdraw(target) => {
                 let target = self.log.place(target).filter(|target| self.log.ancestors(place).has(*target));
                 let is_own = target.is_some_and(|target| self.log.author(target) == who);
-                let proposed = target.and_then(|target| self.proposal_of(target)).and_then(|of| self.log.body(of));
+                let proposed = target.and_then(|target| self.proposal_of(target));
+                let proposed = proposed.filter(|of| self.is_proposal(*of)).and_then(|of| self.log.body(of));
                 let can_be = |body: &Body| widens(body) || replaces_voters(body);
                 // At level 4, a removed or suspended admin can withdraw nothing.
                 let has_rights = || {

@@ -30,6 +30,11 @@ pub const STEPS: &[Step] = &[
         run: hang,
     },
     Step {
+        name: "cut-off-node",
+        weight: |model| model.weight(is_complete(model) && model.unfinished() == 0, 2),
+        run: cut_off,
+    },
+    Step {
         name: "lose-node",
         weight: |model| model.weight(is_complete(model) && has_room(model, 1), 3 + model.unfinished()),
         run: |life| {
@@ -99,6 +104,19 @@ fn hang(life: &mut Life) -> Result<(), Fault> {
         Check::Status.require(is_named, format!("{node} hangs, but is not shown as unreachable"))
     });
     life.net.resume(&index);
+    checked
+}
+
+/// A custodian loses its connections to the other nodes, but not to clients. All data still opens, and it catches up afterwards.
+fn cut_off(life: &mut Life) -> Result<(), Fault> {
+    let node = life.dice.pick(&life.model.root().custodians);
+    life.say(format!("{node} is cut off from the other nodes for a while"));
+    let (alone, all) = (life.net.at(&node), life.indexes(&life.model.running_nodes()));
+    let others: Vec<usize> = all.iter().copied().filter(|index| *index != alone).collect();
+    life.net.cut_among(&all, &[&[alone], &others])?;
+    let checked = checks::nothing_is_lost(life);
+    life.net.cut_among(&all, &[&all])?;
+    life.net.wait_connected(&all, life.patience)?;
     checked
 }
 

@@ -1,13 +1,18 @@
-//! An admin exports the tenant, adds a namespace to the file, and applies it.
+//! Admins and a CI apply files.
 
 use serde_json::json;
 
 use super::Step;
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::Life;
+use crate::lives::life::{Life, list, text};
+use crate::lives::model::FOUNDERS;
 
-pub const STEPS: &[Step] = &[Step { name: "apply-file", weight: |model| model.weight(true, 2), run: apply }];
+pub const STEPS: &[Step] = &[
+    Step { name: "apply-file", weight: |model| model.weight(true, 2), run: apply },
+    Step { name: "propose-file", weight: |model| model.weight(true, 2), run: propose },
+];
 
+/// An admin exports the tenant, adds a namespace to the file, and applies it.
 fn apply(life: &mut Life) -> Result<(), Fault> {
     let (admin, name) = (life.founder(), life.dice.name("team"));
     let exported = life.must(&admin, "export")?.value;
@@ -16,4 +21,29 @@ fn apply(life: &mut Life) -> Result<(), Fault> {
     let applied = life.must(&admin, "apply tenant.toml --prune")?.value;
     let subjects: Vec<_> = applied["steps"].as_array().into_iter().flatten().map(|step| &step["subject"]).collect();
     Check::Effect.require(subjects == [&json!(format!("namespace {name}"))], format!("the file led to {applied}"))
+}
+
+/// A CI proposes one file and then another. The admins can agree only to the second one.
+fn propose(life: &mut Life) -> Result<(), Fault> {
+    let (ci, team) = (life.dice.name("ci"), life.dice.name("team"));
+    life.net.new_person(&ci)?;
+    life.must_agree(&format!("role grant {ci}=people/{ci}.key proposer auditor"))?;
+    life.must("ann", &format!("namespace create {team}"))?;
+    let tenant = life.must("ann", "export")?.text("/toml")?.lines().take(2).collect::<Vec<_>>().join("\n");
+    let apply = |life: &mut Life, keys: u32, state: &str| {
+        life.write("team.toml", &format!("{tenant}\nscope = '{team}'\n[quotas]\n{team} = {keys}\n"))?;
+        life.say(format!("{ci} applies a file with a quota of {keys} keys"));
+        let key = format!("people/{ci}.key");
+        let report = life.keymesh("ann").run(["--json", "apply", "team.toml", "--as", &key])?.printed().value;
+        Check::Effect.require(report["state"] == state, format!("the file led to {report}")).map(|()| report)
+    };
+    apply(life, 1, "waits-for-admins")?;
+    let second = apply(life, 2, "waits-for-admins")?;
+    let is_replaced = list(&second["other_proposals"]).iter().any(|one| one["state"] == "withdrawn");
+    Check::Effect.require(is_replaced, format!("the first change still waits: {second}"))?;
+    let proposal = &second["steps"][0]["statements"][0];
+    for (admin, _) in FOUNDERS.iter().zip(0..proposal["missing_endorsements"].as_u64().unwrap_or_default()) {
+        life.must(admin, &format!("endorse {}", text(&proposal["statement"])))?;
+    }
+    apply(life, 2, "in-effect").map(drop)
 }

@@ -56,6 +56,7 @@ impl Area {
             Object::Key(_) => is_proposal.then_some(Self::Custody),
             Object::Mesh
             | Object::Proposal
+            | Object::Change
             | Object::Description
             | Object::Custodian
             | Object::Namespace
@@ -144,6 +145,17 @@ pub fn endorsements(document: &Document, names: &Names) -> BTreeMap<StatementId,
                 known.push(Endorsement { person, name: names.name(&person), time: statement.time() });
             }
         }
+    }
+    // The signatures of a step are under the proposal of its change and the equal ones.
+    let (graph, authority) = (document.graph(), document.authority());
+    for step in graph.frame().iter().copied().filter(|index| graph.entries()[*index].statement.is_step()) {
+        let signatures = authority.signatures_of_step(step).into_iter().map(|index| &graph.entries()[index].statement);
+        let by = signatures.map(|one| Endorsement {
+            person: one.author(),
+            name: names.name(&one.author()),
+            time: one.time(),
+        });
+        endorsed.insert(graph.entries().id(step), by.collect());
     }
     endorsed
 }

@@ -67,7 +67,7 @@ impl Power {
             Role::Delegator => &[Self::Delegate],
             Role::Approver => &[Self::Approve],
             Role::CertificateRenewer if scope == Scope::Tenant => &[Self::RenewCertificates],
-            Role::CertificateRenewer | Role::Auditor | Role::Other(_) => &[],
+            Role::CertificateRenewer | Role::Auditor | Role::Proposer | Role::Other(_) => &[],
         }
     }
 }

@@ -102,7 +102,7 @@ pub fn insufficient() -> AdminError {
 }
 
 /// Everything in a tenant that waits for its admins.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Undecided {
     pub proposals: Vec<VerifiedProposal>,
     /// The instances that may have been copied.

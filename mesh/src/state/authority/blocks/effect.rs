@@ -17,7 +17,7 @@ use crate::state::authority::{Authority, EndorsementStatus, Viewpoint};
 use crate::state::graph::Index;
 
 /// How long a signature counts for a pending change, measured by the times of blocks.
-const FRESH: Millis = Millis::seconds(30 * 24 * 3600);
+pub(in crate::state::authority) const FRESH: Millis = Millis::seconds(30 * 24 * 3600);
 
 impl Blocks {
     /// Returns true if `who` was an admin after the last block who can support this proposal.
@@ -26,7 +26,7 @@ impl Blocks {
     }
 
     /// Returns true if a signature is recent enough for a pending change.
-    fn is_fresh(&self, signature: Index) -> bool {
+    pub(in crate::state::authority) fn is_fresh(&self, signature: Index) -> bool {
         let (Some(signed), Some(last)) = (self.time_of(signature), self.last()) else { return true };
         last.time.0.saturating_sub(signed.0) <= FRESH.0
     }
@@ -35,7 +35,9 @@ impl Blocks {
 impl Authority<'_> {
     /// Lets the proposals take effect that enough admins support, and drops those with an outdated signature.
     pub(super) fn take_effect(&mut self, number: u32, new: &[Index]) {
-        let is_proposal = |index: &Index| self.valid[*index] && self.required.contains_key(index);
+        let is_proposal = |index: &Index| {
+            self.valid[*index] && self.required.contains_key(index) && !self.index.changes.is_step(*index)
+        };
         let proposals: Vec<Index> = new.iter().copied().filter(is_proposal).collect();
         if number == 1 {
             let effective = proposals.iter().copied().filter(|index| self.is_effective(*index));
@@ -46,21 +48,23 @@ impl Authority<'_> {
         let waiting = proposals.into_iter().filter(|index| !self.blocks.is_in_effect(*index));
         let waiting: Vec<Index> = waiting.collect();
         self.blocks.waiting.extend(waiting);
+        let mut agreed = Vec::new();
         if number > 1 {
             // With fewer admins, the support for another removal can be enough.
-            while self.take_effect_together(number, |body| !body.waits_for_block()) {}
-            self.take_effect_together(number, Body::waits_for_block);
+            while !self.take_effect_together(number, |body| !body.waits_for_block()).is_empty() {}
+            let is_single = |body: &Body| body.waits_for_block() && !matches!(body, Body::ProposeChange(_));
+            agreed = self.take_effect_together(number, is_single);
         }
         self.update_admins();
+        self.apply_changes(number, new, &agreed);
         let stale = self.blocks.waiting.iter().copied().filter(|index| !self.blocks.is_fresh(*index));
         for index in stale.collect::<Vec<_>>() {
             self.blocks.waiting.remove(&index);
         }
     }
 
-    /// Lets the waiting proposals of these kinds take effect that enough of the present admins support. Returns true if
-    /// there were any.
-    fn take_effect_together(&mut self, number: u32, is_included: fn(&Body) -> bool) -> bool {
+    /// Lets the waiting proposals of these kinds take effect that enough of the present admins support. Returns them.
+    fn take_effect_together(&mut self, number: u32, is_included: fn(&Body) -> bool) -> Vec<Index> {
         let is_due = |index: &Index| {
             let body = self.graph.entries()[*index].statement.body();
             body.is_some_and(is_included) && self.support_at(*index, Viewpoint::End).suffices()
@@ -73,7 +77,7 @@ impl Authority<'_> {
             self.index.back(graph, *index);
         }
         self.update_admins();
-        !agreed.is_empty()
+        agreed
     }
 
     fn update_admins(&mut self) {
@@ -99,7 +103,7 @@ impl Authority<'_> {
         let has_leaving_voter = self.blocks.voters().iter().flat_map(|committee| &committee.members).any(leaves);
         self.held.to_mut().blocks.is_awaited = self.blocks.widening_needs_block()
             && (has_leaving_voter
-                || self.required.keys().any(|index| self.is_agreed(*index))
+                || self.agreed().next().is_some()
                 || self.index.lost.iter().any(is_lost)
                 || self.blocks.urgent.iter().any(|index| self.is_effective(*index))
                 || (has_free_seat && self.blocks.joins.iter().any(waits_for_seat)));
@@ -108,13 +112,20 @@ impl Authority<'_> {
     /// Returns the changes and restrictions that only wait for a block, with their endorsements.
     pub(in crate::state) fn awaited(&self) -> Vec<Index> {
         let restrictions = self.blocks.urgent.iter().copied().filter(|index| self.is_effective(*index));
-        let agreed = self.required.keys().copied().filter(|index| self.is_agreed(*index));
-        let proposals = restrictions.chain(agreed);
+        let proposals = restrictions.chain(self.agreed());
         proposals.flat_map(|index| std::iter::once(index).chain(self.endorsements_of(index))).collect()
     }
 
-    /// Returns true if a proposal that widens rights has enough support and waits only for a block.
+    /// Returns the proposals that wait only for a block. A block that has the proposal of a change has its steps, too.
+    fn agreed(&self) -> impl Iterator<Item = Index> {
+        self.proposals().filter(|index| !self.index.changes.is_step(*index) && self.is_agreed(*index))
+    }
+
+    /// Returns true if a proposal that widens rights has enough support and waits only for a block. For a step, its change decides.
     pub fn is_agreed(&self, index: Index) -> bool {
+        if self.is_part_of_change(index) {
+            return !self.blocks.is_in_effect(index) && self.support_of_change(index).suffices();
+        }
         let can_come = !self.blocks.is_final(index) || self.blocks.waiting.contains(&index);
         can_come
             && self.blocks.widening_needs_block()
@@ -156,6 +167,10 @@ impl Authority<'_> {
                 }
                 Viewpoint::Before(_) | Viewpoint::With(_) | Viewpoint::New(..) | Viewpoint::End => true,
             });
+        }
+        if self.is_part_of_change(index) {
+            let restricts = || self.graph.entries()[index].statement.body().is_some_and(Body::restricts);
+            return Some(mutant::is(Mutant::RemovalActsAlone) && restricts());
         }
         let waits =
             self.widening_waits() && self.graph.entries()[index].statement.body().is_some_and(Body::waits_for_block);

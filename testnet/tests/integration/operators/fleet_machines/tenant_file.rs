@@ -6,9 +6,9 @@ use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::fleet::Account;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{Scene, ok, text};
+use super::{Scene, TEST, ok, text};
 
 impl Scene {
     fn without_fleet() -> Self {
@@ -23,14 +23,30 @@ impl Scene {
     /// Runs `apply`, which has to end with this status. Returns the subjects of the steps in one state.
     #[track_caller]
     fn apply(&self, person: &str, arguments: &str, status: i32, state: &str) -> Vec<String> {
+        let report = self.applied(person, arguments, status);
+        let steps = report["steps"].as_array().expect("steps").iter().filter(|step| step["state"] == state);
+        steps.map(|step: &Value| text(&step["subject"]).to_owned()).collect()
+    }
+
+    /// Runs `apply`, which has to end with this status, and returns its report.
+    #[track_caller]
+    fn applied(&self, person: &str, arguments: &str, status: i32) -> Value {
         let net = &self.mesh.net;
         let tool = net.cli_as(person).working_in(&net.dir).with(["--tenant", "acme", "apply"]);
         let answer = tool.run(arguments.split(' ')).expect("it runs");
         let report = answer.printed().value;
         assert_eq!(answer.status, Some(status), "{report:#}{}", answer.stderr);
         net.wait_equal(&net.all(), TIMEOUT).expect("one state");
-        let steps = report["steps"].as_array().expect("steps").iter().filter(|step| step["state"] == state);
-        steps.map(|step: &Value| text(&step["subject"]).to_owned()).collect()
+        report
+    }
+
+    /// Gives a new person these roles in the whole tenant.
+    fn add_with_roles(&self, person: &str, roles: &str) {
+        self.admin(&format!("role grant {person}={} {roles}", self.mesh.net.new_person(person).expect("a key")));
+    }
+
+    fn exported(&self) -> String {
+        text(&self.admin("export")["toml"]).to_owned()
     }
 }
 
@@ -54,8 +70,24 @@ fn the_file_of_the_manual_needs_one_approval() {
     scene.write("exported.toml", text(&scene.admin("export")["toml"]));
     assert_eq!(scene.apply("admin", "exported.toml --prune", 0, "in-effect"), [""; 0]);
     scene.write("exported.toml", &text(&scene.admin("export")["toml"]).replace("shop/ci/deploy", "shop/ci/next"));
-    assert_eq!(scene.apply("admin", "exported.toml --prune", 7, "in-effect"), ["client shop/ci/deploy"]);
-    assert_eq!(scene.apply("bob", "exported.toml", 0, "in-effect"), ["client shop/ci/next"]);
+    assert_eq!(scene.apply("admin", "exported.toml --prune", 7, "in-effect"), [""; 0], "the removal waits, too");
+    assert_eq!(
+        scene.apply("bob", "exported.toml --prune", 0, "in-effect"),
+        ["client shop/ci/next", "client shop/ci/deploy"]
+    );
+    assert_eq!(
+        scene.apply("admin", "tenant.toml --check", 7, "differs"),
+        ["client shop/ci/deploy"],
+        "a file can bring it back"
+    );
+    scene.write("both.toml", &scene.exported().replace("shop/ci/next", "shop/ci/deploy"));
+    scene.apply("admin", "both.toml", 7, "in-effect");
+    scene.apply("bob", "both.toml", 0, "in-effect");
+    assert_eq!(
+        scene.apply("admin", "exported.toml --prune", 0, "in-effect"),
+        ["client shop/ci/deploy"],
+        "it only revokes"
+    );
     scene.admin("fleet revoke web --reason misused");
     assert_eq!(scene.apply("admin", "tenant.toml", 1, "blocked"), ["fleet web", "client shop/ci/deploy"]);
     scene.write("exported.toml", text(&scene.admin("export")["toml"]));
@@ -73,4 +105,100 @@ fn parallel_runs_create_each_keyring_once_and_all_succeed() {
         }
     });
     assert_eq!(scene.apply("admin", "tenant.toml --check", 0, "differs"), [""; 0]);
+}
+
+#[test]
+fn a_ci_proposes_and_admins_see_who_loses_keys() {
+    let scene = Scene::new(Account::Gcp, "");
+    let machine = scene.start(1);
+    ok(&machine, &scene.join("data.img"));
+    scene.add_with_roles("ci", "proposer auditor");
+    scene.add_bob();
+    let file = scene.exported();
+    scene.write("tenant.toml", &file);
+    scene.write("typo.toml", &file.replace("context.owns", "context.owns && context.provider == \"gpc\""));
+    for arguments in ["typo.toml --check", "typo.toml"] {
+        let effects = &scene.applied("ci", arguments, 7)["effects"];
+        assert_eq!(
+            (&effects["loses"][0]["instance"], &effects["warnings"][0]["kind"]),
+            (&json!(machine.instance), &json!("policy-mistake"))
+        );
+    }
+    scene.typed("ci", "apply typo.toml --check --markdown", "", 7, "```diff");
+    let pending = &scene.admin("pending")["pending"][0];
+    assert_eq!(
+        (&pending["have"], &pending["details"]["effects"]["loses"][0]["instance"]),
+        (&json!(0), &json!(machine.instance))
+    );
+
+    // The commit is reverted after one admin has agreed.
+    let typo = text(&pending["statement"]);
+    scene.admin(&format!("endorse {typo}"));
+    assert_eq!(scene.applied("ci", "tenant.toml --prune", 0)["other_proposals"][0]["state"], "withdrawn");
+    scene.typed("bob", &format!("endorse {typo}"), "y\n", 1, "is not a pending proposal");
+    ok(&machine, TEST);
+
+    // Even the removals of a proposer wait.
+    scene.write("empty.toml", "version = 1\ntenant = 'acme'");
+    assert!(scene.apply("ci", "empty.toml --prune", 7, "waits-for-admins").contains(&"fleet web".to_owned()));
+    ok(&machine, TEST);
+    scene.typed("bob", "approve web", "no\n", 1, "would lose keys");
+}
+
+#[test]
+fn a_renamed_issuer_stays_until_its_successor_is_in_effect() {
+    let scene = Scene::without_fleet();
+    let file = |issuer: &str| {
+        format!(
+            "version = 1\ntenant = 'acme'\n[keyrings]\n'shop/disks' = {{ class = 'quorum' }}\n[issuers.{issuer}]\n\
+             iss = 'https://accounts.google.com'\nkeys = 'https://127.0.0.1:1/keys'\n[fleets.web]\naccount = 'gcp:example-project'\n\
+             issuer = '{issuer}'\nclaims = {{ sub = '100000000000000000001' }}\nkeyring = 'shop/disks'\n"
+        )
+    };
+    ["old", "new"].into_iter().for_each(|issuer| scene.write(&format!("{issuer}.toml"), &file(issuer)));
+    scene.add_with_roles("ci", "auditor namespace-admin");
+    assert_eq!(scene.apply("ci", "old.toml", 7, "waits-for-admins"), ["issuer old", "fleet web"], "it is no proposer");
+    scene.apply("admin", "old.toml", 0, "in-effect");
+    scene.add_bob();
+    let issuers = || {
+        scene.admin("issuer list")["issuers"]
+            .as_array()
+            .expect("issuers")
+            .iter()
+            .map(|one| one["name"].clone())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(scene.apply("admin", "new.toml --prune", 7, "in-effect"), [""; 0]);
+    assert_eq!(issuers(), ["old"]);
+    scene.apply("bob", "new.toml --prune", 0, "in-effect");
+    assert_eq!(issuers(), ["new"]);
+    scene.apply("admin", "old.toml --prune", 7, "in-effect");
+    scene.apply("bob", "old.toml --prune", 0, "in-effect");
+    assert_eq!(issuers(), ["old"], "a revert brings it back");
+}
+
+#[test]
+fn a_signer_who_acts_alone_removes_nothing_while_the_rest_waits() {
+    let scene = Scene::without_fleet();
+    scene.admin("namespace create shop");
+    let (ci, eve) = (scene.mesh.net.new_person("ci").expect("a key"), scene.mesh.net.new_person("eve").expect("a key"));
+    scene.admin(&format!("role grant ci={ci} delegator key-maker --scope shop"));
+    scene.typed("ci", &format!("role grant eve={eve} key-maker --scope shop"), "", 0, "in effect");
+    let own = format!("[[roles]]\nname = 'ci'\nid = '{ci}'\nroles = ['delegator', 'key-maker']\nscope = 'shop'\n");
+    scene.write("shop.toml", &format!("version = 1\ntenant = 'acme'\nscope = 'shop'\n{own}[quotas]\nshop = 5"));
+    assert_eq!(
+        scene.apply("ci", "shop.toml --prune", 7, "waits-for-admins"),
+        ["quota of shop", "role key-maker of eve in shop"]
+    );
+    scene.admin("namespace quota shop 5");
+    assert_eq!(scene.apply("ci", "shop.toml --prune", 0, "in-effect"), ["role key-maker of eve in shop"]);
+}
+
+#[test]
+fn adding_a_machine_always_lists_its_statements() {
+    let scene = Scene::without_fleet();
+    for machine in ["db-1", "db-2"] {
+        let added = scene.admin(&format!("machine add {machine}"));
+        assert!(added["changes"]["statements"].is_array(), "{added}");
+    }
 }

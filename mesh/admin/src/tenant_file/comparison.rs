@@ -1,0 +1,65 @@
+//! One comparison of a file with its tenant: the differences, the change that resolves them, and the other proposals.
+
+use keymesh_wire::body::{Body, Scope};
+use keymesh_wire::ids::PrincipalId;
+
+use super::difference::{self, Direction, Extras, Step};
+use super::draft::Draft;
+use super::proposals::{self, OtherProposal, ProposalState};
+use super::read::TenantFile;
+use super::setup::Present;
+use crate::change::{self, Change};
+use crate::error::AdminError;
+use crate::session::change_set::BaseState as _;
+use crate::session::env::Env;
+use crate::session::right::Right;
+
+#[derive(Debug)]
+pub(super) struct Comparison {
+    pub present: Present,
+    /// The file's scope; absent while it does not exist.
+    pub scope: Option<Scope>,
+    pub steps: Vec<Step>,
+    /// Absent if the signer's roles hide a part of the tenant.
+    pub draft: Option<Draft>,
+    pub proposals: Vec<OtherProposal>,
+}
+
+impl Comparison {
+    pub(super) fn read(env: &Env, file: &TenantFile, extras: Extras) -> Result<Self, AdminError> {
+        Self::of(env, file, Present::read(env)?, extras)
+    }
+
+    pub(super) fn of(env: &Env, file: &TenantFile, mut present: Present, extras: Extras) -> Result<Self, AdminError> {
+        let wanted = file.for_tenant(env, &mut present)?;
+        let steps = difference::between(&wanted, &present, extras, env.now());
+        let draft = Draft::of(&mut present, &steps.iter().collect::<Vec<_>>(), env.signer()?.principal(), env.now());
+        let mut comparison =
+            Self { scope: present.scope(&wanted.scope), present, steps, draft: None, proposals: Vec::new() };
+        draft.iter().try_for_each(|draft| comparison.find_proposals(env, &draft.change))?;
+        Ok(Self { draft, ..comparison })
+    }
+
+    /// Finds the proposals in the file's scope, other than those for this change.
+    pub(super) fn find_proposals(&mut self, env: &Env, wanted: &Change) -> Result<(), AdminError> {
+        if let Some((document, scope)) = self.present.part.whole_document().zip(self.scope) {
+            self.proposals = proposals::others(env, document, scope, wanted, &env.signer()?.principal());
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_replaced_proposals(&self) -> bool {
+        self.proposals.iter().any(|proposal| proposal.state == ProposalState::Replaced)
+    }
+
+    /// Returns true if the signer proposes the steps as one change. A file that only revokes acts at once if the signer may do that,
+    /// because a revocation must not wait (I4).
+    pub(super) fn is_one_change(&self, signer: &PrincipalId) -> bool {
+        let (tenant, Some(draft)) = (self.present.tenant(), &self.draft) else { return false };
+        let acts_at_once =
+            self.steps.iter().all(|step| step.operation().is_none() || step.direction == Direction::Remove)
+                && draft.change.steps.iter().any(Body::restricts)
+                && draft.change.steps.iter().all(|step| Right::to(tenant, step).is_held(tenant, signer));
+        change::may_propose(tenant, signer) && !acts_at_once
+    }
+}

@@ -1,0 +1,124 @@
+//! Compares the decisions about machines and keys in two states of a tenant.
+//!
+//! A tenant can have a hundred million pairs of a machine and a key. So this tries every owner with its own keys, and a bounded
+//! number of other pairs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use keymesh_mesh::state::TenantState;
+use keymesh_mesh::view::TenantView;
+use keymesh_wire::body::Scope;
+use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
+use keymesh_wire::time::WallTime;
+
+use crate::outlook::{ApprovalLogs, outlook_for_client};
+
+/// Maximum number of pairs of an instance and a key that are tried, which takes a second or two.
+pub(crate) const MAX_PAIRS: usize = 50_000;
+
+/// The keys that a machine gains or loses, for itself or for one of its clients.
+#[derive(Debug)]
+pub(crate) struct AccessChange {
+    pub instance: String,
+    pub agent: PrincipalId,
+    pub client: Option<String>,
+    pub keys: Vec<KeyId>,
+}
+
+/// The differences, each list ordered by agent.
+#[derive(Debug, Default)]
+pub(crate) struct AccessChanges {
+    pub loses: Vec<AccessChange>,
+    pub gains: Vec<AccessChange>,
+    /// Losses only of requests without a receipt.
+    pub loses_without_receipt: Vec<AccessChange>,
+    /// The number of pairs that were tried.
+    pub tried: usize,
+    /// True if these were all pairs.
+    pub complete: bool,
+}
+
+impl AccessChanges {
+    /// Compares the access to the keys in these scopes.
+    pub(crate) fn between(
+        before: &Arc<TenantView>,
+        after: &Arc<TenantView>,
+        scopes: &BTreeSet<Scope>,
+        now: WallTime,
+        logs: &ApprovalLogs,
+    ) -> Self {
+        let tenant = before.tenant();
+        let mut keys = interleaved_keys(tenant, scopes);
+        let (agents, all) = (before.agents.len(), keys.len());
+        let untried: BTreeSet<KeyId> = keys.drain((MAX_PAIRS / agents.max(1)).max(1).min(all)..).collect();
+        // The keys that a machine owns resemble no others, so they are always tried.
+        let mut owned: BTreeMap<&str, BTreeSet<KeyId>> = BTreeMap::new();
+        for (key, owner) in
+            tenant.owned_keys().chain(after.tenant().owned_keys()).filter(|(key, _)| untried.contains(key))
+        {
+            owned.entry(&owner.instance).or_default().insert(key);
+        }
+        let clients = clients_by_gateway([tenant, after.tenant()]);
+        let mut changes = Self { complete: untried.is_empty() && agents <= MAX_PAIRS, ..Self::default() };
+        for (agent, bound) in before.agents.iter().take(MAX_PAIRS) {
+            let instance = bound.values().next().map(|bound| bound.claim.facts.instance.clone()).unwrap_or_default();
+            let [mut lost, mut gained, mut lost_without] = <[BTreeMap<Option<&str>, Vec<KeyId>>; 3]>::default();
+            for key in keys.iter().chain(owned.get(instance.as_str()).into_iter().flatten()) {
+                changes.tried += 1;
+                // A gateway also asks for its clients, and policies can distinguish these.
+                let served = tenant.keys.get(key).and_then(|key| clients.get(&(*agent, key.keyring)));
+                for client in [None].into_iter().chain(served.into_iter().flatten().map(|client| Some(*client))) {
+                    let [before, after] =
+                        [before, after].map(|view| outlook_for_client(view, *agent, client, *key, now, logs));
+                    let list = match (before.refused, after.refused) {
+                        (None, Some(_)) => &mut lost,
+                        (Some(_), None) => &mut gained,
+                        (None, None) if before.without_receipt.is_none() && after.without_receipt.is_some() => {
+                            &mut lost_without
+                        }
+                        (None, None) | (Some(_), Some(_)) => continue,
+                    };
+                    list.entry(client).or_default().push(*key);
+                }
+            }
+            let change = |(client, keys): (Option<&str>, Vec<KeyId>)| AccessChange {
+                instance: instance.clone(),
+                agent: *agent,
+                client: client.map(str::to_owned),
+                keys,
+            };
+            changes.loses.extend(lost.into_iter().map(change));
+            changes.gains.extend(gained.into_iter().map(change));
+            changes.loses_without_receipt.extend(lost_without.into_iter().map(change));
+        }
+        changes
+    }
+}
+
+/// Returns the keys in some scopes: the first one of every keyring, then the second of each, and so on. So the keys at the
+/// end of the list, which may not be tried, resemble the others.
+fn interleaved_keys(tenant: &TenantState, scopes: &BTreeSet<Scope>) -> Vec<KeyId> {
+    let is_here = |ring: &KeyringId| scopes.iter().any(|scope| tenant.covers(scope, &Scope::Keyring(*ring)));
+    let here: BTreeSet<KeyringId> = tenant.keyrings.keys().copied().filter(is_here).collect();
+    let mut seen: BTreeMap<KeyringId, usize> = BTreeMap::new();
+    let mut keys: Vec<(usize, KeyId)> = Vec::new();
+    for (id, key) in tenant.keys.iter().filter(|(_, key)| here.contains(&key.keyring)) {
+        let place = seen.entry(key.keyring).or_default();
+        keys.push((*place, *id));
+        *place += 1;
+    }
+    keys.sort_unstable();
+    keys.into_iter().map(|(_, id)| id).collect()
+}
+
+/// Returns the names of the clients for which each gateway asks in either state, by keyring.
+fn clients_by_gateway(states: [&TenantState; 2]) -> BTreeMap<(PrincipalId, KeyringId), BTreeSet<&str>> {
+    let mut clients: BTreeMap<(PrincipalId, KeyringId), BTreeSet<&str>> = BTreeMap::new();
+    for client in states.into_iter().flat_map(|tenant| tenant.clients.values()).flat_map(BTreeMap::values) {
+        for gateway in &client.new.gateways {
+            clients.entry((*gateway, client.new.keyring)).or_default().insert(&client.new.name);
+        }
+    }
+    clients
+}

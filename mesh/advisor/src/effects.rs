@@ -1,0 +1,108 @@
+//! The effects of a change: which machines and clients gain or lose keys, and what stops working.
+//!
+//! They follow from two states of the tenant, before and [after](Document::after) the change. Authors, approvers and the console
+//! each compute them from their own copy, so an author cannot hide anything.
+
+mod warnings;
+mod words;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keymesh_mesh::cold_store::Ciphertexts;
+use keymesh_mesh::state::{Document, DocumentState, TenantState};
+use keymesh_mesh::view::{PolicyCache, TenantView};
+use keymesh_wire::body::{Body, Role, Scope};
+use keymesh_wire::ids::{KeyId, PrincipalId};
+use keymesh_wire::time::WallTime;
+use serde::Serialize;
+
+pub use self::warnings::Warning;
+use crate::access_changes::{AccessChange, AccessChanges};
+use crate::outlook::ApprovalLogs;
+use crate::paths::key_path;
+
+/// The number of keys that are named for each machine.
+const NAMED_KEYS: usize = 3;
+
+/// The effects of a change on a tenant as it is now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Effects {
+    pub loses: Vec<Affected>,
+    pub gains: Vec<Affected>,
+    /// Losses only of requests without a receipt. This concerns services, not volumes.
+    pub loses_without_receipt: Vec<Affected>,
+    #[serde(serialize_with = "words::with_messages")]
+    pub warnings: Vec<Warning>,
+    /// True if every machine was tried with every key that the change can affect. Owners are always tried with their own keys.
+    pub complete: bool,
+}
+
+/// A machine, or a client of it, with the keys that it gains or loses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Affected {
+    pub instance: String,
+    pub agent: PrincipalId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
+    pub keys: Vec<KeyId>,
+    /// The paths of the first keys.
+    pub paths: Vec<String>,
+}
+
+/// The two states of a change. Comparing them can take seconds, and needs no document.
+#[derive(Debug)]
+pub struct Preview {
+    before: Arc<DocumentState>,
+    after: Arc<DocumentState>,
+    steps: Vec<Body>,
+}
+
+impl Preview {
+    /// Folds a tenant with these steps. Returns `None` if one of them cannot be a step.
+    pub fn of(document: &Document, steps: Vec<Body>) -> Option<Self> {
+        Some(Self { before: document.state().clone(), after: document.after(&steps).ok()?, steps })
+    }
+
+    /// Compares the states at the time `now`. Returns `None` for the document of a mesh.
+    pub fn effects(&self, now: WallTime) -> Option<Effects> {
+        let mut policies = PolicyCache::new();
+        let before = Arc::new(TenantView::build(&self.before, None, Ciphertexts::default(), &mut policies)?);
+        let after =
+            TenantView::rebuild(&self.after, None, Ciphertexts::default(), &mut policies, Some(&before), |_, _| None);
+        let after = Arc::new(after?);
+        let scopes: BTreeSet<Scope> =
+            self.steps.iter().filter_map(|step| affected_scope(before.tenant(), step)).collect();
+        let AccessChanges { loses, gains, loses_without_receipt, complete, .. } =
+            AccessChanges::between(&before, &after, &scopes, now, &ApprovalLogs::default());
+        let affected = |AccessChange { instance, agent, client, keys }| {
+            let paths = keys.iter().take(NAMED_KEYS).map(|key| key_path(before.tenant(), key)).collect();
+            Affected { instance, agent, client, keys, paths }
+        };
+        let [loses, gains, loses_without_receipt] =
+            [loses, gains, loses_without_receipt].map(|all| all.into_iter().map(affected).collect());
+        let warnings = warnings::between(before.tenant(), &after, &self.steps);
+        Some(Effects { loses, gains, loses_without_receipt, warnings, complete })
+    }
+}
+
+/// Returns the scope in which a step can change decisions about keys.
+fn affected_scope(tenant: &TenantState, step: &Body) -> Option<Scope> {
+    match step {
+        Body::SetPolicy(policy) => Some(policy.scope),
+        Body::AddClient(new) => Some(Scope::Keyring(new.keyring)),
+        Body::RevokeClient(gone) => Some(Scope::Keyring(gone.keyring)),
+        Body::SetOwner(change) => tenant.keys.get(&change.key).map(|key| Scope::Keyring(key.keyring)),
+        // Approvals count only while their authors have the role, which can depend on a delegator's.
+        Body::AssignRoles(new) => new.roles.contains(&Role::Approver).then_some(new.scope),
+        Body::RevokeGrant(gone) => matches!(gone.role, Role::Approver | Role::Delegator).then_some(gone.scope),
+        // Members keep the scope of their first enrolment.
+        Body::Revoke(_) => Some(Scope::Tenant),
+        _ => None,
+    }
+}

@@ -1,0 +1,94 @@
+//! The effects of a change as text, which the command line and the console share.
+
+use std::fmt;
+
+use keymesh_wire::printable::{count, printable};
+use serde::{Serialize, Serializer};
+
+use super::{Affected, Effects, Warning};
+
+/// Maximum number of lines of one kind. The rest is counted.
+const MAX_LINES: usize = 20;
+
+impl Effects {
+    /// Describes the effects, with the losses first. They contain no control characters.
+    pub fn lines(&self) -> Vec<String> {
+        let lists = [
+            ("WARNING: would lose keys", &self.loses),
+            ("note: would lose keys for services, and keep them for volumes", &self.loses_without_receipt),
+            ("would gain keys", &self.gains),
+        ];
+        let mut lines: Vec<String> = lists.iter().flat_map(|(what, all)| limited(what, all)).collect();
+        match self.complete {
+            true if lines.is_empty() => lines.push("no enrolled machine would lose or gain a key".to_owned()),
+            true => {}
+            false => lines.push(
+                "note: there are too many machines and keys to try all pairs, so more may lose or gain keys".to_owned(),
+            ),
+        }
+        lines.extend(limited("WARNING", &self.warnings));
+        lines
+    }
+}
+
+fn limited(what: &str, all: &[impl fmt::Display]) -> Vec<String> {
+    let more = all.len().checked_sub(MAX_LINES).filter(|more| *more > 0).map(|more| format!("{what}: {more} more"));
+    all.iter().take(MAX_LINES).map(|one| printable(&format!("{what}: {one}"))).chain(more).collect()
+}
+
+impl fmt::Display for Affected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let client = self.client.as_ref().map(|client| format!("client {client} through ")).unwrap_or_default();
+        let more = self.keys.len() - self.paths.len();
+        let more = if more > 0 { format!(" and {}", count(more, "other key")) } else { String::new() };
+        write!(f, "{client}{} ({}{more})", self.instance, self.paths.join(", "))
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PolicyMistake { scope, finding } => {
+                write!(f, "the policy of {scope} looks like a mistake: {finding}")
+            }
+            Self::UnreadablePolicy { scope } => {
+                write!(f, "the policy of {scope} is not valid, so nodes would refuse all keys there")
+            }
+            Self::ForbidRemoved { scope, forbid } => {
+                write!(f, "this removes a forbid from the policy of {scope}: {forbid}")
+            }
+            Self::FleetClosed { fleet, obstacle } => {
+                write!(f, "no machine could enrol in fleet {fleet} or renew, because {obstacle}")
+            }
+            Self::FleetRevoked { fleet } => {
+                write!(
+                    f,
+                    "this revokes fleet {fleet}, and a file cannot undo that; only `keymesh lift fleet:{fleet}` can"
+                )
+            }
+            Self::LoginsFail { client, issuer } => {
+                write!(f, "client {client} could not log in, because issuer {issuer} would not be trusted")
+            }
+            Self::SessionsEnd { client, issuer } => {
+                write!(f, "client {client} has to log in again, because this replaces issuer {issuer}")
+            }
+            Self::CredentialsEnd { client } => {
+                write!(f, "this ends the credentials of client {client}, and a file cannot bring them back")
+            }
+            Self::TokenRule { client, doubt } => write!(f, "client {client}: {doubt}"),
+            Self::RoleEnds { name, role, scope } => write!(f, "{name} would also lose the role {role} in {scope}"),
+            Self::StricterRatings { lockout } => f.write_str(lockout),
+        }
+    }
+}
+
+/// Serialises each warning with its text under the key `message`.
+pub(super) fn with_messages<S: Serializer>(warnings: &[Warning], serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct WithMessage<'w> {
+        #[serde(flatten)]
+        warning: &'w Warning,
+        message: String,
+    }
+    serializer.collect_seq(warnings.iter().map(|warning| WithMessage { warning, message: warning.to_string() }))
+}
