@@ -58,10 +58,7 @@ impl<'s> Rights<'s> {
         let is_taken = |given: &RoleAssignment| {
             let same = |revocation: usize| taken(self.log.body(revocation)) == Some(given.what);
             let unseen = |revocation: usize| !self.log.ancestors(given.place).has(revocation);
-            let denied = self
-                .log
-                .of_kind("revoke-grant")
-                .any(|r| same(r) && unseen(r) && self.sees(from, r) && self.holds(from.stage, r));
+            let denied = self.log.of_kind("revoke-grant").any(|r| same(r) && unseen(r) && self.passed(from, r));
             let cut_off = !self.claimed.get()
                 && from.act.is_some_and(|act| {
                     let revocations = self.revocations(from.stage);

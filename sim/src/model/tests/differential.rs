@@ -5,6 +5,8 @@
 //! that every author sees in the end, and that of all statements together. In some documents, the nodes agree on blocks
 //! from time to time, the first of which raises the document to level 3.
 
+mod changes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -34,6 +36,19 @@ enum Rules {
     Level3,
     /// In every second document, the founder chooses level 4. In the others, the admins agree on it.
     Level4,
+    /// Like level 4, and users also propose changes with steps.
+    Level6,
+}
+
+impl Rules {
+    /// Returns the level that admins have to adopt, if they have to.
+    fn adopted(self) -> Option<Level> {
+        match self {
+            Self::WithoutBlocks | Self::Level3 => None,
+            Self::Level4 => Some(Level(4)),
+            Self::Level6 => Some(Level(6)),
+        }
+    }
 }
 
 struct Writer {
@@ -86,9 +101,9 @@ impl Writer {
             views: vec![BTreeSet::from([0]); authors.len()],
             authors,
         };
-        if rules == Rules::Level4 {
+        if let Some(level) = rules.adopted() {
             let proposer = usize::from(!seed.is_multiple_of(2));
-            let adoption = writer.publish(proposer, &Body::AdoptLevel(Level(4)));
+            let adoption = writer.publish(proposer, &Body::AdoptLevel(level));
             if proposer > 0 {
                 for admin in [0, 2] {
                     writer.publish(admin, &Body::Endorse(adoption));
@@ -134,10 +149,9 @@ impl Writer {
         known.extend(&self.settled);
         let word = |act: BlockMessage| Body::Block(BlockStatement { number, act });
         let begins = match number {
-            1 if self.rules == Rules::Level4 => BlockMessage::Raise { ballot: 0, level: Level(4) },
-            1 => BlockMessage::Raise { ballot: 0, level: Level(3) },
+            1 => BlockMessage::Raise { ballot: 0, level: self.rules.adopted().unwrap_or(Level(3)) },
             // Without the admins' agreement, this has no effect.
-            3 => BlockMessage::Raise { ballot: 0, level: Level(4) },
+            3 if self.rules != Rules::Level6 => BlockMessage::Raise { ballot: 0, level: Level(4) },
             _ => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
         };
         self.views[leader].extend(&known);
@@ -185,8 +199,13 @@ impl Writer {
             view = self.pasts[&self.statements[old].id()].clone();
             view.insert(old);
         }
-        let body = self.body(author, &view);
-        let Some(said) = self.say(author, &view, &body) else { return };
+        let said = if self.rules == Rules::Level6 && !self.mesh && draw::chance(&mut self.rng, 600) {
+            self.about_changes(author, &view)
+        } else {
+            let body = self.body(author, &view);
+            self.say(author, &view, &body)
+        };
+        let Some(said) = said else { return };
         let proposal = self.statements[said].id();
         for other in 0..4 {
             if draw::chance(&mut self.rng, 400) {
@@ -209,8 +228,13 @@ impl Writer {
     fn say_at(&mut self, author: usize, view: &BTreeSet<usize>, body: &Body, time: WallTime) -> Option<usize> {
         let over: BTreeSet<usize> =
             view.iter().flat_map(|place| self.pasts[&self.statements[*place].id()].clone()).collect();
-        let heads: Vec<StatementId> =
-            view.difference(&over).take(16).map(|place| self.statements[*place].id()).collect();
+        let mut heads: Vec<StatementId> =
+            view.difference(&over).take(15).map(|place| self.statements[*place].id()).collect();
+        if let Body::Step(Step { follows, .. }) | Body::ProposeChange(ChangeProposal { follows, .. }) = body
+            && !heads.contains(follows)
+        {
+            heads.push(*follows);
+        }
         let statement = CheckedStatement::sign(body, Some(self.document), heads, time, &self.authors[author]).ok()?;
         if self.pasts.contains_key(&statement.id()) {
             return None;
@@ -255,7 +279,7 @@ impl Writer {
         let old = if self.mesh { 9 } else { 39 };
         let new = match self.rules {
             Rules::WithoutBlocks => 0,
-            Rules::Level3 | Rules::Level4 => old / 3,
+            Rules::Level3 | Rules::Level4 | Rules::Level6 => old / 3,
         };
         match self.pick(old + new) {
             0 => Body::AddAdmin(person(PEOPLE[self.pick(PEOPLE.len())])),
@@ -525,7 +549,7 @@ impl Writer {
                 let unknown = RootId::from_bytes([1; 32]);
                 let root = match self.rules {
                     Rules::WithoutBlocks => unknown,
-                    Rules::Level3 | Rules::Level4 => self.some(view, proposed).unwrap_or(unknown),
+                    Rules::Level3 | Rules::Level4 | Rules::Level6 => self.some(view, proposed).unwrap_or(unknown),
                 };
                 let nonce = nonce(&word);
                 Body::CreateKeyring(NewKeyring { nonce, namespace, name: word, root, class: leased() })
@@ -754,6 +778,18 @@ fn oracle_and_core_derive_the_same_state_from_random_documents_at_level_3() {
 #[test]
 fn oracle_and_core_derive_the_same_state_from_random_documents_at_level_4() {
     compare_with_blocks(3000..3040, Rules::Level4);
+}
+
+#[test]
+fn oracle_and_core_derive_the_same_state_from_random_changes() {
+    let (mut applied, mut found) = (0, Vec::new());
+    for seed in 4000..4060 {
+        let (wrong, facts) = compared(seed, false, Rules::Level6);
+        found.extend(wrong.first().map(|first| format!("seed {seed}: {first}")));
+        applied += usize::from(facts.quotas.get(&Scope::Tenant).is_some_and(|keys| changes::QUOTAS.contains(keys)));
+    }
+    assert_eq!(found, [] as [String; 0]);
+    assert!(applied > 12, "{applied}");
 }
 
 #[test]
