@@ -68,6 +68,7 @@ impl Difference {
             effects_hidden: draft.is_none() && comparison.steps.iter().any(|step| step.operation().is_some()),
             not_in_effects: draft.into_iter().flat_map(|draft| draft.left_out.keys().cloned()).collect(),
             approvers: (is_one_change && has_decisions).then(|| Approvers::of(present.tenant())),
+            revokes_at_once: comparison.revokes_at_once(&signer),
             could_propose: present.tenant().has(Rule::CHANGES_APPLY_TOGETHER)
                 && !present.tenant().admins.contains_key(&signer)
                 && !is_one_change,

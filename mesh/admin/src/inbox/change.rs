@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::fleets::root_kind;
-use keymesh_wire::body::{Body, EvidenceKind, FleetCloud, Issuer};
+use keymesh_wire::body::{Body, EvidenceKind, FleetCloud, Issuer, Target};
 
 use super::Proposal;
 use crate::report::pending::PendingProposal;
@@ -87,7 +87,8 @@ pub(super) fn is_about_person(body: &Body) -> bool {
 /// Returns the words that a user types to confirm a change with these steps: the names of its first fleets and of the first persons
 /// who get roles, or else that of its first place.
 pub(super) fn name_of_steps(steps: &[&Body], name: impl Fn(&Body) -> Option<String>) -> Option<String> {
-    let important = steps.iter().filter(|step| is_about_person(step) || matches!(step, Body::SetFleet(_)));
+    let is_about_fleet = |step: &Body| matches!(step.step_target(), Some(Target::Fleet(_)));
+    let important = steps.iter().filter(|step| is_about_person(step) || is_about_fleet(step));
     let names: BTreeSet<String> = important.filter_map(|step| name(step)).collect();
     match names.is_empty() {
         true => steps.iter().find_map(|step| name(step)).or_else(|| steps.first().map(|_| "change".to_owned())),
@@ -130,8 +131,7 @@ impl<'i> Change<'i> {
     /// Describes it for the list of the inbox.
     pub(super) fn listed(&self) -> String {
         let line = |one: &&Proposal| {
-            let PendingProposal { have, required, agreed, statement, .. } = &one.pending;
-            format!("\n       {statement}: {have} of {required} agreed ({})", printable(&agreed.join(", ")))
+            format!("\n       {}: {}", one.pending.statement, one.pending.support(|names| printable(&names.join(", "))))
         };
         self.sentence() + &self.0.iter().map(line).collect::<String>()
     }

@@ -43,6 +43,15 @@ struct VersionReport {
     /// The names of the endorsers, in the order of the endorsements.
     #[serde(skip)]
     endorsers: Vec<String>,
+    /// The change that has it as a step, unless that was closed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<StatementId>,
+    /// True if it is a step of a change that was closed.
+    #[serde(skip)]
+    is_closed: bool,
+    /// The number of people who support it.
+    #[serde(skip)]
+    have: usize,
 }
 
 /// Lists policies by scope, the newest last.
@@ -51,13 +60,18 @@ pub fn list(env: &Env, scope: Option<&str>) -> Result<PolicyHistory, AdminError>
     let tenant = read.held.tenant();
     let only = scope.map(|text| names::scope(tenant, text)).transpose()?;
     let names = principal_names(env, tenant);
+    let (document, authority) = (&read.held.document, read.held.document.authority());
+    let index = |version: &Version| document.graph().index(&version.statement);
     let report = |version: Version| VersionReport {
+        change: document.change_with(&version.statement),
+        is_closed: index(&version).is_some_and(|index| authority.is_closed(index)),
+        have: index(&version).map_or(0, |index| authority.support(index).persons.len()),
         path: scope_path(tenant, &version.scope),
         author_name: names.name(&version.author),
         endorsers: names.list(version.endorsements.iter().map(|endorsement| &endorsement.who)),
         version,
     };
-    let policies: Vec<_> = history(&read.held.document, only).into_iter().map(report).collect();
+    let policies: Vec<_> = history(document, only).into_iter().map(report).collect();
     let scopes = by_scope(&policies).map(|versions| versions[0].version.scope);
     let conflicts = scopes.filter(|scope| conflicting(tenant, scope) > 0).collect();
     Ok(PolicyHistory { policies, conflicts })
@@ -124,10 +138,11 @@ impl VersionReport {
             State::InForce => "in force".to_owned(),
             State::Agreed => "agreed; permits when the custodians have confirmed it".to_owned(),
             State::Waits => {
-                let have = version.endorsements.len() + 1;
-                let id = short(&version.statement);
-                format!("{have} of {} agreed: keymesh endorse {id} --as KEYFILE", version.required)
+                let id = short(&self.change.unwrap_or(version.statement));
+                let part = if self.change.is_some() { " to its whole change" } else { "" };
+                format!("{} of {} agreed{part}: keymesh endorse {id} --as KEYFILE", self.have, version.required)
             }
+            State::Overtaken if self.is_closed => "never in force: its change was withdrawn or closed".to_owned(),
             State::Replaced => "replaced".to_owned(),
             State::Overtaken => "never in force: another one came first".to_owned(),
             State::Void => "void: its author had no right to set it".to_owned(),
@@ -301,7 +316,8 @@ mod tests {
             replaces: vec![StatementId::from_bytes([9; 32])],
             text: ALL.into(),
         };
-        VersionReport { version, path: "/".into(), author_name: "ann".into(), endorsers: vec!["bob".into()] }
+        let (path, author_name, endorsers) = ("/".into(), "ann".into(), vec!["bob".into()]);
+        VersionReport { version, path, author_name, endorsers, change: None, is_closed: false, have: 2 }
     }
 
     #[test]

@@ -213,13 +213,28 @@ pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<Stat
                 Err(not_pending(statement, what))
             }
             Ok(id) if is_settled(&id) => Ok(id),
-            Ok(id) => listed_as(&id).ok_or_else(|| not_pending(id, "is not a pending proposal")),
+            Ok(id) => listed_as(&id).ok_or_else(|| not_pending(id, &why_not_pending(places, &id))),
             Err(error) if error.kind == ErrorKind::NotFound => Err(places.gaps().iter().fold(error, AdminError::hint)),
             Err(error) => Err(error),
         },
         found => found,
     };
     texts.iter().map(find).collect()
+}
+
+/// Explains why a known statement cannot be endorsed.
+fn why_not_pending(places: &Places, id: &StatementId) -> String {
+    let reason = |document: &Document| {
+        match document.change_with(id) {
+        Some(change) => Some(format!("is a step of change {}, which admins endorse as a whole", short(&change))),
+        None => document.authority().is_closed(document.graph().index(id)?).then(|| {
+            "is not a pending proposal; its change was withdrawn or has expired, or its objects or its author's rights have changed"
+                .to_owned()
+        }),
+    }
+    };
+    let reason = places.read.iter().find_map(|place| reason(&place.held.document));
+    reason.unwrap_or_else(|| "is not a pending proposal".to_owned())
 }
 
 fn is_settled(document: &Document, id: &StatementId) -> bool {

@@ -77,6 +77,12 @@ pub struct PendingProposal {
 }
 
 impl PendingProposal {
+    /// Says how many people have agreed, and names them with `list`.
+    pub(crate) fn support(&self, list: impl Fn(&[String]) -> String) -> String {
+        let names = if self.agreed.is_empty() { String::new() } else { format!(" ({})", list(&self.agreed)) };
+        format!("{} of {} agreed{names}", self.have, self.required)
+    }
+
     /// Describes it with complete ids, for a user who decides about it.
     pub fn describe(&self) -> String {
         let Self { statement, place, what, lines, by, .. } = self;
@@ -102,12 +108,10 @@ impl Render for PendingList {
                 endorse.push_str(&format!(" --by {}", short(&proposal.author)));
             }
             lines.push(format!(
-                "    by {} at {}; {} of {} agreed ({}); {endorse} --as KEYFILE",
+                "    by {} at {}; {}; {endorse} --as KEYFILE",
                 proposal.by,
                 proposal.time.map_or_else(|| "?".to_owned(), moment),
-                proposal.have,
-                proposal.required,
-                list_words(&proposal.agreed),
+                proposal.support(list_words),
             ));
         }
         if lines.is_empty() {

@@ -170,7 +170,7 @@ impl Journal {
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use keymesh_wire::body::{Revocation, Subject};
+    use keymesh_wire::body::{ChangeProposal, Revocation, Step, Subject};
     use keymesh_wire::time::WallTime;
 
     use super::*;
@@ -207,6 +207,22 @@ mod tests {
         };
         assert_eq!(bodies(&ann), [revoke("i-1"), Body::RemoveAdmin(bob)]);
         assert_eq!(bodies(&bob), [Body::RemoveAdmin(bob)]);
+    }
+
+    #[test]
+    fn the_steps_of_a_change_count_for_the_person_who_signed_after_them() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let context = folder.path().join("context.toml");
+        let removal = Body::Revoke(Revocation { subject: Subject::Fleet("web".into()), reason: "removed".into() });
+        let step = signed("ci", &Body::Step(Step::new(StatementId::from_bytes([1; 32]), removal.clone())));
+        let proposal = signed("ci", &Body::ProposeChange(ChangeProposal::new(step.id(), None)));
+        let (endorsement, later) = (signed("bob", &Body::Endorse(proposal.id())), signed("ann", &revoke("i-1")));
+        append(&context, &[&step, &proposal, &endorsement, &later]).expect("written");
+        let bodies = |name: &str| -> Vec<Body> {
+            let journal = Journal::read(&context, &key_of(name).principal()).expect("read");
+            journal.decisions.into_iter().map(|denial| denial.body).collect()
+        };
+        assert_eq!((bodies("bob"), bodies("ann")), (vec![removal], vec![revoke("i-1")]));
     }
 
     #[test]

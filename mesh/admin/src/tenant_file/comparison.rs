@@ -52,14 +52,19 @@ impl Comparison {
         self.proposals.iter().any(|proposal| proposal.state == ProposalState::Replaced)
     }
 
-    /// Returns true if the signer proposes the steps as one change. A file that only revokes acts at once if the signer may do that,
-    /// because a revocation must not wait (I4).
+    /// Returns true if the signer proposes the steps as one change.
     pub(super) fn is_one_change(&self, signer: &PrincipalId) -> bool {
-        let (tenant, Some(draft)) = (self.present.tenant(), &self.draft) else { return false };
-        let acts_at_once =
-            self.steps.iter().all(|step| step.operation().is_none() || step.direction == Direction::Remove)
-                && draft.change.steps.iter().any(Body::restricts)
-                && draft.change.steps.iter().all(|step| Right::to(tenant, step).is_held(tenant, signer));
-        change::may_propose(tenant, signer) && !acts_at_once
+        self.draft.is_some() && change::may_propose(self.present.tenant(), signer) && !self.revokes_at_once(signer)
+    }
+
+    /// Returns true if the file only revokes, and the signer may do that alone. A revocation must not wait (I4). But if the same
+    /// change is already proposed, the signer only wants to agree to it.
+    pub(super) fn revokes_at_once(&self, signer: &PrincipalId) -> bool {
+        let (Some(document), Some(draft)) = (self.present.part.whole_document(), &self.draft) else { return false };
+        let tenant = self.present.tenant();
+        self.steps.iter().all(|step| step.operation().is_none() || step.direction == Direction::Remove)
+            && draft.change.steps.iter().any(Body::restricts)
+            && draft.change.steps.iter().all(|step| Right::to(tenant, step).is_held(tenant, signer))
+            && !tenant.pending.iter().any(|one| draft.change.is_proposed_by(document, &one.statement))
     }
 }

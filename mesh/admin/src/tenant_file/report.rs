@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::difference::{Action, Direction, Step};
 use super::proposals::{OtherProposal, ProposalState};
+use super::singly::NOT_TRIED;
 use crate::report::outcome::{SentReport, SentStatement, StatementStatus};
 use crate::text::Render;
 use crate::text::format::{count, list_words, printable};
@@ -60,6 +61,9 @@ pub(super) struct Review {
     /// Set if the steps become one change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub approvers: Option<Approvers>,
+    /// True if the file only revokes, and the signer does that without other admins.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub revokes_at_once: bool,
     /// True if the role `proposer` would let the signer propose what it may not do.
     #[serde(skip)]
     pub could_propose: bool,
@@ -81,7 +85,8 @@ impl Approvers {
 }
 
 impl Review {
-    fn lines(&self) -> Vec<String> {
+    /// Describes the effects. The approvers matter only while a step `is_open`.
+    fn lines(&self, is_open: bool) -> Vec<String> {
         let mut lines: Vec<String> = self.effects.iter().flat_map(Effects::lines).collect();
         if self.effects_hidden {
             lines.push(
@@ -91,11 +96,14 @@ impl Review {
         if let [first, others @ ..] = &self.not_in_effects[..] {
             let others =
                 if others.is_empty() { String::new() } else { format!(" and {}", count(others.len(), "other step")) };
-            lines.push(printable(&format!("note: this check does not cover {first}{others}")));
+            lines.push(printable(&format!("note: the effects leave out {first}{others}")));
         }
-        lines.extend(self.approvers.iter().map(|Approvers { required, admins }| {
+        if self.revokes_at_once {
+            lines.push("the revocations act at once, without another admin, and no file undoes them".to_owned());
+        }
+        lines.extend(self.approvers.iter().filter(|_| is_open).map(|Approvers { required, admins }| {
             format!(
-                "the steps take effect together, with the agreement of {required} of these admins: {}",
+                "the proposed steps take effect together, with the agreement of {required} of these admins: {}",
                 list_words(admins)
             )
         }));
@@ -225,7 +233,8 @@ impl Applied {
     /// Returns the steps, their effects and the other proposals as lines.
     pub fn lines(&self) -> Vec<String> {
         let steps = self.steps.iter().flat_map(Entry::lines);
-        steps.chain(self.review.lines()).chain(self.other_proposals.iter().map(OtherProposal::line)).collect()
+        let is_open = self.steps.iter().any(|step| matches!(step.state, State::Differs | State::WaitsForAdmins));
+        steps.chain(self.review.lines(is_open)).chain(self.other_proposals.iter().map(OtherProposal::line)).collect()
     }
 
     /// Returns true if a step is neither finished nor impossible.
@@ -247,7 +256,11 @@ impl Render for Applied {
             State::Differs => format!("tenant {tenant} differs from the file; nothing was changed"),
             State::Blocked => format!("tenant {tenant} differs from the file in ways that `apply` does not change"),
             State::Failed => {
-                format!("a step failed in tenant {tenant}, and the earlier ones remain; correct the cause, and repeat the command")
+                // Among thousands of steps, the cause would be hard to find.
+                let failed = self.steps.iter().filter(|step| step.state == State::Failed);
+                let cause = failed.filter_map(|step| step.reason.as_deref()).find(|reason| *reason != NOT_TRIED);
+                let cause = cause.map(|cause| format!("cause: {}\n", printable(cause))).unwrap_or_default();
+                format!("{cause}a step failed in tenant {tenant}, and the earlier ones remain; correct the cause, and repeat the command")
             }
         });
         if self.steps.iter().any(|step| step.state == State::WaitsForAdmins && step.sent.is_some()) {

@@ -4,7 +4,7 @@ use keymesh_mesh::evidence;
 use keymesh_mesh::evidence::tdx::Exception;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{
-    Body, CommitteeSpec, EditOp, EvidenceKind, Forgetting, MaskScope, Named, Role, Scope, Subject, Verdict,
+    Body, CommitteeSpec, EditOp, EvidenceKind, Forgetting, MaskScope, Named, Revocation, Role, Scope, Subject, Verdict,
 };
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::printable::{count, list_words};
@@ -300,10 +300,12 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
     }
 }
 
-/// Summarises a change by its first steps. The many certificates of a cloud would hide the others, so they are only counted.
+/// Summarises a change by its first steps, beginning with the fleets that it revokes. The many certificates of a cloud would hide
+/// the others, so they are only counted.
 fn of_change(steps: &[&Body], words: impl Fn(&Body) -> String) -> String {
     let is_certificate = |step: &&Body| matches!(step, Body::TrustEvidence(root) if !matches!(root.kind, EvidenceKind::JoinToken | EvidenceKind::OidcToken));
-    let (certificates, others): (Vec<&Body>, Vec<&Body>) = steps.iter().copied().partition(is_certificate);
+    let (certificates, mut others): (Vec<&Body>, Vec<&Body>) = steps.iter().copied().partition(is_certificate);
+    others.sort_by_key(|step| !matches!(step, Body::Revoke(_)));
     let mut clauses: Vec<String> = others.iter().take(NAMED_STEPS).map(|step| words(step)).collect();
     clauses.extend((!certificates.is_empty()).then(|| format!("trust {}", count(certificates.len(), "certificate"))));
     let more = others.len().saturating_sub(NAMED_STEPS);
@@ -346,6 +348,9 @@ pub fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Opti
         Body::Delegate(new) => new.name.clone(),
         Body::AssignRoles(new) => new.name.clone(),
         Body::SetFleet(new) => new.name.clone(),
+        Body::Revoke(Revocation { subject: Subject::Fleet(name), .. }) => name.clone(),
+        Body::RevokeClient(gone) => gone.name.clone(),
+        Body::RevokeGrant(gone) => names.name(&gone.principal),
         Body::SetName(new) => new.name.clone(),
         Body::AdmitNode(card) => card.name.clone(),
         Body::PlaceNode(placed) => names.name(&placed.node),

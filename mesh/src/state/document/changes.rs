@@ -26,6 +26,12 @@ impl Document {
         first.map_or(*proposal, |first| self.graph.entries().id(first))
     }
 
+    /// Returns the id under which the change with this step is listed, if it is open or has applied the step.
+    pub fn change_with(&self, step: &StatementId) -> Option<StatementId> {
+        let proposal = self.authority().proposal_of_step(self.graph.index(step)?)?;
+        Some(self.listed_as(&self.graph.entries().id(proposal)))
+    }
+
     /// Returns the state that the tenant would have if these steps took effect now. It folds a copy of the document once, so the
     /// result follows the same rules as the real state. This works at every level, and checks no rights.
     ///

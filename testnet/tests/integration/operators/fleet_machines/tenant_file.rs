@@ -133,16 +133,32 @@ fn a_ci_proposes_and_admins_see_who_loses_keys() {
 
     // The commit is reverted after one admin has agreed.
     let typo = text(&pending["statement"]);
+    let history = scene.admin("policy history");
+    let step = history["policies"].as_array().expect("policies").iter().find(|one| one["change"] == typo);
+    let step = text(&step.expect("the history names the change")["statement"]);
+    scene.typed("bob", &format!("endorse {step}"), "y\n", 1, &format!("is a step of change {}", &typo[..12]));
+    scene.typed(
+        "bob",
+        "policy history",
+        "",
+        0,
+        &format!("0 of 2 agreed to its whole change: keymesh endorse {}", &typo[..12]),
+    );
     scene.admin(&format!("endorse {typo}"));
     assert_eq!(scene.applied("ci", "tenant.toml --prune", 0)["other_proposals"][0]["state"], "withdrawn");
-    scene.typed("bob", &format!("endorse {typo}"), "y\n", 1, "is not a pending proposal");
+    scene.typed("bob", &format!("endorse {typo}"), "y\n", 1, "is not a pending proposal; its change was withdrawn");
+    scene.typed("bob", "policy history", "", 0, "its change was withdrawn or closed");
     ok(&machine, TEST);
 
     // Even the removals of a proposer wait.
     scene.write("empty.toml", "version = 1\ntenant = 'acme'");
+    scene.typed("bob", "apply empty.toml --prune --check", "", 7, "act at once, without another admin");
     assert!(scene.apply("ci", "empty.toml --prune", 7, "waits-for-admins").contains(&"fleet web".to_owned()));
     ok(&machine, TEST);
     scene.typed("bob", "approve web", "no\n", 1, "would lose keys");
+    // An admin who applies the same file only agrees.
+    assert!(scene.apply("bob", "empty.toml --prune", 7, "waits-for-admins").contains(&"fleet web".to_owned()));
+    ok(&machine, TEST);
 }
 
 #[test]
@@ -197,6 +213,7 @@ fn a_signer_who_acts_alone_removes_nothing_while_the_rest_waits() {
 #[test]
 fn adding_a_machine_always_lists_its_statements() {
     let scene = Scene::without_fleet();
+    scene.admin("evidence trust --join-tokens");
     for machine in ["db-1", "db-2"] {
         let added = scene.admin(&format!("machine add {machine}"));
         assert!(added["changes"]["statements"].is_array(), "{added}");
