@@ -214,6 +214,7 @@ fn a_signer_who_acts_alone_removes_nothing_while_the_rest_waits() {
 fn adding_a_machine_always_lists_its_statements() {
     let scene = Scene::without_fleet();
     scene.admin("evidence trust --join-tokens");
+    scene.admin("keyring create keys");
     for machine in ["db-1", "db-2"] {
         let added = scene.admin(&format!("machine add {machine}"));
         assert!(added["changes"]["statements"].is_array(), "{added}");
