@@ -252,7 +252,8 @@ fn files_of(package: &str, module: &str) -> BTreeMap<PathBuf, String> {
 
 fn without_tests(mut files: BTreeMap<PathBuf, String>) -> BTreeMap<PathBuf, String> {
     files.retain(|path, text| {
-        text.truncate(text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len()));
+        let starts = ["#[cfg(test)]\nmod tests {", "#[cfg(test)]\npub(super) mod tests {"];
+        text.truncate(starts.into_iter().find_map(|start| text.find(start)).unwrap_or(text.len()));
         !path
             .iter()
             .any(|part| part == "tests" || part == "tests.rs" || part == "test_mesh.rs" || part == "test_fleet.rs")
