@@ -224,17 +224,16 @@ pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<Stat
 
 /// Explains why a known statement cannot be endorsed.
 fn why_not_pending(places: &Places, id: &StatementId) -> String {
-    let reason = |document: &Document| {
-        match document.change_with(id) {
-        Some(change) => Some(format!("is a step of change {}, which admins endorse as a whole", short(&change))),
-        None => document.authority().is_closed(document.graph().index(id)?).then(|| {
-            "is not a pending proposal; its change was withdrawn or has expired, or its objects or its author's rights have changed"
-                .to_owned()
-        }),
+    let documents = || places.read.iter().map(|place| &place.held.document);
+    let is_closed =
+        |document: &Document| document.graph().index(id).is_some_and(|index| document.authority().is_closed(index));
+    match documents().find_map(|document| document.change_with(id)) {
+        Some(change) => format!("is a step of change {}, which admins endorse as a whole", short(&change)),
+        None if documents().any(is_closed) => "is not a pending proposal; its change was withdrawn or has expired, \
+             or its objects or its author's rights have changed"
+            .to_owned(),
+        None => "is not a pending proposal".to_owned(),
     }
-    };
-    let reason = places.read.iter().find_map(|place| reason(&place.held.document));
-    reason.unwrap_or_else(|| "is not a pending proposal".to_owned())
 }
 
 fn is_settled(document: &Document, id: &StatementId) -> bool {

@@ -1,5 +1,6 @@
 //! One comparison of a file with its tenant: the differences, the change that resolves them, and the other proposals.
 
+use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::{Body, Scope};
 use keymesh_wire::ids::PrincipalId;
 
@@ -62,9 +63,10 @@ impl Comparison {
     pub(super) fn revokes_at_once(&self, signer: &PrincipalId) -> bool {
         let (Some(document), Some(draft)) = (self.present.part.whole_document(), &self.draft) else { return false };
         let tenant = self.present.tenant();
+        let is_equal = |one: &Pending| draft.change.is_proposed_by(document, &one.statement);
         self.steps.iter().all(|step| step.operation().is_none() || step.direction == Direction::Remove)
             && draft.change.steps.iter().any(Body::restricts)
             && draft.change.steps.iter().all(|step| Right::to(tenant, step).is_held(tenant, signer))
-            && !tenant.pending.iter().any(|one| draft.change.is_proposed_by(document, &one.statement))
+            && !(change::may_propose(tenant, signer) && tenant.pending.iter().any(is_equal))
     }
 }
