@@ -331,11 +331,12 @@ fn machines_that_are_added_at_once_below_level_5_keep_their_permits() {
     }
     let refused = admin.run(["key", "assign", "lab/disks/m0", "--none"]).expect("it runs");
     assert!(refused.error().to_string().contains("tenant upgrade"), "{}", refused.error());
-    let all_are_permitted = || lines.iter().all(|line| must(line)["changes"].is_null());
+    let changes_nothing = |line: &String| must(line)["changes"]["statements"] == serde_json::json!([]);
+    let all_are_permitted = || lines.iter().all(changes_nothing);
     assert!(all_are_permitted());
     must("tenant upgrade other");
     assert_eq!(must(&add(4))["effective"], true);
-    assert!(must(&add(5))["changes"].is_null() && all_are_permitted());
+    assert!(changes_nothing(&add(5)) && all_are_permitted());
 }
 
 #[test]
