@@ -64,7 +64,7 @@ pub(super) mod tests {
     use rand_core::SeedableRng;
 
     use super::*;
-    use crate::custody::test_mesh::{NOW, TestMesh};
+    use crate::custody::test_mesh::TestMesh;
     use crate::replica::{Effect, Input, ReplyTo};
     use crate::state::tests::document_builder::{Folded, grant, who};
 
@@ -74,11 +74,12 @@ pub(super) mod tests {
         add_statements: impl FnOnce(&mut TestMesh),
     ) -> Result<(), WireError> {
         let mut node = fixture.node("n2");
-        let known = fixture.tenant.statements().len();
+        let (of_tenant, of_mesh) = (fixture.tenant.statements().len(), fixture.mesh.statements().len());
         add_statements(fixture);
-        let statements = fixture.tenant.statements()[known..].iter().map(|statement| statement.bytes().to_vec());
+        let new = fixture.tenant.statements()[of_tenant..].iter().chain(&fixture.mesh.statements()[of_mesh..]);
+        let statements = new.map(|statement| statement.bytes().to_vec());
         let input = Input::Submit { statements: statements.collect(), blobs: Vec::new(), reply: ReplyTo(1) };
-        let step = node.step(NOW, &mut ChaCha20Rng::seed_from_u64(1), input);
+        let step = node.step(fixture.now, &mut ChaCha20Rng::seed_from_u64(1), input);
         let durable = step.batch.persist(|_| Ok::<_, Infallible>(())).unwrap_or_else(|never| match never {});
         let mut effects = step.effects.release(&durable).into_iter();
         let answer = effects.find_map(|effect| match effect {

@@ -22,7 +22,8 @@ impl LocalNode {
             // A copied document also brings the endorsements and blocks that closed the old changes in it.
             let is_decision = |other: &CheckedStatement| {
                 let by = other.author();
-                (tenant.admins.contains_key(&by) || tenant.nodes.contains_key(&by))
+                other.document() == id
+                    && (tenant.admins.contains_key(&by) || tenant.nodes.contains_key(&by))
                     && !document.graph().contains(&other.id())
             };
             let is_history = is_copied(proposal, now) && statements.iter().any(is_decision);
@@ -48,6 +49,7 @@ impl LocalNode {
 mod tests {
     use keymesh_wire::body::{BlockMessage, Quota, Role, Scope};
     use keymesh_wire::suite::Level;
+    use keymesh_wire::time::Millis;
 
     use super::*;
     use crate::custody::test_mesh::TestMesh;
@@ -71,6 +73,15 @@ mod tests {
         };
         submitted(&mut fixture, propose(0..OPEN_CHANGES)).expect("within the limit");
         let refused = submitted(&mut fixture, propose(OPEN_CHANGES..OPEN_CHANGES + 1)).expect_err("one too many");
+        assert!(refused.message.contains("16 open changes"), "{refused}");
+
+        // A thief dates a change back, and adds a node's statement from another document.
+        fixture.now.wall = fixture.now.wall.plus(Millis::seconds(2 * 3600));
+        let disguised = |fixture: &mut TestMesh| {
+            propose(OPEN_CHANGES + 1..OPEN_CHANGES + 2)(fixture);
+            fixture.mesh.sign("n1", &Body::Witness(vec![fixture.mesh.genesis()]));
+        };
+        let refused = submitted(&mut fixture, disguised).expect_err("it is no copy of the tenant");
         assert!(refused.message.contains("16 open changes"), "{refused}");
     }
 }
