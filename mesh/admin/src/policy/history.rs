@@ -49,7 +49,7 @@ struct VersionReport {
     /// True if it is a step of a change that was closed.
     #[serde(skip)]
     is_closed: bool,
-    /// The number of people who support it.
+    /// The number of its supporters.
     #[serde(skip)]
     have: usize,
 }

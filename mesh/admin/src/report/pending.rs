@@ -77,7 +77,7 @@ pub struct PendingProposal {
 }
 
 impl PendingProposal {
-    /// Says how many people have agreed, and names them with `list`.
+    /// Describes its support, as in `1 of 2 agreed (ann)`. `list` joins the names.
     pub(crate) fn support(&self, list: impl Fn(&[String]) -> String) -> String {
         let names = if self.agreed.is_empty() { String::new() } else { format!(" ({})", list(&self.agreed)) };
         format!("{} of {} agreed{names}", self.have, self.required)

@@ -47,7 +47,7 @@ pub struct Applied {
     other_proposals: Vec<OtherProposal>,
 }
 
-/// What a reviewer needs in addition to the differences. It describes the whole file, also the steps that the signer may not take.
+/// The effects of a file and its approvers. It covers the whole file, including the steps that the signer may not take.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Review {
     #[serde(skip_serializing_if = "Option::is_none")]

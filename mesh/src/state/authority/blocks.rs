@@ -401,7 +401,7 @@ impl Authority<'_> {
         self.blocks.chain.finals().missing(self.graph.len())
     }
 
-    /// Returns those of the first `until` statements whose results can still change: statements in no block, pending
+    /// Returns the statements before `until` whose results can still change: statements in no block, pending
     /// proposals, and their steps.
     pub(super) fn unsettled(&self, until: Index) -> Vec<Index> {
         let open = self.blocks.chain.finals().missing(until);

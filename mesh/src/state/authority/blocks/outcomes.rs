@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::archive::{Changes, Table, record};
 use crate::state::graph::{Index, narrow};
 
-/// How a proposal took effect before the last archiving.
+/// The outcome of a proposal that took effect before the last archiving.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::state::authority) struct Outcome {
     /// The number of the block.
