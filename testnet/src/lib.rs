@@ -26,6 +26,7 @@ pub mod evaluation;
 pub mod fleet;
 pub mod gateways;
 pub mod guest;
+pub mod hanging_disk;
 pub mod instance;
 pub mod kubernetes;
 pub mod lives;

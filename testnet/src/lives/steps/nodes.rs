@@ -1,6 +1,7 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
 use super::{Step, time};
+use crate::hanging_disk::HangingDisks;
 use crate::lives::checks;
 use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
@@ -28,6 +29,11 @@ pub const STEPS: &[Step] = &[
         name: "hang-node",
         weight: |model| model.weight(is_complete(model) && model.unfinished() == 0, 3),
         run: hang,
+    },
+    Step {
+        name: "hang-disk",
+        weight: |model| model.weight(is_complete(model) && model.unfinished() == 0, 2),
+        run: hang_disk,
     },
     Step {
         name: "cut-off-node",
@@ -105,6 +111,25 @@ fn hang(life: &mut Life) -> Result<(), Fault> {
     });
     life.net.resume(&index);
     checked
+}
+
+/// A custodian's disk hangs. All data still opens, and the node fails its health check until the disk recovers.
+fn hang_disk(life: &mut Life) -> Result<(), Fault> {
+    let node = life.dice.pick(&life.model.root().custodians);
+    life.say(format!("the disk of {node} hangs for a while"));
+    let (index, all) = (life.net.at(&node), life.indexes(&life.model.running_nodes()));
+    let disk = HangingDisks::attach(&mut life.net, &[index])?;
+    life.net.wait_connected(&all, life.patience)?;
+    let health = || life.net.nodes[index].health().map_err(|error| Check::Status.fault(error.to_string()));
+    disk.hang()?;
+    // A new namespace makes every node write.
+    let name = life.dice.name("team");
+    let created = life.keymesh(&life.founder()).run(["namespace", "create", &name])?;
+    Check::Manual.require(created.succeeded(), format!("one hanging disk stops a change: {}", created.stderr))?;
+    checks::nothing_is_lost(life)?;
+    life.soon(|| Check::Status.require(health()?.is_err(), format!("the disk of {node} hangs, but it is healthy")))?;
+    drop(disk);
+    life.soon(|| health()?.map(drop).map_err(|why| Check::Status.fault(format!("{node} does not recover: {why}"))))
 }
 
 /// A custodian loses its connections to the other nodes, but not to clients. All data still opens, and it catches up afterwards.

@@ -1,36 +1,12 @@
 //! Health follows from what happens to machines, and a node that hangs counts as failed.
 
 use std::fs;
-use std::process::Command;
+
+use keymesh_testnet::hanging_disk::HangingDisks;
 
 use super::{Account, Scene, TEST, TIMEOUT, fails, ok};
 
-/// A library that lets a process wait in every sync while the file `$HANG` exists.
-const HANGING_DISK: &str = r#"
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <stdlib.h>
-#include <unistd.h>
-#define HANGS(name) int name(int file) { \
-    while (!access(getenv("HANG"), F_OK)) usleep(20000); \
-    return ((int (*)(int)) dlsym(RTLD_NEXT, #name))(file); }
-HANGS(fsync)
-HANGS(fdatasync)
-"#;
-
 impl Scene {
-    /// Restarts a node on a disk that hangs while the file `hang` exists.
-    fn restart_on_faulty_disk(&self, node: usize) {
-        let net = &self.mesh.net;
-        fs::write(net.dir.join("hang.c"), HANGING_DISK).expect("written");
-        let compile = ["-shared", "-fPIC", "-o", &format!("hang-{node}.so"), "hang.c", "-ldl"];
-        assert!(Command::new("cc").args(compile).current_dir(&net.dir).status().expect("a C compiler").success());
-        net.stop(&[node], TIMEOUT);
-        let line = format!("HANG='{0}/hang' LD_PRELOAD='{0}/hang-{node}.so' exec \"$@\"", net.dir.display());
-        net.start_by(node, &line).expect("started");
-        net.wait_connected(&net.all(), TIMEOUT).expect("connected");
-    }
-
     /// Waits until `keymesh status` begins with this answer, and returns its text.
     fn until_status(&self, answer: &str) -> String {
         let (net, mut text) = (&self.mesh.net, String::new());
@@ -45,12 +21,13 @@ impl Scene {
 
 #[test]
 fn nodes_whose_disks_hang_fail_their_health_check_and_status_says_that_machines_get_no_keys() {
-    let scene = Scene::new(Account::Gcp, "");
+    let mut scene = Scene::new(Account::Gcp, "");
+    let disks = HangingDisks::attach(&mut scene.mesh.net, &[0, 1]).expect("restarted");
     let (net, machine) = (&scene.mesh.net, scene.start(1));
-    [0, 1].into_iter().for_each(|node| scene.restart_on_faulty_disk(node));
+    net.wait_connected(&net.all(), TIMEOUT).expect("connected");
     ok(&machine, &format!("--wait 1m {}", scene.join("data.img")));
 
-    fs::write(net.dir.join("hang"), "").expect("written");
+    disks.hang().expect("written");
     let reported = net.wait("two nodes that report their disks", TIMEOUT, || {
         let opened = machine.agent.run(format!("--wait 4s {TEST}").split_whitespace())?;
         assert!(!opened.succeeded(), "no key leaves without its record (I7)");
@@ -70,7 +47,7 @@ fn nodes_whose_disks_hang_fail_their_health_check_and_status_says_that_machines_
     });
     observed.expect("the answer follows from what happens");
 
-    fs::remove_file(net.dir.join("hang")).expect("removed");
+    drop(disks);
     let has_recovered = || {
         Ok(if [0, 1].iter().all(|node| matches!(net.nodes[*node].health(), Ok(Ok(_)))) {
             Ok(())
