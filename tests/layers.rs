@@ -206,6 +206,7 @@ const CORE: &[&[&str]] = &[
         "mutant",
         "rate_limit",
         "record_copies",
+        "token_bucket",
         "warning",
     ],
     &["archive", "policy"],

@@ -43,5 +43,6 @@ pub mod replica;
 pub mod resharing;
 pub mod state;
 mod step;
+pub mod token_bucket;
 pub mod view;
 pub mod warning;

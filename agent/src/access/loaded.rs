@@ -8,6 +8,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -52,10 +53,7 @@ impl Loaded {
     /// I/O errors of writing.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
         make_open_folder(folder)?;
-        let path = self.path(folder);
-        let draft = path.with_extension("new");
-        fs::write(&draft, serde_json::to_vec(self)?)?;
-        fs::rename(&draft, path)
+        AtomicFile::ordinary(&self.path(folder), &serde_json::to_vec(self)?)?.replace()
     }
 
     /// Removes the key's file. A missing file is not an error.

@@ -8,6 +8,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::right::{AccessTerms, WhenRevoked};
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
@@ -169,12 +170,11 @@ impl Status {
         if let Some(folder) = path.parent() {
             make_open_folder(folder)?;
         }
-        let draft = path.with_extension("new");
-        let mut file = File::create(&draft)?;
+        let (draft, mut file) = AtomicFile::create(path)?;
         file.write_all(&serde_json::to_vec_pretty(self)?)?;
         // Every user may run `keymesh-agent status`, so set the mode regardless of this process's umask.
         file.set_permissions(fs::Permissions::from_mode(0o644))?;
-        fs::rename(&draft, path)
+        draft.replace()
     }
 
     /// Describes the last contact, and each volume and key on a line of its own.

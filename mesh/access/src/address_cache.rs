@@ -9,11 +9,12 @@
 //! a machine starts even if all nodes were replaced since its image was made.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::names::{Candidate, NodeName};
 use keymesh_client::roster_file::RosterFile;
 use keymesh_wire::ids::{MeshId, NodeId};
@@ -132,16 +133,7 @@ impl AddressCache {
                 text.push_str(&format!("{kind}{node} {zone} {}\n", doors.join(" ")));
             }
         }
-        let mut draft = self.path.as_os_str().to_owned();
-        draft.push(format!(".{}.new", std::process::id()));
-        let draft = PathBuf::from(draft);
-        let written = File::create_new(&draft)
-            .and_then(|mut file| file.write_all(text.as_bytes()))
-            .and_then(|()| fs::rename(&draft, &self.path));
-        if written.is_err() {
-            let _ = fs::remove_file(&draft);
-        }
-        written
+        AtomicFile::ordinary(&self.path, text.as_bytes())?.replace()
     }
 }
 
@@ -154,6 +146,8 @@ fn candidates_of(nodes: Nodes) -> Vec<Candidate> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn nodes() -> Cached {

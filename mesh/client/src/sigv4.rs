@@ -7,8 +7,8 @@
 //! ```
 
 use data_encoding::HEXLOWER;
-use hkdf::HkdfExtract;
-use keymesh_wire::secret::{Secret32, SecretBytes, wipe_stack_after};
+use keymesh_wire::mac;
+use keymesh_wire::secret::{Secret32, SecretBytes};
 use sha2::{Digest as _, Sha256};
 
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -77,10 +77,5 @@ impl DayKey {
 }
 
 fn hmac(key: &[u8], text: &str) -> Secret32 {
-    wipe_stack_after(|| {
-        // The first step of HKDF is an HMAC (RFC 5869, section 2.2).
-        let mut hmac = HkdfExtract::<Sha256>::new(Some(key));
-        hmac.input_ikm(text.as_bytes());
-        Secret32::build(|out| out.copy_from_slice(&hmac.finalize().0))
-    })
+    Secret32::build(|out| mac::hmac(key, [text.as_bytes()], out))
 }

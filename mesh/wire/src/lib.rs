@@ -33,6 +33,7 @@ pub mod invite;
 pub mod kinds;
 pub mod label;
 pub mod limits;
+pub mod mac;
 pub mod masks;
 pub mod membership;
 pub mod moment;

@@ -13,7 +13,8 @@ mod traces;
 
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
-use hkdf::{Hkdf, HkdfExtract};
+use hkdf::Hkdf;
+use keymesh_wire::mac::hmac;
 use keymesh_wire::secret::{Secret64, SecretBytes, wipe_stack_after};
 use sha2::{Digest as _, Sha256};
 
@@ -27,15 +28,8 @@ pub(crate) fn hash(secret: &[u8]) -> [u8; 32] {
 
 /// Writes the HMAC-SHA-256 of `parts` to `out`. Each part is preceded by its length, so no two lists of parts are equal.
 pub(crate) fn mac(key: &[u8], parts: &[&[u8]], out: &mut [u8; 32]) {
-    wipe_stack_after(|| {
-        // The first step of HKDF is an HMAC (RFC 5869, section 2.2).
-        let mut hmac = HkdfExtract::<Sha256>::new(Some(key));
-        for part in parts {
-            hmac.input_ikm(&(part.len() as u64).to_be_bytes());
-            hmac.input_ikm(part);
-        }
-        out.copy_from_slice(&hmac.finalize().0);
-    });
+    let lengths: Vec<_> = parts.iter().map(|part| (part.len() as u64).to_be_bytes()).collect();
+    hmac(key, lengths.iter().zip(parts).flat_map(|(length, part)| [&length[..], *part]), out);
 }
 
 /// Derives key material for the use that `info` describes (HKDF-SHA-256).

@@ -1,8 +1,11 @@
-//! Token buckets, which limit how often something may be done, with an allowance for bursts.
+//! Limits on how often something may be done: token buckets that threads share, with the clock of this machine.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use keymesh_mesh::token_bucket::TokenBucket;
+use keymesh_wire::time::BootTime;
 
 /// Longest wait that a bucket tells a caller.
 const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -13,9 +16,9 @@ const MAX_USERS: usize = 10_000;
 /// A bucket of tokens that refills steadily.
 #[derive(Debug)]
 pub struct Bucket {
-    per_second: f64,
-    burst: f64,
-    level: Mutex<(f64, Instant)>,
+    per_second: u32,
+    created: Instant,
+    tokens: Mutex<TokenBucket>,
     /// The latest time to retry that was given to a refused caller.
     promised: Mutex<Instant>,
 }
@@ -23,25 +26,21 @@ pub struct Bucket {
 impl Bucket {
     /// Returns a full bucket of `burst` tokens that gains `per_second`.
     pub fn new(per_second: u32, burst: u32) -> Self {
-        let burst = f64::from(burst);
-        let now = Instant::now();
-        Self { per_second: f64::from(per_second), burst, level: Mutex::new((burst, now)), promised: Mutex::new(now) }
+        let (created, tokens) = (Instant::now(), TokenBucket::new(per_second.into(), burst.into(), BootTime(0)));
+        Self { per_second, created, tokens: Mutex::new(tokens), promised: Mutex::new(created) }
     }
 
     /// Takes `amount` tokens, all or none. Always fails for more than the burst.
     pub fn take(&self, amount: u32) -> bool {
-        let now = Instant::now();
-        let mut level = self.level.lock().unwrap_or_else(PoisonError::into_inner);
-        let (left, since) = *level;
-        let filled = (left + now.duration_since(since).as_secs_f64() * self.per_second).min(self.burst);
-        let enough = filled >= f64::from(amount);
-        *level = (if enough { filled - f64::from(amount) } else { filled }, now);
-        enough
+        self.tokens().take(amount.into(), age(self.created.elapsed()))
     }
 
     fn is_full(&self) -> bool {
-        let (left, since) = *self.level.lock().unwrap_or_else(PoisonError::into_inner);
-        left + since.elapsed().as_secs_f64() * self.per_second >= self.burst
+        self.tokens().is_full(age(self.created.elapsed()))
+    }
+
+    fn tokens(&self) -> MutexGuard<'_, TokenBucket> {
+        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns when to retry for `amount` tokens that were not available. Each caller gets a later time than the
@@ -49,13 +48,19 @@ impl Bucket {
     /// time.
     pub fn retry_after(&self, amount: u32) -> Duration {
         let now = Instant::now();
-        let takes = Duration::from_secs_f64((f64::from(amount) / self.per_second).min(MAX_WAIT.as_secs_f64()));
+        let takes =
+            Duration::from_secs_f64((f64::from(amount) / f64::from(self.per_second)).min(MAX_WAIT.as_secs_f64()));
         let mut promised = self.promised.lock().unwrap_or_else(PoisonError::into_inner);
         let next = (*promised).max(now) + takes;
         // If there are more callers than times, start with the earliest time again, which distributes them evenly.
         *promised = if next > now + MAX_WAIT { now + takes } else { next };
         *promised - now
     }
+}
+
+/// Returns the time on a clock that started with a bucket.
+pub(crate) fn age(elapsed: Duration) -> BootTime {
+    BootTime(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// A limit for each user, and one for all together. So no user can exhaust the common one alone.

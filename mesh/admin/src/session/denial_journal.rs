@@ -14,6 +14,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64URL_NOPAD;
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::body::{Body, KeyState, Verdict};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
@@ -89,11 +90,7 @@ fn drop_older_half(path: &Path) -> io::Result<()> {
     let lines = fs::read(path)?;
     let (_, newer) = lines.split_at(lines.len() / 2);
     let start = newer.iter().position(|byte| *byte == b'\n').unwrap_or(newer.len());
-    let draft = path.with_extension("denials.new");
-    let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&draft)?;
-    file.write_all(&newer[start..])?;
-    file.sync_data()?;
-    fs::rename(&draft, path)
+    AtomicFile::private(path, &newer[start..])?.replace()
 }
 
 impl Journal {

@@ -1,60 +1,36 @@
-//! A token bucket that permits debt.
+//! The limits on the frames and bytes that one peer sends.
 //!
 //! The reader learns a frame's size only from its prefix. It therefore takes the cost of the frame, and waits until the
 //! debt is paid before it reads the body. A frame larger than the burst is thus delayed instead of blocked permanently.
 
 use std::time::Duration;
 
+use keymesh_mesh::token_bucket::TokenBucket;
+use keymesh_wire::time::BootTime;
 use tokio::time::Instant;
 
 use super::config::Rate;
+use crate::rate::age;
 
 /// Tokens for bytes and for frames of one peer. Time is an argument.
 #[derive(Debug)]
-pub(super) struct TokenBucket {
-    bytes: Tokens,
-    frames: Tokens,
-    updated: Instant,
+pub(super) struct InboundLimit {
+    bytes: TokenBucket,
+    frames: TokenBucket,
+    created: Instant,
 }
 
-#[derive(Debug)]
-struct Tokens {
-    level: f64,
-    rate: Rate,
-}
-
-impl Tokens {
-    fn full(rate: Rate) -> Self {
-        Self { level: rate.burst as f64, rate }
-    }
-
-    fn refill(&mut self, elapsed: Duration) {
-        let earned = elapsed.as_secs_f64() * self.rate.per_second as f64;
-        self.level = (self.level + earned).min(self.rate.burst as f64);
-    }
-
-    fn spend(&mut self, amount: u64) -> Duration {
-        self.level -= amount as f64;
-        if self.level >= 0.0 {
-            return Duration::ZERO;
-        }
-        Duration::try_from_secs_f64(-self.level / self.rate.per_second as f64).unwrap_or(Duration::MAX)
-    }
-}
-
-impl TokenBucket {
-    /// Returns a full bucket.
+impl InboundLimit {
+    /// Returns a limit with full buckets.
     pub(super) fn new(bytes: Rate, frames: Rate, now: Instant) -> Self {
-        Self { bytes: Tokens::full(bytes), frames: Tokens::full(frames), updated: now }
+        let [bytes, frames] = [bytes, frames].map(|rate| TokenBucket::new(rate.per_second, rate.burst, BootTime(0)));
+        Self { bytes, frames, created: now }
     }
 
     /// Takes the cost of one frame of `bytes` bytes, and returns how long to wait until it is paid.
     pub(super) fn take(&mut self, bytes: u64, now: Instant) -> Duration {
-        let elapsed = now.saturating_duration_since(self.updated);
-        self.updated = now;
-        self.bytes.refill(elapsed);
-        self.frames.refill(elapsed);
-        self.bytes.spend(bytes).max(self.frames.spend(1))
+        let now = age(now.saturating_duration_since(self.created));
+        Duration::from_millis(self.bytes.borrow(bytes, now).max(self.frames.borrow(1, now)).0)
     }
 }
 
@@ -67,7 +43,7 @@ mod tests {
         let start = Instant::now();
         let bytes = Rate { per_second: 1_000, burst: 2_000 };
         let frames = Rate { per_second: 1_000_000, burst: 1_000_000 };
-        let mut bucket = TokenBucket::new(bytes, frames, start);
+        let mut bucket = InboundLimit::new(bytes, frames, start);
         assert_eq!(bucket.take(2_000, start), Duration::ZERO);
         assert_eq!(bucket.take(500, start), Duration::from_millis(500));
         assert_eq!(bucket.take(0, start + Duration::from_secs(1)), Duration::ZERO);
@@ -78,7 +54,7 @@ mod tests {
         let start = Instant::now();
         let bytes = Rate { per_second: 1_000_000, burst: 1_000_000 };
         let frames = Rate { per_second: 10, burst: 1 };
-        let mut bucket = TokenBucket::new(bytes, frames, start);
+        let mut bucket = InboundLimit::new(bytes, frames, start);
         assert_eq!(bucket.take(1, start), Duration::ZERO);
         assert_eq!(bucket.take(1, start), Duration::from_millis(100));
     }
@@ -87,7 +63,7 @@ mod tests {
     fn a_quiet_peer_accumulates_no_more_than_the_burst() {
         let start = Instant::now();
         let rate = Rate { per_second: 10, burst: 10 };
-        let mut bucket = TokenBucket::new(rate, rate, start);
+        let mut bucket = InboundLimit::new(rate, rate, start);
         let later = start + Duration::from_secs(3_600);
         assert_eq!(bucket.take(20, later), Duration::from_secs(1));
     }

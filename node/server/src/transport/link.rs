@@ -18,7 +18,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use super::bucket::TokenBucket;
+use super::bucket::InboundLimit;
 use super::config::{Channel, Limits};
 use super::events::{Event, EventSender, Misbehaviour, Unwanted};
 use super::frame;
@@ -51,7 +51,7 @@ pub(super) struct Link {
     outboxes: [Outbox; Channel::COUNT],
     counters: [ChannelCounters; Channel::COUNT],
     misbehaved: Counter,
-    bucket: Mutex<TokenBucket>,
+    bucket: Mutex<InboundLimit>,
     round_trip_micros: AtomicU64,
     session: Mutex<Session>,
     changed: Notify,
@@ -78,7 +78,7 @@ impl Link {
             outboxes: std::array::from_fn(|_| outbox()),
             counters: Default::default(),
             misbehaved: Counter::default(),
-            bucket: Mutex::new(TokenBucket::new(limits.inbound_bytes, limits.inbound_frames, now)),
+            bucket: Mutex::new(InboundLimit::new(limits.inbound_bytes, limits.inbound_frames, now)),
             round_trip_micros: AtomicU64::new(UNKNOWN),
             session: Mutex::default(),
             changed: Notify::new(),
