@@ -12,6 +12,7 @@ use keymesh_wire::error::{Code, FULL_QUOTA, WireError};
 use keymesh_wire::ids::{BlobHash, DocumentId, PrincipalId, StatementId};
 use keymesh_wire::kinds::Order;
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::statement::{CheckedStatement, Content, StatementError};
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -229,7 +230,7 @@ impl LocalNode {
                     Scope::Keyring(id) => format!("keyring {id}"),
                 };
                 let what = format!("{place} may hold {quota} keys and has {keys}; {FULL_QUOTA}");
-                return Err(WireError::new(Code::NotAuthorised, what));
+                return Err(WireError::new(Code::NotAuthorised, what).with_reason(Reason::FullQuota));
             }
         }
         Ok(())

@@ -102,7 +102,8 @@ impl Code {
 /// so it never changes. Others use [`WireError::cause`].
 pub const AWAITS_APPROVAL: &str = "people have to approve this release first";
 
-/// The end of the error message if a new key would exceed a quota. Gateways recognise it by this text, so it never changes.
+/// The end of the error message if a new key would exceed a quota. Released gateways recognise it by this text, so it
+/// never changes. Others use [`WireError::cause`].
 pub const FULL_QUOTA: &str = "destroy some, or ask for a higher quota";
 
 /// An error that is sent over the network.

@@ -321,6 +321,9 @@ reasons! {
     RequesterTooOld = "requester-too-old":
         "the key is protected against quantum computers, and the requester is too old for that",
         "update the agent, gateway or node that asked";
+    FullQuota = "full-quota":
+        "a new key would exceed a quota",
+        "destroy some keys, or have admins raise the quota with `keymesh namespace quota`";
 
     // Tokens of issuers.
     IssuerUntrusted = "issuer-untrusted":

@@ -3,11 +3,11 @@
 //! Nodes of earlier versions write no codes, and cannot decode a stored record that has one. So a record has only its
 //! text while its tenant can have such nodes, and the texts below must stay.
 //!
-//! Only the start of a text counts, up to the first value that a user or a machine can choose.
+//! Only the start of a record's text counts, up to the first value that a user or a machine can choose.
 
 use super::Reason;
 use crate::api::DO_NOT_STOP;
-use crate::error::{AWAITS_APPROVAL, Code};
+use crate::error::{AWAITS_APPROVAL, Code, FULL_QUOTA};
 
 /// The start of the recorded reason if a renewal was refused, in contrast to a release.
 pub const RENEWAL_REFUSED: &str = "renewal refused: ";
@@ -145,7 +145,9 @@ pub fn of_record(text: &str) -> Option<Reason> {
 
 /// Returns the reason that the text of an error shows.
 pub(crate) fn of_error(code: Code, message: &str) -> Option<Reason> {
-    (code == Code::Unavailable && message.starts_with(AWAITS_APPROVAL)).then_some(Reason::AwaitsApproval)
+    let awaits = code == Code::Unavailable && message.starts_with(AWAITS_APPROVAL);
+    let is_full = code == Code::NotAuthorised && message.ends_with(FULL_QUOTA);
+    awaits.then_some(Reason::AwaitsApproval).or(is_full.then_some(Reason::FullQuota))
 }
 
 /// Returns true if a node that reports no conditions warns that stopping it would lose data.

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use keymesh_access::NodePoolError;
 use keymesh_client::error::ClientError;
-use keymesh_wire::error::{Code, FULL_QUOTA};
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::reason::Reason;
 
 use crate::service::ServiceError;
 
@@ -44,10 +45,9 @@ impl RequestError {
         matches!(self.code(), Some(Code::Refused | Code::NotAuthorised | Code::SessionInvalid))
     }
 
-    /// Returns true if the node refuses a new key because of a quota. The error has no code of its own for this.
+    /// Returns true if the node refuses a new key because of a quota.
     pub fn is_full_quota(&self) -> bool {
-        matches!(self, Self::Node(ClientError::Wire { source, .. })
-            if source.code == Code::NotAuthorised && source.message.ends_with(FULL_QUOTA))
+        matches!(self, Self::Node(ClientError::Wire { source, .. }) if source.cause() == Some(Reason::FullQuota))
     }
 }
 
@@ -67,8 +67,7 @@ impl From<RequestError> for ServiceError {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::error::{AWAITS_APPROVAL, WireError};
-    use keymesh_wire::reason::Reason;
+    use keymesh_wire::error::{AWAITS_APPROVAL, FULL_QUOTA, WireError};
 
     use super::*;
 
@@ -96,5 +95,14 @@ mod tests {
         assert!(matches!(translated(Code::NotFound), ServiceError::Unavailable(_)));
         assert!(matches!(translated(Code::Malformed), ServiceError::Unavailable(_)));
         assert!(matches!(RequestError::Busy.into(), ServiceError::Unavailable(_)));
+    }
+
+    #[test]
+    fn a_full_quota_is_recognised_by_its_reason() {
+        let address = "127.0.0.1:1".parse().expect("an address");
+        let is_full = |source| RequestError::from(ClientError::Wire { address, source }).is_full_quota();
+        assert!(is_full(WireError::new(Code::NotAuthorised, "any text").with_reason(Reason::FullQuota)));
+        assert!(is_full(WireError::new(Code::NotAuthorised, format!("no room; {FULL_QUOTA}"))), "a released node");
+        assert!(!is_full(WireError::new(Code::NotAuthorised, "no right")));
     }
 }
