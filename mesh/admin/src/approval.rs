@@ -233,6 +233,7 @@ pub(crate) fn reported(env: &Env, part: &PartialTenant) -> Result<BTreeSet<(Prin
 
 fn undecided(mut waiting: Vec<AwaitedEntry>, tenant: &TenantState) -> Vec<AwaitedEntry> {
     waiting.retain(|entry| entry.required.is_none_or(|required| entry.approvals < required));
+    // Released nodes also list revoked machines.
     waiting.retain(|entry| tenant.denial_of(&entry.agent, &entry.facts.instance).is_none());
     waiting
 }

@@ -77,7 +77,10 @@ impl<'v> ApprovalReader<'v> {
             let place = state.place_of_key(key);
             state.is_within(&place, &scopes) || state.holds(&who, Role::Approver, place)
         };
-        let mut waiting = with_anomalies(self.view, tenant, memory, requests.of(tenant, sees, now.boot));
+        let mut waiting = requests.of(tenant, sees, now.boot);
+        // No approval helps a revoked machine, and most callers have not read the revocations.
+        waiting.retain(|entry| state.denial_of(&entry.agent, &entry.facts.instance).is_none());
+        let mut waiting = with_anomalies(self.view, tenant, memory, waiting);
         // Approvers may have decided since the machine sent its request.
         for entry in &mut waiting {
             let said = state.approvals.get(&(entry.agent, entry.key)).into_iter().flat_map(|said| said.values());

@@ -128,6 +128,17 @@ fn approvals_and_rights_have_the_effect_that_commands_promise() {
     a_policy_that_needs_receipts_is_explained_for_services(&fixture);
     a_certificate_renewer_needs_no_admin(&fixture);
     a_team_is_not_told_that_hidden_things_do_not_exist(&fixture);
+    a_revoked_machine_leaves_the_inbox(&fixture);
+}
+
+fn a_revoked_machine_leaves_the_inbox(fixture: &Fixture) {
+    fixture.set_policy(&ASKS.replace(">= 2", ">= 3"));
+    fixture.awaits(&[AWAITS_APPROVAL, "of 3"]);
+    let waiting = || fixture.json(0, "mo", &["inbox"])["machines"].as_array().map(Vec::len);
+    assert_eq!(waiting(), Some(1));
+    fixture.run(0, "admin", &["machine", "revoke", fixture.machine(), "--reason", "stolen", "--yes"]);
+    fixture.settle();
+    assert_eq!(waiting(), Some(0), "an approval would not help");
 }
 
 fn a_team_is_not_told_that_hidden_things_do_not_exist(fixture: &Fixture) {
