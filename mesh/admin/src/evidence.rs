@@ -47,7 +47,7 @@ pub fn accept_join_tokens(env: &Env) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     ensure_final_rights(env, changes.held.tenant())?;
     let root = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
-    changes.add(env, &Body::TrustEvidence(root))?;
+    changes.decide(env, &Body::TrustEvidence(root))?;
     Ok(Draft::of(env, changes).send(NodeSelection::All, |_, sent| {
         let verb = if sent.is_effective() { "" } else { "proposed: " };
         let text = format!("{verb}machines may enrol with only a launch ticket for join:NAME");

@@ -72,7 +72,7 @@ pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
         }
         None => "Run this command again before the issuer uses a new key",
     };
-    changes.add(env, &body)?;
+    changes.decide(env, &body)?;
     Ok(Draft::of(env, changes).warn(replaced).send(NodeSelection::All, move |_, sent| {
         let sent = sent.report();
         let text = format!("{issuer} {} trusted", sent.verb());

@@ -54,6 +54,13 @@ pub struct KeyVersion {
     pub version: VersionId,
 }
 
+/// A key that a command created, or found from an earlier run.
+#[derive(Debug)]
+pub(crate) struct CreatedKey {
+    pub first: KeyVersion,
+    pub path: String,
+}
+
 /// Returns the outcome of `keymesh key create`. `class` is that of the keyring.
 fn created(
     sent: SentReport,
@@ -147,7 +154,8 @@ pub fn create(
     material: Material,
     caution: Caution,
 ) -> Result<Plan<Outcome<KeyVersion>>, AdminError> {
-    create_for(env, PartialTenant::for_sealing(env)?, path, material, caution, None)
+    let plan = create_for(env, PartialTenant::for_sealing(env)?, path, material, caution, None)?;
+    Ok(plan.map(|created| created.change.with(created.value.first)))
 }
 
 /// Like [`create`], for a key that a machine owns. If it has this key already, nothing is left to do.
@@ -158,7 +166,7 @@ pub(crate) fn create_for(
     material: Material,
     caution: Caution,
     owner: Option<Owner>,
-) -> Result<Plan<Outcome<KeyVersion>>, AdminError> {
+) -> Result<Plan<Outcome<CreatedKey>>, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let (ring, name) = match defaults::keyring_of_key(env, &mut changes, path)? {
         (KeyringOfKey::Named(ring), name) => (ring, name),
@@ -168,7 +176,9 @@ pub(crate) fn create_for(
             return Ok(Draft::of(env, changes.raced()).send(NodeSelection::First, move |_, sent| {
                 let class = Some(class_word(&CustodyClass::Quorum));
                 let outcome = created(sent.report(), sent.held.tenant(), (keyring, class), &path, (key, version));
-                outcome.line(defaults::first_keyring_note(&ring)).with(KeyVersion { key, version })
+                outcome
+                    .line(defaults::first_keyring_note(&ring))
+                    .with(CreatedKey { first: KeyVersion { key, version }, path })
             }));
         }
     };
@@ -187,7 +197,7 @@ pub(crate) fn create_for(
             let (tenant, version) = (changes.held.tenant(), newest.wrapped.version);
             let class = tenant.keyrings.get(&keyring).map(|keyring| class_word(&keyring.class));
             let outcome = created(SentReport::default(), tenant, (keyring, class), &path, (*known, version));
-            return Ok(Plan::done(outcome.with(KeyVersion { key: *known, version })));
+            return Ok(Plan::done(outcome.with(CreatedKey { first: KeyVersion { key: *known, version }, path })));
         }
         return Err(AdminError::usage(format!(
             "key {path} exists already: {known}; `keymesh key rotate` adds a version"
@@ -201,7 +211,8 @@ pub(crate) fn create_for(
         let sent = changes.send(env, NodeSelection::First)?;
         let tenant = sent.held.tenant();
         let class = tenant.keyrings.get(&keyring).map(|keyring| class_word(&keyring.class));
-        Ok(created(sent.report(), tenant, (keyring, class), &path, (key, version)).with(KeyVersion { key, version }))
+        let outcome = created(sent.report(), tenant, (keyring, class), &path, (key, version));
+        Ok(outcome.with(CreatedKey { first: KeyVersion { key, version }, path }))
     }))
 }
 

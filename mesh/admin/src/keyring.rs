@@ -16,7 +16,7 @@ use crate::report::generations::Members;
 use crate::report::keyrings::{KeyCounts, KeyringList, KeyringReport};
 use crate::report::outcome::Outcome;
 use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::session::change_set::{BaseState as _, ChangeSet};
+use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
@@ -70,6 +70,22 @@ pub fn create(
     let is_chosen = tenant.live_roots().count() > 1;
     let twins = tenant.keyrings.iter().filter(|(_, ring)| ring.namespace == namespace && ring.names.contains(&name));
     names::ensure_free("keyring", &whole, twins.map(|(id, _)| id))?;
+    let (id, new) = prepare(env, &mut changes, (namespace, name), root, lease)?;
+    let class = new.class.clone();
+    changes.add(env, &Body::CreateKeyring(new))?;
+    Ok(Draft::of(env, changes.raced()).send(NodeSelection::First, move |_, sent| {
+        created(sent.report(), id, &whole, class_word(&class), lease, root, is_chosen).with(id)
+    }))
+}
+
+/// Returns a new keyring with its id. For a leased one, it adds the first generation's ciphertext to `changes`.
+pub(crate) fn prepare<G: BaseState>(
+    env: &Env,
+    changes: &mut ChangeSet<G>,
+    (namespace, name): (NamespaceId, String),
+    root: RootId,
+    lease: Option<Millis>,
+) -> Result<(KeyringId, NewKeyring), AdminError> {
     let nonce = Nonce::from_bytes(env.platform.random_bytes());
     let id = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
     let class = match lease {
@@ -80,10 +96,7 @@ pub fn create(
         }
         None => CustodyClass::Quorum,
     };
-    changes.add(env, &Body::CreateKeyring(NewKeyring { nonce, namespace, name, root, class: class.clone() }))?;
-    Ok(Draft::of(env, changes.raced()).send(NodeSelection::First, move |_, sent| {
-        created(sent.report(), id, &whole, class_word(&class), lease, root, is_chosen).with(id)
-    }))
+    Ok((id, NewKeyring { nonce, namespace, name, root, class }))
 }
 
 pub(crate) fn checked_lease(lease: Millis) -> Result<Millis, AdminError> {

@@ -93,6 +93,7 @@ extern crate self as keymesh_admin;
 #[cfg(test)]
 use keymesh_client::system;
 
+pub use change::{Change, Operation};
 pub use error::{AdminError, ErrorKind};
 pub use machine::add::{AddedMachine, Addition, JoinFile, KeyChoice, NewMachine, OldAgent, add as add_machine};
 pub use machine::revoke::{Revoked, instance as revoke_machine};

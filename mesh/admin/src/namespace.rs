@@ -100,7 +100,7 @@ pub fn set_quota(env: &Env, path: &str, keys: Option<u64>) -> Result<Plan, Admin
         let mut changes = ChangeSet::on_part(env, part)?;
         let scope = names::scope(changes.held.tenant(), path)?;
         ensure_final_rights(env, changes.held.tenant())?;
-        changes.add(env, &Body::SetQuota(Quota { scope, keys }))?;
+        changes.decide(env, &Body::SetQuota(Quota { scope, keys }))?;
         let path = path.to_owned();
         Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
             let verb = if sent.is_effective() { "may hold" } else { "is proposed to hold" };

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 pub(crate) use self::procedure::after_earlier_steps;
 pub use self::procedure::{NextStep, Procedure};
+use crate::change::Change;
 use crate::error::AdminError;
 use crate::impact::permanent_effect;
 use crate::report::outcome::{ChangeOutcome, StatementStatus};
@@ -38,6 +39,10 @@ pub struct Plan<T = ChangeOutcome> {
 pub struct Consequences {
     /// The changes, as far as they are known before the first one is made. Empty if nothing is left to do.
     pub changes: Vec<PlannedChange>,
+    /// The decisions that a tenant's file could also make, as one value. Absent if there are none, or if they depend on the results
+    /// of earlier steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
     /// The failures that a root survives before and after, if its custodians change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerance: Option<ToleranceChange>,
@@ -128,6 +133,12 @@ impl<S: 'static> Draft<S> {
         self
     }
 
+    /// Adds what a change set would send.
+    pub(crate) fn sending(mut self, (planned, change): (Vec<PlannedChange>, Option<Change>)) -> Self {
+        self.consequences.change = change;
+        self.changes(planned)
+    }
+
     /// Adds the change of a root's custodians.
     pub fn layout(mut self, change: &LayoutChange) -> Self {
         self.consequences.tolerance = Some(ToleranceChange::of(change));
@@ -154,8 +165,8 @@ impl<S: 'static> Draft<S> {
 impl<G: BaseState + 'static> Draft<ChangeSet<G>> {
     /// Starts a plan with the statements of a change set.
     pub fn of(env: &Env, changes: ChangeSet<G>) -> Self {
-        let planned = PlannedChange::all(env, &changes);
-        Self::with(changes).changes(planned)
+        let unsent = (PlannedChange::all(env, &changes), changes.as_change());
+        Self::with(changes).sending(unsent)
     }
 
     /// Completes a plan that sends the statements. `result` describes what was sent.

@@ -74,13 +74,13 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
         )?,
     };
     ensure_readable(changes.held.tenant(), &policy)?;
-    let advice = approval_advice(env, changes.held.tenant(), &place, &text)?;
+    let advice = approval_advice(env, changes.held.tenant(), &place, &policy)?;
     let logs = approval_logs::read(env, changes.doors(), changes.held.tenant(), None);
     let preview = Preview::of(changes.held.document.state(), place, &text, &policy, clock::best(env), &logs);
     for line in preview.lines().into_iter().chain(advice) {
         env.progress(line);
     }
-    changes.add(env, &Body::SetPolicy(NewPolicy { scope: place, text }))?;
+    changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text }))?;
     let (doubts, scope) = (preview.doubts(), scope.to_owned());
     let doubt = (!doubts.is_empty()).then(|| format!("This policy {}.", list_words(&doubts)));
     Ok(Draft::of(env, changes).warn(doubt.into_iter().collect()).send(NodeSelection::All, move |_, sent| {
@@ -121,12 +121,16 @@ const NEW_FACTS: &[&str] = &["age", "approvals", "attested_by", "boot_count", "c
 /// # Errors
 /// If the policy reads new facts while a node of the tenant may still be downgraded to a release that does not support
 /// them.
-fn approval_advice(env: &Env, tenant: &TenantState, scope: &Scope, policy: &str) -> Result<Option<String>, AdminError> {
-    let reads = |fact: &str| policy.contains(&format!("context.{fact}")) || policy.contains(&format!("has {fact}"));
-    if NEW_FACTS.iter().any(|fact| reads(fact)) {
+fn approval_advice(
+    env: &Env,
+    tenant: &TenantState,
+    scope: &Scope,
+    policy: &Policy,
+) -> Result<Option<String>, AdminError> {
+    if NEW_FACTS.iter().any(|fact| policy.reads(fact)) {
         ensure_final_rights(env, tenant)?;
     }
-    if !policy.contains("context.approvals") {
+    if !policy.reads("approvals") {
         return Ok(None);
     }
     let is_there = |id: &KeyringId| tenant.covers(scope, &Scope::Keyring(*id));
@@ -163,7 +167,7 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Pla
         let place = names::scope(changes.held.tenant(), scope)?;
         ensure_readable(changes.held.tenant(), policy)?;
         unmeasured(text, policy).iter().for_each(|finding| env.warn(WarningKind::WiderAccess, finding));
-        changes.add(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
+        changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");
         Ok(Draft::of(env, changes)
             .send(NodeSelection::All, move |_, sent| sent.outcome(what).facts(UnseenPolicy { scope: place })))

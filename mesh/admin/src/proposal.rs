@@ -5,6 +5,7 @@ mod withdraw;
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::proposal::Line;
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
 use keymesh_advisor::proposal::{Details, details, details_in_overview};
 use keymesh_mesh::state::document::Pending;
@@ -146,9 +147,8 @@ fn with_sources_of_steps(mut details: Details, document: &Document, id: &Stateme
     let built_in: Vec<usize> = steps.filter(|(step, _)| is_built_in(step)).map(|(_, number)| number).collect();
     if !built_in.is_empty() {
         let numbers: Vec<String> = built_in.iter().map(ToString::to_string).collect();
-        details
-            .lines
-            .insert(0, format!("steps whose certificates are built into your program: {}", numbers.join(", ")));
+        let text = format!("steps whose certificates are built into your program: {}", numbers.join(", "));
+        details.lines.0.insert(0, Line { text, mark: None });
         details.json.insert("built_in_steps".to_owned(), built_in.into());
     }
     details
@@ -188,7 +188,7 @@ impl Content {
             time,
             author_lost_right: pending.lost_right(admins),
             details: details.json,
-            lines: details.lines,
+            lines: details.lines.texts(),
             by: names.with_id(&pending.author),
             author_name: names.name(&pending.author),
             agreed: agreed.collect(),

@@ -18,7 +18,7 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, needs_upgrade};
 use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::right::FROM_ADMINS;
+use crate::session::right::{FROM_ADMINS, Right};
 use crate::session::{clock, names, revoked_rights};
 use crate::text::Render;
 use crate::text::format::list_words;
@@ -63,10 +63,17 @@ fn grant_to(
     let signer = changes.signer.principal();
     let new = NewRoles { principal: person.principal, name: person.name.clone(), scope, roles: roles.to_vec(), until };
     let body = statement(env, tenant, signer, new)?;
-    changes.add(env, &body)?;
+    let is_delegated = !tenant.is_admin(&signer) && Right::to(tenant, &body).is_held(tenant, &signer);
+    changes.decide(env, &body)?;
     let mut notes = Vec::new();
     notes.extend(namesake(changes.held.tenant(), person, roles).map(|other| same_name(person, roles, other)));
-    let is_delegated = !changes.held.tenant().is_admin(&signer);
+    let reads = roles.contains(&Role::Auditor) || changes.held.tenant().may_read_document(&person.principal);
+    if roles.contains(&Role::Proposer) && !reads {
+        notes.push(format!(
+            "NOTE: {} can propose nothing without the role auditor, which shows the tenant",
+            person.name
+        ));
+    }
     let (person, roles, path) = (person.clone(), roles.to_vec(), path.to_owned());
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
         if is_delegated && roles.contains(&Role::Launcher) && !sent.is_effective() {

@@ -2,8 +2,10 @@
 //!
 //! [`format`] is the syntax. The file and the tenant both become a [`setup::Setup`], and [`difference`] compares the two. [`draft`]
 //! turns the differences into one change, whose effects a user can review. Admins and proposers sign that change ([`together`]).
-//! Other signers, and all below level 6, take each step as its own command would ([`singly`]). So a file gives no further right.
+//! Other signers, and all below level 6, take each step as its own command would ([`singly`], [`batch`]). So a file gives no
+//! further right.
 
+mod batch;
 mod comparison;
 mod difference;
 mod draft;
@@ -22,6 +24,7 @@ use std::path::Path;
 use keymesh_mesh::state::authority::Rule;
 
 use self::comparison::Comparison;
+use self::difference::Action;
 pub use self::difference::Extras;
 use self::draft::Obstacle;
 pub use self::export::{Exported, export};
@@ -64,6 +67,7 @@ impl Difference {
         let with_steps = draft.filter(|draft| !draft.change.steps.is_empty()).zip(present.part.whole_document());
         let has_decisions = draft.is_some_and(|draft| !draft.change.steps.is_empty() || !draft.left_out.is_empty());
         let review = Review {
+            change: None,
             effects: with_steps.and_then(|(draft, document)| draft.change.effects(document, env.now())),
             effects_hidden: draft.is_none() && comparison.steps.iter().any(|step| step.operation().is_some()),
             not_in_effects: draft.into_iter().flat_map(|draft| draft.left_out.keys().cloned()).collect(),
@@ -88,8 +92,13 @@ impl Difference {
             Some(Obstacle::Invalid(error)) if self.is_one_change => report::planned(step).ended(State::Blocked, error),
             _ => report::planned(step),
         };
+        // With a step that is left out or cannot be taken, `apply` signs another change.
+        let is_whole = steps.iter().all(|step| matches!(step.action, Action::Run(_) | Action::Keep(_)));
+        let whole =
+            draft.as_ref().filter(|draft| is_whole && draft.left_out.is_empty() && draft.missing_keys.is_empty());
+        let change = whole.map(|draft| draft.change.clone()).filter(|change| !change.steps.is_empty());
         Applied::new(&present.tenant().name, steps.iter().map(entry).collect())
-            .with(self.review.clone(), proposals.clone())
+            .with(Review { change, ..self.review.clone() }, proposals.clone())
     }
 
     /// Carries out the steps. `agree` can refuse the plan of the change, and that of each step that is taken alone.

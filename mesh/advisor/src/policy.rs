@@ -12,3 +12,4 @@ pub mod review;
 
 pub use annotations::check as check_annotations;
 pub use forbids::weakens;
+pub use reading::NamedValues;

@@ -7,6 +7,7 @@
 mod change;
 mod facts;
 mod fleets;
+mod lines;
 mod policy;
 mod roots;
 pub mod summary;
@@ -29,6 +30,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+pub use self::lines::{Line, Lines, Mark};
 pub use self::policy::PolicyOrder;
 use crate::effects::Preview;
 use crate::names::Names;
@@ -43,7 +45,7 @@ pub const NO_REQUEST: BlobHash = BlobHash::from_bytes([0; 32]);
 #[derive(Debug, Default)]
 pub struct Details {
     /// One line for each fact.
-    pub lines: Vec<String>,
+    pub lines: Lines,
     /// The same facts by name, for scripts. A fact that replaces another is an object with `before` and `after`.
     pub json: Map<String, Value>,
     /// The policies that are not compared yet: each one in force, and the proposed one.
@@ -457,8 +459,8 @@ impl Details {
             facts.into_iter().filter(|(_, known, stated)| known != stated).map(|(what, ..)| what).collect();
         differs.extend((card.sealing != placed.sealing).then_some("sealing key"));
         if !differs.is_empty() {
-            let text = format!("WARNING: the mesh has another {} for this node", differs.join(" and another "));
-            self.fact_as("differs_from_mesh", &differs, text);
+            let text = format!("the mesh has another {} for this node", differs.join(" and another "));
+            self.warning("differs_from_mesh", &differs, text);
         }
     }
 
@@ -479,11 +481,12 @@ impl Details {
     }
 
     fn voters(&mut self, now: &BTreeSet<NodeId>, named: &[NodeId], names: &Names) {
-        let line = |mark: &str, node: &NodeId| format!("  {mark} {}", names.with_id(node));
         self.lines.push(if named.is_empty() { "voters: chosen by the mesh" } else { "voters:" }.to_owned());
         let gone = now.iter().filter(|node| !named.is_empty() && !named.contains(node));
-        self.lines.extend(gone.map(|node| line("-", node)));
-        self.lines.extend(named.iter().map(|node| line(if now.contains(node) { " " } else { "+" }, node)));
+        gone.for_each(|node| self.lines.push_entry(Some(Mark::Removed), names.with_id(node)));
+        for node in named {
+            self.lines.push_entry((!now.contains(node)).then_some(Mark::Added), names.with_id(node));
+        }
         self.json.insert("voters".to_owned(), json!({"before": now, "after": named}));
     }
 
@@ -623,7 +626,7 @@ impl Details {
         inner.person("by", &statement.author(), names);
         inner.fact_as("time", statement.time(), moment(statement.time()));
         self.lines.push("reverts:".to_owned());
-        self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
+        self.lines.nest(inner.lines);
         Value::Object(inner.json)
     }
 }

@@ -35,7 +35,7 @@ pub enum IdError {
 }
 
 /// The object that each prefix stands for, for messages.
-const KINDS: [(&str, &str); 13] = [
+const KINDS: [(&str, &str); 14] = [
     ("stm", "a statement"),
     ("doc", "a document"),
     ("mesh", "a mesh"),
@@ -47,6 +47,7 @@ const KINDS: [(&str, &str); 13] = [
     ("who", "a person, node or agent"),
     ("blob", "a ciphertext"),
     ("ver", "a key's version"),
+    ("chg", "the content of a change"),
     ("req", "a request"),
     ("nonce", "a single-use number"),
 ];
@@ -238,6 +239,9 @@ id!(
 id!(
     /// A version of a key: random, so that versions from both sides of a partition do not collide.
     VersionId, 16, "ver");
+id!(
+    /// The hash of a change's tenant and operations. It covers no author, time or block.
+    ChangeId, 32, "chg");
 id!(
     /// A client's request; a retry has the same id.
     RequestId, 16, "req");

@@ -2,6 +2,8 @@
 //!
 //! [`crate::session::denial_journal::replay`] decides what is missing.
 
+use std::collections::BTreeSet;
+
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
@@ -220,25 +222,13 @@ fn sign_again(
             denials.lifted.push(describe(&changes.held.document, &lift, names));
         }
     }
-    for decision in journal.in_document(changes.document()) {
-        for step in journal.steps(&changes.held.document, decision, env.now()) {
-            let (signed, document) = (sign(env, changes, &step)?, &changes.held.document);
-            match (signed, &decision.body) {
-                (Some(lift), body) if replay::is_lift(body) => denials.lifted.push(describe(document, &lift, names)),
-                (Some(proposal), Body::AddAdmin(_)) => denials.proposed.push(describe(document, &proposal, names)),
-                (Some(denial), body) => {
-                    denials.again.push(describe(document, &denial, names));
-                    denials.changes += usize::from(matches!(body, Body::SetOwner(_) | Body::SetFleet(_)));
-                }
-                (None, body) if !denial_journal::is_denial(body) => {}
-                (None, body) => {
-                    let is_admin = document.authority().active_admins().contains(&changes.signer.principal());
-                    match is_admin || document.tenant().is_some_and(|tenant| is_of_newer_keyring(tenant, body)) {
-                        true => denials.without_effect += 1,
-                        false => denials.not_signed.push(words(body)),
-                    }
-                }
-            }
+    let decisions: Vec<&Decision> = journal.in_document(changes.document()).collect();
+    let is_of_role = |decision: &Decision| matches!(decision.body, Body::RevokeGrant(_));
+    for alike in decisions.chunk_by(|one, next| is_of_role(one) && is_of_role(next)) {
+        if let Some(signed) = (alike.len() > 1).then(|| revoke_roles(env, changes, journal, alike)).flatten() {
+            denials.again.extend(signed.iter().map(|denial| describe(&changes.held.document, denial, names)));
+        } else {
+            alike.iter().try_for_each(|decision| repeat(env, changes, (journal, decision), names, &mut denials))?;
         }
     }
     let PendingTwins { waiting, obsolete } = journal.pending_twins(&changes.held.document);
@@ -262,6 +252,50 @@ fn sign_again(
         denials.not_destroyed = not_destroyed(env, changes, journal)?;
     }
     Ok(denials)
+}
+
+/// Signs revocations of roles with one fold, because a file can make thousands. Returns `None`, and signs nothing, if one would be void.
+fn revoke_roles(
+    env: &Env,
+    changes: &mut ChangeSet,
+    journal: &Journal,
+    decisions: &[&Decision],
+) -> Option<Vec<StatementId>> {
+    let is_missing = |decision: &&&Decision| !journal.steps(&changes.held.document, decision, env.now()).is_empty();
+    let mut seen = BTreeSet::new();
+    let missing = decisions.iter().filter(is_missing).filter(|decision| seen.insert(decision.body.targets()));
+    let bodies: Vec<Body> = missing.map(|decision| decision.body.clone()).collect();
+    changes.add_all(env, &bodies).ok()
+}
+
+/// Signs what the document lacks of one decision, and adds that to the report.
+fn repeat(
+    env: &Env,
+    changes: &mut ChangeSet,
+    (journal, decision): (&Journal, &Decision),
+    names: &Names,
+    denials: &mut ResubmittedDenials,
+) -> Result<(), AdminError> {
+    for step in journal.steps(&changes.held.document, decision, env.now()) {
+        let (signed, document) = (sign(env, changes, &step)?, &changes.held.document);
+        match (signed, &decision.body) {
+            (Some(lift), body) if replay::is_lift(body) => denials.lifted.push(describe(document, &lift, names)),
+            (Some(proposal), Body::AddAdmin(_)) => denials.proposed.push(describe(document, &proposal, names)),
+            (Some(denial), body) => {
+                denials.again.push(describe(document, &denial, names));
+                denials.changes += usize::from(matches!(body, Body::SetOwner(_) | Body::SetFleet(_)));
+            }
+            (None, body) if !denial_journal::is_denial(body) => {}
+            (None, body) => {
+                let is_admin = document.authority().active_admins().contains(&changes.signer.principal());
+                match is_admin || document.tenant().is_some_and(|tenant| is_of_newer_keyring(tenant, body)) {
+                    true => denials.without_effect += 1,
+                    false => denials.not_signed.push(words(body)),
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Signs one step, and returns the statement that it is about. Returns `None` if it would have no effect, such as the

@@ -1,5 +1,6 @@
 //! The permit that gives the machines of a fleet their keys.
 
+use keymesh_advisor::policy::NamedValues;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher, launcher_of_fleet};
 use keymesh_wire::name;
@@ -23,8 +24,16 @@ fn shared(fleet: &str) -> String {
 }
 
 /// Returns the fleet of a line that `--shared` wrote and that no one has changed.
-pub(crate) fn sharing_fleet(line: &str) -> Option<&str> {
-    fleet_of_launcher(line.split('"').nth(3)?).filter(|fleet| name::is_valid(fleet) && shared(fleet) == line.trim())
+pub(crate) fn sharing_fleet(line: &str) -> Option<String> {
+    let [launcher] = permits::values_in(line, ["launched_by"])?;
+    fleet_of_launcher(&launcher)
+        .filter(|fleet| name::is_valid(fleet) && shared(fleet) == line.trim())
+        .map(str::to_owned)
+}
+
+/// Returns true if a rule of a policy compares the launcher with this fleet.
+fn names_fleet(policy: &str, fleet: &str) -> bool {
+    NamedValues::of(policy).of_attribute("launched_by").any(|launcher| fleet_of_launcher(launcher) == Some(fleet))
 }
 
 /// Returns true if a line of `--shared` gives each member all keys of the fleet's keyring.
@@ -56,7 +65,7 @@ pub(super) fn for_fleet(
         )));
     }
     if !options.shared {
-        let naming = scopes_with(&|text| text.contains(&format!("{:?}", launcher_of_fleet(&new.name))));
+        let naming = scopes_with(&|text| names_fleet(text, &new.name));
         return match options.permit {
             false if in_force.definitions.iter().any(|old| old.keyring == new.keyring) => unchanged(None),
             false if !naming.is_empty() => unchanged(Some(format!(
@@ -81,4 +90,15 @@ pub(super) fn for_fleet(
             .push(format!("WARNING: members bypass the conditions of the permits of {written}; forbids still apply"));
     }
     Ok(OwnersPermit { policy: Some(extend::with_permits(part, scope, &[line])?), warnings })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rules_name_a_fleet() {
+        assert!(names_fleet(&shared("web"), "web") && !names_fleet(&shared("web-2"), "web"));
+        assert!(!names_fleet(&format!("// {}\n{}", shared("web"), permits::FOR_OWNERS), "web"));
+    }
 }

@@ -6,8 +6,8 @@
 
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Lookup;
-use keymesh_wire::body::{Body, CustodyClass, NewKeyring, NewNamespace, keyring_id};
-use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce};
+use keymesh_wire::body::{Body, NewNamespace};
+use keymesh_wire::ids::{KeyringId, NamespaceId};
 
 use crate::error::{AdminError, ErrorKind};
 use crate::fleet;
@@ -79,9 +79,7 @@ pub fn add_quorum_keyring(
 ) -> Result<KeyringId, AdminError> {
     let (parent, name) = names::new_path(path)?;
     let (namespace, root) = super::place_new(env, changes, parent, None)?;
-    let nonce = Nonce::from_bytes(env.platform.random_bytes());
-    let keyring = keyring_id(&changes.document(), &changes.signer.principal(), &nonce);
-    let new = NewKeyring { nonce, namespace, name, root, class: CustodyClass::Quorum };
+    let (keyring, new) = super::prepare(env, changes, (namespace, name), root, None)?;
     changes.add(env, &Body::CreateKeyring(new))?;
     Ok(keyring)
 }

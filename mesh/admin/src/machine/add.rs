@@ -28,6 +28,7 @@ use self::replacement::{Replacement, enrolled_agents};
 use self::retry::repeated;
 use self::rights::{Needs, Rights};
 use crate::error::{AdminError, ErrorKind};
+use crate::key::CreatedKey;
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::outcome::ChangeOutcome;
 use crate::session::connect::NodeSelection;
@@ -227,8 +228,8 @@ fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTena
     let key = if gets_key { lookup::key(&mut part, named, &known, &needs.trusted_launchers())? } else { None };
     if key.is_some() || !gets_key {
         let rights = needs.sign(env, part, key)?;
-        let (changes, id) = (PlannedChange::all(env, &rights.changes), instance.clone());
-        let draft = Draft::with(rights).changes(changes);
+        let (unsent, id) = ((PlannedChange::all(env, &rights.changes), rights.changes.as_change()), instance.clone());
+        let draft = Draft::with(rights).sending(unsent);
         let draft = match agent.filter(|_| replaces) {
             Some(old) => draft.impact(move |env, rights| replacement_impact(env, rights, &id, old)),
             None => draft.warn(lasting),
@@ -259,9 +260,9 @@ fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTena
     let plan = Draft::with(Some(first)).changes(changes).warn(lasting).then(move |env, mut first| {
         let created =
             repeated(env, || first.take().map_or_else(|| create(env, None), Ok)?.apply(env)).map_err(with_hint)?;
-        let path = created.change.facts.get("path").and_then(|path| path.as_str()).map(str::to_owned);
-        let steps = Steps { created: Some(created.change), own_key: path.filter(|_| needs_flag), ..Steps::default() };
-        ticket.finish(env, needs, None, Some(created.value.key), steps)
+        let CreatedKey { first, path } = created.value;
+        let steps = Steps { created: Some(created.change), own_key: needs_flag.then_some(path), ..Steps::default() };
+        ticket.finish(env, needs, None, Some(first.key), steps)
     });
     Ok(Addition { instance, agent, plan })
 }

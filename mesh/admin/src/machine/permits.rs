@@ -1,6 +1,9 @@
 //! The permits that commands write into the policy of a keyring, each on one line: one for the owners of all keys, and one for
 //! each machine and key that it does not own.
 
+use keymesh_advisor::policy::NamedValues;
+use keymesh_mesh::policy::Policy;
+use keymesh_mesh::policy::facts::OWNS;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::KeyId;
@@ -21,12 +24,22 @@ pub fn for_one_owner(instance: &str, launcher: &str) -> String {
 
 /// Returns true for a line that [`for_one_owner`] wrote and that no one has changed.
 fn is_for_one_owner(line: &str) -> bool {
-    matches!(line.split('"').collect::<Vec<_>>()[..], [_, _, _, instance, _, launcher, _] if for_one_owner(instance, launcher) == line.trim())
+    values_in(line, ["instance", "launched_by"])
+        .is_some_and(|[instance, launcher]| for_one_owner(&instance, &launcher) == line.trim())
 }
 
-/// Returns true if a person wrote a line of the policy that reads `context.owns`.
+/// Returns the first value for each of these attributes, if a line is a permit that a command may have written.
+pub(crate) fn values_in<const N: usize>(line: &str, attributes: [&str; N]) -> Option<[String; N]> {
+    // Parsing is slow, and most other lines differ at their start.
+    let named = line.trim().starts_with("permit (principal, action == ").then(|| NamedValues::of(line))?;
+    let values = attributes.iter().filter_map(|attribute| named.of_attribute(attribute).next().map(str::to_owned));
+    values.collect::<Vec<_>>().try_into().ok()
+}
+
+/// Returns true if a person wrote a rule of the policy that reads `context.owns`.
 pub fn has_rule_about_owners(policy: &str) -> bool {
-    policy.lines().any(|line| line.contains("owns") && !is_for_one_owner(line))
+    let written: Vec<&str> = policy.lines().filter(|line| !is_for_one_owner(line)).collect();
+    Policy::parse(&written.join("\n")).is_ok_and(|written| written.reads(OWNS))
 }
 
 /// Lets one machine get one key. It names the launcher, too, because any launcher can invent a machine without a cloud.
@@ -48,8 +61,8 @@ impl Permit {
 
     /// Reads a line that [`Permit::text`] wrote and that no one has changed.
     fn parse(line: &str) -> Option<Self> {
-        let [_, _, _, key, _, instance, _, launcher, _] = line.split('"').collect::<Vec<_>>()[..] else { return None };
-        let permit = Self { key: key.parse().ok()?, instance: instance.to_owned(), launcher: launcher.to_owned() };
+        let [key, instance, launcher] = values_in(line, ["Key", "instance", "launched_by"])?;
+        let permit = Self { key: key.parse().ok()?, instance, launcher };
         (permit.text() == line.trim()).then_some(permit)
     }
 }
@@ -122,8 +135,6 @@ pub fn has_other_rules(policy: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_mesh::policy::Policy;
-
     use super::*;
 
     #[test]
@@ -151,5 +162,11 @@ mod tests {
         ] {
             assert!(has_other_rules(&changed), "{changed}");
         }
+    }
+
+    #[test]
+    fn a_comment_is_no_rule_about_owners() {
+        assert!(!has_rule_about_owners("// the bank owns these\npermit (principal, action, resource);"));
+        assert!(has_rule_about_owners("permit (principal, action, resource)\nwhen { context[\"owns\"] };"));
     }
 }

@@ -62,7 +62,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
             let mut details = details(document, id, Some(&mesh), &place.names);
             let effect = document.graph().get(id).and_then(CheckedStatement::body).and_then(impact::permanent_effect);
             details.lines.extend(effect.map(str::to_owned));
-            announce(env, id, &name_of(document), &describe(document, id, &place.names), &details.lines);
+            announce(env, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
             (*id, details.json)
         };
         let mine: Vec<Endorsed> = mine.iter().map(show).collect();

@@ -9,6 +9,7 @@
 //!
 //! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
 
+mod batch;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use keymesh_client::error::ClientError;
 use keymesh_entries::custody::count_before;
 use keymesh_mesh::masks::Sealed;
 use keymesh_mesh::state::authority::Authority;
+use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::{Admin, Root};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, KeyState, MaskScope};
@@ -43,6 +45,7 @@ use super::partial_tenant::PartialTenant;
 use super::partition::{self, OtherSides};
 use super::right::Right;
 use super::spread::AwaitedChange;
+use crate::change::{self, Change};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
 use crate::text::format::list_words;
@@ -87,6 +90,14 @@ pub trait BaseState {
         self.fetched().map(|fetched| &fetched.document)
     }
 
+    /// Returns true if a change with steps waits for admins or for a block.
+    fn has_open_change(&self) -> bool {
+        self.tenant().pending.iter().any(Pending::is_change)
+    }
+
+    /// Returns the whole document, and reads it if necessary. In that case, nothing may have been signed yet.
+    fn read_whole(&mut self, env: &Env) -> Result<&mut Document, AdminError>;
+
     /// Returns the pending proposal that `who` can support instead of proposing `body`. `unsent` are the statements
     /// that were signed here.
     fn equal_proposal(
@@ -122,6 +133,8 @@ pub struct ChangeSet<G = FetchedDocument> {
     changes: Vec<Item>,
     /// The steps of a change whose proposal is among `changes`. They are sent first.
     steps: Vec<CheckedStatement>,
+    /// The change that one of `changes` proposes or supports as a whole.
+    whole: Option<Change>,
     blobs: Vec<Vec<u8>>,
     is_journaled: bool,
     is_raced: bool,
@@ -209,6 +222,7 @@ impl<G: BaseState> ChangeSet<G> {
             doors,
             changes: Vec::new(),
             steps: Vec::new(),
+            whole: None,
             blobs: Vec::new(),
             is_journaled: true,
             is_raced: false,
@@ -228,7 +242,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Reads the document again and drops the statements that were not sent.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        (self.changes, self.steps, self.blobs) = (Vec::new(), Vec::new(), Vec::new());
+        (self.changes, self.steps, self.whole, self.blobs) = Default::default();
         self.held.reread(env)
     }
 
@@ -562,15 +576,7 @@ impl BaseState for FetchedDocument {
 
     /// Folds the document with the new statement, as every node will, to detect a void one.
     fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError> {
-        let who = signer.principal();
-        let (id, mut parents) = (self.document.id(), self.document.graph().parents_for_saying(&who, body));
-        if let Some(count) = count_before(&self.document, body) {
-            let count = CheckedStatement::sign_by(&count, Some(id), parents, time, signer)?;
-            parents = vec![id.into(), count.id()];
-            self.document.insert(count);
-        }
-        let statement = CheckedStatement::sign_by(body, Some(id), parents, time, signer)?;
-        self.document.insert(statement.clone());
+        let (who, statement) = (signer.principal(), append(&mut self.document, signer, time, body)?);
         self.document.refold();
         if status_of(&self.document, &statement.id()) == StatementStatus::Void {
             return Err(match (self.document.mesh(), self.document.tenant()) {
@@ -601,6 +607,10 @@ impl BaseState for FetchedDocument {
         Some(self)
     }
 
+    fn read_whole(&mut self, _: &Env) -> Result<&mut Document, AdminError> {
+        Ok(&mut self.document)
+    }
+
     fn equal_proposal(
         &mut self,
         _: &Env,
@@ -624,6 +634,24 @@ impl BaseState for FetchedDocument {
         };
         Ok(())
     }
+}
+
+/// Signs a statement on top of a document, and inserts it without folding.
+fn append(
+    document: &mut Document,
+    signer: &dyn Signer,
+    time: WallTime,
+    body: &Body,
+) -> Result<CheckedStatement, AdminError> {
+    let (id, mut parents) = (document.id(), document.graph().parents_for_saying(&signer.principal(), body));
+    if let Some(count) = count_before(document, body) {
+        let count = CheckedStatement::sign_by(&count, Some(id), parents, time, signer)?;
+        parents = vec![id.into(), count.id()];
+        document.insert(count);
+    }
+    let statement = CheckedStatement::sign_by(body, Some(id), parents, time, signer)?;
+    document.insert(statement.clone());
+    Ok(statement)
 }
 
 /// Adds statements to the journal of denials, or warns that they are missing there.
@@ -651,7 +679,12 @@ fn is_in_progress(tenant: &TenantState, root: &Root, absent: &BTreeSet<NodeId>) 
 /// Returns the error for a statement in a tenant to which `who` has no right.
 pub fn not_entitled(tenant: &TenantState, who: PrincipalId, body: &Body) -> AdminError {
     let needs = Right::to(tenant, body).missing(tenant, &who, body);
-    refused(Some(&tenant.admins), who, body, format!("tenant {}", tenant.name), needs)
+    let error = refused(Some(&tenant.admins), who, body, format!("tenant {}", tenant.name), needs);
+    let is_in_files = change::is_operation(body) && !matches!(body, Body::SetOwner(_));
+    match is_in_files && change::may_propose(tenant, &who) {
+        true => error.hint("or propose it with a file: keymesh apply"),
+        false => error,
+    }
 }
 
 fn refused(

@@ -13,6 +13,7 @@ use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
 
 use super::author::with_former;
+use crate::change::{Change, is_operation};
 use crate::report::outcome::SupportedProposal;
 use crate::text::names::Names;
 
@@ -174,6 +175,15 @@ fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualP
         persons: best.persons.iter().copied().collect(),
         required: best.required,
         is_done: false,
+    })
+}
+
+/// Returns an admin's pending proposal with the operations of a change. A second one would divide the admins' signatures.
+pub(crate) fn waiting(document: &Document, change: &Change) -> Option<EqualProposal> {
+    let tenant = document.tenant()?;
+    tenant.pending.iter().find_map(|one| {
+        let body = document.graph().get(&one.statement)?.body().filter(|body| is_operation(body))?;
+        (Change::new(document, [body.clone()]) == *change).then(|| pending(document, &one.author, body))?
     })
 }
 

@@ -3,9 +3,9 @@
 //! A custodian provides their parents. The signer's right is checked against the tenant's overview, so that the user
 //! learns of a missing right at once; every node checks it again when it receives the statement.
 
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::graph::Insertion;
-use keymesh_wire::body::Body;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, ChangeProposal};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::limits::PARENTS;
@@ -135,6 +135,20 @@ impl BaseState for PartialTenant {
             Source::Whole(held) => Some(held),
             Source::Quorum(_) => None,
         }
+    }
+
+    fn has_open_change(&self) -> bool {
+        self.has_pending(ChangeProposal::KIND)
+    }
+
+    fn read_whole(&mut self, env: &Env) -> Result<&mut Document, AdminError> {
+        if let Source::Quorum(_) = &self.source {
+            let tenant = Self::tenant(self).tenant.to_string();
+            self.source =
+                Source::Whole(Box::new(connect::tenant_document(env, Some(&tenant), NodeSelection::First)?.held));
+        }
+        let Source::Whole(held) = &mut self.source else { unreachable!("it was just read") };
+        Ok(&mut held.document)
     }
 
     /// An overview contains the kinds of pending proposals, but not their contents. If one may be equal, or if the

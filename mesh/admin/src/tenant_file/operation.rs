@@ -88,10 +88,14 @@ impl Operation {
 
     /// Returns true if it creates a namespace or keyring that exists by now, because another run was faster.
     pub(super) fn is_overtaken(&self, env: &Env) -> bool {
-        let present = || Present::read(env).map(|present| present.setup);
+        self.created().is_some() && Present::read(env).is_ok_and(|present| self.is_done_in(&present))
+    }
+
+    /// Returns true if it creates a namespace or keyring that a tenant has.
+    pub(super) fn is_done_in(&self, Present { setup, .. }: &Present) -> bool {
         match self {
-            Self::CreateNamespace(path) => present().is_ok_and(|setup| setup.namespaces.contains(path)),
-            Self::CreateKeyring { path, lease } => present().is_ok_and(|setup| setup.keyrings.get(path) == Some(lease)),
+            Self::CreateNamespace(path) => setup.namespaces.contains(path),
+            Self::CreateKeyring { path, lease } => setup.keyrings.get(path) == Some(lease),
             _ => false,
         }
     }

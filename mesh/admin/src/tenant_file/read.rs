@@ -14,7 +14,8 @@ use toml::Spanned;
 
 use super::format::{self, Class, VERSION};
 use super::operation::{Source, claim_options};
-use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, comparable, contains, in_seconds};
+use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, contains, in_seconds};
+use crate::change::comparable;
 use crate::client::login::DEFAULT_MAX_AGE;
 use crate::client::{gateways, protocols};
 use crate::error::{AdminError, ErrorKind};

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::difference::{Action, Direction, Step};
 use super::proposals::{OtherProposal, ProposalState};
 use super::singly::NOT_TRIED;
+use crate::change::Change;
 use crate::report::outcome::{SentReport, SentStatement, StatementStatus};
 use crate::text::Render;
 use crate::text::format::{count, list_words, printable};
@@ -50,6 +51,9 @@ pub struct Applied {
 /// The effects of a file and its approvers. It covers the whole file, including the steps that the signer may not take.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Review {
+    /// The decisions of the file, before they are signed. Absent while some of them cannot be built.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effects: Option<Effects>,
     /// True if the effects are unknown, because the signer's roles hide a part of the tenant.
@@ -235,6 +239,11 @@ impl Applied {
         let steps = self.steps.iter().flat_map(Entry::lines);
         let is_open = self.steps.iter().any(|step| matches!(step.state, State::Differs | State::WaitsForAdmins));
         steps.chain(self.review.lines(is_open)).chain(self.other_proposals.iter().map(OtherProposal::line)).collect()
+    }
+
+    /// Returns the effects that the comparison found, unless the signer's roles hide them or nothing differs.
+    pub fn effects(&self) -> Option<&Effects> {
+        self.review.effects.as_ref()
     }
 
     /// Returns true if a step is neither finished nor impossible.

@@ -9,6 +9,7 @@ use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 
+use crate::change::comparable;
 pub(super) use crate::client::declared::Client;
 use crate::client::gateways;
 use crate::error::{AdminError, ErrorKind};
@@ -232,11 +233,6 @@ fn ensure_unique_paths(tenant: &TenantState) -> Result<(), AdminError> {
         }
     }
     Ok(())
-}
-
-/// Returns a policy without the differences that editors and git cause.
-pub(super) fn comparable(policy: &str) -> String {
-    policy.replace("\r\n", "\n").trim().to_owned()
 }
 
 pub(super) fn in_seconds(time: WallTime) -> WallTime {

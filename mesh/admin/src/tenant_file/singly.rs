@@ -1,9 +1,15 @@
 //! Takes the steps of a file one by one, each as its own command would. This is for tenants below level 6, for signers whose roles
 //! let them act alone, for files that only revoke, and for new namespaces and keyrings.
 
+use std::time::Duration;
+
+use keymesh_wire::error::Code;
+
+use super::batch::{Batch, Sort};
 use super::difference::{Action, Direction, Step};
+use super::operation::Operation;
 use super::report::{self, Entry, State};
-use super::setup::contains;
+use super::setup::{Present, contains};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::Plan;
 use crate::report::outcome::SentReport;
@@ -12,6 +18,13 @@ use crate::session::env::Env;
 
 /// Decides whether a plan may be applied.
 pub(super) type Agree<'a> = &'a mut dyn FnMut(&mut Plan<SentReport>) -> Result<(), AdminError>;
+
+/// An operation with the place of its step.
+type Due<'a> = (usize, &'a Operation);
+
+/// The attempts to send a batch while other runs create the same places, and the pause between them.
+const BATCH_ATTEMPTS: usize = 10;
+const BATCH_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) const NOT_TRIED: &str = "not tried, because another step failed";
 pub(super) const REMOVAL_WAITS: &str =
@@ -53,7 +66,18 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn take_all(&mut self, steps: &[&'a Step]) -> Vec<Entry> {
-        let mut entries: Vec<Entry> = steps.iter().map(|step| self.take(step)).collect();
+        let mut entries: Vec<Entry> = steps.iter().map(|step| report::planned(step)).collect();
+        let mut due: Vec<Due<'_>> =
+            steps.iter().enumerate().filter_map(|(place, step)| Some((place, step.operation()?))).collect();
+        // Leased keyrings would divide the batch of the other places.
+        due.sort_by_key(|(_, operation)| Sort::of(operation) != Some(Sort::Places));
+        for alike in due.chunk_by(|(_, one), (_, next)| Sort::of(one) == Sort::of(next)) {
+            let mut left = alike.to_vec();
+            for (place, entry) in self.take_together(steps, &mut left) {
+                entries[place] = entry;
+            }
+            left.into_iter().for_each(|(place, _)| entries[place] = self.take(steps[place]));
+        }
         // An endorsement is safe after a failed step, too, because the signer has proposed the same already.
         if let Err(error) = crossed_proposals::settle(self.env, entries.iter_mut().flat_map(Entry::statements)) {
             self.env
@@ -62,6 +86,42 @@ impl<'a> Run<'a> {
         let entries: Vec<Entry> = entries.into_iter().map(Entry::updated).collect();
         self.has_failed |= entries.iter().any(|entry| entry.state() == State::Failed);
         entries
+    }
+
+    /// Takes steps of one sort as a batch, and returns their results. Those that remain in `due` have to be taken one by one.
+    fn take_together(&mut self, steps: &[&Step], due: &mut Vec<Due<'_>>) -> Vec<(usize, Entry)> {
+        let (env, mut results) = (self.env, Vec::new());
+        let planned = |(place, _): Due<'_>| (place, report::planned(steps[place]));
+        let Some(sort) = Sort::of(due[0].1).filter(|_| due.len() > 1 && !self.has_failed) else { return results };
+        for _ in 0..BATCH_ATTEMPTS {
+            let Ok(present) = Present::read(env) else { break };
+            let done = due.extract_if(.., |(_, operation)| operation.is_done_in(&present)).map(planned);
+            results.extend(done.map(|(place, entry)| (place, entry.ended(State::InEffect, "it exists by now"))));
+            let operations: Vec<&Operation> = due.iter().map(|(_, operation)| *operation).collect();
+            let Some(batch) = (!due.is_empty()).then(|| Batch::sign(env, present, sort, &operations)).flatten() else {
+                break;
+            };
+            match batch.send(env) {
+                Ok(sent) => {
+                    results.extend(
+                        due.drain(..).map(planned).zip(sent).map(|((place, entry), sent)| (place, entry.sent(sent))),
+                    );
+                    break;
+                }
+                // Another run was faster with one of the steps, and may be sending the others.
+                Err(error) if error.answers.contains(&Some(Code::Ambiguous)) => env.platform.sleep(BATCH_PAUSE),
+                Err(error) => {
+                    self.has_failed = true;
+                    let reason =
+                        format!("it was sent with other steps, and the nodes may have only some of them: {error}");
+                    results.extend(
+                        due.drain(..).map(planned).map(|(place, entry)| (place, entry.ended(State::Failed, &reason))),
+                    );
+                    break;
+                }
+            }
+        }
+        results
     }
 
     fn take(&mut self, step: &'a Step) -> Entry {

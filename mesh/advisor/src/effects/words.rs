@@ -6,6 +6,7 @@ use keymesh_wire::printable::{count, printable};
 use serde::{Serialize, Serializer};
 
 use super::{Affected, Effects, Warning};
+use crate::proposal::{Lines, Mark};
 
 /// Maximum number of lines of one kind. The rest is counted.
 const MAX_LINES: usize = 20;
@@ -13,27 +14,31 @@ const MAX_LINES: usize = 20;
 impl Effects {
     /// Describes the effects, with the losses first. They contain no control characters.
     pub fn lines(&self) -> Vec<String> {
-        let lists = [
-            ("WARNING: would lose keys", &self.loses),
-            ("note: would lose keys for services, and keep them for volumes", &self.loses_without_receipt),
-            ("would gain keys", &self.gains),
-        ];
-        let mut lines: Vec<String> = lists.iter().flat_map(|(what, all)| limited(what, all)).collect();
+        self.marked_lines().texts()
+    }
+
+    pub(crate) fn marked_lines(&self) -> Lines {
+        let (mut lines, warning) = (Lines::default(), Some(Mark::Warning));
+        add_limited(&mut lines, warning, "WARNING: would lose keys", &self.loses);
+        let for_services = "note: would lose keys for services, and keep them for volumes";
+        add_limited(&mut lines, None, for_services, &self.loses_without_receipt);
+        add_limited(&mut lines, None, "would gain keys", &self.gains);
         match self.complete {
-            true if lines.is_empty() => lines.push("no enrolled machine would lose or gain a key".to_owned()),
+            true if lines.0.is_empty() => lines.push("no enrolled machine would lose or gain a key".to_owned()),
             true => {}
             false => lines.push(
                 "note: there are too many machines and keys to try all pairs, so more may lose or gain keys".to_owned(),
             ),
         }
-        lines.extend(limited("WARNING", &self.warnings));
+        add_limited(&mut lines, warning, "WARNING", &self.warnings);
         lines
     }
 }
 
-fn limited(what: &str, all: &[impl fmt::Display]) -> Vec<String> {
+fn add_limited(lines: &mut Lines, mark: Option<Mark>, what: &str, all: &[impl fmt::Display]) {
     let more = all.len().checked_sub(MAX_LINES).filter(|more| *more > 0).map(|more| format!("{what}: {more} more"));
-    all.iter().take(MAX_LINES).map(|one| printable(&format!("{what}: {one}"))).chain(more).collect()
+    let first = all.iter().take(MAX_LINES).map(|one| printable(&format!("{what}: {one}")));
+    first.chain(more).for_each(|text| lines.push_marked(mark, text));
 }
 
 impl fmt::Display for Affected {

@@ -41,6 +41,27 @@ const UNTRIED: &[&str] = &[
     "spiffe_id",
 ];
 
+/// The values that the rules of a text name. Comments and annotations do not count.
+#[derive(Debug, Default)]
+pub struct NamedValues(Vec<(String, String)>);
+
+impl NamedValues {
+    /// Reads a policy. An invalid one names nothing.
+    pub fn of(text: &str) -> Self {
+        let Ok(policy) = keymesh_mesh::policy::Policy::parse(text) else { return Self::default() };
+        Self(policy.policies().filter_map(Reading::of).flat_map(|reading| reading.values).collect())
+    }
+
+    /// Returns the values that rules compare with an attribute such as `launched_by`, or their objects of a kind such as `Key`.
+    pub fn of_attribute<'v>(&'v self, attribute: &'v str) -> impl Iterator<Item = &'v str> {
+        self.0.iter().filter(move |(name, _)| name == attribute).map(|(_, value)| value.as_str())
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(_, value)| value.as_str())
+    }
+}
+
 impl Reading {
     pub(super) fn of(rule: &Policy) -> Option<Self> {
         let mut reading = Self { source: rule.to_cedar(), is_simple: true, ..Self::default() };

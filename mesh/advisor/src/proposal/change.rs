@@ -50,7 +50,7 @@ impl Details {
         for (kind, what, mut details) in std::mem::take(&mut self.steps) {
             details.compare_policies();
             self.lines.push(format!("step {}: {what}", steps.len() + 1));
-            self.lines.extend(details.lines.iter().map(|line| format!("  {line}")));
+            self.lines.nest(details.lines);
             steps.push(json!({"kind": kind, "what": what, "details": details.json}));
         }
         if !steps.is_empty() {
@@ -58,7 +58,7 @@ impl Details {
         }
         if let Some(effects) = self.preview.take().and_then(|(preview, now)| preview.effects(now)) {
             self.lines.push("effects:".to_owned());
-            self.lines.extend(effects.lines().iter().map(|line| format!("  {line}")));
+            self.lines.nest(effects.marked_lines());
             self.json.insert("effects".to_owned(), json!(effects));
         }
     }

@@ -6,7 +6,7 @@ use keymesh_wire::ids::{NodeId, PrincipalId};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Details;
+use super::{Details, Mark};
 use crate::names::Names;
 use crate::paths::scope_path;
 use crate::words::exact;
@@ -15,6 +15,12 @@ impl Details {
     /// Adds a fact whose text differs from its JSON.
     pub(super) fn fact_as(&mut self, name: &'static str, value: impl Serialize, text: String) {
         self.lines.push(format!("{}: {text}", name.replace('_', " ")));
+        self.json.insert(name.to_owned(), json!(value));
+    }
+
+    /// Adds a fact that should make the reader hesitate.
+    pub(super) fn warning(&mut self, name: &'static str, value: impl Serialize, text: String) {
+        self.lines.push_marked(Some(Mark::Warning), format!("{}: WARNING: {text}", name.replace('_', " ")));
         self.json.insert(name.to_owned(), json!(value));
     }
 
@@ -64,7 +70,7 @@ impl Details {
         let others: Vec<PrincipalId> = names.called(name).filter(|other| other != id).collect();
         if !others.is_empty() {
             let each: Vec<String> = others.iter().map(ToString::to_string).collect();
-            self.fact_as("same_name", &others, format!("WARNING: another key has this name: {}", each.join(", ")));
+            self.warning("same_name", &others, format!("another key has this name: {}", each.join(", ")));
         }
     }
 

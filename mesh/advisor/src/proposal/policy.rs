@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::Details;
+use super::Mark;
 use crate::words::{exact, short};
 
 /// The order of a proposed policy and the policies in force in its scope. Those in neither list are concurrent with it.
@@ -58,7 +59,8 @@ impl Details {
             } else {
                 "WARNING: its author did not know this policy, which stays in force next to it:"
             };
-            self.lines.push(format!("{what} {}", short(&head.statement)));
+            let mark = (!order.earlier.contains(&head.statement)).then_some(Mark::Warning);
+            self.lines.push_marked(mark, format!("{what} {}", short(&head.statement)));
             self.policies.push((head.text.to_string(), text.to_owned()));
         }
         if self.policies.is_empty() {
@@ -78,8 +80,13 @@ impl Details {
             return;
         }
         for diff in &diffs {
-            let same = diff.is_empty().then(|| "  the text does not change".to_owned());
-            self.lines.extend(diff.iter().map(|line| format!("  {line}")).chain(same));
+            self.lines.extend(diff.is_empty().then(|| "  the text does not change".to_owned()));
+            for line in diff {
+                // The first character of a line in a unified diff is never the policy's.
+                let mark =
+                    [('+', Mark::Added), ('-', Mark::Removed)].into_iter().find(|(sign, _)| line.starts_with(*sign));
+                self.lines.push_marked(mark.map(|(_, mark)| mark), format!("  {line}"));
+            }
         }
         self.json.insert("diff".to_owned(), diffs.iter().map(|diff| diff.join("\n")).collect::<Vec<_>>().into());
     }

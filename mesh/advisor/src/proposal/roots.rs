@@ -9,6 +9,7 @@ use keymesh_wire::ids::{NodeId, RootId};
 use serde_json::{Value, json};
 
 use super::Details;
+use super::Mark;
 use crate::names::Names;
 use crate::planner::LayoutChange;
 use crate::words::{all_committees, holder_names, whose, with_hardware_terms};
@@ -23,7 +24,7 @@ impl Details {
                 self.lines.push(format!("committee {}:", place + 1));
                 let mut inner = Self::default();
                 inner.committee(None, committee, tenant, names);
-                self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
+                self.lines.nest(inner.lines);
                 Value::Object(inner.json)
             })
             .collect();
@@ -147,16 +148,16 @@ impl Details {
         self.change("faults", now.map(|now| now.faults), Some(then.faults));
         let before = now.map(|now| now.members.as_slice());
         let gone = before.unwrap_or_default().iter().filter(|node| !then.members.contains(node));
-        let line = |mark: &str, node: &NodeId| {
+        let placed = |node: &NodeId| {
             let place = tenant.nodes.get(node).map_or("not placed", |placed| placed.zone.as_str());
-            format!("  {mark} {}, {place}", names.with_id(node))
+            format!("{}, {place}", names.with_id(node))
         };
         self.lines.push("custodians:".to_owned());
-        self.lines.extend(gone.map(|node| line("-", node)));
-        self.lines.extend(then.members.iter().map(|node| {
-            let stays = before.is_none_or(|before| before.contains(node));
-            line(if stays { " " } else { "+" }, node)
-        }));
+        gone.for_each(|node| self.lines.push_entry(Some(Mark::Removed), placed(node)));
+        for node in &then.members {
+            let is_new = before.is_some_and(|before| !before.contains(node));
+            self.lines.push_entry(is_new.then_some(Mark::Added), placed(node));
+        }
         self.json.insert("custodians".to_owned(), json!({"before": before, "after": then.members}));
     }
 }

@@ -153,6 +153,9 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         Body::RevokeGrant(gone) => {
             format!("revoke the role {} in {} from {}", gone.role, scope(&gone.scope), names.name(&gone.principal))
         }
+        Body::SetPolicy(policy) if policy.text.trim().is_empty() => {
+            format!("remove the policy of {}", scope(&policy.scope))
+        }
         Body::SetPolicy(policy) => {
             format!("set the policy of {} ({})", scope(&policy.scope), count(policy.text.lines().count(), "line"))
         }

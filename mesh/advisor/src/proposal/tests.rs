@@ -8,7 +8,10 @@ fn voters_of_the_mesh_are_shown_next_to_the_present_ones() {
     let names = Names::default().with(first, "n1".into()).with(second, "v2".into());
     let mut details = Details::default();
     details.voters(&BTreeSet::from([first]), &[second], &names);
-    assert_eq!(details.lines, ["voters:".to_owned(), format!("  - n1 ({first})"), format!("  + v2 ({second})")]);
+    assert_eq!(
+        details.lines.texts(),
+        ["voters:".to_owned(), format!("  - n1 ({first})"), format!("  + v2 ({second})")]
+    );
     assert_eq!(details.json["voters"], json!({"before": [first], "after": [second]}));
 }
 

@@ -36,7 +36,10 @@ impl PolicyExcerpt {
             let signed = document.graph().get(&head.statement)?;
             Some((head.statement, PolicyOrigin { author: signed.author(), time: signed.time(), waits: head.waits }))
         };
-        let named = heads().flat_map(|head| head.text.split('"')).filter_map(|word| word.parse::<KeyId>().ok());
+        // Parsing all policies would delay the node. An id in a comment only adds a path that the reader does not need.
+        let words =
+            heads().flat_map(|head| head.text.split(|letter: char| letter != '_' && !letter.is_ascii_alphanumeric()));
+        let named = words.filter(|word| word.starts_with(KeyId::PREFIX)).filter_map(|word| word.parse::<KeyId>().ok());
         let keys = named.filter(|key| tenant.keys.contains_key(key)).map(|key| (key, key_path(tenant, &key)));
         Self { origins: heads().filter_map(origin).collect(), keys: keys.collect() }
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
 use keymesh_advisor::proposal::GatheredDetails;
+use keymesh_advisor::proposal::Lines;
 use keymesh_entries::visible_part::VisiblePart;
 use keymesh_mesh::release::QuoteStatus;
 use keymesh_mesh::state::{DocumentState, TenantState};
@@ -184,7 +185,7 @@ impl Node {
         &self,
         caller: &Caller,
         ids: Vec<StatementId>,
-    ) -> Result<Vec<(Change, Vec<String>)>, WireError> {
+    ) -> Result<Vec<(Change, Lines)>, WireError> {
         let proposals = self.proposals(caller, ids).await?.into_iter();
         self.search(move || proposals.map(|(change, details)| (change, details.finish().lines)).collect()).await
     }

@@ -21,7 +21,7 @@ fn shown(document: &mut TestDocument, body: &Body) -> (String, Vec<String>, Valu
     };
     let names = ["n1", "v2"].iter().fold(names, |names, name| names.with(key_of(name).principal(), (*name).into()));
     let details = details(&document.document, &id, document.document.mesh(), &names);
-    (describe(&document.document, &id, &names), details.lines, Value::Object(details.json))
+    (describe(&document.document, &id, &names), details.lines.texts(), Value::Object(details.json))
 }
 
 /// Assigns roles in the whole tenant.

@@ -10,12 +10,46 @@ use crate::change::{self, Change};
 use crate::error::AdminError;
 use crate::session::denial_journal;
 use crate::session::env::Env;
-use crate::session::equal_proposal::EqualProposal;
+use crate::session::equal_proposal::{self, EqualProposal};
 use crate::session::names::principal_names;
+use crate::session::right::Right;
 
-impl ChangeSet {
-    /// Signs a change from the file with this scope. If an equal one is open, an admin endorses that instead, and a proposer signs
-    /// nothing. The document is folded once, whatever the number of steps.
+impl<G: BaseState> ChangeSet<G> {
+    /// Signs the only decision of a command. If an equal change is open, it supports that one. A proposer who lacks the right to
+    /// the decision proposes it as a change, unless an admin has proposed the same. Otherwise, it is a single statement, which needs
+    /// no block to be read.
+    pub(crate) fn decide(&mut self, env: &Env, decision: &Body) -> Result<(), AdminError> {
+        let (who, tenant) = (self.signer.principal(), self.held.tenant());
+        let only_proposes = !Right::to(tenant, decision).is_held(tenant, &who);
+        if change::is_operation(decision)
+            && change::may_propose(tenant, &who)
+            && (only_proposes || self.held.has_open_change())
+        {
+            let document = self.held.read_whole(env).map_err(|error| match error.is_denied() {
+                true => error.hint("a proposer also needs the role auditor"),
+                false => error,
+            })?;
+            let change = Change::new(document, [decision.clone()]);
+            let is_done = |body: &Body| equal_proposal::done(document, body).is_some();
+            if is_done(decision) {
+                return self.add(env, decision).map(drop);
+            }
+            if change.steps.iter().all(is_done) {
+                return self.add_all(env, &change.steps).map(drop);
+            }
+            if let Some(single) = equal_proposal::waiting(document, &change).filter(|_| only_proposes) {
+                self.changes.push(Item { signed: None, equal: Some(single) });
+                return Ok(());
+            }
+            if only_proposes || self.equal_change(env, &change).is_some() {
+                return self.add_change(env, &change, None);
+            }
+        }
+        self.add(env, decision).map(drop)
+    }
+
+    /// Signs a change, which may come from the file with this scope. If an equal one is open, an admin endorses that instead, and a
+    /// proposer signs nothing. The document is folded once, whatever the number of steps.
     ///
     /// # Errors
     /// If the change has too many steps, or would be void.
@@ -35,12 +69,24 @@ impl ChangeSet {
             None => Item { signed: Some(self.sign_chain(env, change, file)?), equal: None },
         };
         self.changes.push(item);
+        self.whole = Some(change.clone());
         Ok(())
+    }
+
+    /// Returns the decisions in the set that a change can contain, however they are signed.
+    pub(crate) fn as_change(&self) -> Option<Change> {
+        let bodies = self.changes.iter().filter_map(|item| item.statement()?.body());
+        let decisions = bodies.filter(|body| change::is_operation(body)).cloned();
+        let change = self.whole.clone().unwrap_or_else(|| match self.held.whole_document() {
+            Some(document) => Change::new(document, decisions),
+            None => Change::without_block(self.document(), decisions),
+        });
+        (!change.steps.is_empty()).then_some(change)
     }
 
     /// Returns an open proposal with the same steps.
     fn equal_change(&self, env: &Env, change: &Change) -> Option<EqualProposal> {
-        let (document, tenant) = (&self.held.document, self.held.tenant());
+        let (document, tenant) = (self.held.whole_document()?, self.held.tenant());
         let pending =
             tenant.pending.iter().find(|one| one.is_change() && change.is_proposed_by(document, &one.statement))?;
         Some(EqualProposal {
@@ -55,11 +101,10 @@ impl ChangeSet {
     /// Signs the steps, and returns the proposal.
     fn sign_chain(&mut self, env: &Env, change: &Change, file: Option<Scope>) -> Result<CheckedStatement, AdminError> {
         let (who, time, id) = (self.signer.principal(), env.now(), self.document());
-        let document = &mut self.held.document;
+        let (document, mut last) = (self.held.read_whole(env)?, change.block().unwrap_or(id.into()));
         let mut parents = document.graph().parents_for(&who);
         parents.truncate(PARENTS - 1);
-        parents.push(change.block);
-        let mut last = change.block;
+        parents.push(last);
         let mut sign = |body: &dyn Fn(StatementId) -> Body| {
             let parents = std::mem::take(&mut parents);
             let parents = if parents.is_empty() { vec![last] } else { parents };
@@ -72,15 +117,13 @@ impl ChangeSet {
             self.steps.push(sign(&|last| Body::Step(Step::new(last, step.clone())))?);
         }
         let proposal = sign(&|last| Body::ProposeChange(ChangeProposal::new(last, file)))?;
-        self.held.document.refold();
-        match proposal.body().filter(|_| self.held.document.is_invalid(&proposal.id())) {
+        document.refold();
+        match proposal.body().filter(|_| document.is_invalid(&proposal.id())) {
             Some(body) => Err(not_entitled(self.held.tenant(), who, body)),
             None => Ok(proposal),
         }
     }
-}
 
-impl<G: BaseState> ChangeSet<G> {
     /// Returns true if the set withdraws from a change, and no block has that yet.
     pub(super) fn has_open_withdrawal(&self) -> bool {
         let mut signed = self.changes.iter().filter_map(|change| change.signed.as_ref());

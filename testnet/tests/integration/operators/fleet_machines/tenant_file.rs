@@ -211,6 +211,59 @@ fn a_signer_who_acts_alone_removes_nothing_while_the_rest_waits() {
 }
 
 #[test]
+fn a_command_and_a_file_build_the_same_change_and_their_signatures_add_up() {
+    let scene = Scene::without_fleet();
+    scene.admin("namespace create shop");
+    scene.add_with_roles("ci", "proposer auditor");
+    scene.add_bob();
+    scene.write("tenant.toml", "version = 1\ntenant = 'acme'\n[quotas]\nshop = 5");
+    let change = &scene.applied("ci", "tenant.toml --check", 7)["change"];
+    assert_eq!(change["operations"][0]["set-quota"]["keys"], 5, "{change}");
+    scene.typed("ci", "namespace quota shop 5", "", 0, "0 of 2 agreed");
+    assert_eq!(scene.admin("namespace quota shop 5")["plan"]["change"]["id"], change["id"]);
+    assert_eq!(scene.count("pending", "pending"), 1);
+    assert_eq!(scene.apply("bob", "tenant.toml", 0, "in-effect"), ["quota of shop"]);
+    scene.typed("ci", "namespace quota shop 5", "", 0, "may hold at most 5 keys");
+
+    // An admin is faster than the CI.
+    scene.admin("namespace quota shop 8");
+    scene.typed("ci", "namespace quota shop 8", "", 0, "1 of 2 agreed");
+    scene.typed("bob", "namespace quota shop 8", "", 0, "may hold at most 8 keys");
+
+    // A file drops the last line end of a policy.
+    scene.write("shop.cedar", "forbid (principal, action, resource);\n");
+    scene.write("tenant.toml", "version = 1\ntenant = 'acme'\n[policies.shop]\nfile = 'shop.cedar'");
+    scene.typed("ci", "policy set shop --file shop.cedar --yes", "", 0, "0 of 2 agreed");
+    scene.apply("admin", "tenant.toml", 7, "waits-for-admins");
+    scene.typed("bob", "policy set shop --file shop.cedar --yes", "", 0, "2 of 2 agreed");
+    assert_eq!(scene.count("pending", "pending"), 0);
+
+    scene.typed("ci", "role revoke ci auditor", "", 1, "propose it with a file");
+    let dan = scene.mesh.net.new_person("dan").expect("a key");
+    scene.typed("bob", &format!("role grant dan={dan} proposer"), "", 0, "without the role auditor");
+}
+
+#[test]
+fn a_file_creates_many_places_and_revokes_many_roles() {
+    let scene = Scene::without_fleet();
+    let each = |line: &dyn Fn(u8) -> String| (1..=20).map(line).collect::<String>();
+    let keyrings = each(&|team| format!("'team-{team}/disks' = {{ class = 'quorum' }}\n"));
+    let places = format!(
+        "version = 1\ntenant = 'acme'\n[keyrings]\n'a/b/cache' = {{ class = 'leased', lease = '1m' }}\n{keyrings}"
+    );
+    let eve = scene.mesh.net.new_person("eve").expect("a key");
+    let roles =
+        each(&|team| format!("[[roles]]\nname = 'eve'\nid = '{eve}'\nroles = ['key-maker']\nscope = 'team-{team}'\n"));
+    scene.write("places.toml", &places);
+    scene.write("roles.toml", &format!("{places}{roles}"));
+    assert_eq!(scene.apply("admin", "roles.toml", 0, "in-effect").len(), 63);
+    scene.admin("key create a/b/cache/first");
+    let removed = scene.apply("admin", "places.toml --prune", 0, "in-effect");
+    assert_eq!(removed.iter().filter(|subject| subject.contains("of eve")).count(), 20);
+    assert_eq!(scene.apply("admin", "roles.toml", 1, "blocked").len(), 20, "they were revoked");
+}
+
+#[test]
 fn adding_a_machine_always_lists_its_statements() {
     let scene = Scene::without_fleet();
     scene.admin("evidence trust --join-tokens");

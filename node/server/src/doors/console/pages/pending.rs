@@ -3,6 +3,9 @@
 
 mod short_names;
 
+use std::collections::BTreeSet;
+
+use keymesh_advisor::proposal::{Line, Lines, Mark};
 use keymesh_advisor::words::{self, shorten_ids};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::document::{LostRight, Pending};
@@ -58,7 +61,7 @@ const PROPOSALS: [Column; 7] = [
 pub(super) struct Proposal<'p> {
     pub(super) pending: &'p Pending,
     pub(super) change: Change,
-    pub(super) details: Vec<String>,
+    pub(super) details: Lines,
 }
 
 pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
@@ -97,7 +100,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
             p #proposals .empty { "Only people who may read the whole tenant see proposals." }
         }
         h2 { "Machines that wait for an approval" }
-        (machines(&state.name, &rows, &names, none, visit.now))
+        (machines(state, (&rows, &waiting.machines), &names, none, visit.now))
     };
     let commands = ["pending", "approval list"].map(|words| visit.command(words));
     Ok(Reply::Page(Page::new("pending", "Pending decisions", commands.into(), content)))
@@ -109,7 +112,7 @@ async fn proposals(visit: &Visit) -> Result<Vec<Proposal<'_>>, WireError> {
         return Ok(Vec::new());
     }
     let ids = pending.iter().take(MAX_PROPOSALS).map(|pending| pending.statement).collect();
-    let proposal = |(change, details): (Change, Vec<String>)| {
+    let proposal = |(change, details): (Change, Lines)| {
         Some(Proposal {
             pending: pending.iter().find(|pending| pending.statement == change.statement)?,
             change,
@@ -122,7 +125,7 @@ async fn proposals(visit: &Visit) -> Result<Vec<Proposal<'_>>, WireError> {
 fn proposal_row(Proposal { pending, change, details }: &Proposal<'_>) -> [String; 7] {
     let (by, admins) = (format!("{} ({})", change.by, pending.author), agreed(pending));
     let (id, effect) = (change.statement.to_string(), change.irreversible.unwrap_or_default().to_owned());
-    [words::moment(change.time), by, change.what.clone(), details.join(" | "), admins, id, effect]
+    [words::moment(change.time), by, change.what.clone(), details.texts().join(" | "), admins, id, effect]
 }
 
 fn agreed(pending: &Pending) -> String {
@@ -143,10 +146,10 @@ pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &Sho
         let short = change.name.as_deref().and_then(|name| names.usable(name));
         ShellCommand::new("approve").option("tenant", &state.name).argument(short.unwrap_or(&id))
     };
-    let class = |line: &str| match line.strip_prefix("  ").and_then(|line| line.chars().next()) {
-        Some('+') => Some("added"),
-        Some('-') => Some("removed"),
-        _ => line.contains("WARNING").then_some("bad"),
+    let class = |mark: Mark| match mark {
+        Mark::Added => "added",
+        Mark::Removed => "removed",
+        Mark::Warning => "bad",
     };
     html! {
         li.card {
@@ -164,8 +167,8 @@ pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &Sho
                 }
             }
             @if let Some(effect) = change.irreversible { p.bad { strong { "Permanent: " } (effect) } }
-            @if !details.is_empty() {
-                pre.details { @for line in details { span class=[class(line)] { (name(line)) } "\n" } }
+            @if !details.0.is_empty() {
+                pre.details { @for Line { text, mark } in &details.0 { span class=[mark.map(class)] { (name(text)) } "\n" } }
             }
             @if pending.persons.len() < pending.required {
                 p.meta { "To agree, another admin runs:" }
@@ -193,14 +196,23 @@ pub(super) fn row(state: &TenantState, entry: &AwaitedEntry) -> [String; 8] {
     ]
 }
 
-pub(super) fn machines(tenant: &str, rows: &Rows<8>, names: &ShortNames, none: &str, now: WallTime) -> Markup {
-    let card = |[since, id, path, zone, launcher, approvals, unusual, key]: &[String; 8]| {
+/// Shows the selected rows of the requests that wait.
+pub(super) fn machines(
+    state: &TenantState,
+    (rows, waiting): (&Rows<8>, &[AwaitedEntry]),
+    names: &ShortNames,
+    none: &str,
+    now: WallTime,
+) -> Markup {
+    let has_enough = |entry: &&AwaitedEntry| entry.required.is_some_and(|required| entry.approvals >= required);
+    let approved: BTreeSet<[String; 8]> = waiting.iter().filter(has_enough).map(|entry| row(state, entry)).collect();
+    let tenant = &state.name;
+    let card = |cells @ [since, id, path, zone, launcher, approvals, unusual, key]: &[String; 8]| {
         let approve = match names.usable(instances::machine(id)) {
             Some(short) => ShellCommand::new("approve").option("tenant", tenant).argument(short),
             None => ShellCommand::new("approval approve").option("tenant", tenant).option("key", key).argument(id),
         };
-        let counts = approvals.split_once(" of ").map(|(have, needed)| (have.parse::<usize>(), needed.parse()));
-        let is_approved = matches!(counts, Some((Ok(have), Ok(needed))) if have >= needed);
+        let is_approved = approved.contains(cells);
         let state = badge(&format!("{approvals} approvals"), if is_approved { Tone::Good } else { Tone::Warn });
         html! {
             li.card {

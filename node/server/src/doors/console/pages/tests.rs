@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::{Lines, Mark};
 use keymesh_entries::changes::Change;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead};
@@ -153,7 +154,8 @@ fn commands_to_approve_contain_the_machine_as_one_word() {
     };
     let page = |entry: &AwaitedEntry| {
         let (row, names) = (pending::row(&tenant(), entry), ShortNames::of(&[], std::slice::from_ref(entry)));
-        harmless(pending::machines("acme", &rows(&pending::WAITING, "", [row]), &names, "", NOW))
+        let (rows, state) = (rows(&pending::WAITING, "", [row]), tenant());
+        harmless(pending::machines(&state, (&rows, std::slice::from_ref(entry)), &names, "", NOW))
     };
     let plain =
         page(&AwaitedEntry { facts: InstanceFacts { instance: "join:db-1".into(), ..facts() }, ..entry.clone() });
@@ -182,10 +184,15 @@ fn proposals_of_people_without_the_right_are_marked() {
         name: Some(WRONG.into()),
         irreversible: None,
     };
-    let proposal = pending::Proposal { pending: &pending, change, details: vec![format!("  +{WRONG}")] };
+    let mut details = Lines::default();
+    details.push_marked(Some(Mark::Added), format!("    +{WRONG}"));
+    details.push("  - name: WARNING".to_owned());
+    let proposal = pending::Proposal { pending: &pending, change, details };
     let names = ShortNames::of(std::slice::from_ref(&proposal), &[]);
     let shown = |state: &TenantState| harmless(pending::proposal(state, &proposal, &names, NOW));
     assert!(shown(&state).contains(&format!(">keymesh approve --tenant acme {statement}</code>")));
+    let classes = ["added", "removed", "bad"].map(|class| shown(&state).contains(&format!("<span class=\"{class}\">")));
+    assert_eq!(classes, [true, false, false], "only marks choose colours");
     state.admins.clear();
     let marked = shown(&state);
     assert!(marked.contains(&format!("--by {} stm_", id(4))) && marked.contains("no longer has"), "{marked}");
@@ -200,7 +207,7 @@ fn a_proposal_has_a_short_command_and_its_permanent_effect() {
     let proposal = || {
         let (name, irreversible) = (Some("pay/disks/web".to_owned()), Some("Data is lost."));
         let change = Change { statement, what: WRONG.into(), by: "ann".into(), time: NOW, name, irreversible };
-        pending::Proposal { pending: &pending, change, details: Vec::new() }
+        pending::Proposal { pending: &pending, change, details: Lines::default() }
     };
     let shown =
         |all: &[pending::Proposal<'_>]| harmless(pending::proposal(&state, &all[0], &ShortNames::of(all, &[]), NOW));
