@@ -132,6 +132,9 @@ enum Command {
         /// Run the story of a hosted tenant instead, in which all nodes of the provider lie together
         #[arg(long, conflicts_with_all = ["steps", "half_a_year", "fleets"])]
         hosted: bool,
+        /// Run the story of three admins and a CI instead, in which each step is a race of files
+        #[arg(long, conflicts_with_all = ["half_a_year", "fleets", "hosted"])]
+        races: bool,
         /// Run this many seeds in parallel, one in each thread
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
         jobs: u16,
@@ -170,11 +173,12 @@ fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
     match command {
         Command::Scale(arguments) => Ok(scale::run(&arguments, out)?),
         Command::Decade(arguments) => Ok(decade::run(&arguments, weigh, out)?),
-        Command::Clients { seeds, steps, half_a_year, fleets, hosted, jobs } => {
+        Command::Clients { seeds, steps, half_a_year, fleets, hosted, races, jobs } => {
             let story = |seed| match half_a_year {
                 true => keymesh_sim::clients::half_a_year::run(seed),
                 false if fleets => keymesh_sim::clients::fleets::run(seed, steps),
                 false if hosted => keymesh_sim::clients::hosted::run(seed),
+                false if races => keymesh_sim::clients::races::run(seed, steps),
                 false => keymesh_sim::clients::run(seed, steps, None),
             };
             Ok(cli::clients::run(seeds, story, usize::from(jobs), out)?)

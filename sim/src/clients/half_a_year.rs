@@ -4,8 +4,6 @@
 //! auditor, replace all nodes, and require approvals. A third of the operations can crash between two requests, and are then
 //! repeated. All checks of the world run meanwhile.
 
-mod company;
-
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -37,9 +35,9 @@ use keymesh_wire::time::Millis;
 use serde::Serialize;
 use serde_json::Value;
 
-use self::company::{Company, Kept, Machine};
 use super::TENANT;
 use super::approvers::{NEEDS_APPROVAL, explain_policy};
+use super::company::{Company, Kept, Machine};
 use crate::agents::{Instance, evidence_root};
 use crate::fixture::{self, POLICY};
 use crate::panics;
@@ -56,6 +54,11 @@ const WEB: Instance = Instance::A1;
 
 /// Runs the story of a seed, up to its first violation. Returns an error if it panics.
 pub fn run(seed: u64) -> Result<Report, String> {
+    run_story(seed, live)
+}
+
+/// Runs a story of a company whose nodes have not started yet.
+pub(super) fn run_story(seed: u64, story: impl FnOnce(&mut Company) -> Kept) -> Result<Report, String> {
     panics::catch(|| {
         let _remembered = keymesh_wire::sign::signature_cache::scope();
         let mut world = World::new(seed, Plan::calm(LATER.end));
@@ -63,7 +66,7 @@ pub fn run(seed: u64) -> Result<Report, String> {
         fixture::explain_policies(&mut world);
         explain_policy(&mut world);
         let mut company = Company::new(seed, world);
-        let result = live(&mut company);
+        let result = story(&mut company);
         let world = &mut company.host.lock().world;
         if let Err(broken) = result {
             world.violation(broken);
@@ -77,6 +80,7 @@ pub fn run(seed: u64) -> Result<Report, String> {
 fn live(company: &mut Company) -> Kept {
     found_mesh(company)?;
     let key = found_tenant(company)?;
+    name_holders(company)?;
     let web = company.enrol(WEB)?;
     company.get(&web, key)?;
     back_up(company, 1)?;
@@ -95,7 +99,7 @@ fn live(company: &mut Company) -> Kept {
     back_up(company, 5).map(drop)
 }
 
-fn found_mesh(company: &mut Company) -> Kept {
+pub(super) fn found_mesh(company: &mut Company) -> Kept {
     let (founders, out) = (company.with_ids(&["olga", "omar", "otto"]), company.file("mesh.genesis"));
     let new = NewMesh { name: "demo".into(), founders, endorsements: 2, out: out.clone(), allow_same_name: false };
     company.run("olga", "mesh found", |env| finish(mesh::found(env, new.clone()), env))?;
@@ -116,7 +120,8 @@ fn found_mesh(company: &mut Company) -> Kept {
     company.settle()
 }
 
-fn found_tenant(company: &mut Company) -> Kept<KeyId> {
+/// Creates a tenant in which two of ann, bob and eve decide, and returns its only key.
+pub(super) fn found_tenant(company: &mut Company) -> Kept<KeyId> {
     let (admins, both) = (company.with_ids(&["ann", "bob", "eve"]), ["ann", "bob"]);
     let new = NewTenant { name: TENANT.into(), admins, endorsements: Some(2), ..NewTenant::default() };
     company.create("ann", "tenant create", |env| finish(tenant::create(env, new.clone()), env))?;
@@ -139,6 +144,15 @@ fn found_tenant(company: &mut Company) -> Kept<KeyId> {
     company.create("ann", "key create", |env| {
         key::create(env, KEY, Material::Generated(KeyBytes::Short), Caution::Attested)?.apply(env)
     })?;
+    let world = &company.host.lock().world;
+    match world.tenant(0, id).iter().flat_map(|state| state.keys.iter()).collect::<Vec<_>>()[..] {
+        [(key, _)] => Ok(*key),
+        ref keys => Err(format!("there are {} keys instead of one", keys.len())),
+    }
+}
+
+fn name_holders(company: &mut Company) -> Kept {
+    let (id, both) = (company.tenant.expect("a tenant"), ["ann", "bob"]);
     for name in HOLDERS.into_iter().chain(["safe"]) {
         let out = company.file(&format!("{name}.holder-key"));
         company.run("ann", "holder new", |env| holder::create(env, name, Some(&out), |_| Ok(())))?;
@@ -147,12 +161,7 @@ fn found_tenant(company: &mut Company) -> Kept<KeyId> {
     company.agree(both, "root holders", |env| root::holders::propose(env, &cards, 2, None)?.apply(env))?;
     company.wait("the deals to the holders", |world| {
         FIRST.into_iter().all(|node| world.tenant(node, id).is_some_and(|state| state.unrecoverable_roots().is_empty()))
-    })?;
-    let world = &company.host.lock().world;
-    match world.tenant(0, id).iter().flat_map(|state| state.keys.iter()).collect::<Vec<_>>()[..] {
-        [(key, _)] => Ok(*key),
-        ref keys => Err(format!("there are {} keys instead of one", keys.len())),
-    }
+    })
 }
 
 /// Creates the backup of a night, and verifies it.
@@ -300,7 +309,7 @@ fn require_approval(company: &mut Company, web: &Machine, key: KeyId) -> Kept {
     company.get(web, key)
 }
 
-fn grant(company: &mut Company, admins: [&'static str; 2], whom: &'static str, what: Role) -> Kept {
+pub(super) fn grant(company: &mut Company, admins: [&'static str; 2], whom: &'static str, what: Role) -> Kept {
     let whom = company.person(whom);
     company.agree(admins, "role grant", |env| role::grant(env, &whom, &[what], "/", None)?.apply(env))
 }

@@ -5,13 +5,15 @@
 //! and the client may crash between any two requests. The oracle checks I11, I12 and liveness (`oracle`).
 //!
 //! [`half_a_year`] is another story: without a liar, but with the operations that set up a mesh and replace its people and nodes.
-//! [`fleets`] has the machines of a fleet, and in [`hosted`] all nodes of a provider lie together.
+//! [`fleets`] has the machines of a fleet, and in [`hosted`] all nodes of a provider lie together. In [`races`], three admins
+//! and a CI apply files at the same time.
 //!
 //! To add an operation, give it a variant of `Operation` in `operations`. A route that it needs goes into `call` and `routes`.
 
 mod admins;
 mod approvers;
 mod call;
+mod company;
 mod false_root;
 pub mod fleets;
 mod gaps;
@@ -22,7 +24,9 @@ mod machines;
 mod operations;
 mod oracle;
 mod platform;
+pub mod races;
 mod routes;
+mod turns;
 
 use keymesh_wire::body::{Body, Placement};
 use keymesh_wire::ids::{MeshId, TenantId};

@@ -1,7 +1,7 @@
 //! The [`Platform`] of simulated clients: virtual time, seeded randomness, and connections to the nodes of a [`World`].
 //!
-//! One client runs at a time, without threads. The world runs whenever it sleeps or waits for a response. A crash unwinds
-//! the client's stack, so it can neither clean up nor send anything more.
+//! One client runs at a time; several can take turns between their requests. The world runs whenever a client sleeps or waits for a
+//! response. A crash unwinds the client's stack, so it can neither clean up nor send anything more.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
@@ -22,6 +22,7 @@ use super::Trouble;
 use super::call::{Call, Failure, response};
 use super::liar::Liar;
 use super::routes::{Door, statements_of};
+use super::turns::Turn;
 use crate::draw;
 use crate::node::EPOCH;
 use crate::world::World;
@@ -36,6 +37,9 @@ const MAX_READINGS: u64 = 1_000_000;
 const MAX_ROUND_TRIP: u64 = 6;
 /// The same for a slow node.
 const SLOW_ROUND_TRIP: u64 = 3_000;
+
+/// The longest pause before a request of a client that takes turns, in milliseconds.
+const MAX_PAUSE: u64 = 30;
 
 /// The point at which a client crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,6 +122,8 @@ pub(super) struct Host {
     surroundings: Arc<Mutex<Surroundings>>,
     /// Virtual millisecond 0.
     start: Instant,
+    /// Set for a client that takes turns with others.
+    turn: Option<Turn>,
 }
 
 impl Host {
@@ -128,7 +134,7 @@ impl Host {
             reason = "an `Instant` has no other source, and only differences are used"
         )]
         let start = Instant::now();
-        Self { surroundings: Arc::new(Mutex::new(surroundings)), start }
+        Self { surroundings: Arc::new(Mutex::new(surroundings)), start, turn: None }
     }
 
     /// Returns the surroundings. No client may run while the guard exists.
@@ -147,6 +153,47 @@ impl Host {
         let result = catch_unwind(AssertUnwindSafe(|| client(Arc::new(self.clone()))));
         let result = result.map_err(|payload| *payload.downcast().unwrap_or_else(|panic| resume_unwind(panic)));
         (result, std::mem::take(&mut self.lock().process))
+    }
+
+    /// Runs clients at the same time, each from a virtual time on. They take turns before each request and in each sleep.
+    pub fn run_together<T: Send>(
+        &self,
+        starts: &[u64],
+        client: impl Fn(usize, Arc<dyn Platform>) -> T + Sync,
+    ) -> Vec<Result<T, Ended>> {
+        let run = |number: usize, turn: Turn| {
+            turn.wait();
+            let host = Self { turn: Some(turn.clone()), ..self.clone() };
+            let result = catch_unwind(AssertUnwindSafe(|| {
+                let _remembered = keymesh_wire::sign::signature_cache::scope();
+                host.run_world_until(starts[number]);
+                host.run(None, |platform| client(number, platform)).0
+            }));
+            turn.pass();
+            result
+        };
+        std::thread::scope(|scope| {
+            let turns = Turn::all(starts).into_iter().enumerate();
+            let threads: Vec<_> = turns.map(|(number, turn)| scope.spawn(move || run(number, turn))).collect();
+            let results = threads.into_iter().map(|thread| thread.join().and_then(|result| result));
+            results.map(|result| result.unwrap_or_else(|panic| resume_unwind(panic))).collect()
+        })
+    }
+
+    /// Lets this many milliseconds pass, in which other clients may run.
+    fn pause(&self, length: u64) {
+        let until = self.lock().world.at() + length;
+        if let Some(turn) = &self.turn {
+            let own = std::mem::take(&mut self.lock().process);
+            turn.pause_until(until);
+            self.lock().process = own;
+        }
+        self.run_world_until(until);
+    }
+
+    fn run_world_until(&self, at: u64) {
+        let world = &mut self.lock().world;
+        world.run(at.saturating_sub(world.at()));
     }
 
     /// Does something for the client, or ends it.
@@ -195,10 +242,8 @@ impl Platform for Host {
     }
 
     fn sleep(&self, duration: Duration) {
-        self.with(|around| {
-            around.world.run(millis(duration).min(MAX_TIME + 1));
-            around.ensure_alive()
-        });
+        self.pause(millis(duration).min(MAX_TIME + 1));
+        self.with(|around| around.ensure_alive());
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
@@ -236,6 +281,10 @@ impl Link {
     /// Lets the node answer the next request.
     fn exchange(&mut self) -> io::Result<()> {
         self.host.with(Surroundings::begin_request);
+        if self.host.turn.is_some() {
+            let length = draw::between(&mut self.host.lock().rng, 0, MAX_PAUSE);
+            self.host.pause(length);
+        }
         let (node, deadline, around) = (self.node, self.deadline, &mut *self.host.lock());
         around.reach(node, deadline)?;
         if around.world.node(node).life != self.life || around.world.node(node).running.is_none() {

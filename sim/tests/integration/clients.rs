@@ -69,6 +69,19 @@ fn half_a_year_passes_with_the_real_operations() {
 }
 
 #[test]
+fn admins_and_a_ci_that_race_apply_whole_files_with_the_effects_shown() {
+    let report = clients::races::run(0, 3).expect("no panic");
+    assert!(report.violations.is_empty(), "{:?}\n{:#?}", report.violations, report.timeline);
+    assert!(report.coverage.of("clients: effects that happened as shown") > 0, "{:?}", report.coverage);
+}
+
+#[test]
+fn a_seed_defines_the_order_in_which_clients_take_turns() {
+    let hash = || clients::races::run(1, 1).expect("no panic").hash;
+    assert_eq!(hash(), hash());
+}
+
+#[test]
 fn one_node_neither_deceives_nor_stops_the_machines_of_a_fleet() {
     let report = clients::fleets::run(0, 10).expect("no panic");
     assert!(report.violations.is_empty(), "{:?}\n{:#?}", report.violations, report.timeline);

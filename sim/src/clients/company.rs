@@ -1,4 +1,4 @@
-//! The people and machines of the story. Each person has a key file and a context, as on a computer of their own.
+//! The people and machines of a story. Each person has a key file and a context, as on a computer of their own.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,13 +44,15 @@ pub(super) type Kept<T = ()> = Result<T, String>;
 
 pub(super) struct Company {
     pub host: Host,
-    rng: ChaCha20Rng,
+    pub rng: ChaCha20Rng,
     folder: TempDir,
     people: BTreeMap<&'static str, Person>,
     pub mesh: Option<MeshId>,
     pub tenant: Option<TenantId>,
     /// The nodes that people and machines know.
     pub nodes: Range<usize>,
+    /// The number of requests of the last attempt.
+    pub last_requests: u64,
     /// All random values of people. They include the keys that admins generated.
     authored: Vec<Vec<u8>>,
     /// The version of each key that a machine got first, with its bytes.
@@ -70,6 +72,7 @@ impl Company {
             mesh: None,
             tenant: None,
             nodes: 0..0,
+            last_requests: 0,
             authored: Vec::new(),
             opened: BTreeMap::new(),
         }
@@ -145,11 +148,36 @@ impl Company {
             world.run(draw::between(&mut self.rng, 0, 300));
             world.trace.note(world.at(), format!("{who} runs `{what}`"));
         }
-        let options = Options { context: Some(self.file(&format!("{who}/context.toml"))), ..Options::default() };
+        let options = self.options(who);
         let (result, process) =
             self.host.run(crash, |platform| operation(&mut Env::open_on(platform, options, Arc::new(Unattended))?));
+        self.last_requests = process.requests;
         self.authored.extend(process.drawn);
         result
+    }
+
+    /// Lets several people run an operation at the same time. It gets the place of its person. All start within `spread`
+    /// milliseconds.
+    pub fn race<T: Send>(
+        &mut self,
+        people: &[&'static str],
+        spread: u64,
+        operation: impl Fn(usize, &mut Env) -> Result<T, AdminError> + Sync,
+    ) -> Kept<Vec<Result<T, AdminError>>> {
+        let now = self.host.lock().world.at();
+        let starts: Vec<u64> = people.iter().map(|_| now + draw::between(&mut self.rng, 0, spread)).collect();
+        let options: Vec<Options> = people.iter().map(|who| self.options(who)).collect();
+        let results = self.host.run_together(&starts, |place, platform| {
+            operation(place, &mut Env::open_on(platform, options[place].clone(), Arc::new(Unattended))?)
+        });
+        let ended =
+            results.into_iter().zip(people).map(|(result, who)| result.map_err(|_| format!("{who} does not end")));
+        let results: Kept<Vec<_>> = ended.collect();
+        self.settle().and(results)
+    }
+
+    fn options(&self, who: &str) -> Options {
+        Options { context: Some(self.file(&format!("{who}/context.toml"))), ..Options::default() }
     }
 
     /// Runs an operation that may crash between any two requests, and then repeats it. Also returns true if it crashed.
@@ -297,7 +325,7 @@ impl Company {
 }
 
 /// Agrees to every change that waits for the user.
-fn approve_all(env: &mut Env) -> Result<(), AdminError> {
+pub(super) fn approve_all(env: &mut Env) -> Result<(), AdminError> {
     for change in Inbox::read(env)?.changes() {
         let listed: Vec<_> = change.proposals().iter().map(|proposal| &proposal.pending).collect();
         proposal::endorse_listed(env, &listed)?.apply(env)?;
