@@ -215,15 +215,15 @@ fn times_applied(document: &Document, file: &File) -> usize {
 mod tests {
     use super::*;
 
-    /// Returns the number of requests with which an admin creates this many teams, and with which she revokes their roles.
-    fn requests(company: &mut Company, teams: std::ops::Range<usize>) -> Kept<[u64; 2]> {
-        let (ci, mut text) =
-            (company.person("ci").principal, format!("version = 1\ntenant = '{TENANT}'\nscope = 'teams'\n"));
+    /// Returns the number of requests with which an admin creates these teams, and with which she revokes a role in each.
+    fn requests(company: &mut Company, holder: &'static str, teams: std::ops::Range<usize>) -> Kept<[u64; 2]> {
+        let (id, mut text) =
+            (company.person(holder).principal, format!("version = 1\ntenant = '{TENANT}'\nscope = 'teams'\n"));
         let places = company.write("places.toml", &text);
         text += "[keyrings]\n";
         text.extend(teams.clone().map(|team| format!("'teams/t{team}/disks' = {{ class = 'quorum' }}\n")));
         text.extend(teams.map(|team| {
-            format!("[[roles]]\nname = 'ci'\nid = '{ci}'\nroles = ['key-maker']\nscope = 'teams/t{team}'\n")
+            format!("[[roles]]\nname = '{holder}'\nid = '{id}'\nroles = ['key-maker']\nscope = 'teams/t{team}'\n")
         }));
         let roles = company.write("roles.toml", text);
         let mut counted = |who, file: &Path| {
@@ -241,7 +241,7 @@ mod tests {
         let report = run_story(0, |company| {
             found_mesh(company)?;
             found_tenant(company)?;
-            let (few, many) = (requests(company, 0..2)?, requests(company, 2..22)?);
+            let (few, many) = (requests(company, "few", 0..2)?, requests(company, "many", 2..22)?);
             let is_constant = few.iter().zip(many).all(|(few, many)| many < 2 * few);
             is_constant.then_some(()).ok_or(format!("2 teams need {few:?} requests, and 20 teams {many:?}"))
         });
