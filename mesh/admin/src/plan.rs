@@ -39,8 +39,8 @@ pub struct Plan<T = ChangeOutcome> {
 pub struct Consequences {
     /// The changes, as far as they are known before the first one is made. Empty if nothing is left to do.
     pub changes: Vec<PlannedChange>,
-    /// The decisions that a tenant's file could also make, as one value. Absent if there are none, or if they depend on the results
-    /// of earlier steps.
+    /// The decisions that a [`Change`] can contain, as one value. Absent if there are none, or if they depend on the results of
+    /// earlier steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
     /// The failures that a root survives before and after, if its custodians change.

@@ -23,7 +23,7 @@ fn apply(life: &mut Life) -> Result<(), Fault> {
     Check::Effect.require(subjects == [&json!(format!("namespace {name}"))], format!("the file led to {applied}"))
 }
 
-/// A CI proposes one file and then another. The admins can agree only to the second one.
+/// A CI proposes one file and then another. The admins can agree only to the second one. It then proposes with a command.
 fn propose(life: &mut Life) -> Result<(), Fault> {
     let (ci, team) = (life.dice.name("ci"), life.dice.name("team"));
     life.net.new_person(&ci)?;
@@ -45,5 +45,13 @@ fn propose(life: &mut Life) -> Result<(), Fault> {
     for (admin, _) in FOUNDERS.iter().zip(0..proposal["missing_endorsements"].as_u64().unwrap_or_default()) {
         life.must(admin, &format!("endorse {}", text(&proposal["statement"])))?;
     }
-    apply(life, 2, "in-effect").map(drop)
+    apply(life, 2, "in-effect")?;
+
+    let line = format!("namespace quota {team} 3");
+    life.say(format!("{ci} proposes a quota with a command, and admins run the same"));
+    let key = format!("--as=people/{ci}.key");
+    life.keymesh("ann").with(["--json", &key]).json(line.split(' '))?;
+    life.must_agree(&line)?;
+    let last = apply(life, 3, "in-effect")?;
+    Check::Effect.require(list(&last["other_proposals"]).is_empty(), format!("a proposal remains: {last}"))
 }
