@@ -28,6 +28,7 @@ use crate::buckets::{self, BucketHash};
 pub use ancestor_set::AncestorSet;
 pub(in crate::state) use archiving::GraphCheckpoint;
 use aside::Aside;
+use entries::Marks;
 pub use entries::{Entries, Entry};
 pub use pivotal_ancestors::PivotalAncestors;
 
@@ -145,7 +146,7 @@ impl Graph {
             let parent = &self.entries[*parent];
             height = height.max(parent.height + 1);
             past.unite(&parent.past);
-            if let Some(column) = parent.column {
+            if let Some(column) = parent.column() {
                 past.insert(column as usize);
             }
         }
@@ -170,7 +171,7 @@ impl Graph {
             self.frame.push(index);
         }
         let author = statement.author();
-        self.entries.push(Entry { statement, parents, height, past, column, covers });
+        self.entries.push(Entry { statement, parents, height, past, marks: Marks::new(column, covers) });
         self.advance_tips(author, index);
         Insertion::New(index)
     }
@@ -207,7 +208,7 @@ impl Graph {
     /// Returns true if `earlier` is an ancestor of `later`. Unlike [`Graph::precedes`], this works for all kinds. The search
     /// skips the ancestors of those in `unrelated`.
     fn is_ancestor(&self, earlier: Index, later: Index, unrelated: &BTreeSet<Index>) -> bool {
-        if self.entries[later].covers {
+        if self.entries[later].covers() {
             return earlier < later && !self.aside.is_left_out(earlier, later);
         }
         let floor = self.entries.links(earlier).height;
@@ -318,7 +319,7 @@ impl Graph {
 
     /// Returns the position of a pivotal statement in [`PivotalAncestors`].
     pub(super) fn column(&self, index: Index) -> usize {
-        let Some(column) = self.entries[index].column else {
+        let Some(column) = self.entries[index].column() else {
             unreachable!("precedence is only asked of pivotal kinds")
         };
         column as usize
@@ -326,7 +327,7 @@ impl Graph {
 
     /// Like [`Graph::column`], for a statement that need not be pivotal.
     pub(super) fn pivotal_column(&self, index: Index) -> Option<usize> {
-        self.entries[index].column.map(|column| column as usize)
+        self.entries[index].column().map(|column| column as usize)
     }
 
     /// Returns the pivotal ancestors of a statement.
@@ -336,7 +337,7 @@ impl Graph {
 
     /// Returns true if a statement is pivotal and in this set.
     pub(super) fn is_in(&self, index: Index, past: &PivotalAncestors) -> bool {
-        self.entries[index].column.is_some_and(|column| past.contains(column as usize))
+        self.entries[index].column().is_some_and(|column| past.contains(column as usize))
     }
 
     /// Returns the pivotal ancestors of a new statement with these parents. If a parent is not in the graph either, it
@@ -360,7 +361,7 @@ impl Graph {
     fn pivotal_up_to(&self, index: Index) -> PivotalAncestors {
         let entry = &self.entries[index];
         let mut past = entry.past.clone();
-        if let Some(column) = entry.column {
+        if let Some(column) = entry.column() {
             past.insert(column as usize);
         }
         past

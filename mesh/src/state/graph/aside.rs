@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::entries::Marks;
 use super::{AncestorSet, Entries, Graph, Index};
 use crate::archive::record;
 
@@ -88,7 +89,7 @@ impl Graph {
         for index in aside {
             // Statements on which it builds can be set aside, too, and it does not omit those.
             if let Some(entry) = self.entries.resident_mut(index) {
-                entry.covers = false;
+                entry.marks = Marks::new(entry.column(), false);
             }
             self.aside.since.insert(index, NEVER);
         }
@@ -203,7 +204,7 @@ mod tests {
         assert_eq!(heads(&graph), BTreeSet::from([first]));
         let next = heads(&graph);
         let last = add(&mut graph, &next);
-        assert!(graph.entries()[last].covers, "otherwise, every search would visit all statements");
+        assert!(graph.entries()[last].covers(), "otherwise, every search would visit all statements");
         assert!(!graph.ancestors(last).contains(&idle));
         let late = add(&mut graph, &BTreeSet::from([idle]));
         assert!(!graph.is_aside(idle) && graph.ancestors(late).contains(&idle));

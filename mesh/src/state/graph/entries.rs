@@ -19,16 +19,35 @@ pub struct Entry {
     pub parents: SmallVec<[Index; 2]>,
     pub(super) height: u32,
     pub(super) past: PivotalAncestors,
-    pub(super) column: Option<u32>,
-    /// True if all earlier statements are ancestors of this one, except those that were set aside. Searches for
-    /// ancestors end here.
-    pub(super) covers: bool,
+    pub(super) marks: Marks,
+}
+
+/// A statement's column and whether it covers the earlier ones. Both share four bytes, because statements about rights stay in memory.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Marks(u32);
+
+impl Marks {
+    pub(super) fn new(column: Option<u32>, covers: bool) -> Self {
+        let number = column.map_or(Some(0), |column| column.checked_add(1)?.checked_mul(2));
+        Self(number.expect("no document has 2 billion pivotal statements") | u32::from(covers))
+    }
 }
 
 impl Entry {
     /// Returns the number of statements on the longest way from this one back to the document's beginning.
     pub fn height(&self) -> u64 {
         self.height.into()
+    }
+
+    /// Returns the number of a pivotal statement among these.
+    pub(super) fn column(&self) -> Option<u32> {
+        (self.marks.0 / 2).checked_sub(1)
+    }
+
+    /// Returns true if all earlier statements are ancestors of this one, except those that were set aside. Searches for
+    /// ancestors end here.
+    pub(super) fn covers(&self) -> bool {
+        self.marks.0 % 2 == 1
     }
 }
 
@@ -47,9 +66,9 @@ record!(Place { id, parents, height, past, column, covers });
 
 impl Place {
     pub(super) fn of(entry: &Entry) -> Self {
-        let Entry { statement, parents, height, past, column, covers } = entry;
+        let Entry { statement, parents, height, past, .. } = entry;
         let (id, parents, past) = (statement.id(), parents.to_vec(), past.clone());
-        Self { id, parents, height: *height, past, column: *column, covers: *covers }
+        Self { id, parents, height: *height, past, column: entry.column(), covers: entry.covers() }
     }
 
     pub(super) fn id(&self) -> StatementId {
@@ -61,7 +80,7 @@ impl Place {
         let Self { id, parents, height, past, column, covers } = self;
         let mut statement = archive.statement(&id);
         statement.forget_envelope();
-        Entry { statement, parents: parents.into_iter().collect(), height, past, column, covers }
+        Entry { statement, parents: parents.into_iter().collect(), height, past, marks: Marks::new(column, covers) }
     }
 }
 
@@ -124,7 +143,7 @@ impl Entries {
         #[cfg(test)]
         LINKS_READ.set(LINKS_READ.get() + 1);
         match self.in_memory(index) {
-            Some(entry) => Links { parents: entry.parents.clone(), height: entry.height, covers: entry.covers },
+            Some(entry) => Links { parents: entry.parents.clone(), height: entry.height, covers: entry.covers() },
             None => {
                 let Place { parents, height, covers, .. } = self.place(index);
                 Links { parents: parents.into(), height, covers }
