@@ -15,7 +15,7 @@ use crate::packages;
 /// Returns `cryptsetup`, and installs it if it is missing, because a test must never skip itself.
 pub fn cryptsetup() -> Cryptsetup {
     Cryptsetup::find().unwrap_or_else(|_| {
-        packages::install_cryptsetup();
+        packages::install("cryptsetup-bin");
         Cryptsetup::find().expect("`cryptsetup` is needed: apt-get install cryptsetup-bin")
     })
 }

@@ -13,9 +13,11 @@ use keymesh_agent::passphrase::Passphrase;
 use keymesh_agent::prompts::answerer::Answerer;
 use keymesh_agent::prompts::release::{Delay, Request, Source};
 use keymesh_agent::prompts::{Answer, Prompt, Prompts};
+use keymesh_client::programs;
 
 use super::open::DEVICE_MAPPER;
 use super::{Setup, stand_in};
+use crate::packages;
 use crate::support::{key, status, stderr};
 
 const MIB: u64 = 1 << 20;
@@ -36,6 +38,9 @@ impl Disk {
 
     /// Creates a disk of 64 MiB whose partition of 32 MiB starts with `content`.
     fn partitioned(setup: &Setup, content: &[u8]) -> Self {
+        if programs::find("sfdisk").is_none() {
+            packages::install("fdisk");
+        }
         let file = setup.agent.path("disk.img");
         shell(&format!("truncate -s 64M '{file}'; echo 1MiB,32MiB | sfdisk --quiet --label gpt '{file}'"));
         File::options().write(true).open(&file).and_then(|disk| disk.write_all_at(content, MIB)).expect("written");

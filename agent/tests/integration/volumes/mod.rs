@@ -29,7 +29,7 @@ use crate::support::{Agent, key, program, status, stderr};
 /// Returns the path of `cryptsetup`.
 fn ensure_cryptsetup() -> PathBuf {
     programs::find("cryptsetup").unwrap_or_else(|| {
-        packages::install_cryptsetup();
+        packages::install("cryptsetup-bin");
         programs::find("cryptsetup").expect("`cryptsetup` is needed: apt-get install cryptsetup-bin")
     })
 }
