@@ -7,8 +7,8 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::pins::{self, PinnedRoot, Pins};
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{CustodyClass, NodeCard};
 use keymesh_wire::ids::KeyId;
 use serde::Serialize;
@@ -32,12 +32,12 @@ use crate::warning::WarningKind;
 const MAX_ADDRESSES: usize = 32;
 
 /// Returns the doors at which agents of a tenant request keys, as `ZONE=ADDRESS`.
-pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, AdminError> {
+pub fn doors(env: &Env, tenant: &PartialState) -> Result<Vec<String>, AdminError> {
     let lessees = lessees(env, tenant)?;
     if !lessees.is_empty() && !lessees.iter().any(|card| card.is_reachable()) {
         return Err(AdminError::usage(format!(
             "agents cannot connect to any node of tenant {} that leases keyrings",
-            tenant.name
+            tenant.name()
         ))
         .hint("place it on a node that accepts connections: keymesh tenant place NODE"));
     }
@@ -53,26 +53,26 @@ pub fn doors(env: &Env, tenant: &TenantState) -> Result<Vec<String>, AdminError>
     Ok(doors)
 }
 
-fn lessees<'e>(env: &'e Env, tenant: &TenantState) -> Result<Vec<&'e NodeCard>, AdminError> {
+fn lessees<'e>(env: &'e Env, tenant: &PartialState) -> Result<Vec<&'e NodeCard>, AdminError> {
     let members = env.mesh_document()?.mesh().nodes.values();
-    Ok(members.filter(|card| tenant.nodes.get(&card.node).is_some_and(|at| at.lessee)).collect())
+    Ok(members.filter(|card| tenant.nodes().get(&card.node).is_some_and(|at| at.lessee)).collect())
 }
 
 /// Returns what agents need so that no single node can give them a false key, with the classes of these keys.
-pub fn pins(env: &Env, tenant: &TenantState, keys: &[KeyId]) -> Result<Pins, AdminError> {
-    known_admins::ensure_undoubted(env, &tenant.tenant)?;
+pub fn pins(env: &Env, tenant: &PartialState, keys: &[KeyId]) -> Result<Pins, AdminError> {
+    known_admins::ensure_undoubted(env, &tenant.id())?;
     // Admins may have retired a root because others know it.
     let roots = tenant.live_roots().filter(|root| !root.retired);
     let roots = roots.filter_map(|root| Some(PinnedRoot { public_hash: hash_of(root)?, committees: root.specs() }));
     let of_class = |is_quorum: bool| {
-        let keyring = |key: &KeyId| tenant.keyrings.get(&tenant.keys.get(key)?.keyring);
+        let keyring = |key: &KeyId| tenant.keyrings().get(&tenant.loaded_keys().get(key)?.keyring);
         let has_class =
             |key: &KeyId| keyring(key).is_some_and(|ring| (ring.class == CustodyClass::Quorum) == is_quorum);
         keys.iter().copied().filter(has_class).collect()
     };
     Ok(Pins {
         keymesh_pins: pins::VERSION,
-        tenant: tenant.tenant,
+        tenant: tenant.id(),
         written: env.now(),
         roots: roots.collect(),
         lessees: lessees(env, tenant)?.iter().filter(|card| card.is_reachable()).map(|card| card.node).collect(),
@@ -119,9 +119,9 @@ fn configure_from(
     let nodes = doors(env, tenant)?;
     let mut text = format!(
         "# An agent of tenant {}. No secret is in here; the agent's own key is in the identity file.\nversion = 1\nmesh = \"{}\"\ntenant = \"{}\"\nnodes = {}\n",
-        tenant.name,
-        tenant.mesh,
-        tenant.tenant,
+        tenant.name(),
+        tenant.mesh(),
+        tenant.id(),
         json!(nodes)
     );
     // The agent resolves a relative path from the directory of its configuration, so that both files can be moved
@@ -154,7 +154,7 @@ fn configure_from(
         nodes,
         node_count: lessees(env, tenant)?.iter().filter(|card| !env.addresses.doors(card).is_empty()).count(),
         previous: kept.as_deref().map(path_text),
-        tenant: tenant.name.clone(),
+        tenant: tenant.name().clone(),
     };
     Ok(report)
 }

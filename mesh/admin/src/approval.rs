@@ -5,10 +5,10 @@ mod colleagues;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::custodian_answers::agreed;
 use keymesh_client::mutant::{self, Mutant};
 use keymesh_entries::approvals::WITHOUT_DECISIONS;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Approval, Body, InstanceFacts, Role, Verdict};
 use keymesh_wire::entries::{AwaitedEntry, DecisionEntry, PendingApprovals};
@@ -134,8 +134,8 @@ impl ApprovalOverview {
         }
     }
 
-    fn query(env: &Env, state: &TenantState, doors: &[Door], query: Option<&str>) -> Result<Self, AdminError> {
-        let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, state.tenant);
+    fn query(env: &Env, state: &PartialState, doors: &[Door], query: Option<&str>) -> Result<Self, AdminError> {
+        let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, state.id());
         let query = query.map(|query| format!("?{query}")).unwrap_or_default();
         let path = format!("/v1/documents/{}/approvals{query}", DocumentId::from(tenant));
         let answers = connect::query_all(env, doors, |door| {
@@ -174,7 +174,7 @@ impl ApprovalOverview {
             }
         }
         if !answered {
-            let approvers = state.grants.iter().filter(|grant| grant.role == Role::Approver);
+            let approvers = state.grants().iter().filter(|grant| grant.role == Role::Approver);
             let approvers: BTreeSet<PrincipalId> = approvers.map(|grant| grant.principal).collect();
             let approvers = principal_names(env, state).sorted(&approvers);
             return Err(match errors.iter().all(|error| error.code() == Some(Code::Refused)) {
@@ -212,8 +212,8 @@ impl ApprovalOverview {
 }
 
 /// Returns true if a policy of the tenant may require approvals.
-pub fn is_required(tenant: &TenantState) -> bool {
-    tenant.policies.values().flatten().any(|head| head.text.contains("approvals"))
+pub fn is_required(tenant: &PartialState) -> bool {
+    tenant.policies().values().flatten().any(|head| head.text.contains("approvals"))
 }
 
 /// Returns the requests that lack approvals, and the nodes that did not answer, with the reasons.
@@ -231,10 +231,12 @@ pub(crate) fn reported(env: &Env, part: &PartialTenant) -> Result<BTreeSet<(Prin
     Ok(undecided(waiting, part.tenant()).into_iter().map(|entry| (entry.agent, entry.facts.instance)).collect())
 }
 
-fn undecided(mut waiting: Vec<AwaitedEntry>, tenant: &TenantState) -> Vec<AwaitedEntry> {
+fn undecided(mut waiting: Vec<AwaitedEntry>, tenant: &PartialState) -> Vec<AwaitedEntry> {
     waiting.retain(|entry| entry.required.is_none_or(|required| entry.approvals < required));
     // Released nodes also list revoked machines.
-    waiting.retain(|entry| tenant.denial_of(&entry.agent, &entry.facts.instance).is_none());
+    if let Some(whole) = tenant.whole() {
+        waiting.retain(|entry| whole.denial_of(&entry.agent, &entry.facts.instance).is_none());
+    }
     waiting
 }
 
@@ -380,7 +382,7 @@ fn decide_in(env: &Env, mut part: PartialTenant, word: &DecisionRequest, effect:
         let tenant = changes.held.tenant();
         let limit = DecisionLimit::of(entry, effect, word.uses, tenant.is_at_level_3());
         paths.push(format!("{}{}", key_path(tenant, &entry.key), limit.describe()));
-        let Some(keyring) = tenant.keys.get(&entry.key).map(|key| key.keyring) else { continue };
+        let Some(keyring) = tenant.loaded_keys().get(&entry.key).map(|key| key.keyring) else { continue };
         let DecisionLimit { key, uses, request } = limit;
         // Only a counted opening ends after two minutes. Earlier custodians count none that an approval names.
         let uses = uses.or((request.is_some() && tenant.has(Rule::NAMED_OPENINGS_ARE_COUNTED)).then_some(1));
@@ -486,7 +488,7 @@ fn withdraw_in(env: &Env, mut part: PartialTenant, instance: &str, key: Option<&
     let mut paths = Vec::new();
     for DecisionEntry { agent, key, .. } in own {
         let tenant = changes.held.tenant();
-        let Some(keyring) = tenant.keys.get(key).map(|key| key.keyring) else { continue };
+        let Some(keyring) = tenant.loaded_keys().get(key).map(|key| key.keyring) else { continue };
         paths.push(key_path(tenant, key));
         // A node whose clock is behind does not know yet that the approval has ended. So also limit it to a request
         // that does not exist, or to one opening if the tenant does not support that.

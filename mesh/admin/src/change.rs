@@ -8,8 +8,9 @@ mod operation;
 use std::collections::BTreeMap;
 
 use keymesh_advisor::effects::{Effects, Preview};
+use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, NewPolicy, NewRoles, Role, Scope};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{ChangeId, DocumentId, PrincipalId, StatementId};
@@ -117,7 +118,7 @@ pub(crate) fn is_operation(decision: &Body) -> bool {
 }
 
 /// Returns true if `who` can propose changes in a tenant.
-pub(crate) fn may_propose(tenant: &TenantState, who: &PrincipalId) -> bool {
+pub(crate) fn may_propose(tenant: &PartialState, who: &PrincipalId) -> bool {
     tenant.has(Rule::CHANGES_APPLY_TOGETHER) && tenant.may(who, Role::Proposer, Scope::Tenant)
 }
 

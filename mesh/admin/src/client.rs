@@ -43,7 +43,7 @@ fn list_in(env: &Env, mut part: PartialTenant, place: Option<&str>) -> Result<Cl
     let tenant = part.tenant();
     let is_asked =
         |client: &&Client| place.is_none_or(|place| tenant.covers(&place, &Scope::Keyring(client.new.keyring)));
-    let all = tenant.clients.values().flat_map(|clients| clients.values());
+    let all = tenant.loaded_clients().values().flat_map(|clients| clients.values());
     let mut clients: Vec<Client> = all.filter(is_asked).cloned().collect();
     clients.sort_by_cached_key(|client| {
         (natural_key(keyring_path(tenant, &client.new.keyring)), natural_key(client.new.name.clone()))
@@ -76,7 +76,7 @@ fn find(part: &mut PartialTenant, keyring: &str, name: &str) -> Result<Client, A
     let keyring = names::keyring(tenant, keyring)?;
     let name = trim_copied(name).to_lowercase();
     tenant.client(&keyring, &name).cloned().ok_or_else(|| {
-        let known = tenant.clients.get(&keyring).into_iter().flat_map(|clients| clients.keys());
+        let known = tenant.loaded_clients().get(&keyring).into_iter().flat_map(|clients| clients.keys());
         let meant = nearest(&name, known.map(String::as_str)).map(|near| format!("did you mean `{near}`? "));
         AdminError::not_found("client", name, format!("keyring {}", keyring_path(tenant, &keyring)))
             .hint(format!("{}see `keymesh client list`", meant.unwrap_or_default()))

@@ -7,6 +7,7 @@ pub mod trust;
 
 use std::path::Path;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::{EvidenceRoots, describe, join, missing};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
@@ -81,8 +82,8 @@ pub fn list(env: &Env) -> Result<EvidenceList, AdminError> {
 }
 
 /// Returns what a tenant trusts for one kind of evidence.
-fn roots_of(tenant: &TenantState, kind: EvidenceKind) -> Vec<Vec<u8>> {
-    tenant.evidence_roots.values().filter(|(of, _)| *of == kind).map(|(_, root)| root.clone()).collect()
+fn roots_of(tenant: &PartialState, kind: EvidenceKind) -> Vec<Vec<u8>> {
+    tenant.evidence_roots().values().filter(|(of, _)| *of == kind).map(|(_, root)| root.clone()).collect()
 }
 
 /// Returns a note if evidence of a kind needs more than these roots.

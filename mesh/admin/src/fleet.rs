@@ -73,7 +73,7 @@ pub(crate) fn find(env: &Env, part: &mut PartialTenant, text: &str) -> Result<Fl
             Err(AdminError::new(ErrorKind::NotFound, format!("fleet {name} is proposed, but not in effect yet"))
                 .hint("`keymesh inbox` shows what it waits for"))
         }
-        None => Err(AdminError::not_found("fleet", name, format!("tenant {}", part.tenant().name))
+        None => Err(AdminError::not_found("fleet", name, format!("tenant {}", part.tenant().name()))
             .hint("see `keymesh fleet list`")),
     }
 }

@@ -5,8 +5,8 @@ mod halted_nodes;
 use std::collections::BTreeSet;
 
 use halted_nodes::{Answer, Halted, HaltedNodes};
+use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::halts::{ALONE, Halt as HaltState};
-use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::body::{Body, NewHalt, Scope};
 use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::time::WallTime;
@@ -76,24 +76,24 @@ pub fn scope(env: &Env, path: &str, reason: String) -> Result<Plan, AdminError> 
         let document = changes.document();
         Ok((changes, Halted { document, scope, statement }))
     })?;
-    let tenant = changes.held.tenant().clone();
-    let path = scope_path(&tenant, &halt.scope);
-    let impact = vec![format!("halt key releases in {path} of tenant {}", tenant.name), EFFECT.to_owned()];
+    let tenant = changes.held.tenant().to_shared();
+    let path = scope_path(&*tenant, &halt.scope);
+    let impact = vec![format!("halt key releases in {path} of tenant {}", tenant.name()), EFFECT.to_owned()];
     Ok(Draft::of(env, changes).warn(impact).then(move |env, mut changes| {
-        let is_placed = |door: &Door| door.node.is_none_or(|node| tenant.nodes.contains_key(&node));
+        let is_placed = |door: &Door| door.node.is_none_or(|node| tenant.nodes().contains_key(&node));
         changes.also_to(every_door(env).into_iter().filter(is_placed));
         let (doors, by) = (changes.doors().to_vec(), changes.signer.principal());
         let sent = changes.send(env, NodeSelection::All)?.report();
-        let mut nodes = HaltedNodes::wait(env, &doors, &nodes_of(&tenant), halt)?;
+        let mut nodes = HaltedNodes::wait(env, &doors, &tenant.possible_servers(), halt)?;
         if !nodes.missing.is_empty() {
             nodes.add_witnesses(&witnesses(env, &halt));
         }
         let signed = SignedHalt { halt, by, time, reason, path: Some(path) };
-        let names = principal_names(env, &tenant);
+        let names = principal_names(env, &*tenant);
         let mut report = signed.report(&nodes, &names);
         report.halt.effective = tenant.is_stopped_by(&nodes.reached);
         if report.halt.effective {
-            report.leases_end_at_latest = Some(clock::best(env).plus(longest_lease(&tenant)));
+            report.leases_end_at_latest = Some(clock::best(env).plus(longest_lease(&*tenant)));
         }
         Ok(report.outcome(sent).lines(nodes.unconfirmed_term(&names)))
     }))
@@ -125,10 +125,10 @@ pub fn status(env: &Env) -> Result<HaltList, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |part| {
         let (tenant, now) = (part.tenant(), env.now());
         let names = principal_names(env, tenant);
-        let answers = connect::statuses(env, &every_door(env), tenant.mesh);
+        let answers = connect::statuses(env, &every_door(env), tenant.mesh());
         let known = |(scope, halt): (&Scope, &HaltState)| {
-            let place = Halted { document: tenant.tenant.into(), scope: *scope, statement: halt.statement };
-            let mut nodes = HaltedNodes::new(&nodes_of(tenant), place, &answers);
+            let place = Halted { document: tenant.id().into(), scope: *scope, statement: halt.statement };
+            let mut nodes = HaltedNodes::new(&tenant.possible_servers(), place, &answers);
             nodes.add_witnesses(&halt.witnesses);
             KnownHalt {
                 missing_nodes: nodes.missing_by_name(&names),
@@ -136,7 +136,7 @@ pub fn status(env: &Env) -> Result<HaltList, AdminError> {
                 ..KnownHalt::of_tenant(tenant, scope, halt, &names)
             }
         };
-        let of_tenant = tenant.halts.iter().filter(|(_, halt)| halt.is_active(now)).map(known);
+        let of_tenant = tenant.halts().iter().filter(|(_, halt)| halt.is_active(now)).map(known);
         let of_mesh = env.mesh_state().and_then(|mesh| halt_of_mesh(mesh, &answers, now));
         Ok(HaltList { halts: of_mesh.into_iter().chain(of_tenant).collect(), now })
     })
@@ -166,7 +166,7 @@ fn halt_of_mesh(mesh: &MeshState, answers: &[Answer], now: WallTime) -> Option<K
 /// Returns the custodians that have told others that they stored a halt. Returns none if no node shows the tenant.
 fn witnesses(env: &Env, halt: &Halted) -> BTreeSet<NodeId> {
     let witnesses = partial_tenant::with(env, NodeSelection::First, |part| {
-        let known = part.tenant().halts.get(&halt.scope);
+        let known = part.tenant().halts().get(&halt.scope);
         let known = known.filter(|known| known.statement == halt.statement || known.until.is_none());
         Ok(known.map(|known| known.witnesses.clone()).unwrap_or_default())
     });
@@ -238,11 +238,6 @@ fn nothing_to_lift<'h>(place: &str, ended: impl IntoIterator<Item = &'h HaltStat
 /// Returns the doors of all nodes, even with `--node`. A node that lacks a halt may release keys.
 fn every_door(env: &Env) -> Vec<Door> {
     env.mesh_document().map_or_else(|_| env.doors(), |held| connect::every_door(env, &held.document))
-}
-
-/// Returns the nodes that may release the tenant's keys.
-fn nodes_of(tenant: &TenantState) -> BTreeSet<NodeId> {
-    tenant.nodes.keys().filter(|node| !tenant.lost.contains(*node)).copied().collect()
 }
 
 #[cfg(test)]

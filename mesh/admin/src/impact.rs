@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 pub use keymesh_advisor::proposal::permanent_effect;
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
@@ -83,8 +84,8 @@ pub fn of_key<G: BaseState>(
     read: &Releases,
 ) -> Vec<String> {
     let tenant = changes.held.tenant();
-    let Some(key) = tenant.keys.get(id) else { return Vec::new() };
-    let place = tenant.keyrings.get(&key.keyring).map(|keyring| namespace_path(tenant, keyring.namespace));
+    let Some(key) = tenant.loaded_keys().get(id) else { return Vec::new() };
+    let place = tenant.keyrings().get(&key.keyring).map(|keyring| namespace_path(tenant, keyring.namespace));
     let mut lines = vec![
         format!("key {} ({id})", key_path(tenant, id)),
         format!(
@@ -95,7 +96,7 @@ pub fn of_key<G: BaseState>(
         ),
     ];
     let user = |record: &AuditRecord| (record.key == Some(*id)).then(|| record.instance.clone())?;
-    let records = read.get_or_init(|| releases(env, changes.doors(), tenant.tenant, None));
+    let records = read.get_or_init(|| releases(env, changes.doors(), tenant.id(), None));
     lines.extend(uses(records, user, "given to", "the available logs contain no release of it"));
     let path = key_path(tenant, id);
     lines.push(match state {
@@ -130,9 +131,9 @@ pub fn of_present_owner(tenant: &TenantState, proposal: &Body, now: WallTime) ->
 }
 
 /// Describes the command that undoes something. Nodes accept it once the tenant's rights are final.
-pub fn how_to_undo(tenant: &TenantState, what: &str, command: &str) -> String {
+pub fn how_to_undo(tenant: &PartialState, what: &str, command: &str) -> String {
     let condition =
-        if tenant.block > 0 { "" } else { " once the rights of the tenant are final (keymesh tenant show)" };
+        if tenant.has_block() { "" } else { " once the rights of the tenant are final (keymesh tenant show)" };
     format!("{what}{condition}: keymesh {command}")
 }
 
@@ -172,7 +173,7 @@ pub fn of_subject(
         ));
     }
     if lines.len() > 1 {
-        let records = releases(env, changes.doors(), changes.held.tenant().tenant, instance);
+        let records = releases(env, changes.doors(), changes.held.tenant().id(), instance);
         let asked = |record: &&AuditRecord| agent.is_none() || record.asker == agent;
         let keys = records.iter().flatten().filter(asked).filter_map(|record| record.key).collect();
         // If their names cannot be loaded, keys are listed by id.

@@ -5,6 +5,7 @@ mod change;
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::summary::name_in;
 use keymesh_entries::excerpts::inbox::{DeletedInKeyring, MAX_DELETED, deleted, held};
 use keymesh_mesh::state::tenant::Admin;
@@ -108,8 +109,8 @@ pub struct WaitingRestore {
 }
 
 impl WaitingRestore {
-    fn of(tenant: Option<&TenantState>, people: Vec<String>) -> Option<Self> {
-        (!people.is_empty()).then(|| Self { tenant: tenant.map(|tenant| tenant.name.clone()), people })
+    fn of(tenant: Option<&PartialState>, people: Vec<String>) -> Option<Self> {
+        (!people.is_empty()).then(|| Self { tenant: tenant.map(|tenant| tenant.name().clone()), people })
     }
 
     fn describe(&self) -> String {
@@ -128,9 +129,9 @@ pub struct WaitingDeletions {
 }
 
 impl WaitingDeletions {
-    fn of(tenant: &TenantState, all: Vec<DeletedInKeyring>) -> Vec<Self> {
+    fn of(tenant: &PartialState, all: Vec<DeletedInKeyring>) -> Vec<Self> {
         let at_least = all.iter().map(|found| found.keys).sum::<usize>() >= MAX_DELETED;
-        all.into_iter().map(|found| Self { tenant: tenant.name.clone(), found, at_least }).collect()
+        all.into_iter().map(|found| Self { tenant: tenant.name().clone(), found, at_least }).collect()
     }
 
     fn describe(&self) -> String {
@@ -212,7 +213,7 @@ impl Inbox {
         let tenant = part.tenant();
         let is_mine = |entry: &AwaitedEntry| {
             tenant
-                .keys
+                .loaded_keys()
                 .get(&entry.key)
                 .is_some_and(|key| tenant.has_launched(me, key.keyring, &entry.facts.launched_by))
         };
@@ -249,7 +250,7 @@ impl Inbox {
         }
         let operators = mesh.restored.iter().flat_map(|restored| restored.unconfirmed()).map(|(_, name)| name.clone());
         let awaited = tenant.map_or_else(|| operators.collect(), TenantState::awaited_denials);
-        inbox.restores.extend(WaitingRestore::of(tenant, awaited));
+        inbox.restores.extend(WaitingRestore::of(tenant.map(|whole| whole as _), awaited));
         if let Some(tenant) = tenant {
             inbox.held.extend(held(tenant).map(|instance| HeldMachine { tenant: tenant.name.clone(), instance }));
             inbox.deleted = WaitingDeletions::of(tenant, deleted(place.document()));
@@ -263,13 +264,13 @@ impl Inbox {
         let names = undecided.with_former(principal_names(env, part.tenant()));
         for waiting in &undecided.proposals {
             let (pending, body) = (proposal::in_part(env, &mut part, waiting, &names)?, waiting.statement.body());
-            let name = body.and_then(|body| name_in(body, Some(part.tenant()), &names));
+            let name = body.and_then(|body| name_in(body, Some(part.tenant().assume_loaded()), &names));
             let machine = body.and_then(|body| machine_in(body, part.tenant()));
-            inbox.add(pending, (body, name, machine), &part.tenant().admins, me);
+            inbox.add(pending, (body, name, machine), part.tenant().admins(), me);
         }
         inbox.restores.extend(WaitingRestore::of(Some(part.tenant()), undecided.awaited_admins));
         inbox.deleted = WaitingDeletions::of(part.tenant(), undecided.deleted);
-        let tenant = &part.tenant().name;
+        let tenant = part.tenant().name();
         inbox.held.extend(undecided.held.into_iter().map(|instance| HeldMachine { tenant: tenant.clone(), instance }));
         Ok(inbox)
     }
@@ -307,12 +308,12 @@ impl Inbox {
 }
 
 /// Returns the machine that a proposal adds or gives a new agent, or whose revocation it lifts.
-fn machine_in(body: &Body, tenant: &TenantState) -> Option<String> {
+fn machine_in(body: &Body, tenant: &PartialState) -> Option<String> {
     if let Body::ReplaceAgents(old) = body {
         return Some(old.instance.clone());
     }
     let Body::Lift(targets) = body else { return proposal::added_permit(body, tenant).map(|permit| permit.instance) };
-    tenant.denials.values().filter(|denial| targets.contains(&denial.statement)).find_map(|denial| {
+    tenant.whole()?.denials.values().filter(|denial| targets.contains(&denial.statement)).find_map(|denial| {
         match &denial.subject {
             Subject::Instance(_) | Subject::Fleet(_) => Some(denial.subject.to_string()),
             Subject::Agent(_) => None,

@@ -14,7 +14,7 @@ pub mod of_clients;
 pub mod orphans;
 pub mod rotate;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::{DESTROY_DELAY, Key, Keyring};
 use keymesh_wire::body::{
     Body, CustodyClass, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewKey, NewVersion, Owner, Role, Scope,
@@ -31,8 +31,7 @@ use crate::keyring::defaults::{self, KeyringOfKey};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::generations::Members;
 use crate::report::keys::{DuplicateKeys, KeyList, KeyReport};
-use crate::report::outcome::Outcome;
-use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::outcome::{ChangeOutcome, Outcome, SentReport};
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
@@ -64,7 +63,7 @@ pub(crate) struct CreatedKey {
 /// Returns the outcome of `keymesh key create`. `class` is that of the keyring.
 fn created(
     sent: SentReport,
-    tenant: &TenantState,
+    tenant: &PartialState,
     (keyring, class): (KeyringId, Option<&str>),
     path: &str,
     (key, version): (KeyId, VersionId),
@@ -75,8 +74,8 @@ fn created(
         "version": version,
         "keyring": keyring,
         "class": class,
-        "tenant": tenant.tenant,
-        "mesh": tenant.mesh,
+        "tenant": tenant.id(),
+        "mesh": tenant.mesh(),
     }))
 }
 
@@ -114,7 +113,7 @@ pub fn wrap<G: BaseState>(
     let opened = match place.1 {
         Some(generation) => generation.opened,
         // In a quorum keyring, the version names its root if that is not the first one of the keyring.
-        None => changes.held.tenant().keyrings.get(&place.0).and_then(Keyring::named_root).map(StatementId::from),
+        None => changes.held.tenant().keyrings().get(&place.0).and_then(Keyring::named_root).map(StatementId::from),
     };
     // Earlier versions reject statements that name the origin.
     let is_named = matches!(material, Material::Imported(_)) && changes.held.tenant().is_at_level_3();
@@ -141,8 +140,8 @@ pub fn add_new<G: BaseState>(
 
 /// Returns the time for a new version: now, but later than all existing versions. Releases return the version with the
 /// newest time, and the clock that dated the last one may have been ahead.
-pub fn after_all_versions(env: &Env, tenant: &TenantState, key: &KeyId) -> WallTime {
-    let last = tenant.keys.get(key).and_then(|key| key.newest());
+pub fn after_all_versions(env: &Env, tenant: &PartialState, key: &KeyId) -> WallTime {
+    let last = tenant.loaded_keys().get(key).and_then(|key| key.newest());
     last.map_or(env.now(), |last| env.now().max(last.time.plus(Millis(1))))
 }
 
@@ -192,10 +191,10 @@ pub(crate) fn create_for(
     }
     changes.held.load_named(keyring, &name)?;
     let same = |key: &Key| key.has_name(keyring, &name);
-    if let Some((known, key)) = changes.held.tenant().keys.iter().find(|(_, key)| same(key)) {
+    if let Some((known, key)) = changes.held.tenant().loaded_keys().iter().find(|(_, key)| same(key)) {
         if let Some(newest) = key.newest().filter(|_| owner.is_some() && key.owner.as_deref() == owner.as_ref()) {
             let (tenant, version) = (changes.held.tenant(), newest.wrapped.version);
-            let class = tenant.keyrings.get(&keyring).map(|keyring| class_word(&keyring.class));
+            let class = tenant.keyrings().get(&keyring).map(|keyring| class_word(&keyring.class));
             let outcome = created(SentReport::default(), tenant, (keyring, class), &path, (*known, version));
             return Ok(Plan::done(outcome.with(CreatedKey { first: KeyVersion { key: *known, version }, path })));
         }
@@ -210,7 +209,7 @@ pub(crate) fn create_for(
         let (key, version) = add_new(env, &mut changes, (keyring, generation), name, &material, owner)?;
         let sent = changes.send(env, NodeSelection::First)?;
         let tenant = sent.held.tenant();
-        let class = tenant.keyrings.get(&keyring).map(|keyring| class_word(&keyring.class));
+        let class = tenant.keyrings().get(&keyring).map(|keyring| class_word(&keyring.class));
         let outcome = created(sent.report(), tenant, (keyring, class), &path, (key, version));
         Ok(outcome.with(CreatedKey { first: KeyVersion { key, version }, path }))
     }))
@@ -225,13 +224,15 @@ pub fn rotate(
 ) -> Result<Plan<Outcome<KeyVersion>>, AdminError> {
     let mut changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
     let id = changes.held.find_key(text)?;
-    let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.versions.len() + 1));
+    let known =
+        changes.held.tenant().loaded_keys().get(&id).map(|key| (key.keyring, key.state, key.versions.len() + 1));
     let Some((keyring, state, versions)) = known else { unreachable!("a key that was found is there") };
     if state > KeyState::Suspended {
         return Err(AdminError::usage(format!("key {text} is {}", state_word(state))).hint("create a new key instead"));
     }
     of_clients::check_rotation(&mut changes.held, &id)?;
-    let previous = changes.held.tenant().keys.get(&id).and_then(|key| key.newest()).map(|old| old.wrapped.version);
+    let previous =
+        changes.held.tenant().loaded_keys().get(&id).and_then(|key| key.newest()).map(|old| old.wrapped.version);
     let as_before = || key_lengths::read(env, &changes, &[id]).remove(&id).map(Material::Generated);
     let material = material.or_else(as_before).ok_or_else(|| {
         AdminError::usage(format!("the nodes do not show how long key {text} is"))
@@ -267,10 +268,13 @@ pub fn restrict(env: &Env, text: &str, state: KeyState) -> Result<Plan, AdminErr
 fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let id = changes.held.find_key(text)?;
-    if state == KeyState::Deactivated && changes.held.tenant().keys.get(&id).is_some_and(|key| key.state == state) {
+    if state == KeyState::Deactivated
+        && changes.held.tenant().loaded_keys().get(&id).is_some_and(|key| key.state == state)
+    {
         changes.held.load_owner(&id)?;
     }
-    let known = changes.held.tenant().keys.get(&id).map(|key| (key.keyring, key.state, key.attributes.is_some()));
+    let known =
+        changes.held.tenant().loaded_keys().get(&id).map(|key| (key.keyring, key.state, key.attributes.is_some()));
     let Some((keyring, now, is_of_client)) = known else { unreachable!("a key that was found is there") };
     // Nodes on one side of a partition may lack the restriction. A new statement reaches them, or names them.
     let is_about_key = |body: &Body| matches!(body, Body::SetKeyState(change) if change.key == id);
@@ -279,7 +283,7 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
     let is_needed = state != KeyState::Destroyed && changes.held.fetched().is_some_and(is_somewhere_missing);
     // A client's deletion deactivates a key, too. A person's statement keeps it out of `key destroy --deleted`.
     if now == state && !is_needed && !(is_of_client && state == KeyState::Deactivated) {
-        let erased = changes.held.tenant().keys.get(&id).and_then(|key| key.erase_after);
+        let erased = changes.held.tenant().loaded_keys().get(&id).and_then(|key| key.erase_after);
         return Ok(Plan::done(changed(SentReport::default(), text, id, state, erased)));
     }
     if now > state {
@@ -311,13 +315,13 @@ pub fn list(env: &Env, keyring: Option<&str>, paging: &PageRequest) -> Result<Ke
 
 fn show_in(env: &Env, text: &str, mut part: PartialTenant) -> Result<KeyReport, AdminError> {
     let id = part.find_key(text)?;
-    let called = part.tenant().keys.get(&id).map(|key| (key.keyring, key.names.clone()));
+    let called = part.tenant().loaded_keys().get(&id).map(|key| (key.keyring, key.names.clone()));
     for (keyring, name) in called.iter().flat_map(|(keyring, names)| names.iter().map(|name| (*keyring, name))) {
         // Load keys with the same name, to detect an ambiguous name.
         part.load_named(keyring, name)?;
     }
     let tenant = part.tenant();
-    let Some(key) = tenant.keys.get(&id) else { unreachable!("a key that was found is there") };
+    let Some(key) = tenant.loaded_keys().get(&id) else { unreachable!("a key that was found is there") };
     let (members, names) = (Members::of_mesh(env), principal_names(env, tenant));
     Ok(KeyReport::of(tenant, (&id, key), &DuplicateKeys::of(tenant), &members, &names))
 }
@@ -342,20 +346,21 @@ fn list_in(
     let (ids, next) = match page {
         Some((ids, next)) => (ids, next),
         None => {
-            let keys = tenant.keys.iter().filter(|(_, key)| only.is_none_or(|only| key.keyring == only));
+            let keys = tenant.loaded_keys().iter().filter(|(_, key)| only.is_none_or(|only| key.keyring == only));
             let mut ids: Vec<KeyId> = keys.map(|(id, _)| *id).collect();
             ids.sort_by_cached_key(|id| (natural_key(key_path(tenant, id)), *id));
             (ids, None)
         }
     };
     let twins = DuplicateKeys::of(tenant);
-    let keys = ids.iter().filter_map(|id| Some((id, tenant.keys.get(id)?)));
+    let keys = ids.iter().filter_map(|id| Some((id, tenant.loaded_keys().get(id)?)));
     let keys = keys.map(|(id, key)| KeyReport::of(tenant, (id, key), &twins, &members, &of)).collect();
     Ok(KeyList { keys, page: paging.followed_by(next.as_ref()) })
 }
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
     use keymesh_wire::ids::{MeshId, TenantId};
 
     use super::*;

@@ -3,7 +3,7 @@
 pub mod defaults;
 pub mod rotate;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{Body, CustodyClass, GenerationRef, NewKeyring, keyring_id};
 use keymesh_wire::ids::{KeyringId, NamespaceId, Nonce, RootId};
 use keymesh_wire::limits;
@@ -14,8 +14,7 @@ use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::generations::Members;
 use crate::report::keyrings::{KeyCounts, KeyringList, KeyringReport};
-use crate::report::outcome::Outcome;
-use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::outcome::{ChangeOutcome, Outcome, SentReport};
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
@@ -68,7 +67,7 @@ pub fn create(
     let (namespace, root) = place_new(env, &mut changes, path, root)?;
     let tenant = changes.held.tenant();
     let is_chosen = tenant.live_roots().count() > 1;
-    let twins = tenant.keyrings.iter().filter(|(_, ring)| ring.namespace == namespace && ring.names.contains(&name));
+    let twins = tenant.keyrings().iter().filter(|(_, ring)| ring.namespace == namespace && ring.names.contains(&name));
     names::ensure_free("keyring", &whole, twins.map(|(id, _)| id))?;
     let (id, new) = prepare(env, &mut changes, (namespace, name), root, lease)?;
     let class = new.class.clone();
@@ -135,10 +134,10 @@ fn with_root<T: PartialEq>(
     env: &Env,
     part: &mut PartialTenant,
     root: Option<&str>,
-    find: impl Fn(&TenantState) -> Result<T, AdminError>,
+    find: impl Fn(&PartialState) -> Result<T, AdminError>,
 ) -> Result<(T, RootId), AdminError> {
     let names = principal_names(env, part.tenant());
-    let place = |tenant: &TenantState| {
+    let place = |tenant: &PartialState| {
         let found = find(tenant)?;
         let root = match root {
             Some(root) => root_lookup::by_id(tenant, root, &names)?,
@@ -170,7 +169,7 @@ pub fn show(env: &Env, text: &str) -> Result<KeyringReport, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |mut part| {
         let id = names::keyring(part.tenant(), text)?;
         let (counts, tenant) = (counts(env, &mut part)?, part.tenant());
-        let Some(keyring) = tenant.keyrings.get(&id) else { unreachable!("a keyring that was found is there") };
+        let Some(keyring) = tenant.keyrings().get(&id) else { unreachable!("a keyring that was found is there") };
         Ok(KeyringReport::of(tenant, (&id, keyring), &counts, &principal_names(env, tenant)))
     })
 }
@@ -180,7 +179,7 @@ pub fn list(env: &Env) -> Result<KeyringList, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |mut part| {
         let (counts, tenant) = (counts(env, &mut part)?, part.tenant());
         let names = principal_names(env, tenant);
-        let mut keyrings: Vec<_> = tenant.keyrings.iter().collect();
+        let mut keyrings: Vec<_> = tenant.keyrings().iter().collect();
         keyrings.sort_by_cached_key(|(id, _)| (natural_key(keyring_path(tenant, id)), **id));
         let keyrings =
             keyrings.into_iter().map(|(id, keyring)| KeyringReport::of(tenant, (id, keyring), &counts, &names));

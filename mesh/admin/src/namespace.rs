@@ -1,6 +1,6 @@
 //! Manage namespaces, their quotas, and the names of objects.
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{Body, Named, NewNamespace, Quota, Renaming, Scope};
 use keymesh_wire::ids::NamespaceId;
 use serde::Serialize;
@@ -63,16 +63,16 @@ struct RenamedObject<'a> {
 }
 
 impl NamespaceList {
-    fn of(tenant: &TenantState) -> Self {
-        let mut ids: Vec<NamespaceId> = tenant.namespaces.keys().copied().collect();
+    fn of(tenant: &PartialState) -> Self {
+        let mut ids: Vec<NamespaceId> = tenant.namespaces().keys().copied().collect();
         ids.sort_by_cached_key(|id| (natural_key(namespace_path(tenant, *id)), *id));
         let entry = |id| NamespaceEntry {
             namespace: id,
             path: namespace_path(tenant, id),
-            keyrings: tenant.keyrings.values().filter(|keyring| keyring.namespace == id).count(),
-            quota: tenant.quotas.get(&Scope::Namespace(id)).copied(),
+            keyrings: tenant.keyrings().values().filter(|keyring| keyring.namespace == id).count(),
+            quota: tenant.quotas().get(&Scope::Namespace(id)).copied(),
         };
-        Self { namespaces: ids.into_iter().map(entry).collect(), has_quotas: !tenant.quotas.is_empty() }
+        Self { namespaces: ids.into_iter().map(entry).collect(), has_quotas: !tenant.quotas().is_empty() }
     }
 }
 
@@ -122,7 +122,7 @@ fn create_in(env: &Env, part: PartialTenant, path: &str) -> Result<Plan, AdminEr
     };
     let mut changes = ChangeSet::on_part(env, part)?;
     let parent = parent.map(|parent| names::namespace_at(changes.held.tenant(), parent)).transpose()?;
-    let spaces = changes.held.tenant().namespaces.iter();
+    let spaces = changes.held.tenant().namespaces().iter();
     let twins = spaces.filter(|(_, space)| space.parent == parent && space.names.contains(&name));
     names::ensure_free("namespace", path, twins.map(|(id, _)| id))?;
     let id = NamespaceId::from(changes.add(env, &Body::CreateNamespace(NewNamespace { parent, name }))?);
@@ -141,7 +141,7 @@ fn rename_in(env: &Env, part: PartialTenant, path: &str, name: &str, force: bool
     let mut changes = ChangeSet::on_part(env, part)?;
     let object = object(&mut changes.held, path)?;
     if let Named::Key(id) = object
-        && let Some(keyring) = changes.held.tenant().keys.get(&id).map(|key| key.keyring)
+        && let Some(keyring) = changes.held.tenant().loaded_keys().get(&id).map(|key| key.keyring)
     {
         if !force {
             of_clients::check_renaming(&mut changes.held, &id)?;
@@ -166,22 +166,23 @@ fn rename_in(env: &Env, part: PartialTenant, path: &str, name: &str, force: bool
 }
 
 /// Returns the id of another object of the same kind and parent with this name.
-fn neighbour(tenant: &TenantState, object: Named, name: &str) -> Option<String> {
+fn neighbour(tenant: &PartialState, object: Named, name: &str) -> Option<String> {
     match object {
         Named::Namespace(id) => {
-            let parent = tenant.namespaces.get(&id)?.parent;
+            let parent = tenant.namespaces().get(&id)?.parent;
             let mut siblings =
-                tenant.namespaces.iter().filter(|(other, space)| **other != id && space.parent == parent);
+                tenant.namespaces().iter().filter(|(other, space)| **other != id && space.parent == parent);
             siblings.find(|(_, space)| space.names.contains(name)).map(|(id, _)| id.to_string())
         }
         Named::Keyring(id) => {
-            let parent = tenant.keyrings.get(&id)?.namespace;
-            let mut siblings = tenant.keyrings.iter().filter(|(other, ring)| **other != id && ring.namespace == parent);
+            let parent = tenant.keyrings().get(&id)?.namespace;
+            let mut siblings =
+                tenant.keyrings().iter().filter(|(other, ring)| **other != id && ring.namespace == parent);
             siblings.find(|(_, ring)| ring.names.contains(name)).map(|(id, _)| id.to_string())
         }
         Named::Key(id) => {
-            let parent = tenant.keys.get(&id)?.keyring;
-            let mut others = tenant.keys.iter().filter(|(other, _)| **other != id);
+            let parent = tenant.loaded_keys().get(&id)?.keyring;
+            let mut others = tenant.loaded_keys().iter().filter(|(other, _)| **other != id);
             others.find(|(_, key)| key.has_name(parent, name)).map(|(id, _)| id.to_string())
         }
     }
@@ -212,7 +213,7 @@ fn object(part: &mut PartialTenant, text: &str) -> Result<Named, AdminError> {
     }
     match found.as_slice() {
         [one] => Ok(*one),
-        [] => Err(AdminError::not_found("namespace, keyring or key", text, format!("tenant {}", tenant.name))
+        [] => Err(AdminError::not_found("namespace, keyring or key", text, format!("tenant {}", tenant.name()))
             .hint("give a path such as payments/volumes/web-1, or an id")),
         several => {
             let ids = several.iter().map(|named| match named {

@@ -8,6 +8,7 @@ mod procedure;
 
 use std::fmt;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::planner::LayoutChange;
 use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_wire::statement::CheckedStatement;
@@ -194,7 +195,7 @@ impl PlannedChange {
             let (body, status): (_, StatementStatus) = (statement.body()?, changes.held.status(statement));
             Some(Self {
                 kind: body.kind(),
-                summary: describe_body(body, tenant, document, &names),
+                summary: describe_body(body, tenant.map(PartialState::assume_loaded), document, &names),
                 missing_endorsements: status.missing_endorsements(),
                 irreversible: permanent_effect(body),
             })

@@ -23,14 +23,14 @@ use std::sync::Arc;
 
 use evaluation_context::read;
 use keymesh_advisor::outlook::ApprovalLogs;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::unmeasured;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::policy::facts::{MEMORY_ENCRYPTED, OWNS};
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
 use keymesh_mesh::state::{DocumentState, TenantState};
-use keymesh_wire::body::CustodyClass;
-use keymesh_wire::body::{Body, NewPolicy, Scope};
+use keymesh_wire::body::{Body, CustodyClass, NewPolicy, Scope};
 use keymesh_wire::ids::KeyringId;
 use preview::{Preview, ScopeCheck, TextCheck};
 use serde::Serialize;
@@ -148,7 +148,7 @@ fn approval_advice(
 }
 
 /// Fails if nodes of an earlier version may still serve the tenant, and could not read the policy.
-fn ensure_readable(tenant: &TenantState, policy: &Policy) -> Result<(), AdminError> {
+fn ensure_readable(tenant: &PartialState, policy: &Policy) -> Result<(), AdminError> {
     let facts = [(MEMORY_ENCRYPTED, Rule::POLICIES_READ_MEMORY_ENCRYPTION), (OWNS, Rule::KEYS_HAVE_OWNERS)];
     let is_readable = facts.into_iter().all(|(fact, rule)| tenant.has(rule) || !policy.reads(fact));
     if is_readable { Ok(()) } else { Err(needs_upgrade(tenant)) }
@@ -179,7 +179,7 @@ fn check_unseen(env: &Env, scope: &str, file: &Path, text: &str, policy: &Policy
     partial_tenant::with(env, NodeSelection::First, |part| {
         let tenant = part.tenant();
         let place = names::scope(tenant, scope)?;
-        let state = Arc::new(DocumentState::Tenant(tenant.clone()));
+        let state = Arc::new(DocumentState::Tenant(tenant.assume_loaded().clone()));
         let preview = Preview::of(&state, place, text, policy, clock::best(env), &ApprovalLogs::default());
         Ok(checked(file, policy, preview.without_instances(tenant)))
     })

@@ -5,9 +5,9 @@ mod withdraw;
 
 use std::collections::BTreeMap;
 
-use keymesh_advisor::proposal::Line;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
-use keymesh_advisor::proposal::{Details, details, details_in_overview};
+use keymesh_advisor::proposal::{Details, Line, details, details_in_overview};
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -66,17 +66,18 @@ pub(crate) fn in_part(
         part.load_ids(&[permit.key].into())?;
     }
     let (tenant, mesh) = (part.tenant(), env.mesh_document()?.mesh());
-    let details = details_in_overview((statement, order), tenant, mesh, names).ok_or_else(excerpts::insufficient)?;
+    let details = details_in_overview((statement, order), tenant.assume_loaded(), mesh, names)
+        .ok_or_else(excerpts::insufficient)?;
     let content = Content {
-        document: tenant.tenant.into(),
+        document: tenant.id().into(),
         place: name_of_tenant(tenant),
-        what: describe_body(body, Some(tenant), None, names),
-        words: words(body, Some(tenant), None, names),
+        what: describe_body(body, Some(tenant.assume_loaded()), None, names),
+        words: words(body, Some(tenant.assume_loaded()), None, names),
         irreversible: permanent_effect(body),
         time: Some(statement.time()),
         details: with_source(details, Some(body)),
     };
-    Ok(content.with_support(pending, &tenant.admins, names))
+    Ok(content.with_support(pending, tenant.admins(), names))
 }
 
 /// Describes a proposal with names instead of ids, as the end of a sentence.
@@ -99,20 +100,20 @@ fn words(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>,
 }
 
 /// Returns the permit that a proposal adds to a policy, if it changes nothing else.
-pub(crate) fn added_permit(body: &Body, tenant: &TenantState) -> Option<Permit> {
+pub(crate) fn added_permit(body: &Body, tenant: &PartialState) -> Option<Permit> {
     let Body::SetPolicy(new) = body else { return None };
     permits::added(in_force(tenant, &new.scope)?, &new.text)
 }
 
 /// Returns the path of the scope to whose policy a proposal adds the permit for owners, if it changes nothing else.
-pub(crate) fn permits_owners(body: &Body, tenant: &TenantState) -> Option<String> {
+pub(crate) fn permits_owners(body: &Body, tenant: &PartialState) -> Option<String> {
     let Body::SetPolicy(new) = body else { return None };
     let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
     (added == permits::FOR_OWNERS).then(|| scope_path(tenant, &new.scope))
 }
 
 /// Returns the text of a scope's policy, unless it has several.
-fn in_force<'t>(tenant: &'t TenantState, scope: &Scope) -> Option<&'t str> {
+fn in_force<'t>(tenant: &'t PartialState, scope: &Scope) -> Option<&'t str> {
     match permits::final_policies(tenant, scope)[..] {
         [] => Some(""),
         [text] => Some(text),
@@ -125,8 +126,8 @@ fn not_pending(statement: StatementId, why: &str) -> AdminError {
     AdminError::new(ErrorKind::NotPending, format!("{statement} {why}"))
 }
 
-fn name_of_tenant(tenant: &TenantState) -> String {
-    format!("tenant {}", tenant.name)
+fn name_of_tenant(tenant: &PartialState) -> String {
+    format!("tenant {}", tenant.name())
 }
 
 /// Adds the source of a proposed certificate if the reader's own program contains it, so that no fingerprint needs comparing.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_wire::body::{Body, Delegation, NewRoles, Person, Role, RoleGrant, RoleRevocation, Scope};
@@ -102,7 +102,7 @@ fn grant_to(
 
 /// Returns the statement that assigns roles, in a form that all nodes of the tenant support. If it undoes a revocation,
 /// admins get a warning, and others an error.
-pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
+pub fn statement(env: &Env, tenant: &PartialState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     let what = format!("rights of {}", new.name);
     let body = if tenant.is_at_level_3() { assignment(tenant, signer, new)? } else { older(env, tenant, signer, new)? };
     revoked_rights::check(env, tenant, &signer, &body, &what)?;
@@ -113,7 +113,7 @@ pub fn statement(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewR
 ///
 /// # Errors
 /// If nodes would accept the statement, but it would have no effect.
-pub(crate) fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
+pub(crate) fn assignment(tenant: &PartialState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     if new.roles.contains(&Role::CertificateRenewer) && new.scope != Scope::Tenant {
         return Err(AdminError::usage("a tenant trusts certificates as a whole")
             .hint("assign certificate-renewer without --scope"));
@@ -131,7 +131,7 @@ pub(crate) fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRole
         other.role == Role::Launcher && other.name == new.name && other.principal != new.principal
     };
     let is_delegated = !tenant.is_admin(&signer) && new.roles.contains(&Role::Launcher);
-    if let Some(other) = tenant.grants.iter().find(is_taken).filter(|_| is_delegated) {
+    if let Some(other) = tenant.grants().iter().find(is_taken).filter(|_| is_delegated) {
         return Err(AdminError::usage(format!(
             "another launcher is called {}: {}. Policies trust launchers by name, so only admins give a \
              second key the same name",
@@ -143,7 +143,7 @@ pub(crate) fn assignment(tenant: &TenantState, signer: PrincipalId, new: NewRole
 }
 
 /// Like [`assignment`], for a tenant in which a node may still run an earlier version.
-fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
+fn older(env: &Env, tenant: &PartialState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     let NewRoles { principal, name, scope, roles, until } = new;
     if roles.contains(&Role::CertificateRenewer) {
         ensure_newest_rules(env, tenant)?;
@@ -151,7 +151,7 @@ fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) ->
     if roles.contains(&Role::Proposer) {
         return Err(needs_upgrade(tenant));
     }
-    let is_admin = tenant.admins.contains_key(&signer);
+    let is_admin = tenant.admins().contains_key(&signer);
     if let ([role], None) = (roles.as_slice(), until)
         && is_admin
         && *role <= Role::Auditor
@@ -177,11 +177,11 @@ fn older(env: &Env, tenant: &TenantState, signer: PrincipalId, new: NewRoles) ->
 }
 
 /// Returns the holder of one of these roles who has the same name with another key.
-fn namesake<'t>(tenant: &'t TenantState, person: &Person, roles: &[Role]) -> Option<&'t GrantedRole> {
+fn namesake<'t>(tenant: &'t PartialState, person: &Person, roles: &[Role]) -> Option<&'t GrantedRole> {
     let is_one = |other: &&GrantedRole| {
         roles.contains(&other.role) && other.name == person.name && other.principal != person.principal
     };
-    tenant.grants.iter().find(is_one)
+    tenant.grants().iter().find(is_one)
 }
 
 /// Explains what it means that another key has the same role and name. Policies refer to a launcher only by name, so a
@@ -256,17 +256,17 @@ fn kind(role: Role) -> &'static str {
     }
 }
 
-fn holder(tenant: &TenantState, who: &str, role: Role, scope: Scope) -> Result<PrincipalId, AdminError> {
+fn holder(tenant: &PartialState, who: &str, role: Role, scope: Scope) -> Result<PrincipalId, AdminError> {
     let holds = |grant: &&GrantedRole| grant.role == role && grant.scope == scope;
     let named = |grant: &&GrantedRole| names::is_called(who, &grant.name, &grant.principal);
-    let mut found: Vec<PrincipalId> = tenant.grants.iter().filter(holds).filter(named).map(|g| g.principal).collect();
+    let mut found: Vec<PrincipalId> = tenant.grants().iter().filter(holds).filter(named).map(|g| g.principal).collect();
     found.dedup();
     match found.as_slice() {
         [one] => Ok(*one),
         [] => Err(AdminError::not_found(
             kind(role),
             who,
-            format!("{} of tenant {}", scope_path(tenant, &scope), tenant.name),
+            format!("{} of tenant {}", scope_path(tenant, &scope), tenant.name()),
         )
         .hint("see `keymesh role list`")),
         several => {
@@ -302,8 +302,8 @@ struct RoleEntry {
 }
 
 impl RoleList {
-    fn of(tenant: &TenantState) -> Self {
-        let mut grants: Vec<&GrantedRole> = tenant.grants.iter().collect();
+    fn of(tenant: &PartialState) -> Self {
+        let mut grants: Vec<&GrantedRole> = tenant.grants().iter().collect();
         grants.sort_by_cached_key(|grant| (natural_key(grant.name.as_str()), grant.principal));
         let names = Names::default().with_tenant(tenant);
         let entry = |grant: &GrantedRole| RoleEntry {
@@ -338,6 +338,7 @@ impl Render for RoleList {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
     use keymesh_mesh::state::tenant::Admin;
     use keymesh_snapshots::assert_snapshot;
     use keymesh_wire::ids::{MeshId, NamespaceId, TenantId};

@@ -5,11 +5,13 @@
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use keymesh_advisor::conditions::list::LOCKED_OUT;
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey};
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
-use keymesh_mesh::state::{Document, TenantState};
+use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
@@ -87,7 +89,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let denials = SignedDenials::read(env);
     let tenants = Tenants::read(env, &documents, |part| CheckedTenant::read(env, part, (&nodes, &around), &denials));
     let mut places = places(env, held, &documents)?;
-    let read = tenants.read.iter().map(|read| read.state.tenant).collect();
+    let read = tenants.read.iter().map(|read| read.state.id()).collect();
     let mut survey = survey(env, held, &nodes, &documents, &tenants, &around);
     survey.forgotten.extend(held.and_then(|held| denials.missing_in(env, &held.document)));
     survey.forgotten.extend(tenants.read.iter().filter_map(|read| read.forgotten.clone()));
@@ -173,7 +175,7 @@ fn survey(
             .unchecked
             .push("the mesh's operators, voters and backups, because no node showed its document".to_owned());
     }
-    survey.without_data = tenants.read.iter().filter_map(|read| without_data(&read.state, nodes, around)).collect();
+    survey.without_data = tenants.read.iter().filter_map(|read| without_data(&*read.state, nodes, around)).collect();
     survey.awaited = mesh.map(|held| awaited_nodes(&held.document)).unwrap_or_default();
     if !env.has_node_flag() {
         survey.former = mesh.map(|held| former_nodes(&held.document, nodes)).unwrap_or_default();
@@ -196,11 +198,11 @@ pub fn digest(env: &Env) -> Result<DigestReport, AdminError> {
 
 /// Records where documents are missing. The placement is part of the tenant's own document, so this needs a key.
 fn record_missing(env: &Env, documents: &mut [DocumentReport], nodes: &[NodeReport]) {
-    let tenants = Tenants::read(env, documents, |part| Ok(part.tenant().clone())).read;
+    let tenants = Tenants::read(env, documents, |part| Ok(part.tenant().to_shared())).read;
     let placed = |document: &DocumentId, node: &NodeId| match env.mesh() {
         Ok(mesh) if *document == mesh.into() => true,
         _ => {
-            tenants.iter().any(|tenant| DocumentId::from(tenant.tenant) == *document && tenant.nodes.contains_key(node))
+            tenants.iter().any(|tenant| DocumentId::from(tenant.id()) == *document && tenant.nodes().contains_key(node))
         }
     };
     for document in documents {
@@ -246,8 +248,7 @@ impl<T> Tenants<T> {
 /// A tenant, and everything in it that needs attention.
 #[derive(Debug)]
 struct CheckedTenant {
-    /// At least its overview.
-    state: TenantState,
+    state: Arc<PartialState>,
     summary: Summary,
     findings: Vec<Finding>,
     /// Describes the user's denials that it lacks.
@@ -261,15 +262,15 @@ impl CheckedTenant {
         (nodes, around): (&[NodeReport], &Surroundings),
         denials: &SignedDenials,
     ) -> Result<Self, AdminError> {
-        let state = part.tenant().clone();
+        let state = part.tenant().to_shared();
         // Other lines name the nodes that do not answer.
-        let waiting = approval::is_required(&state).then(|| approval::reported(env, &part).ok()).flatten();
-        let around = reports::in_tenant(around, nodes, state.tenant);
+        let waiting = approval::is_required(&*state).then(|| approval::reported(env, &part).ok()).flatten();
+        let around = reports::in_tenant(around, nodes, state.id());
         let summary = part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()))?;
-        let mut findings = summary.findings(state.tenant).ok_or_else(excerpts::insufficient)?;
-        if reports::has_locked_out_machines(nodes, &state.tenant) {
+        let mut findings = summary.findings(state.id()).ok_or_else(excerpts::insufficient)?;
+        if reports::has_locked_out_machines(nodes, &state.id()) {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();
-            findings.extend(Finding::about(&state, LOCKED_OUT, details));
+            findings.extend(Finding::about(state.assume_loaded(), LOCKED_OUT, details));
         }
         Ok(Self { forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
     }
@@ -278,18 +279,18 @@ impl CheckedTenant {
     fn drills(&self, env: &Env) -> Vec<LastDrill> {
         let report = |DrillEntry { set, time, by, holders }: &DrillEntry| {
             let holders = holders.iter().map(|index| holder_name(set, *index)).collect();
-            let last_drill = PassedDrill { time: *time, by: principal_names(env, &self.state).name(by), holders };
-            LastDrill { tenant: self.state.name.clone(), root: set.root, last_drill }
+            let last_drill = PassedDrill { time: *time, by: principal_names(env, &*self.state).name(by), holders };
+            LastDrill { tenant: self.state.name().clone(), root: set.root, last_drill }
         };
         self.summary.drills.iter().map(report).collect()
     }
 
     fn pending_revocations(&self, env: &Env) -> Vec<PendingRevocation> {
-        let names = principal_names(env, &self.state);
+        let names = principal_names(env, &*self.state);
         let report =
             |UnconfirmedRevocation { statement, subject, time, missing }: &UnconfirmedRevocation| PendingRevocation {
-                tenant: self.state.tenant,
-                name: self.state.name.clone(),
+                tenant: self.state.id(),
+                name: self.state.name().clone(),
                 statement: *statement,
                 subject: subject.clone(),
                 missing: names.sorted(missing),
@@ -303,22 +304,23 @@ impl CheckedTenant {
 fn latest_policy_change(env: &Env, part: &mut PartialTenant) -> Option<String> {
     let (statement, origin) = part.policies().ok()?.origins.into_iter().max_by_key(|(_, origin)| origin.time)?;
     let tenant = part.tenant();
-    let (scope, _) = tenant.policies.iter().find(|(_, heads)| heads.iter().any(|head| head.statement == statement))?;
+    let (scope, _) =
+        tenant.policies().iter().find(|(_, heads)| heads.iter().any(|head| head.statement == statement))?;
     let (path, author) = (scope_path(tenant, scope), principal_names(env, tenant).name(&origin.author));
     Some(format!("the newest policy is that of {path}, which {author} set at {}", rfc3339::format(origin.time)))
 }
 
 /// Names the nodes on which a tenant is placed, but that have none of its data.
-fn without_data(tenant: &TenantState, nodes: &[NodeReport], around: &Surroundings) -> Option<String> {
-    let id = DocumentId::from(tenant.tenant);
+fn without_data(tenant: &PartialState, nodes: &[NodeReport], around: &Surroundings) -> Option<String> {
+    let id = DocumentId::from(tenant.id());
     // A node that waits for disk space may not report its documents.
     let answers = nodes.iter().filter_map(NodeReport::status).filter(|status| !status.documents.is_empty());
     let lacks = |status: &&Status| {
-        tenant.nodes.contains_key(&status.node) && !status.documents.iter().any(|held| held.document == id)
+        tenant.nodes().contains_key(&status.node) && !status.documents.iter().any(|held| held.document == id)
     };
     let lacking: Vec<String> =
         answers.filter(lacks).filter_map(|status| around.names.get(&status.node).cloned()).collect();
-    (!lacking.is_empty()).then(|| format!("tenant {} on {}", tenant.name, list_words(&lacking)))
+    (!lacking.is_empty()).then(|| format!("tenant {} on {}", tenant.name(), list_words(&lacking)))
 }
 
 /// Returns the names of the nodes that are not in the mesh yet, because other operators have to agree to their

@@ -117,7 +117,7 @@ fn show_part<T>(env: &Env, present: impl Fn(ShownTenant<'_>) -> T) -> Result<T, 
     partial_tenant::with(env, NodeSelection::First, |part| {
         let tenant = part.tenant();
         Ok(present(ShownTenant::Part(PartialTenantReport {
-            tenant,
+            tenant: tenant.assume_loaded(),
             partial: true,
             names: principal_names(env, tenant),
             me,

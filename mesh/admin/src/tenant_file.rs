@@ -74,7 +74,7 @@ impl Difference {
             approvers: (is_one_change && has_decisions).then(|| Approvers::of(present.tenant())),
             revokes_at_once: comparison.revokes_at_once(&signer),
             could_propose: present.tenant().has(Rule::CHANGES_APPLY_TOGETHER)
-                && !present.tenant().admins.contains_key(&signer)
+                && !present.tenant().admins().contains_key(&signer)
                 && !is_one_change,
         };
         Ok(Self { file, extras, comparison, review, is_one_change })
@@ -97,13 +97,13 @@ impl Difference {
         let whole =
             draft.as_ref().filter(|draft| is_whole && draft.left_out.is_empty() && draft.missing_keys.is_empty());
         let change = whole.map(|draft| draft.change.clone()).filter(|change| !change.steps.is_empty());
-        Applied::new(&present.tenant().name, steps.iter().map(entry).collect())
+        Applied::new(present.tenant().name(), steps.iter().map(entry).collect())
             .with(Review { change, ..self.review.clone() }, proposals.clone())
     }
 
     /// Carries out the steps. `agree` can refuse the plan of the change, and that of each step that is taken alone.
     pub fn apply(self, env: &Env, mut agree: impl FnMut(&mut Plan<SentReport>) -> Result<(), AdminError>) -> Applied {
-        let (tenant, review) = (self.comparison.present.tenant().name.clone(), self.review.clone());
+        let (tenant, review) = (self.comparison.present.tenant().name().clone(), self.review.clone());
         let (entries, proposals) = if self.is_one_change {
             together::apply(env, self, &mut agree)
         } else {

@@ -1,7 +1,7 @@
 //! Signs launch tickets for instances. Needs no node, so that CI systems can do it anywhere.
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::tpm;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{CustodyClass, Role, Scope};
 use keymesh_wire::codec;
@@ -36,7 +36,7 @@ pub type Secret = Zeroizing<Vec<u8>>;
 
 /// Finds a keyring in which the machines of a launcher, whose role has this `scope`, can create their own keys.
 pub fn own_keyring(
-    tenant: &TenantState,
+    tenant: &PartialState,
     text: &str,
     launcher: &PrincipalId,
     scope: &Scope,
@@ -46,7 +46,7 @@ pub fn own_keyring(
     }
     let keyring = names::keyring(tenant, text)?;
     let (path, place) = (keyring_path(tenant, &keyring), Scope::Keyring(keyring));
-    if tenant.keyrings[&keyring].class != CustodyClass::Quorum {
+    if tenant.keyrings()[&keyring].class != CustodyClass::Quorum {
         return Err(AdminError::usage(format!("machines cannot create keys in {path}, because it is leased"))
             .hint("name a keyring of class quorum"));
     }

@@ -28,6 +28,7 @@ pub mod materialise;
 pub mod names;
 pub mod natural_order;
 pub mod outlook;
+pub mod partial_state;
 pub mod paths;
 pub mod planner;
 pub mod policy;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::ids::PrincipalId;
 
 use crate::natural_order::natural_key;
+use crate::partial_state::PartialState;
 use crate::words::short;
 
 /// Names of principals, from documents.
@@ -32,9 +33,9 @@ impl Names {
     }
 
     /// Adds the names of a tenant's admins and holders of roles.
-    pub fn with_tenant(mut self, tenant: &TenantState) -> Self {
-        self.0.extend(tenant.grants.iter().map(|grant| (grant.principal, grant.name.clone())));
-        self.0.extend(tenant.admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())));
+    pub fn with_tenant(mut self, tenant: &PartialState) -> Self {
+        self.0.extend(tenant.grants().iter().map(|grant| (grant.principal, grant.name.clone())));
+        self.0.extend(tenant.admins().iter().map(|(id, admin)| (*id, admin.person.name.clone())));
         self
     }
 

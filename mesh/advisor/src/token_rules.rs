@@ -1,7 +1,8 @@
 //! Warnings about rules for tokens that admit more than their authors may expect. Authors and endorsers see the same ones.
 
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{LoginRule, TokenRule};
+
+use crate::partial_state::PartialState;
 
 /// Claims of GitHub and GitLab that restrict a rule to some branches or environments.
 const OF_BRANCHES: [&str; 5] = ["ref", "ref_path", "workflow_ref", "environment", "sha"];
@@ -9,14 +10,14 @@ const OF_BRANCHES: [&str; 5] = ["ref", "ref_path", "workflow_ref", "environment"
 const COMMON_AUDIENCES: [&str; 5] = ["api", "k3s", "rke2", "sts.amazonaws.com", "api://AzureADTokenExchange"];
 
 /// Returns the warnings about a rule.
-pub fn warnings(tenant: &TenantState, rule: &TokenRule) -> Vec<String> {
+pub fn warnings(tenant: &PartialState, rule: &TokenRule) -> Vec<String> {
     let untrusted = tenant.issuer(&rule.issuer).is_none();
     let untrusted = untrusted.then(|| format!("issuer {} is not trusted yet, so its tokens are refused", rule.issuer));
     untrusted.into_iter().chain(breadth(rule).map(str::to_owned)).collect()
 }
 
 /// Returns the warnings about a client's rule and audience.
-pub fn login_warnings(tenant: &TenantState, login: &LoginRule) -> Vec<String> {
+pub fn login_warnings(tenant: &PartialState, login: &LoginRule) -> Vec<String> {
     let audience = login.audience.as_str();
     // By default, the audience of a cluster is its `iss`.
     let is_shared = tenant.issuer(&login.tokens.issuer).is_some_and(|issuer| issuer.iss == audience)

@@ -427,3 +427,71 @@ fn errors_have_the_documented_statuses() {
     assert_eq!(status(failed(RuntimeError::Key(rejected()))), 6);
     assert_eq!(status(failed(NodeKeyError::NotGiven)), 1);
 }
+
+/// Returns the text of all source files below a directory, with continued strings joined.
+fn sources(directory: &Path) -> Vec<(String, String)> {
+    let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let read = |path: &Path| {
+        let text = fs::read_to_string(path).expect("a source file");
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        (path.display().to_string(), code.split("\\\n").map(str::trim_start).collect())
+    };
+    let visit = |path: std::path::PathBuf| match path.file_name().and_then(|name| name.to_str()) {
+        _ if path.is_dir() => sources(&path),
+        Some(name) if name.ends_with(".rs") && name != "tests.rs" => vec![read(&path)],
+        _ => Vec::new(),
+    };
+    paths.flat_map(visit).collect()
+}
+
+/// Returns the first subcommand or flag in advice that does not exist. The advice starts after `keymesh `.
+fn unknown_word<'a>(root: &clap::Command, advice: &'a str) -> Option<&'a str> {
+    let advice = advice.split(['`', '"', ';', ',', ')', '\n', '\\']).next().unwrap_or_default();
+    let (mut command, mut has_arguments) = (root, false);
+    for word in advice.split(' ').map(|word| word.trim_end_matches(['.', ':'])) {
+        let is_literal = !word.is_empty() && word.chars().all(|one| one.is_ascii_lowercase() || one == '-');
+        if let Some(flag) = word.strip_prefix("--").filter(|_| is_literal) {
+            let is_it = |argument: &clap::Arg| {
+                argument.get_long() == Some(flag) || argument.get_all_aliases().is_some_and(|all| all.contains(&flag))
+            };
+            if !command.get_arguments().any(is_it) {
+                return Some(word);
+            }
+        } else if is_literal && !has_arguments && command.has_subcommands() {
+            match command.find_subcommand(word) {
+                Some(next) => command = next,
+                None if command.get_positionals().next().is_none() => return Some(word),
+                None => has_arguments = true,
+            }
+            continue;
+        } else if command.has_subcommands() && !has_arguments && word.starts_with('{') {
+            // The program fills in the subcommand.
+            return None;
+        }
+        has_arguments = true;
+    }
+    None
+}
+
+#[test]
+fn advice_names_only_commands_and_flags_that_exist() {
+    let mut root = definition();
+    root.build();
+    assert_eq!(unknown_word(&root, "fleet lists`"), Some("lists"));
+    assert_eq!(unknown_word(&root, "key rotate {path} --imports FILE"), Some("--imports"));
+
+    let (mut count, mut wrong) = (0, Vec::new());
+    for library in ["mesh/admin", "mesh/advisor", "mesh/wire", "node/cli", "node/server"] {
+        for (file, text) in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(library).join("src")) {
+            let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+            for advice in
+                code.flat_map(|line| ["`keymesh ", ": keymesh "].map(|start| line.split(start).skip(1))).flatten()
+            {
+                wrong.extend(unknown_word(&root, advice).map(|word| format!("{file}: `{word}` in keymesh {advice}")));
+                count += 1;
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(count > 400, "{count} commands");
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{Role, Scope, Verdict};
 use keymesh_wire::entries::{AwaitedEntry, DecisionEntry};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
@@ -14,7 +14,7 @@ use crate::text::time::moment;
 
 /// The decisions of other approvers about one machine.
 pub struct Colleagues<'a> {
-    pub tenant: &'a TenantState,
+    pub tenant: &'a PartialState,
     pub names: &'a Names,
     /// The decisions about the tenant's machines.
     pub decisions: &'a [DecisionEntry],
@@ -65,7 +65,7 @@ impl Colleagues<'_> {
     /// Returns the command that takes the role from an approver.
     fn revocation(&self, who: &PrincipalId, name: &str, key: &KeyId) -> String {
         let place = self.tenant.place_of_key(key);
-        let roles = self.tenant.grants.iter().filter(|grant| grant.principal == *who && grant.role == Role::Approver);
+        let roles = self.tenant.grants().iter().filter(|grant| grant.principal == *who && grant.role == Role::Approver);
         let scope = roles.map(|grant| grant.scope).find(|scope| self.tenant.covers(scope, &place));
         let scope = scope.filter(|scope| *scope != Scope::Tenant);
         let scope = scope.map(|scope| format!(" --scope {}", scope_path(self.tenant, &scope))).unwrap_or_default();
@@ -98,7 +98,7 @@ impl Colleagues<'_> {
 
     /// Returns true if this approver cannot approve for a machine because they launched it.
     pub fn is_launched_by_me(&self, entry: &AwaitedEntry) -> bool {
-        let keyring: Option<KeyringId> = self.tenant.keys.get(&entry.key).map(|key| key.keyring);
+        let keyring: Option<KeyringId> = self.tenant.loaded_keys().get(&entry.key).map(|key| key.keyring);
         keyring.is_some_and(|keyring| self.tenant.has_launched(&self.me, keyring, &entry.facts.launched_by))
     }
 }

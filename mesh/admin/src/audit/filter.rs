@@ -54,7 +54,7 @@ impl Filter {
             Some(completed(name, value).unwrap_or_else(|| value.to_owned()))
         };
         let query = AuditQuery {
-            tenant: Some(part.tenant().tenant),
+            tenant: Some(part.tenant().id()),
             instance: instance.as_ref().map(|found| found.id.clone()),
             after: None,
             since,

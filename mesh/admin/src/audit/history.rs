@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::api::AuditEntry;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::spelling::nearest;
@@ -41,7 +41,7 @@ impl History {
         part.load_ids(&records.filter_map(|entry| entry.record.key).collect())?;
         let mut notes = Vec::new();
         if let Some(zone) = query.zone.as_deref().filter(|_| gathered.is_empty()) {
-            let zones = part.tenant().nodes.values().map(|placed| placed.zone.as_str());
+            let zones = part.tenant().nodes().values().map(|placed| placed.zone.as_str());
             let meant = nearest(zone, zones).filter(|near| *near != zone);
             notes.extend(meant.map(|near| format!("NOTE: did you mean zone {near}?")));
         }
@@ -53,7 +53,7 @@ impl History {
     }
 
     /// Returns the records with the names of their nodes and keys, sorted by time.
-    pub fn records<'h>(&'h self, tenant: &'h TenantState) -> impl Iterator<Item = RecordReport> + 'h {
+    pub fn records<'h>(&'h self, tenant: &'h PartialState) -> impl Iterator<Item = RecordReport> + 'h {
         let own = self.gathered.nodes.iter().flat_map(|node| node.records.iter().map(|entry| (node.node, entry, None)));
         let copied = self.gathered.copied.iter();
         let copied = copied.map(|Copied { entry, keepers }| (entry.record.node, entry, Some(keepers)));

@@ -33,8 +33,7 @@ use serde::Serialize;
 use sources::Sources;
 use unusual::UnusualEntries;
 
-use crate::error::AdminError;
-use crate::error::ErrorKind;
+use crate::error::{AdminError, ErrorKind};
 use crate::policy::approval_logs;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
@@ -95,7 +94,7 @@ fn key_or_machine(part: &mut PartialTenant, text: &str) -> Result<Topic, AdminEr
     let machine = subject::machine_if_any(part, text, Spelling::Start)?;
     machine.map(|id| Topic::Instances { instance: Some(id), key: None }).ok_or_else(|| match text.contains('/') {
         true => no_key,
-        false => AdminError::not_found("key or machine", text, format!("tenant {}", part.tenant().name))
+        false => AdminError::not_found("key or machine", text, format!("tenant {}", part.tenant().name()))
             .hint("see `keymesh key list` and `keymesh machine list`"),
     })
 }

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::{Document, Restored, TenantState};
+use keymesh_mesh::state::{Document, Restored};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 
@@ -100,12 +101,13 @@ fn plan<G: BaseState + 'static>(
 fn in_part(env: &Env, journal: &Journal) -> Result<Plan<ResubmitReport>, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
-        let mut denials = ResubmittedDenials::of(format!("tenant {}", changes.held.tenant().name));
+        let mut denials = ResubmittedDenials::of(format!("tenant {}", changes.held.tenant().name()));
         let mut bodies: Vec<&Body> = Vec::new();
         for Decision { signature, body, .. } in journal.in_document(changes.document()) {
             let has_ended =
                 matches!(body, Body::Approve(denied) if denied.verdict == Verdict::Deny && denied.until <= env.now());
-            let is_there = changes.held.tenant().follows_from(signature.id(), body) == Some(true);
+            // A denial of an object that was not loaded is repeated, which is harmless.
+            let is_there = changes.held.tenant().assume_loaded().follows_from(signature.id(), body) == Some(true);
             if !denial_journal::is_denial(body) || has_ended || is_there || bodies.contains(&body) {
                 continue;
             }
@@ -156,7 +158,7 @@ fn words(body: &Body) -> String {
 }
 
 /// Returns true if a denial is about a keyring that the tenant does not have.
-fn is_of_newer_keyring(tenant: &TenantState, body: &Body) -> bool {
+fn is_of_newer_keyring(tenant: &PartialState, body: &Body) -> bool {
     let keyring: Option<KeyringId> = match body {
         Body::SetKeyState(change) => Some(change.keyring),
         Body::SetExpiry(expiry) => Some(expiry.keyring),
@@ -164,7 +166,7 @@ fn is_of_newer_keyring(tenant: &TenantState, body: &Body) -> bool {
         Body::Approve(decision) => Some(decision.keyring),
         _ => None,
     };
-    keyring.is_some_and(|keyring| !tenant.keyrings.contains_key(&keyring))
+    keyring.is_some_and(|keyring| !tenant.keyrings().contains_key(&keyring))
 }
 
 /// Returns the last restore of a document.

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::token_rules::login_warnings;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, ClientOperation, ClientProtocol, Credential, NewClient, Scope};
 use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::KeyId;
@@ -115,7 +115,7 @@ pub fn plan(env: &Env, add: &Registration) -> Result<Plan<Outcome<Option<SecretB
 
 /// Returns true if registrations in this tenant can name the key for attributes. Nodes of earlier releases cannot read such
 /// registrations.
-fn names_index(tenant: &TenantState, client: &NewClient) -> bool {
+fn names_index(tenant: &PartialState, client: &NewClient) -> bool {
     let index = Some(client.index.unwrap_or(KeyId::from_bytes([0; KeyId::LEN])));
     tenant.is_in_use(&Body::AddClient(NewClient { index, ..client.clone() }))
 }
@@ -158,7 +158,7 @@ fn register(
     }
     let create = |folder| issued.create_certificate(folder, &client.name, env.now());
     let certificate = add.new_certificate.as_deref().map(create).transpose()?;
-    let new = issued.credentials(&changes.held.tenant().tenant, &client);
+    let new = issued.credentials(&changes.held.tenant().id(), &client);
     let old = std::mem::take(&mut client.credentials);
     client.credentials = credentials::merged(&old, new, add.drop_old, env.now());
     credentials::forget_access_keys(&old, &mut client);
@@ -178,8 +178,8 @@ fn register(
     let tenant = changes.held.tenant();
     let scope = Scope::Keyring(client.keyring);
     let has_policy =
-        !changes.held.shows_everything() || tenant.policies.keys().any(|around| tenant.covers(around, &scope));
-    let known_key = client.keys.first().and_then(|key| tenant.keys.get(key));
+        !changes.held.shows_everything() || tenant.policies().keys().any(|around| tenant.covers(around, &scope));
+    let known_key = client.keys.first().and_then(|key| tenant.loaded_keys().get(key));
     let key = known_key.map_or_else(|| client.name.clone(), |key| joined(&key.names));
     let role = client.login().map(|_| format!("{}/{}", place.path, client.name));
     let warnings = client.login().map(|rule| login_warnings(tenant, rule)).unwrap_or_default();

@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
@@ -29,7 +29,7 @@ use crate::text::names::Names;
 /// to be loaded.
 pub fn find(part: &mut PartialTenant, names: &Names, text: &str) -> Result<PrincipalId, AdminError> {
     let text = trim_copied(text);
-    let clients = part.tenant().clients.values().flat_map(BTreeMap::values);
+    let clients = part.tenant().loaded_clients().values().flat_map(BTreeMap::values);
     let in_use: BTreeSet<PrincipalId> = clients.flat_map(|client| client.new.gateways.iter().copied()).collect();
     if text.starts_with("who_") || Path::new(text).is_file() {
         // `keymesh client list` shows the start of the agent's id if the signer's roles hide the machine.
@@ -99,11 +99,11 @@ pub fn is_assigned(grant: &GrantedRole) -> bool {
 }
 
 /// Returns the statements that let the gateways of a client create keys, as far as they may not yet.
-pub fn assignments(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
+pub fn assignments(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
     let scope = Scope::Keyring(client.keyring);
     let lasts = |end: Option<WallTime>| end.is_none_or(|end| client.until.is_some_and(|until| until <= end));
     let has_role = |agent: &PrincipalId| {
-        tenant.grants.iter().any(|held| {
+        tenant.grants().iter().any(|held| {
             held.principal == *agent
                 && matches!(held.role, Role::KeyMaker | Role::NamespaceAdmin)
                 && tenant.covers(&held.scope, &scope)
@@ -122,7 +122,7 @@ pub fn assignments(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
 /// A role that ended with its last client was not taken from the gateway.
 pub fn check_revoked_roles(
     env: &Env,
-    tenant: &TenantState,
+    tenant: &PartialState,
     signer: &PrincipalId,
     client: &NewClient,
 ) -> Result<(), AdminError> {
@@ -147,7 +147,7 @@ pub fn with_remedy(error: AdminError, assignment: &Body, path: &str) -> AdminErr
 }
 
 /// Returns the statements that remove the roles that gateways need only for this client.
-pub fn removals(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
+pub fn removals(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
     let scope = Scope::Keyring(client.keyring);
     let serves_others = |agent: &PrincipalId| {
         let mut others = clients_in(tenant, &client.keyring).filter(|other| other.name != client.name);
@@ -155,7 +155,7 @@ pub fn removals(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
     };
     let has_role = |agent: &PrincipalId| {
         let wanted = (*agent, Role::KeyMaker, scope);
-        let mut roles = tenant.grants.iter().filter(|held| (held.principal, held.role, held.scope) == wanted);
+        let mut roles = tenant.grants().iter().filter(|held| (held.principal, held.role, held.scope) == wanted);
         roles.any(|held| held.name == role_name(agent))
     };
     let gateways = client.gateways.iter().filter(|agent| has_role(agent) && !serves_others(agent));
@@ -163,12 +163,13 @@ pub fn removals(tenant: &TenantState, client: &NewClient) -> Vec<Body> {
     gateways.map(|agent| Body::RevokeGrant(removal(agent))).collect()
 }
 
-fn clients_in<'t>(tenant: &'t TenantState, keyring: &KeyringId) -> impl Iterator<Item = &'t NewClient> {
-    tenant.clients.get(keyring).into_iter().flat_map(|clients| clients.values().map(|client| &client.new))
+fn clients_in<'t>(tenant: &'t PartialState, keyring: &KeyringId) -> impl Iterator<Item = &'t NewClient> {
+    tenant.loaded_clients().get(keyring).into_iter().flat_map(|clients| clients.values().map(|client| &client.new))
 }
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
     use std::sync::Arc;
 
     use keymesh_client::platform::System;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_custody::SeatPlan;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::body::{Body, ClientProtocol, CustodyClass, KeyState, NewKeyring, keyring_id};
 use keymesh_wire::gateway::INDEX_KEY;
@@ -51,7 +51,7 @@ impl Place {
             }
             Ok(id) => {
                 let path = keyring_path(tenant, &id);
-                let known = tenant.keyrings.get(&id).map(|known| (known.class == CustodyClass::Quorum, known.root));
+                let known = tenant.keyrings().get(&id).map(|known| (known.class == CustodyClass::Quorum, known.root));
                 let Some((true, known_root)) = known else {
                     return Err(AdminError::usage(format!(
                         "keyring {path} is leased, but gateways use only quorum keyrings"
@@ -68,18 +68,18 @@ impl Place {
     }
 
     /// Returns a keyring of the tenant, or `None` if it is unknown.
-    pub fn existing(tenant: &TenantState, keyring: KeyringId) -> Option<Self> {
+    pub fn existing(tenant: &PartialState, keyring: KeyringId) -> Option<Self> {
         Some(Self {
             keyring,
             path: keyring_path(tenant, &keyring),
-            root: tenant.keyrings.get(&keyring)?.root,
+            root: tenant.keyrings().get(&keyring)?.root,
             new: None,
         })
     }
 
     /// Returns an error if the keyring's root cannot derive the keys that a protocol needs.
-    pub fn check_root(&self, tenant: &TenantState, protocol: ClientProtocol) -> Result<(), AdminError> {
-        let Some(root) = tenant.roots.get(&self.root) else { return Ok(()) };
+    pub fn check_root(&self, tenant: &PartialState, protocol: ClientProtocol) -> Result<(), AdminError> {
+        let Some(root) = tenant.roots().get(&self.root) else { return Ok(()) };
         unsuitable(root, protocol).map_or(Ok(()), |why| {
             Err(AdminError::usage(format!("{} is guarded by {}, {why}", self.path, self.root))
                 .hint("name a new keyring, and another root for it with --root"))
@@ -92,7 +92,7 @@ impl Place {
             return Ok(None);
         }
         part.load_named(self.keyring, name)?;
-        let keys = part.tenant().keys.iter().filter(|(_, key)| key.has_name(self.keyring, name));
+        let keys = part.tenant().loaded_keys().iter().filter(|(_, key)| key.has_name(self.keyring, name));
         let keys: Vec<(KeyId, KeyState)> = keys.map(|(id, key)| (*id, key.state)).collect();
         match keys.as_slice() {
             [] => Ok(None),
@@ -115,11 +115,11 @@ impl Place {
         if !is_named || self.new.is_some() {
             return self.find_key(part, INDEX_KEY);
         }
-        let clients = part.tenant().clients.get(&self.keyring).into_iter().flat_map(BTreeMap::values);
+        let clients = part.tenant().loaded_clients().get(&self.keyring).into_iter().flat_map(BTreeMap::values);
         let registered: BTreeSet<KeyId> = clients.filter_map(|client| client.new.index).collect();
         part.load_ids(&registered)?;
         part.load_named(self.keyring, INDEX_KEY)?;
-        let keys = &part.tenant().keys;
+        let keys = part.tenant().loaded_keys();
         let is_active = |key: &KeyId| keys.get(key).is_some_and(|key| key.state == KeyState::Active);
         if !registered.is_empty() {
             return Ok(registered.into_iter().find(is_active));
@@ -139,7 +139,7 @@ impl Place {
         }
         let is_path_or_id = text.contains('/') || names::id_prefix(text, KeyId::PREFIX).is_some();
         let key = part.find_key(&if is_path_or_id { text.to_owned() } else { format!("{}/{text}", self.path) })?;
-        match part.tenant().keys.get(&key) {
+        match part.tenant().loaded_keys().get(&key) {
             Some(known) if known.keyring == self.keyring => Ok(key),
             _ => Err(AdminError::usage(format!("key {text} is in another keyring than the client, {}", self.path))),
         }

@@ -1,8 +1,7 @@
 //! Ends the access of a client, or of one machine that uses it, as soon as custodians know it.
 
-use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::NewClient;
-use keymesh_wire::body::{Body, ClientProtocol, ClientRevocation};
+use keymesh_advisor::partial_state::PartialState;
+use keymesh_wire::body::{Body, ClientProtocol, ClientRevocation, NewClient};
 use keymesh_wire::ids::{KeyringId, NodeId};
 use keymesh_wire::limits::CLIENT_MACHINE_BYTES;
 use serde::Serialize;
@@ -115,8 +114,8 @@ fn check_machine(protocol: ClientProtocol, machine: &str) -> Result<(), AdminErr
 
 /// Returns whether a revocation is effective that these nodes know, and the custodians of the keyring's root that know it
 /// and that do not.
-fn custodians(tenant: &TenantState, keyring: &KeyringId, informed: &[NodeId]) -> (bool, Vec<NodeId>, Vec<NodeId>) {
-    let root = tenant.keyrings.get(keyring).and_then(|known| tenant.roots.get(&known.root));
+fn custodians(tenant: &PartialState, keyring: &KeyringId, informed: &[NodeId]) -> (bool, Vec<NodeId>, Vec<NodeId>) {
+    let root = tenant.keyrings().get(keyring).and_then(|known| tenant.roots().get(&known.root));
     let committees = root.map(|root| root.committees.as_slice()).unwrap_or_default();
     let knows = |node: &&NodeId| informed.contains(node);
     // All committees are needed for an answer, so one of them can prevent it.

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, KeyringId};
@@ -32,7 +32,7 @@ pub fn latest(
 ) -> Result<Vec<ClientUse>, AdminError> {
     let doors = placed_doors(env, part.tenant(), part.doors());
     let mut asked = AuditQuery {
-        tenant: Some(part.tenant().tenant),
+        tenant: Some(part.tenant().id()),
         keyring: Some(keyring),
         client: Some(client.to_owned()),
         ..AuditQuery::default()
@@ -49,7 +49,7 @@ pub fn latest(
     Ok(Vec::new())
 }
 
-fn newest(records: Vec<AuditRecord>, tenant: &TenantState) -> Vec<ClientUse> {
+fn newest(records: Vec<AuditRecord>, tenant: &PartialState) -> Vec<ClientUse> {
     let mut last: BTreeMap<(Option<KeyId>, Option<String>, bool), AuditRecord> = BTreeMap::new();
     for record in records {
         let equal = (record.key, record.task.clone(), record.outcome == Outcome::Allowed);
@@ -75,6 +75,7 @@ fn newest(records: Vec<AuditRecord>, tenant: &TenantState) -> Vec<ClientUse> {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
     use keymesh_wire::audit::AuditKind;
     use keymesh_wire::ids::{MeshId, NodeId, RequestId, TenantId};
 

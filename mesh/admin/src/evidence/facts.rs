@@ -40,7 +40,7 @@ fn find(env: &Env, part: &mut PartialTenant, instance: &str) -> Result<FactList,
     let claim =
         entry.and_then(|entry| entry.claims.iter().find(|claim| !claim.roots.is_empty()).or(entry.claims.first()));
     let Some(claim) = claim else {
-        return Err(AdminError::not_found("instance", instance, format!("tenant {}", part.tenant().name))
+        return Err(AdminError::not_found("instance", instance, format!("tenant {}", part.tenant().name()))
             .hint("it never enrolled; `keymesh instance list` shows those that did"));
     };
     let age = age(&claim.facts, env.now()).map(|age| ("age", facts::Value::Number(age)));

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::expiry::{Certificates, Stage};
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::tdx::Exception;
 use keymesh_mesh::evidence::{Trusted, describe};
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::time::WallTime;
@@ -43,11 +43,11 @@ struct EvidenceReport {
 }
 
 impl EvidenceList {
-    pub fn of(now: WallTime, tenant: &TenantState) -> Self {
+    pub fn of(now: WallTime, tenant: &PartialState) -> Self {
         let ending: BTreeMap<BlobHash, Stage> =
-            Certificates::default().ending(&tenant.evidence_roots, now).into_iter().collect();
+            Certificates::default().ending(tenant.evidence_roots(), now).into_iter().collect();
         let (mut evidence, mut warnings) = (Vec::new(), Vec::new());
-        let all = tenant.evidence_roots.iter().map(|(hash, (kind, root))| (hash, kind, describe(*kind, root)));
+        let all = tenant.evidence_roots().iter().map(|(hash, (kind, root))| (hash, kind, describe(*kind, root)));
         let all: Vec<_> = all.collect();
         let is_replaced =
             |trusted: &Trusted| all.iter().any(|(.., other)| other.as_ref().is_ok_and(|other| other.replaces(trusted)));
@@ -67,7 +67,7 @@ impl EvidenceList {
                 Stage::Ended => ENDED,
             };
             if let Some(until) = valid_until.filter(|_| ending.contains_key(fingerprint)) {
-                let is_exception = Exception::from_trusted(&tenant.evidence_roots[fingerprint].1).is_some();
+                let is_exception = Exception::from_trusted(&tenant.evidence_roots()[fingerprint].1).is_some();
                 let effect = match (ends, stage) {
                     _ if is_exception => {
                         "Without this exception, machines on hosts that are still out of date get no keys: make a new one, or \
@@ -85,7 +85,7 @@ impl EvidenceList {
                 };
                 warnings.push(format!("{}: {state}, {}. {effect}", &hex(fingerprint)[..12], moment(until)));
             }
-            let built_in = super::published::source_of(*kind, &tenant.evidence_roots[fingerprint].1);
+            let built_in = super::published::source_of(*kind, &tenant.evidence_roots()[fingerprint].1);
             evidence.push(EvidenceReport {
                 sha256: hex(fingerprint),
                 kind: *kind,

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use keymesh_advisor::expiry::Stage;
-use keymesh_mesh::evidence::snp::Family;
-use keymesh_mesh::evidence::snp::Firmware;
+use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::evidence::snp::{Family, Firmware};
 use keymesh_mesh::evidence::tdx::{Exception, Lockout, PlatformName};
 use keymesh_mesh::evidence::{
     CertificateError, Trusted, describe, is_azure_intermediate, is_needed, read_trusted, recognise,
 };
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
 use keymesh_wire::ids::{BlobHash, StatementId};
@@ -223,9 +222,9 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
     let can_endorse = file.kind != EvidenceKind::GcpIdentityToken
         && tenant.has(Rule::KEYS_HAVE_OWNERS)
         && tenant.is_admin(&changes.signer.principal());
-    let endorses = |root: &[u8]| can_endorse && tenant.unendorsed_roots.contains(&BlobHash::of(root));
+    let endorses = |root: &[u8]| can_endorse && tenant.unendorsed_roots().contains(&BlobHash::of(root));
     let is_known =
-        |(root, _): &&(Vec<u8>, Trusted)| tenant.evidence_roots.contains_key(&BlobHash::of(root)) && !endorses(root);
+        |(root, _): &&(Vec<u8>, Trusted)| tenant.evidence_roots().contains_key(&BlobHash::of(root)) && !endorses(root);
     let (known, unknown): (Vec<_>, Vec<_>) = file.roots.iter().partition(is_known);
     let report = |(root, trusted): &(Vec<u8>, Trusted), new, skipped| CertificateReport {
         sha256: hex(&BlobHash::of(root)),
@@ -272,7 +271,7 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
 }
 
 /// Returns true if the tenant's custodians would use an intermediate as an anchor, or would ignore an exception.
-fn is_too_new(tenant: &TenantState, kind: EvidenceKind, root: &[u8]) -> bool {
+fn is_too_new(tenant: &PartialState, kind: EvidenceKind, root: &[u8]) -> bool {
     !tenant.has(Rule::INTERMEDIATES_ARE_HELD) && is_azure_intermediate(kind, root)
         || !tenant.has(Rule::RATINGS_HAVE_EXCEPTIONS) && Exception::from_trusted(root).is_some()
 }
@@ -371,6 +370,8 @@ impl Render for AlreadyTrusted {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
+
     use super::*;
     use crate::testing::golden::{assert_json_matches, assert_matches};
 

@@ -24,8 +24,8 @@ use crate::session::env::Env;
 use crate::session::equal_proposal::is_outdated;
 use crate::session::final_rights::{ensure_final_rights, needs_upgrade, settled_document};
 use crate::session::names;
-use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::Undecided;
+use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::format::count;
 use crate::text::ids::short;
 
@@ -98,13 +98,13 @@ impl Checked {
         if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
             return Err(needs_upgrade(part.tenant()));
         }
-        let (in_force, mut undecided) = (InForce::of(part.tenant(), &name), part.undecided()?);
+        let (in_force, mut undecided) = (InForce::of(excerpts::whole(part.tenant())?, &name), part.undecided()?);
         undecided
             .proposals
             .retain(|one| part.whole_document().is_none_or(|document| !is_outdated(document, &one.statement)));
         let mut changes = ChangeSet::on_part(env, part)?;
         let (keyring, created) = keyring(env, &mut changes, &in_force, options)?;
-        let tenant = changes.held.confirmed_tenant(env)?;
+        let tenant = excerpts::whole(changes.held.confirmed_tenant(env)?)?;
         let new = in_force.changed(tenant, options, keyring)?;
         ensure_known_issuer(tenant, &undecided, &new)?;
         ensure_no_rival(tenant, &undecided, &new)?;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use keymesh_advisor::fleets::Obstacle;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::pins::Pins;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{FleetCloud, NewFleet};
 use keymesh_wire::fleet::{FleetToJoin, OwnKeys};
 use keymesh_wire::ids::{MeshId, TenantId};
@@ -125,14 +125,14 @@ impl JoinFile {
     /// If `out` cannot be written, or is something else than a file of this fleet.
     pub(super) fn prepare(
         env: &Env,
-        tenant: &TenantState,
+        tenant: &PartialState,
         fleet: &NewFleet,
         out: Option<&Path>,
     ) -> Result<Self, AdminError> {
         let content = Content {
             keymesh_join: VERSION,
-            mesh: tenant.mesh,
-            tenant: tenant.tenant,
+            mesh: tenant.mesh(),
+            tenant: tenant.id(),
             nodes: agent::doors(env, tenant)?,
             pins: agent::pins(env, tenant, &[])?,
             fleet: FleetToJoin { name: fleet.name.clone(), provider: fleet.cloud.provider().to_owned() },
@@ -141,7 +141,7 @@ impl JoinFile {
         let out = out.map_or_else(|| format!("{}.join", fleet.name).into(), Path::to_owned);
         let before = out.is_file().then(|| text::read(&out, JOIN_FILE_BYTES).ok()).flatten();
         let before = before.and_then(|text| serde_json::from_str::<Content>(&text).ok());
-        let before = before.filter(|before| (before.tenant, &before.fleet.name) == (tenant.tenant, &fleet.name));
+        let before = before.filter(|before| (before.tenant, &before.fleet.name) == (tenant.id(), &fleet.name));
         if out.exists() && before.is_none() {
             return Err(AdminError::usage(format!(
                 "{} exists already, and is not a file of this fleet",

@@ -1,7 +1,7 @@
 //! The permit that gives the machines of a fleet their keys.
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::NamedValues;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher, launcher_of_fleet};
 use keymesh_wire::name;
 
@@ -37,13 +37,13 @@ fn names_fleet(policy: &str, fleet: &str) -> bool {
 }
 
 /// Returns true if a line of `--shared` gives each member all keys of the fleet's keyring.
-pub(super) fn is_shared(tenant: &TenantState, fleet: &NewFleet) -> bool {
+pub(super) fn is_shared(tenant: &PartialState, fleet: &NewFleet) -> bool {
     !policies_around(tenant, fleet, &|text| permits::has_line(text, &shared(&fleet.name))).is_empty()
 }
 
 /// Returns the scopes around the fleet's keyring whose policy passes a test.
-fn policies_around(tenant: &TenantState, fleet: &NewFleet, test: &dyn Fn(&str) -> bool) -> Vec<Scope> {
-    let around = tenant.policies.iter().filter(|(around, _)| tenant.covers(around, &Scope::Keyring(fleet.keyring)));
+fn policies_around(tenant: &PartialState, fleet: &NewFleet, test: &dyn Fn(&str) -> bool) -> Vec<Scope> {
+    let around = tenant.policies().iter().filter(|(around, _)| tenant.covers(around, &Scope::Keyring(fleet.keyring)));
     around.filter(|(_, heads)| heads.iter().any(|head| test(&head.text))).map(|(around, _)| *around).collect()
 }
 
@@ -75,7 +75,7 @@ pub(super) fn for_fleet(
             is_wanted => owners::ensure_permit(env, part, new.keyring, is_wanted),
         };
     }
-    let keys = count(tenant.keys.values().filter(|key| key.keyring == new.keyring).count(), "key");
+    let keys = count(tenant.loaded_keys().values().filter(|key| key.keyring == new.keyring).count(), "key");
     let mut warnings =
         vec![format!("WARNING: each member can get all present and future keys of {path}, which has {keys} now")];
     let written = scopes_with(&permits::has_other_rules);

@@ -55,7 +55,7 @@ pub fn read(env: &Env, name: &str) -> Result<FleetExplanation, AdminError> {
     excerpts::read(env, None, |mut part| {
         let (status, tenant) = (super::find(env, &mut part, name)?, part.tenant());
         let query = AuditQuery {
-            tenant: Some(tenant.tenant),
+            tenant: Some(tenant.id()),
             since: Some(WallTime(env.now().0.saturating_sub(PERIOD.0))),
             launcher: Some(launcher_of_fleet(&status.fleet.definition.name)),
             ..AuditQuery::default()

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::paths::client_path;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Issuer;
 use keymesh_wire::printable::printable;
 use serde::Serialize;
@@ -51,8 +51,8 @@ pub fn list(env: &Env) -> Result<IssuerList, AdminError> {
 }
 
 /// Returns the paths of the clients that log in with an issuer's tokens.
-pub(super) fn clients_of(tenant: &TenantState, issuer: &str) -> Vec<String> {
-    let all = tenant.clients.values().flat_map(BTreeMap::values).map(|client| &client.new);
+pub(super) fn clients_of(tenant: &PartialState, issuer: &str) -> Vec<String> {
+    let all = tenant.loaded_clients().values().flat_map(BTreeMap::values).map(|client| &client.new);
     let its = all.filter(|client| client.login().is_some_and(|login| login.tokens.issuer == issuer));
     its.map(|client| client_path(tenant, client)).collect()
 }

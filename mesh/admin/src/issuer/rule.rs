@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::partial_state::PartialState;
 pub use keymesh_advisor::token_rules::warnings;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::TokenRule;
 use keymesh_wire::printable::printable;
 
@@ -18,8 +18,8 @@ pub fn parse(part: &PartialTenant, issuer: &str, claims: &[String]) -> Result<To
     read(issuer, claims)
 }
 
-pub(super) fn unknown_issuer(tenant: &TenantState, name: &str) -> AdminError {
-    AdminError::not_found("issuer", name, format!("the trusted issuers of tenant {}", tenant.name))
+pub(super) fn unknown_issuer(tenant: &PartialState, name: &str) -> AdminError {
+    AdminError::not_found("issuer", name, format!("the trusted issuers of tenant {}", tenant.name()))
         .hint("see `keymesh issuer list`")
 }
 

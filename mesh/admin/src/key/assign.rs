@@ -18,7 +18,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::needs_upgrade;
-use crate::session::partial_tenant::PartialTenant;
+use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::names::{key_path, keyring_path};
 use crate::text::words::state_word;
 
@@ -48,7 +48,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
         }
         Some(next) => {
             let machine = lookup::machine(&mut part, &next.machine)?;
-            let owner = owner_of(part.tenant(), &machine, next.launcher.as_deref(), known.keyring)?;
+            let owner = owner_of(excerpts::whole(part.tenant())?, &machine, next.launcher.as_deref(), known.keyring)?;
             (Some(owner), owners::ensure_permit(env, &mut part, known.keyring, next.permit)?)
         }
         None => (None, OwnersPermit { policy: None, warnings: Vec::new() }),
@@ -77,7 +77,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     }
     Ok(Draft::of(env, changes).warn(loses.into_iter().collect()).then(move |env, changes| {
         let sent = changes.send(env, NodeSelection::All)?;
-        let now = sent.held.tenant().keys.get(&key).and_then(|key| key.owner.as_deref());
+        let now = sent.held.tenant().loaded_keys().get(&key).and_then(|key| key.owner.as_deref());
         if sent.is_effective() && now != owner.as_ref() {
             let what = format!("{path} was assigned twice at the same time, and {} owns it", words::owner(now));
             return Err(AdminError::new(ErrorKind::Overtaken, what).hint("agree on the owner, and assign it again"));

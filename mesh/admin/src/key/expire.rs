@@ -46,7 +46,7 @@ fn outcome(sent: SentReport, (keyring, key): Target, path: &str, expires: Option
 pub fn key(env: &Env, path: &str, expires: Option<WallTime>) -> Result<Plan, AdminError> {
     run(env, path, expires, |part| {
         let id = part.find_key(path)?;
-        let Some(key) = part.tenant().keys.get(&id) else { unreachable!("a key that was found is there") };
+        let Some(key) = part.tenant().loaded_keys().get(&id) else { unreachable!("a key that was found is there") };
         Ok((key.keyring, Some(id)))
     })
 }
@@ -66,7 +66,7 @@ fn run(
         let mut changes = ChangeSet::on_part(env, part)?;
         let target = find(&mut changes.held)?;
         ensure_newest_rules(env, changes.held.tenant())?;
-        let now = changes.held.tenant().expiries.get(&target).copied();
+        let now = changes.held.tenant().expiry(&target);
         let Some(until) = expires.filter(|until| now.is_none_or(|now| *until < now)) else { return Ok((target, None)) };
         changes.add(env, &set(target, until))?;
         Ok((target, Some(changes)))

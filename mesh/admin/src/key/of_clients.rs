@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{ClientProtocol, KeyState, NewClient};
 use keymesh_wire::gateway::INDEX_KEY;
@@ -39,7 +39,7 @@ pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminE
 
 /// Returns an error if clients would not find their data after this key is renamed.
 pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
-    if let Some(keyring) = part.tenant().keys.get(id).map(|key| key.keyring) {
+    if let Some(keyring) = part.tenant().loaded_keys().get(id).map(|key| key.keyring) {
         part.load_named(keyring, INDEX_KEY)?;
     }
     part.load_owner(id)?;
@@ -51,8 +51,8 @@ pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminE
         .hint("rename it in the client, or pass --force to restore the name that the client expects"))
 }
 
-fn is_found_by_name(tenant: &TenantState, id: &KeyId) -> bool {
-    let Some(key) = tenant.keys.get(id).filter(|key| key.state < KeyState::Deactivated) else { return false };
+fn is_found_by_name(tenant: &PartialState, id: &KeyId) -> bool {
+    let Some(key) = tenant.loaded_keys().get(id).filter(|key| key.state < KeyState::Deactivated) else { return false };
     let is_only_index = tenant.find_key(key.keyring, INDEX_KEY) == Lookup::One(*id);
     // AWS stores the name of its key.
     let needs_name = |client: &NewClient| {
@@ -60,6 +60,6 @@ fn is_found_by_name(tenant: &TenantState, id: &KeyId) -> bool {
             || client.index == Some(*id)
             || (client.protocol == ClientProtocol::Xks && client.keys.contains(id))
     };
-    let mut clients = tenant.clients.get(&key.keyring).into_iter().flat_map(BTreeMap::values);
+    let mut clients = tenant.loaded_clients().get(&key.keyring).into_iter().flat_map(BTreeMap::values);
     key.attributes.is_some() || clients.any(|client| needs_name(&client.new))
 }

@@ -4,7 +4,7 @@
 //! that is too slow only needs a successor. Missing parts of a path are created only while the tenant has nothing that the
 //! user could have mistyped. The keyrings of fleets do not count for a key without a path, because it is not meant for them.
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{Body, NewNamespace};
 use keymesh_wire::ids::{KeyringId, NamespaceId};
@@ -41,12 +41,12 @@ pub fn keyring_of_key(
     let (ring, name) = if is_bare { (KEYRING, names::new_name(path)?) } else { names::new_path(path)? };
     let tenant = changes.held.tenant();
     let is_first = changes.held.shows_everything()
-        && (tenant.keyrings.is_empty() || is_bare && lacks_all_but_fleets(env, tenant)?);
+        && (tenant.keyrings().is_empty() || is_bare && lacks_all_but_fleets(env, tenant)?);
     if !is_first || is_id(ring, KeyringId::PREFIX) {
         if is_bare && names::keyring(tenant, ring).is_err_and(|error| error.kind == ErrorKind::NotFound) {
             return Err(AdminError::usage(format!(
                 "`{name}` names no keyring, and tenant {} has no {KEYRING}",
-                tenant.name
+                tenant.name()
             ))
             .hint(format!(
                 "write KEYRING/{name} with a keyring of `keymesh keyring list`, or run: keymesh keyring create keys"
@@ -63,12 +63,12 @@ pub fn keyring_of_key(
 }
 
 /// Returns true if the default keyring is missing, and all others belong to fleets.
-fn lacks_all_but_fleets(env: &Env, tenant: &TenantState) -> Result<bool, AdminError> {
+fn lacks_all_but_fleets(env: &Env, tenant: &PartialState) -> Result<bool, AdminError> {
     if !names::keyring(tenant, KEYRING).is_err_and(|error| error.kind == ErrorKind::NotFound) {
         return Ok(false);
     }
     let of_fleets = fleet::keyrings(env)?;
-    Ok(tenant.keyrings.keys().all(|keyring| of_fleets.contains(keyring)))
+    Ok(tenant.keyrings().keys().all(|keyring| of_fleets.contains(keyring)))
 }
 
 /// Adds a quorum keyring to `changes`, and its namespace if a command [creates that](is_created).
@@ -101,7 +101,7 @@ pub fn keyring_path(text: &str) -> String {
 pub fn is_created(part: &PartialTenant, namespace: &str) -> bool {
     let tenant = part.tenant();
     let is_missing = tenant.find_namespace(namespace) == Lookup::None && !is_id(namespace, NamespaceId::PREFIX);
-    part.shows_everything() && is_missing && (namespace == NAMESPACE || tenant.namespaces.is_empty())
+    part.shows_everything() && is_missing && (namespace == NAMESPACE || tenant.namespaces().is_empty())
 }
 
 /// Adds a namespace and all that contain it to `changes`. None of them may exist.

@@ -13,7 +13,7 @@ mod rights;
 use std::fmt;
 use std::sync::Arc;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::PolicyHead;
 use keymesh_wire::body::Subject;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
@@ -314,9 +314,9 @@ impl Ticket {
         });
         let (tenant, other_keys, effective) = sent.map_err(|error| steps.before(error))?;
         let own_keys = needs.own_keyring;
-        let content = join_file::content(env, &tenant, &self, (key, &other_keys), own_keys);
+        let content = join_file::content(env, &*tenant, &self, (key, &other_keys), own_keys);
         let (bytes, expires) = content.map_err(|error| steps.before(error))?;
-        let path = key.map(|key| key_path(&tenant, &key));
+        let path = key.map(|key| key_path(&*tenant, &key));
         let Self { instance, enrolled_agent, .. } = self;
         Ok(AddedMachine {
             instance,
@@ -338,8 +338,8 @@ fn send(
     Rights { changes, words, notes, other_keys, policies, is_known }: Rights,
     needs: &mut Needs,
     steps: &mut Steps,
-) -> Result<(TenantState, Vec<KeyId>, bool), AdminError> {
-    let tenant = changes.held.tenant().clone();
+) -> Result<(Arc<PartialState>, Vec<KeyId>, bool), AdminError> {
+    let tenant = changes.held.tenant().to_shared();
     steps.notes = notes;
     if words.is_empty() {
         return Ok((tenant, other_keys, is_known));
@@ -348,7 +348,7 @@ fn send(
     steps.changes = Some(sent.outcome(format!("this {}", words.join("\nthis "))));
     needs.note_sent();
     // Nodes of earlier versions accept conflicting policies. The next attempt merges them.
-    let mut changed = policies.iter().filter_map(|scope| sent.held.tenant().policies.get(scope));
+    let mut changed = policies.iter().filter_map(|scope| sent.held.tenant().policies().get(scope));
     if sent.is_effective() && changed.any(|heads| PolicyHead::are_in_conflict(heads)) {
         let what = "another command changed the policy at the same time";
         return Err(AdminError::new(ErrorKind::Overtaken, what).hint("repeat this one"));

@@ -1,10 +1,10 @@
 //! The permits that commands write into the policy of a keyring, each on one line: one for the owners of all keys, and one for
 //! each machine and key that it does not own.
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::NamedValues;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::policy::facts::OWNS;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::KeyId;
 
@@ -90,20 +90,20 @@ pub fn added_text<'t>(before: &str, after: &'t str) -> Option<&'t str> {
 }
 
 /// Returns the texts of a scope's policies, except those that wait for a block. There are several in a conflict.
-pub fn final_policies<'t>(tenant: &'t TenantState, scope: &Scope) -> Vec<&'t String> {
-    let heads = tenant.policies.get(scope).into_iter().flatten().filter(|head| !head.waits);
+pub fn final_policies<'t>(tenant: &'t PartialState, scope: &Scope) -> Vec<&'t String> {
+    let heads = tenant.policies().get(scope).into_iter().flatten().filter(|head| !head.waits);
     let mut texts: Vec<&String> = heads.map(|head| &head.text).collect();
     texts.dedup();
     texts
 }
 
 /// Returns the permits in all policies.
-pub fn all(tenant: &TenantState) -> impl Iterator<Item = Permit> {
-    tenant.policies.values().flatten().flat_map(|head| in_text(&head.text))
+pub fn all(tenant: &PartialState) -> impl Iterator<Item = Permit> {
+    tenant.policies().values().flatten().flat_map(|head| in_text(&head.text))
 }
 
 /// Returns the machines that were added, also those that have not enrolled.
-pub fn machines(tenant: &TenantState) -> impl Iterator<Item = String> {
+pub fn machines(tenant: &PartialState) -> impl Iterator<Item = String> {
     all(tenant).map(|permit| permit.instance)
 }
 
@@ -113,13 +113,13 @@ pub fn proposed_machines(undecided: &Undecided) -> impl Iterator<Item = String> 
 }
 
 /// Returns the scopes of a key whose policies contain other rules. Another permit could bypass their conditions.
-pub fn scopes_with_other_rules(tenant: &TenantState, key: &KeyId) -> Vec<Scope> {
+pub fn scopes_with_other_rules(tenant: &PartialState, key: &KeyId) -> Vec<Scope> {
     scopes_with_rules_around(tenant, &tenant.place_of_key(key))
 }
 
 /// Does the same for all keys in a place.
-pub fn scopes_with_rules_around(tenant: &TenantState, place: &Scope) -> Vec<Scope> {
-    let around = tenant.policies.iter().filter(|(scope, _)| tenant.covers(scope, place));
+pub fn scopes_with_rules_around(tenant: &PartialState, place: &Scope) -> Vec<Scope> {
+    let around = tenant.policies().iter().filter(|(scope, _)| tenant.covers(scope, place));
     around.filter(|(_, heads)| heads.iter().any(|head| has_other_rules(&head.text))).map(|(scope, _)| *scope).collect()
 }
 

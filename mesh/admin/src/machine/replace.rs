@@ -55,8 +55,7 @@ pub(super) fn add(
     if !changes.held.tenant().needs_endorsements_under(Rule::NEW_AGENTS_NEED_ENDORSEMENTS) {
         return Ok(None);
     }
-    changes.held.whole_document().ok_or_else(excerpts::insufficient)?;
-    let agents = changes.held.tenant().agents_to_replace(instance);
+    let agents = changes.held.fetched().ok_or_else(excerpts::insufficient)?.tenant().agents_to_replace(instance);
     if agents.is_empty() {
         return Ok(None);
     }

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::machines::NameQuery;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
@@ -21,8 +22,7 @@ use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::Millis;
-use serde::Serialize;
-use serde::Serializer;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::permits;
@@ -35,8 +35,7 @@ use crate::session::clock;
 use crate::session::connect::{self, FetchedTenant, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
-use crate::session::partial_tenant::excerpts;
-use crate::session::partial_tenant::{self, PartialTenant};
+use crate::session::partial_tenant::{self, PartialTenant, excerpts};
 use crate::session::right::Right;
 use crate::session::subject::{self, Named};
 use crate::text::Render;
@@ -131,7 +130,7 @@ pub fn status(env: &Env) -> Result<RevocationList, AdminError> {
         let (asked, failed) = part.asked();
         let tenant = part.tenant();
         Ok(RevocationList {
-            tenant: tenant.tenant,
+            tenant: tenant.id(),
             longest_lease: longest_lease(tenant),
             revocations: revocations.iter().map(|entry| RevocationStatus::of(entry, tenant, &names)).collect(),
             asked,
@@ -209,7 +208,7 @@ pub fn fleet(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, Admin
         }
         let (mut seen, _) = part.instances(&InstanceQuery::default())?;
         // An ended machine is not in that list, but may have roles.
-        for holder in part.tenant().grants.iter().map(|grant| grant.principal).collect::<BTreeSet<_>>() {
+        for holder in part.tenant().grants().iter().map(|grant| grant.principal).collect::<BTreeSet<_>>() {
             seen.extend(
                 part.instances(&InstanceQuery { agent: Some(holder.to_string()), ..InstanceQuery::default() })?.0,
             );
@@ -352,7 +351,7 @@ fn trust_to_end(clients: &Result<Vec<String>, AdminError>) -> Option<String> {
 }
 
 /// Returns the steps that end the credentials that these gateways saw, because other gateways still accept them.
-fn logins_to_end(tenant: &TenantState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
+fn logins_to_end(tenant: &PartialState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
     let shared = gateways.iter().flat_map(|gateway| tenant.clients_of(gateway));
     let shared = shared.filter(|client| client.new.gateways.iter().any(|other| !gateways.contains(other)));
     let lines = shared.filter_map(|client| {
@@ -374,7 +373,7 @@ fn logins_to_end(tenant: &TenantState, gateways: &BTreeSet<PrincipalId>) -> Vec<
 }
 
 /// Returns the paths of these gateways' clients that use TLS.
-fn clients_that_trust(tenant: &TenantState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
+fn clients_that_trust(tenant: &PartialState, gateways: &BTreeSet<PrincipalId>) -> Vec<String> {
     let clients: BTreeSet<String> = gateways
         .iter()
         .flat_map(|gateway| tenant.clients_of(gateway))
@@ -392,8 +391,8 @@ fn uses_tls(protocol: &ClientProtocol) -> bool {
     }
 }
 
-fn roles_of(tenant: &TenantState, agents: &BTreeSet<PrincipalId>) -> Vec<RoleRevocation> {
-    let held = tenant.grants.iter().filter(|held| agents.contains(&held.principal));
+fn roles_of(tenant: &PartialState, agents: &BTreeSet<PrincipalId>) -> Vec<RoleRevocation> {
+    let held = tenant.grants().iter().filter(|held| agents.contains(&held.principal));
     // One role can be assigned under several names.
     let held: BTreeSet<_> = held.map(|held| (held.principal, held.role, held.scope)).collect();
     held.into_iter().map(|(principal, role, scope)| RoleRevocation { principal, role, scope }).collect()

@@ -72,7 +72,7 @@ struct Explained {
 pub fn read(env: &Env, machine: Option<&str>, key: Option<&str>) -> Result<WhyReport, AdminError> {
     let (mesh, nodes) = query_nodes(env)?;
     excerpts::read(env, None, |mut part| {
-        let service = Service::new(env, mesh, &nodes, part.tenant().tenant);
+        let service = Service::new(env, mesh, &nodes, part.tenant().id());
         report(env, &mut part, &service, machine, key)
     })
 }
@@ -85,7 +85,7 @@ fn report(
     key: Option<&str>,
 ) -> Result<WhyReport, AdminError> {
     let undecided = part.undecided()?;
-    let (tenant, names) = (part.tenant().tenant, undecided.with_former(principal_names(env, part.tenant())));
+    let (tenant, names) = (part.tenant().id(), undecided.with_former(principal_names(env, part.tenant())));
     let query = AuditQuery {
         tenant: Some(tenant),
         since: Some(WallTime(env.now().0.saturating_sub(PERIOD.0))),
@@ -96,7 +96,7 @@ fn report(
     let doors = placed_doors(env, part.tenant(), part.doors());
     let gathered = gather(env, &doors, &query)?;
     let read: BTreeSet<NodeId> = gathered.nodes.iter().map(|pages| pages.node).collect();
-    let missing_logs = names.sorted(part.tenant().nodes.keys().filter(|node| !read.contains(*node)));
+    let missing_logs = names.sorted(part.tenant().nodes().keys().filter(|node| !read.contains(*node)));
     let read_logs = names.sorted(&read);
     let mut refusals: Vec<AuditRecord> = gathered.into_records().collect();
     let is_stranger = |record: &AuditRecord| record.cause() == Some(Reason::NotEnrolled);
@@ -152,7 +152,7 @@ fn report(
     }
     if obstacle.because != "revoked" {
         let found = service.conditions(part)?;
-        obstacle.add_conditions(&part.tenant().name, &found);
+        obstacle.add_conditions(part.tenant().name(), &found);
     }
     Ok(WhyReport { answer: OneOf::Other(obstacle), missing_logs, read_logs, pending, refused_votes })
 }
@@ -239,7 +239,7 @@ fn find(
     }
     let tenant = part.tenant();
     found.or(full.ok()).ok_or_else(|| {
-        AdminError::not_found("machine", text, format!("tenant {}", tenant.name)).hint(
+        AdminError::not_found("machine", text, format!("tenant {}", tenant.name())).hint(
             "the start of an id needs six characters; see `keymesh machine list`. `keymesh why` alone shows the last \
              refusal, also of an unknown machine; for a fleet, write fleet:NAME",
         )

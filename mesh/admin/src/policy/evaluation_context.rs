@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::check_annotations;
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::Explainer;
@@ -37,7 +38,7 @@ pub struct DraftSource {
 
 impl DraftSource {
     /// Reads the draft, if any.
-    pub fn read(&self, tenant: &TenantState) -> Result<Option<DraftFile>, AdminError> {
+    pub fn read(&self, tenant: &PartialState) -> Result<Option<DraftFile>, AdminError> {
         self.policy.as_deref().map(|file| DraftFile::read(tenant, file, self.scope.as_deref())).transpose()
     }
 
@@ -67,7 +68,7 @@ pub struct DraftFile {
 
 impl DraftFile {
     /// Reads a draft for a scope. Without a scope, uses the only one that has a policy.
-    pub fn read(tenant: &TenantState, path: &Path, scope: Option<&str>) -> Result<Self, AdminError> {
+    pub fn read(tenant: &PartialState, path: &Path, scope: Option<&str>) -> Result<Self, AdminError> {
         let (text, policy) = read(path)?;
         let scope = match scope {
             Some(scope) => names::scope(tenant, scope)?,
@@ -77,8 +78,8 @@ impl DraftFile {
     }
 }
 
-fn only_scope(tenant: &TenantState, path: &Path) -> Result<Scope, AdminError> {
-    let scopes: Vec<&Scope> = tenant.policies.keys().collect();
+fn only_scope(tenant: &PartialState, path: &Path) -> Result<Scope, AdminError> {
+    let scopes: Vec<&Scope> = tenant.policies().keys().collect();
     if let [only] = scopes.as_slice() {
         return Ok(**only);
     }

@@ -31,8 +31,8 @@ use crate::session::clock;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names;
-use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
+use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::Render;
 use crate::text::format::{count, list_words, printable};
 use crate::text::ids::short;
@@ -106,7 +106,7 @@ pub fn access(
 ) -> Result<OneOf<AccessExplanation, NoRefusal>, AdminError> {
     let mut part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
     let draft: Vec<DraftFile> = draft.read(part.tenant())?.into_iter().collect();
-    let machine = part.machine(&instance(part.tenant(), machine)?)?;
+    let machine = part.machine(&instance(excerpts::whole(part.tenant())?, machine)?)?;
     access_of(env, &mut part, &machine, key, client, &draft)
 }
 
@@ -119,7 +119,7 @@ pub fn access_of(
     client: Option<String>,
     draft: &[DraftFile],
 ) -> Result<OneOf<AccessExplanation, NoRefusal>, AdminError> {
-    let (id, tenant) = (machine.instance.clone(), part.tenant().tenant);
+    let (id, tenant) = (machine.instance.clone(), part.tenant().id());
     let doors = placed_doors(env, part.tenant(), part.doors());
     let (key, audited) = match key {
         Some(key) => (part.find_key(key)?, None),

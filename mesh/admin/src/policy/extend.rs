@@ -1,7 +1,8 @@
 //! Adds permits to a policy, without losing or reviving the permits of parallel commands.
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::policy::Policy;
-use keymesh_mesh::state::{Document, TenantState};
+use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, NewPolicy, Scope};
 
 use crate::error::{AdminError, ErrorKind};
@@ -51,9 +52,9 @@ fn append(text: &mut String, line: &str) {
 }
 
 /// Returns the lines of a scope's conflicting policies, except those that one of them has removed.
-fn merged(document: &Document, tenant: &TenantState, scope: Scope) -> String {
+fn merged(document: &Document, tenant: &PartialState, scope: Scope) -> String {
     let (graph, authority) = (document.graph(), document.authority());
-    let heads = tenant.policies.get(&scope).into_iter().flatten().filter(|head| !head.waits);
+    let heads = tenant.policies().get(&scope).into_iter().flatten().filter(|head| !head.waits);
     let heads: Vec<_> = heads.filter_map(|head| Some((graph.index(&head.statement)?, &head.text))).collect();
     let had = |head: usize, line: &str| {
         graph.frame().iter().any(|index| match graph.entries()[*index].statement.body() {
@@ -71,7 +72,7 @@ fn merged(document: &Document, tenant: &TenantState, scope: Scope) -> String {
 }
 
 /// Returns an error if a policy would replace a proposed text that it does not contain.
-fn ensure_unrivalled(tenant: &TenantState, undecided: &Undecided, new: &NewPolicy) -> Result<(), AdminError> {
+fn ensure_unrivalled(tenant: &PartialState, undecided: &Undecided, new: &NewPolicy) -> Result<(), AdminError> {
     let Some((proposal, _)) =
         undecided.policies().find(|(_, other)| other.scope == new.scope && other.text != new.text)
     else {

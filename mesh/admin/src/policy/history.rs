@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::history::{State, Version, history};
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::PolicyHead;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
@@ -78,8 +78,8 @@ pub fn list(env: &Env, scope: Option<&str>) -> Result<PolicyHistory, AdminError>
 }
 
 /// Returns the number of a scope's policies that are in conflict.
-fn conflicting(tenant: &TenantState, scope: &Scope) -> usize {
-    let heads = tenant.policies.get(scope).filter(|heads| PolicyHead::are_in_conflict(heads));
+fn conflicting(tenant: &PartialState, scope: &Scope) -> usize {
+    let heads = tenant.policies().get(scope).filter(|heads| PolicyHead::are_in_conflict(heads));
     heads.into_iter().flatten().filter(|head| !head.waits).count()
 }
 
@@ -247,7 +247,7 @@ fn diff_unseen(env: &Env, scope: &str, file: &Path) -> Result<PolicyDiff, AdminE
     partial_tenant::with(env, NodeSelection::First, |part| {
         let tenant = part.tenant();
         let place = names::scope(tenant, scope)?;
-        let heads = tenant.policies.get(&place).map(Vec::as_slice).unwrap_or_default();
+        let heads = tenant.policies().get(&place).map(Vec::as_slice).unwrap_or_default();
         let old = heads.last().map_or_else(nothing, |head| Side {
             name: short(&head.statement),
             text: head.text.clone(),

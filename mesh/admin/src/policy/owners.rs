@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::other_facts;
 use keymesh_advisor::words;
 use keymesh_mesh::policy::facts::OWNS;
@@ -48,7 +49,7 @@ pub fn ensure_permit(
     if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
         return Err(needs_upgrade(part.tenant()));
     }
-    let (mut tenant, scope) = (part.tenant().clone(), Scope::Keyring(keyring));
+    let (mut tenant, scope) = (part.tenant().assume_loaded().clone(), Scope::Keyring(keyring));
     tenant.put_key(FUTURE_KEY, Some(made_up_key(keyring, "")));
     let context = EvaluationContext::of_state(&Arc::new(DocumentState::Tenant(tenant)), env.now());
     let (tenant, path) = (context.tenant(), scope_path(context.tenant(), &scope));
@@ -88,7 +89,7 @@ pub fn has_permit(tenant: &TenantState, place: &Scope) -> bool {
 }
 
 /// Warns that the permit for the owners in a keyring bypasses the policies that users have `written`.
-pub(crate) fn bypassed(tenant: &TenantState, keyring: &Scope, written: &[Scope]) -> Option<String> {
+pub(crate) fn bypassed(tenant: &PartialState, keyring: &Scope, written: &[Scope]) -> Option<String> {
     (!written.is_empty()).then(|| {
         format!(
             "WARNING: all present and future owners of keys in {} bypass the conditions of the permits of {}; forbids still apply",
@@ -99,7 +100,7 @@ pub(crate) fn bypassed(tenant: &TenantState, keyring: &Scope, written: &[Scope])
 }
 
 /// Names these scopes.
-pub(crate) fn paths(tenant: &TenantState, scopes: &[Scope]) -> String {
+pub(crate) fn paths(tenant: &PartialState, scopes: &[Scope]) -> String {
     list_words(&scopes.iter().map(|scope| scope_path(tenant, scope)).collect::<Vec<_>>())
 }
 

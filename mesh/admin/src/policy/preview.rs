@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keymesh_advisor::outlook::ApprovalLogs;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::{Access, Finding, Review, review};
 use keymesh_advisor::policy::weakens;
 use keymesh_mesh::policy::Policy;
@@ -119,7 +120,7 @@ impl Preview {
     }
 
     /// Returns the preview for a user whose roles show one namespace and no instances.
-    pub fn without_instances(mut self, tenant: &TenantState) -> Self {
+    pub fn without_instances(mut self, tenant: &PartialState) -> Self {
         // Launchers and images are visible only with the whole tenant.
         self.findings.retain(|report| !matches!(report.finding, Finding::Unknown { .. }));
         Self { complete: false, readers: Some(readers(tenant)), ..self }

@@ -1,6 +1,6 @@
 //! The policies in force.
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::PolicyHead;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
@@ -44,7 +44,7 @@ struct PolicyReport {
 /// Shows the policies of a tenant, or of one scope.
 pub fn in_force(env: &Env, scope: Option<&str>) -> Result<PolicyList, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |mut part| {
-        if part.shows_everything() && part.tenant().policies.values().any(|heads| heads.len() > 1) {
+        if part.shows_everything() && part.tenant().policies().values().any(|heads| heads.len() > 1) {
             part.policies()?;
         }
         let list = list(part.tenant(), scope)?;
@@ -53,10 +53,10 @@ pub fn in_force(env: &Env, scope: Option<&str>) -> Result<PolicyList, AdminError
     })
 }
 
-fn list(tenant: &TenantState, scope: Option<&str>) -> Result<PolicyList, AdminError> {
+fn list(tenant: &PartialState, scope: Option<&str>) -> Result<PolicyList, AdminError> {
     let only = scope.map(|text| names::scope(tenant, text)).transpose()?;
     let mut list = PolicyList { policies: Vec::new(), conflicts: Vec::new(), is_partial: only.is_some() };
-    for (scope, heads) in tenant.policies.iter().filter(|(scope, _)| only.is_none_or(|only| only == **scope)) {
+    for (scope, heads) in tenant.policies().iter().filter(|(scope, _)| only.is_none_or(|only| only == **scope)) {
         if PolicyHead::are_in_conflict(heads) {
             list.conflicts.push(*scope);
         }

@@ -120,7 +120,7 @@ fn endorse_routine(env: &Env, listed: &[&PendingProposal]) -> Result<Option<Plan
             let is_routine = |one: &&VerifiedProposal| {
                 one.statement.body().is_some_and(|body| {
                     !restores_admin(body) && impact::permanent_effect(body).is_none() && !replay::has_background(body)
-                }) && one.pending.lost_right(&part.tenant().admins).is_none()
+                }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
             };
             let proposal = undecided.lacking().find(|one| one.pending.statement == *id).filter(is_routine);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::Client;
 use keymesh_wire::audit::Outcome;
 use keymesh_wire::body::{ClientOperation, ClientProtocol, Credential, NewClient};
@@ -168,7 +168,12 @@ impl Gateway {
 
 impl ClientReport {
     /// Returns the report of a client. `instances` are those of its gateways, as far as they are enrolled.
-    pub fn of(tenant: &TenantState, client: &Client, instances: &BTreeMap<PrincipalId, String>, now: WallTime) -> Self {
+    pub fn of(
+        tenant: &PartialState,
+        client: &Client,
+        instances: &BTreeMap<PrincipalId, String>,
+        now: WallTime,
+    ) -> Self {
         let NewClient { keyring, name, protocol, credentials, gateways, keys, operations, hourly, until, index } =
             &client.new;
         let gateway = |agent: &PrincipalId| Gateway { agent: *agent, instance: instances.get(agent).cloned() };

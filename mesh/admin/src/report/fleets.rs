@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::fleets::{FleetStatus, Obstacle, account_of, who_can_enrol};
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::NewFleet;
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::time::Millis;
@@ -58,7 +58,7 @@ pub struct DefinitionReport {
 }
 
 impl DefinitionReport {
-    pub fn of(tenant: &TenantState, fleet: &NewFleet) -> Self {
+    pub fn of(tenant: &PartialState, fleet: &NewFleet) -> Self {
         Self {
             fleet: fleet.name.clone(),
             account: account_of(fleet),
@@ -85,7 +85,7 @@ impl DefinitionReport {
 }
 
 impl FleetReport {
-    pub fn of(tenant: &TenantState, status: FleetStatus) -> Self {
+    pub fn of(tenant: &PartialState, status: FleetStatus) -> Self {
         let fleet = &status.fleet.definition;
         let closed = |obstacle: &Obstacle| {
             format!("no machine can enrol or renew, because {obstacle}; {}", obstacle.remedy(fleet))

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::tenant::{GenerationState, Keyring};
-use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::body::{CustodyClass, GenerationRef};
 use keymesh_wire::ids::NodeId;
 
@@ -46,7 +47,7 @@ pub fn readiness(keyring: &Keyring, members: &Members) -> Option<Readiness> {
 }
 
 /// Like [`readiness`], but without generations that are protected worse against quantum computers than a new one.
-pub fn best_readiness(tenant: &TenantState, keyring: &Keyring, members: &Members) -> Option<Readiness> {
+pub fn best_readiness(tenant: &PartialState, keyring: &Keyring, members: &Members) -> Option<Readiness> {
     let mut strong = keyring.clone();
     let best = tenant.best_protection(keyring);
     strong.generations.retain(|generation| tenant.protection_of_generation(keyring, generation) >= best);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::halts::Halt;
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
@@ -64,7 +64,7 @@ pub struct KnownHalt {
 
 impl KnownHalt {
     /// Describes a halt of a tenant.
-    pub fn of_tenant(tenant: &TenantState, scope: &Scope, halt: &Halt, names: &Names) -> Self {
+    pub fn of_tenant(tenant: &PartialState, scope: &Scope, halt: &Halt, names: &Names) -> Self {
         Self {
             all_tenants: false,
             scope: *scope,

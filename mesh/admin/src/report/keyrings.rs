@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::{GenerationState, Keyring};
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::entries::{KeyringUsage, SealedCount};
@@ -97,7 +97,7 @@ impl KeyCounts {
 }
 
 impl KeyringReport {
-    pub fn of(tenant: &TenantState, (id, keyring): (&KeyringId, &Keyring), counts: &KeyCounts, names: &Names) -> Self {
+    pub fn of(tenant: &PartialState, (id, keyring): (&KeyringId, &Keyring), counts: &KeyCounts, names: &Names) -> Self {
         let members = &counts.members;
         let readiness = readiness(keyring, members);
         let generation = |generation: &GenerationState| GenerationReport {
@@ -129,15 +129,15 @@ impl KeyringReport {
             accusers: names.sorted(&keyring.accusers()),
             generations: keyring.generations.iter().map(generation).collect(),
             rotate_due: counts.due(id, keyring),
-            expires: tenant.expiries.get(&(*id, None)).copied(),
+            expires: tenant.expiry(&(*id, None)),
         }
     }
 }
 
 /// Returns true if another live keyring of the namespace has one of its names.
-fn is_ambiguous(tenant: &TenantState, id: &KeyringId) -> bool {
-    let Some(keyring) = tenant.keyrings.get(id) else { return false };
-    tenant.keyrings.iter().any(|(other_id, other)| {
+fn is_ambiguous(tenant: &PartialState, id: &KeyringId) -> bool {
+    let Some(keyring) = tenant.keyrings().get(id) else { return false };
+    tenant.keyrings().iter().any(|(other_id, other)| {
         other_id != id && other.namespace == keyring.namespace && !other.names.is_disjoint(&keyring.names)
     })
 }

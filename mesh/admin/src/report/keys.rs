@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, RotationDue};
 use keymesh_wire::body::{KeyOrigin, KeyState, Owner};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, RootId, StatementId, VersionId};
@@ -79,17 +79,17 @@ pub struct ErasedBy {
 
 impl ErasureReport {
     /// Returns the confirmations for a destroyed key. Nodes of earlier versions make none.
-    pub fn of(tenant: &TenantState, id: &KeyId, names: &Names) -> Option<Self> {
-        let is_destroyed = tenant.keys.get(id).is_some_and(|key| key.state == KeyState::Destroyed);
+    pub fn of(tenant: &PartialState, id: &KeyId, names: &Names) -> Option<Self> {
+        let is_destroyed = tenant.loaded_keys().get(id).is_some_and(|key| key.state == KeyState::Destroyed);
         if !is_destroyed || !tenant.is_at_level_3() {
             return None;
         }
-        let erased = tenant.erasures.get(id);
+        let erased = tenant.erasures_of(id);
         let confirmed = erased.into_iter().flat_map(|erased| erased.iter());
         let mut confirmed: Vec<ErasedBy> =
             confirmed.map(|(node, time)| ErasedBy { node: names.name(node), time: *time }).collect();
         confirmed.sort_by(|one, other| one.node.cmp(&other.node));
-        let missing = names.sorted(tenant.nodes.keys().filter(|node| !tenant.is_erased_by(id, node)));
+        let missing = names.sorted(tenant.nodes().keys().filter(|node| !tenant.is_erased_by(id, node)));
         Some(Self { confirmed, missing })
     }
 }
@@ -147,7 +147,7 @@ impl DueReport {
 
 impl KeyReport {
     pub fn of(
-        tenant: &TenantState,
+        tenant: &PartialState,
         (id, key): (&KeyId, &Key),
         twins: &DuplicateKeys,
         members: &Members,
@@ -170,7 +170,7 @@ impl KeyReport {
             name: joined(&key.names),
             keyring: key.keyring,
             keyring_path: keyring_path(tenant, &key.keyring),
-            class: tenant.keyrings.get(&key.keyring).map_or("-", |keyring| class_word(&keyring.class)),
+            class: tenant.keyrings().get(&key.keyring).map_or("-", |keyring| class_word(&keyring.class)),
             state: key.state,
             owner: key.owner.clone(),
             versions: key.versions.iter().map(version).collect(),
@@ -189,10 +189,10 @@ impl KeyReport {
 pub struct DuplicateKeys(BTreeSet<KeyId>);
 
 impl DuplicateKeys {
-    pub fn of(tenant: &TenantState) -> Self {
+    pub fn of(tenant: &PartialState) -> Self {
         let mut first: BTreeMap<(KeyringId, &str), KeyId> = BTreeMap::new();
         let mut twins = BTreeSet::new();
-        for (id, key) in tenant.keys.iter() {
+        for (id, key) in tenant.loaded_keys().iter() {
             for name in &key.names {
                 if let Some(other) = first.insert((key.keyring, name), *id) {
                     twins.extend([other, *id]);

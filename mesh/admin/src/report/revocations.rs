@@ -1,6 +1,6 @@
 //! Revocations, and which custodians have stored them.
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::RootCommittee;
 use keymesh_wire::body::{CustodyClass, Subject};
 use keymesh_wire::entries::{DenialStatus, RevocationEntry};
@@ -73,7 +73,7 @@ pub struct WitnessCount {
 }
 
 impl RevocationStatus {
-    pub fn of(entry: &RevocationEntry, tenant: &TenantState, names: &Names) -> Self {
+    pub fn of(entry: &RevocationEntry, tenant: &PartialState, names: &Names) -> Self {
         let since = entry.effective_since;
         let committees = witness_counts(tenant, entry, names);
         Self {
@@ -96,7 +96,7 @@ impl RevocationStatus {
     }
 }
 
-fn witness_counts(tenant: &TenantState, entry: &RevocationEntry, names: &Names) -> Vec<WitnessCount> {
+fn witness_counts(tenant: &PartialState, entry: &RevocationEntry, names: &Names) -> Vec<WitnessCount> {
     let Some(root) = tenant.live_root() else { return Vec::new() };
     let layouts = layout_of(root, tenant, names);
     let count = |(committee, layout): (&RootCommittee, &Committee)| WitnessCount {
@@ -108,8 +108,8 @@ fn witness_counts(tenant: &TenantState, entry: &RevocationEntry, names: &Names) 
 }
 
 /// Returns the longest lease of the tenant's keyrings.
-pub fn longest_lease(tenant: &TenantState) -> Millis {
-    let leases = tenant.keyrings.values().filter_map(|keyring| match &keyring.class {
+pub fn longest_lease(tenant: &PartialState) -> Millis {
+    let leases = tenant.keyrings().values().filter_map(|keyring| match &keyring.class {
         CustodyClass::Leased { lease, .. } => Some(*lease),
         CustodyClass::Quorum => None,
     });

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keymesh_advisor::materialise::{Field, fields_of};
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Placement, Scope};
 use keymesh_wire::ids::PrincipalId;
@@ -224,7 +225,7 @@ impl Render for PartialTenantReport<'_> {
         let Self { tenant, names, me, .. } = self;
         let mine = tenant.grants.iter().filter(|grant| grant.principal == *me);
         let roles: Vec<String> = mine.map(|grant| role_words(tenant, grant)).collect();
-        let namespaces: Vec<String> = tenant.namespaces.keys().map(|id| namespace_path(tenant, *id)).collect();
+        let namespaces: Vec<String> = tenant.namespaces.keys().map(|id| namespace_path(*tenant, *id)).collect();
         let lines = [
             format!("tenant {} ({})", tenant.name, tenant.tenant),
             format!("your roles: {}", list_words(&roles)),
@@ -232,15 +233,15 @@ impl Render for PartialTenantReport<'_> {
             format!("admins: {}", list_words(&names.sorted(tenant.admins.keys()))),
             format!("nodes: {}", list_words(&names.sorted(tenant.nodes.keys()))),
             if tenant.block > 0 { "rights are final" } else { "rights are not final yet" }.to_owned(),
-            format!("the rest is not shown to you: {}", readers(tenant)),
+            format!("the rest is not shown to you: {}", readers(*tenant)),
         ];
         lines.join("\n")
     }
 }
 
 /// Describes who may read a whole tenant.
-pub fn readers(tenant: &TenantState) -> String {
-    let admins = Names::of_admins(&tenant.admins).sorted(tenant.admins.keys());
+pub fn readers(tenant: &PartialState) -> String {
+    let admins = Names::of_admins(tenant.admins()).sorted(tenant.admins().keys());
     format!("only admins and auditors of the whole tenant see all of it; ask {}", list_words(&admins))
 }
 

@@ -5,10 +5,11 @@ pub mod copies;
 use std::collections::BTreeMap;
 
 use copies::Copied;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
 use keymesh_client::query::query;
-use keymesh_mesh::state::{MeshState, TenantState};
+use keymesh_mesh::state::MeshState;
 use keymesh_wire::api::{AuditEntry, AuditPage, AuditQuery};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::error::Code;
@@ -82,12 +83,12 @@ impl Gathered {
 
     /// Adds the tenant's nodes that refused or were not queried to those that did not answer, because their records are
     /// missing.
-    pub fn expect_from(&mut self, tenant: &TenantState, names: &Names) {
-        let is_placed = |door: &Door| door.node.is_some_and(|node| tenant.nodes.contains_key(&node));
+    pub fn expect_from(&mut self, tenant: &PartialState, names: &Names) {
+        let is_placed = |door: &Door| door.node.is_some_and(|node| tenant.nodes().contains_key(&node));
         let missing = self.refused.drain(..).filter(|(door, _)| is_placed(door));
         self.silent.extend(missing.map(|(door, error)| (door.name, without_address(&error))));
         let has_answered = |node: &NodeId| self.nodes.iter().any(|pages| pages.node == *node);
-        for node in tenant.nodes.keys().filter(|node| !has_answered(node)) {
+        for node in tenant.nodes().keys().filter(|node| !has_answered(node)) {
             self.silent.entry(names.name(node)).or_insert_with(|| "none of its addresses was queried".to_owned());
         }
     }
@@ -151,16 +152,16 @@ pub fn read(session: &mut Session, asked: &AuditQuery, most: usize) -> Result<Pa
 
 /// Returns `doors`, and those of other nodes on which the tenant is placed, because a context may contain only some of
 /// them.
-pub fn placed_doors(env: &Env, tenant: &TenantState, doors: &[Door]) -> Vec<Door> {
+pub fn placed_doors(env: &Env, tenant: &PartialState, doors: &[Door]) -> Vec<Door> {
     let mesh = if env.has_node_flag() { None } else { env.mesh_state() };
     placed_doors_in(env, mesh, tenant, doors)
 }
 
 /// Like [`placed_doors`], with the nodes of this mesh.
-pub fn placed_doors_in(env: &Env, mesh: Option<&MeshState>, tenant: &TenantState, doors: &[Door]) -> Vec<Door> {
+pub fn placed_doors_in(env: &Env, mesh: Option<&MeshState>, tenant: &PartialState, doors: &[Door]) -> Vec<Door> {
     let mut all = doors.to_vec();
     for card in mesh.into_iter().flat_map(|mesh| mesh.nodes.values()) {
-        if tenant.nodes.contains_key(&card.node) && !all.iter().any(|door| door.node == Some(card.node)) {
+        if tenant.nodes().contains_key(&card.node) && !all.iter().any(|door| door.node == Some(card.node)) {
             let address = env.addresses.doors(card).into_iter().next();
             all.extend(address.map(|address| Door { address, node: Some(card.node), name: card.name.clone() }));
         }

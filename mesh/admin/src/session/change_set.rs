@@ -9,6 +9,7 @@
 //!
 //! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
 
+mod base_state;
 mod batch;
 mod steps;
 
@@ -18,27 +19,27 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::committee_proof::count_named_by;
 use keymesh_client::error::ClientError;
-use keymesh_entries::custody::count_before;
 use keymesh_mesh::masks::Sealed;
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Authority;
-use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::{Admin, Root};
-use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, KeyState, MaskScope};
 use keymesh_wire::entries::Stage;
-use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
+use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::sign::Signer;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
+pub use self::base_state::BaseState;
 use super::confirmation::Confirmation;
 use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection, Reader};
 use super::denial_journal::{self, replay};
 use super::env::{ChangedDocument, Door, Env};
-use super::equal_proposal::{self, EqualProposal};
+use super::equal_proposal::EqualProposal;
 use super::final_rights::settled_document;
 use super::known_admins;
 use super::partial_tenant::PartialTenant;
@@ -49,74 +50,7 @@ use crate::change::{self, Change};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
 use crate::text::format::list_words;
-use crate::text::names::Names;
 use crate::warning::WarningKind;
-
-/// The state that statements build on: a whole document, or a tenant that was read in part.
-pub trait BaseState {
-    fn id(&self) -> DocumentId;
-
-    fn tenant(&self) -> &TenantState;
-
-    /// Signs a statement on top of everything seen and signed so far.
-    ///
-    /// # Errors
-    /// [`ErrorKind::NotEntitled`] and [`ErrorKind::Suspended`] for one that would be void.
-    fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError>;
-
-    /// Returns the status of a statement that was signed here.
-    fn status(&self, statement: &CheckedStatement) -> StatementStatus;
-
-    /// Returns true if only voters still have to confirm a statement that was signed here, or the one that it endorses.
-    fn is_agreed(&self, statement: &CheckedStatement) -> bool {
-        self.status(statement) == StatementStatus::Agreed
-    }
-
-    /// Returns true if a statement removes an admin and acts before its block. If that block adds another admin, the removal
-    /// can need a further endorsement.
-    fn is_provisional(&self, statement: &CheckedStatement) -> bool {
-        let document = self.whole_document().filter(|_| matches!(statement.body(), Some(Body::RemoveAdmin(_))));
-        document.filter(|document| document.blocks().number() > 0).is_some_and(|document| {
-            let (index, authority) = (document.graph().index(&statement.id()), document.authority());
-            index.is_some_and(|index| authority.is_effective(index) && authority.block_of_effect(index).is_none())
-        })
-    }
-
-    /// Returns the whole document with the nodes that showed it, if it was read.
-    fn fetched(&self) -> Option<&FetchedDocument>;
-
-    /// Returns the whole document, if it was read.
-    fn whole_document(&self) -> Option<&Document> {
-        self.fetched().map(|fetched| &fetched.document)
-    }
-
-    /// Returns true if a change with steps waits for admins or for a block.
-    fn has_open_change(&self) -> bool {
-        self.tenant().pending.iter().any(Pending::is_change)
-    }
-
-    /// Returns the whole document, and reads it if necessary. In that case, nothing may have been signed yet.
-    fn read_whole(&mut self, env: &Env) -> Result<&mut Document, AdminError>;
-
-    /// Returns the pending proposal that `who` can support instead of proposing `body`. `unsent` are the statements
-    /// that were signed here.
-    fn equal_proposal(
-        &mut self,
-        env: &Env,
-        who: &PrincipalId,
-        body: &Body,
-        unsent: &[&CheckedStatement],
-    ) -> Option<EqualProposal>;
-
-    /// Returns a statement of the document, if it was read.
-    fn find(&self, id: &StatementId) -> Option<&CheckedStatement>;
-
-    /// Reads the document again, to see what has changed since.
-    fn reread(&mut self, env: &Env) -> Result<(), AdminError>;
-
-    /// Returns the tenant for sealing a secret to it, unless only one node vouches for this state (I12).
-    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, AdminError>;
-}
 
 /// Time that a command waits for the document's voters to confirm a change.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -412,7 +346,7 @@ impl<G: BaseState> ChangeSet<G> {
     fn takes_away(&self, body: &Body) -> bool {
         match body {
             // A definition is in the state only once it is final.
-            Body::SetFleet(new) => self.held.tenant().fleets.contains_key(&new.name),
+            Body::SetFleet(new) => self.held.tenant().whole().is_none_or(|whole| whole.fleets.contains_key(&new.name)),
             // Only lists of unused keys are raced. If a node refuses one, admins can still destroy each key by its name.
             Body::SetKeyState(change) if change.state == KeyState::Destroyed => false,
             other => denial_journal::is_denial(other),
@@ -432,14 +366,7 @@ impl<G: BaseState> ChangeSet<G> {
     fn serving_nodes(&self) -> BTreeSet<NodeId> {
         match self.held.whole_document() {
             Some(document) => document.state().serving_nodes(),
-            None => self
-                .held
-                .tenant()
-                .nodes
-                .keys()
-                .filter(|node| !self.held.tenant().lost.contains(*node))
-                .copied()
-                .collect(),
+            None => self.held.tenant().possible_servers(),
         }
     }
 
@@ -561,99 +488,6 @@ impl<G: BaseState> ChangeSet<G> {
     }
 }
 
-impl BaseState for FetchedDocument {
-    fn id(&self) -> DocumentId {
-        self.document.id()
-    }
-
-    fn tenant(&self) -> &TenantState {
-        Self::tenant(self)
-    }
-
-    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, AdminError> {
-        self.ensure_confirmed(env).map(|()| Self::tenant(self))
-    }
-
-    /// Folds the document with the new statement, as every node will, to detect a void one.
-    fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError> {
-        let (who, statement) = (signer.principal(), append(&mut self.document, signer, time, body)?);
-        self.document.refold();
-        if status_of(&self.document, &statement.id()) == StatementStatus::Void {
-            return Err(match (self.document.mesh(), self.document.tenant()) {
-                (_, Some(tenant)) => not_entitled(tenant, who, body),
-                (mesh, None) => {
-                    let admins = mesh.map(|mesh| Names::of_admins(&mesh.admins).sorted(mesh.admins.keys()));
-                    let needs = format!("only its operators may do that: {}", list_words(&admins.unwrap_or_default()));
-                    refused(mesh.map(|mesh| &mesh.admins), who, body, name_of(&self.document), needs)
-                }
-            });
-        }
-        Ok(statement)
-    }
-
-    fn status(&self, statement: &CheckedStatement) -> StatementStatus {
-        status_of(&self.document, &statement.id())
-    }
-
-    fn is_agreed(&self, statement: &CheckedStatement) -> bool {
-        let about = match statement.body() {
-            Some(Body::Endorse(target)) => *target,
-            _ => statement.id(),
-        };
-        status_of(&self.document, &about) == StatementStatus::Agreed
-    }
-
-    fn fetched(&self) -> Option<&FetchedDocument> {
-        Some(self)
-    }
-
-    fn read_whole(&mut self, _: &Env) -> Result<&mut Document, AdminError> {
-        Ok(&mut self.document)
-    }
-
-    fn equal_proposal(
-        &mut self,
-        _: &Env,
-        who: &PrincipalId,
-        body: &Body,
-        _: &[&CheckedStatement],
-    ) -> Option<EqualProposal> {
-        equal_proposal::find(&self.document, who, body)
-    }
-
-    fn find(&self, id: &StatementId) -> Option<&CheckedStatement> {
-        self.document.graph().get(id)
-    }
-
-    fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        let tenant = TenantId::from(self.document.id()).to_string();
-        *self = match self.document.mesh() {
-            // The context does not contain the first nodes of a mesh yet.
-            Some(_) => connect::read_mesh(env, &self.doors)?,
-            None => connect::tenant_document(env, Some(&tenant), NodeSelection::First)?.held,
-        };
-        Ok(())
-    }
-}
-
-/// Signs a statement on top of a document, and inserts it without folding.
-fn append(
-    document: &mut Document,
-    signer: &dyn Signer,
-    time: WallTime,
-    body: &Body,
-) -> Result<CheckedStatement, AdminError> {
-    let (id, mut parents) = (document.id(), document.graph().parents_for_saying(&signer.principal(), body));
-    if let Some(count) = count_before(document, body) {
-        let count = CheckedStatement::sign_by(&count, Some(id), parents, time, signer)?;
-        parents = vec![id.into(), count.id()];
-        document.insert(count);
-    }
-    let statement = CheckedStatement::sign_by(body, Some(id), parents, time, signer)?;
-    document.insert(statement.clone());
-    Ok(statement)
-}
-
 /// Adds statements to the journal of denials, or warns that they are missing there.
 fn record(env: &Env, statements: &[&CheckedStatement]) {
     let Ok(context) = env.context_path() else { return };
@@ -670,16 +504,16 @@ fn record(env: &Env, statements: &[&CheckedStatement]) {
 }
 
 /// Returns true if the custodians of a root are about to create it. That needs all of them.
-fn is_in_progress(tenant: &TenantState, root: &Root, absent: &BTreeSet<NodeId>) -> bool {
+fn is_in_progress(tenant: &PartialState, root: &Root, absent: &BTreeSet<NodeId>) -> bool {
     (root.committees.iter().any(|committee| committee.public.is_none())
-        || tenant.masks.is_awaited(&root.id, MaskScope::Leased))
+        || tenant.masks().is_awaited(&root.id, MaskScope::Leased))
         && !absent.iter().any(|node| root.has_custodian(node))
 }
 
 /// Returns the error for a statement in a tenant to which `who` has no right.
-pub fn not_entitled(tenant: &TenantState, who: PrincipalId, body: &Body) -> AdminError {
+pub fn not_entitled(tenant: &PartialState, who: PrincipalId, body: &Body) -> AdminError {
     let needs = Right::to(tenant, body).missing(tenant, &who, body);
-    let error = refused(Some(&tenant.admins), who, body, format!("tenant {}", tenant.name), needs);
+    let error = refused(Some(tenant.admins()), who, body, format!("tenant {}", tenant.name()), needs);
     let is_in_files = change::is_operation(body) && !matches!(body, Body::SetOwner(_));
     match is_in_files && change::may_propose(tenant, &who) {
         true => error.hint("or propose it with a file: keymesh apply"),
@@ -731,8 +565,8 @@ pub fn status_of(document: &Document, id: &StatementId) -> StatementStatus {
     StatementStatus::Waits { have: support.persons.len(), required: support.required }
 }
 
-fn note_tenant(env: &Env, tenant: &TenantState) {
-    env.note_changed(ChangedDocument::Tenant { id: tenant.tenant, name: tenant.name.clone() });
+fn note_tenant(env: &Env, tenant: &PartialState) {
+    env.note_changed(ChangedDocument::Tenant { id: tenant.id(), name: tenant.name().clone() });
 }
 
 /// Returns a document's name for output.

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::api::FinalityConditions;
 use keymesh_wire::ids::{DocumentId, NodeId};
@@ -42,7 +42,7 @@ fn settles_soon(env: &Env, held: &FetchedDocument) -> bool {
 
 impl Awaited {
     /// Queries the nodes.
-    pub fn ask(env: &Env, tenant: &TenantState) -> Self {
+    pub fn ask(env: &Env, tenant: &PartialState) -> Self {
         let Ok(mesh) = env.mesh() else { return Self::Unknown };
         let doors = match env.mesh_document() {
             Ok(held) => connect::all_doors(env, &held.document),
@@ -52,9 +52,9 @@ impl Awaited {
         let root = tenant.live_root();
         let votes = |node: &NodeId| match root {
             Some(root) => root.committees.iter().any(|committee| committee.spec.members.contains(node)),
-            None => tenant.nodes.contains_key(node),
+            None => tenant.nodes().contains_key(node),
         };
-        let document = DocumentId::from(tenant.tenant);
+        let document = DocumentId::from(tenant.id());
         let (mut answers, mut has_older) = (Vec::new(), false);
         let statuses = connect::statuses(env, &doors, mesh).into_iter().filter_map(|(_, answer)| answer.ok());
         for status in statuses.filter(|status| votes(&status.node)) {
@@ -72,47 +72,46 @@ impl Awaited {
 }
 
 /// Queries the nodes and explains when the rights of a tenant become final.
-fn awaited_words(env: &Env, tenant: &TenantState) -> String {
+fn awaited_words(env: &Env, tenant: &PartialState) -> String {
     Awaited::ask(env, tenant).describe(&principal_names(env, tenant), env.now())
 }
 
 /// Returns an error unless the tenant has final rights. Earlier releases cannot read these statements, and without
 /// final rights, a node may still be downgraded to one.
-pub fn ensure_final_rights(env: &Env, tenant: &TenantState) -> Result<(), AdminError> {
-    if tenant.block > 0 {
+pub fn ensure_final_rights(env: &Env, tenant: &PartialState) -> Result<(), AdminError> {
+    if tenant.has_block() {
         return Ok(());
     }
     Err(AdminError::usage(format!(
         "this needs final rights, but the rights of tenant {} are not final yet. {}",
-        tenant.name,
+        tenant.name(),
         awaited_words(env, tenant)
     )))
 }
 
 /// Returns an error unless the rules and statements of this version apply to the tenant, which they do once all of its
 /// nodes run it.
-pub fn ensure_newest_rules(env: &Env, tenant: &TenantState) -> Result<(), AdminError> {
+pub fn ensure_newest_rules(env: &Env, tenant: &PartialState) -> Result<(), AdminError> {
     if tenant.is_at_level_3() {
         return Ok(());
     }
     Err(AdminError::usage(format!(
         "this needs all nodes of tenant {} to run this version. {}",
-        tenant.name,
+        tenant.name(),
         AwaitedUpgrade::ask(env, tenant).describe()
     )))
 }
 
 /// Returns the error for a change that needs rules which the tenant's admins have not adopted yet.
-pub fn needs_upgrade(tenant: &TenantState) -> AdminError {
-    AdminError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name))
-        .hint(format!("first run: keymesh tenant upgrade {}", tenant.name))
+pub fn needs_upgrade(tenant: &PartialState) -> AdminError {
+    AdminError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name()))
+        .hint(format!("first run: keymesh tenant upgrade {}", tenant.name()))
 }
 
 impl AwaitedUpgrade {
     /// Queries the nodes.
-    pub fn ask(env: &Env, tenant: &TenantState) -> Self {
-        let nodes = tenant.nodes.keys().copied().filter(|node| !tenant.lost.contains(node)).collect();
-        Self::new(&nodes, EVERY_DOCUMENT, &node_levels(env), &principal_names(env, tenant))
+    pub fn ask(env: &Env, tenant: &PartialState) -> Self {
+        Self::new(&tenant.possible_servers(), EVERY_DOCUMENT, &node_levels(env), &principal_names(env, tenant))
     }
 }
 

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{Body, CustodyClass, GenerationRef, MaskScope, NewGeneration, Role, Scope};
 use keymesh_wire::ids::{KeyringId, PrincipalId, RootId};
 use keymesh_wire::masks::SetKeys;
@@ -60,18 +60,18 @@ impl Sealer {
     }
 
     /// Returns true if a halt keeps lessees from opening, and so from attesting, a keyring's generations.
-    pub fn is_halted(&self, tenant: &TenantState, keyring: &KeyringId) -> bool {
+    pub fn is_halted(&self, tenant: &PartialState, keyring: &KeyringId) -> bool {
         self.is_mesh_halted || tenant.halt_of(keyring, self.now).is_some()
     }
 
     /// Returns true if the signer may open a generation of a keyring.
-    pub fn may_open(&self, tenant: &TenantState, keyring: &KeyringId) -> bool {
+    pub fn may_open(&self, tenant: &PartialState, keyring: &KeyringId) -> bool {
         tenant.may(&self.who, Role::KeyringMaker, Scope::Keyring(*keyring))
     }
 
     /// Returns a keyring's readiness for this signer, which differs during a halt: see the [module](self).
-    pub fn readiness(&self, tenant: &TenantState, id: &KeyringId, usual: Readiness) -> Readiness {
-        let (Readiness::Awaited(awaited), Some(keyring)) = (&usual, tenant.keyrings.get(id)) else { return usual };
+    pub fn readiness(&self, tenant: &PartialState, id: &KeyringId, usual: Readiness) -> Readiness {
+        let (Readiness::Awaited(awaited), Some(keyring)) = (&usual, tenant.keyrings().get(id)) else { return usual };
         // Nodes accept an unattested generation only if they know no better one.
         if !self.is_halted(tenant, id) || keyring.current(|_| true).is_some() {
             usual
@@ -100,7 +100,7 @@ pub fn await_attested<G: BaseState>(
         let waits = |changes: &ChangeSet<G>| {
             let tenant = changes.held.tenant();
             let known =
-                keyrings.iter().filter(|id| !sealer.is_halted(tenant, id)).filter_map(|id| tenant.keyrings.get(id));
+                keyrings.iter().filter(|id| !sealer.is_halted(tenant, id)).filter_map(|id| tenant.keyrings().get(id));
             let best = known.map(|ring| best_readiness(tenant, ring, &sealer.members));
             best.filter(|readiness| matches!(readiness, Some(Readiness::Awaited(_)))).count()
         };
@@ -145,9 +145,9 @@ pub struct Recipient {
 
 impl Recipient {
     /// Determines the recipient from one state of the tenant. Returns `None` while there is none that `caution` allows.
-    fn of(tenant: &TenantState, keyring: &str, sealer: &Sealer, caution: Caution) -> Option<Self> {
+    fn of(tenant: &PartialState, keyring: &str, sealer: &Sealer, caution: Caution) -> Option<Self> {
         let id = names::keyring(tenant, keyring).ok()?;
-        let known = tenant.keyrings.get(&id)?;
+        let known = tenant.keyrings().get(&id)?;
         let generation = match readiness(known, &sealer.members).map(|usual| sealer.readiness(tenant, &id, usual)) {
             None => None,
             Some(Readiness::Current(generation)) => Some(generation),
@@ -157,14 +157,14 @@ impl Recipient {
         let publics = match generation {
             Some(generation) => vec![known.generation(&generation)?.generation.public.to_vec()],
             None => {
-                let root = tenant.roots.get(&known.root).filter(|root| root.live)?;
+                let root = tenant.roots().get(&known.root).filter(|root| root.live)?;
                 let committees = root.committees.iter().map(|committee| committee.public.clone());
                 let terms = root.hardware.iter().map(|served| Some(served.term.key.clone()));
                 committees.chain(terms).collect::<Option<_>>()?
             }
         };
         let hybrid = generation.and_then(|id| known.generation(&id)?.generation.hybrid_key().cloned());
-        let sets = tenant.masks.keys_for(&known.root, MaskScope::All).filter(|_| generation.is_none()).cloned();
+        let sets = tenant.masks().keys_for(&known.root, MaskScope::All).filter(|_| generation.is_none()).cloned();
         Some(Self { keyring: id, generation, root: known.root, first_root: known.first_root, publics, hybrid, sets })
     }
 }
@@ -179,14 +179,14 @@ pub fn ready(
 ) -> Result<(ChangeSet<PartialTenant>, Recipient), AdminError> {
     let sealer = Sealer::of(env, &changes);
     let keyring = names::keyring(changes.held.tenant(), named)?;
-    let state = |tenant: &TenantState| {
-        let usual = readiness(tenant.keyrings.get(&keyring)?, &sealer.members)?;
+    let state = |tenant: &PartialState| {
+        let usual = readiness(tenant.keyrings().get(&keyring)?, &sealer.members)?;
         Some(sealer.readiness(tenant, &keyring, usual))
     };
     let path = keyring_path(changes.held.tenant(), &keyring);
     // After the admins have turned masks on, the generations from before are usable, but too weak.
     let tenant = changes.held.tenant();
-    let best = tenant.keyrings.get(&keyring).and_then(|known| best_readiness(tenant, known, &sealer.members));
+    let best = tenant.keyrings().get(&keyring).and_then(|known| best_readiness(tenant, known, &sealer.members));
     let is_weak = best == Some(Readiness::None) && caution == Caution::Attested && !sealer.is_halted(tenant, &keyring);
     if (is_weak || state(tenant) == Some(Readiness::None)) && sealer.may_open(tenant, &keyring) {
         env.progress(format!("opening a new generation of {path}"));
@@ -219,14 +219,14 @@ pub fn ready(
     }
     let what = format!("the recipient of new versions in keyring {path}");
     let recipient = changes.held.decide(&what, |tenant| Recipient::of(tenant, named, &sealer, caution))?;
-    let recipient = recipient.ok_or_else(|| AdminError::no_root(&changes.held.tenant().name))?;
+    let recipient = recipient.ok_or_else(|| AdminError::no_root(changes.held.tenant().name()))?;
     warn_if_exposed(env, changes.held.tenant(), &recipient, &path);
     Ok((changes, recipient))
 }
 
 /// Warns if a new version is protected worse against quantum computers than the admins decided.
-fn warn_if_exposed(env: &Env, tenant: &TenantState, recipient: &Recipient, path: &str) {
-    let Some(keyring) = tenant.keyrings.get(&recipient.keyring) else { return };
+fn warn_if_exposed(env: &Env, tenant: &PartialState, recipient: &Recipient, path: &str) {
+    let Some(keyring) = tenant.keyrings().get(&recipient.keyring) else { return };
     let best = tenant.best_protection(keyring);
     let generation = recipient.generation.and_then(|id| keyring.generation(&id));
     if generation.is_some_and(|generation| tenant.protection_of_generation(keyring, generation) < best) {
@@ -238,8 +238,8 @@ fn warn_if_exposed(env: &Env, tenant: &TenantState, recipient: &Recipient, path:
             ),
         );
     } else if best == 0
-        && tenant.masks.covers(keyring.mask_scope())
-        && !tenant.masks.is_awaited(&keyring.root, keyring.mask_scope())
+        && tenant.masks().covers(keyring.mask_scope())
+        && !tenant.masks().is_awaited(&keyring.root, keyring.mask_scope())
     {
         env.warn(
             WarningKind::WeakProtection,
@@ -252,8 +252,8 @@ fn warn_if_exposed(env: &Env, tenant: &TenantState, recipient: &Recipient, path:
 /// have to agree on it.
 pub fn renew(env: &Env, changes: &mut ChangeSet<PartialTenant>, named: &str) -> Result<GenerationRef, AdminError> {
     let keyring = names::keyring(changes.held.tenant(), named)?;
-    let root = changes.held.tenant().keyrings.get(&keyring).map(|known| known.root);
-    let is_it = |tenant: &TenantState| names::keyring(tenant, named).is_ok_and(|found| found == keyring);
+    let root = changes.held.tenant().keyrings().get(&keyring).map(|known| known.root);
+    let is_it = |tenant: &PartialState| names::keyring(tenant, named).is_ok_and(|found| found == keyring);
     if let Some(root) = root {
         changes.held.agree_on_root(root, is_it)?;
     }
@@ -269,7 +269,7 @@ fn send_generation(
     let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
     let mut changes = ChangeSet::on(changes.send(env, NodeSelection::All)?.held, doors, signer);
     let until = env.platform.instant() + ATTESTATION_TIMEOUT;
-    let has_it = |tenant: &TenantState| tenant.keyrings.get(&opened.keyring)?.generation(opened).map(drop);
+    let has_it = |tenant: &PartialState| tenant.keyrings().get(&opened.keyring)?.generation(opened).map(drop);
     while has_it(changes.held.tenant()).is_none() && env.platform.instant() < until {
         env.platform.sleep(POLL_INTERVAL);
         changes.reread(env)?;
@@ -307,7 +307,7 @@ pub fn open<G: BaseState>(
     keyring: KeyringId,
 ) -> Result<GenerationRef, AdminError> {
     let tenant = changes.held.confirmed_tenant(env)?;
-    let known = tenant.keyrings.get(&keyring);
+    let known = tenant.keyrings().get(&keyring);
     let Some(known) = known.filter(|known| matches!(known.class, CustodyClass::Leased { .. })) else {
         return Err(AdminError::usage("a quorum keyring has no generations; each version is a separate capsule"));
     };

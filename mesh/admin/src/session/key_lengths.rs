@@ -29,11 +29,11 @@ pub fn read<G: BaseState>(env: &Env, changes: &ChangeSet<G>, keys: &[KeyId]) -> 
     if tenant.may_read(&signer.principal()) {
         for door in changes.doors() {
             let missing = keys.iter().filter(|id| !lengths.contains_key(id));
-            let missing: Vec<_> = missing.filter_map(|id| Some((*id, tenant.keys.get(id)?))).collect();
+            let missing: Vec<_> = missing.filter_map(|id| Some((*id, tenant.loaded_keys().get(id)?))).collect();
             if missing.is_empty() {
                 break;
             }
-            let Ok(mut session) = connect::open_session(env, door, tenant.mesh, signer, tenant.tenant) else {
+            let Ok(mut session) = connect::open_session(env, door, tenant.mesh(), signer, tenant.id()) else {
                 continue;
             };
             let wanted = || missing.iter().flat_map(|(_, key)| key.ciphertexts()).collect();
@@ -43,12 +43,13 @@ pub fn read<G: BaseState>(env: &Env, changes: &ChangeSet<G>, keys: &[KeyId]) -> 
                 Some(all) => all.get(hash).cloned(),
                 None => session.get_json(&format!("{path}/blobs/{hash}")).ok().map(|blob: Blob| blob.bytes),
             };
-            let found =
-                missing.iter().filter_map(|(id, key)| Some((*id, key_lengths::of_key(tenant, key, &mut read)?)));
+            let found = missing
+                .iter()
+                .filter_map(|(id, key)| Some((*id, key_lengths::of_key(tenant.assume_loaded(), key, &mut read)?)));
             lengths.extend(found);
         }
     } else {
-        let open = |door: &Door| connect::open_session(env, door, tenant.mesh, signer, tenant.tenant).ok();
+        let open = |door: &Door| connect::open_session(env, door, tenant.mesh(), signer, tenant.id()).ok();
         let mut sessions: Vec<Session> = changes.doors().iter().filter_map(open).collect();
         for id in keys {
             let ask = |session: &mut Session| session.get_json(&format!("{path}/keys/{id}/length")).ok();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::attestable;
 use keymesh_client::keyfile::KeyKind;
 use keymesh_mesh::evidence::forms::{instance_of_link, instance_rule};
@@ -218,26 +219,26 @@ fn ambiguous(kind: &'static str, name: &str, ids: impl Iterator<Item = String>) 
     AdminError::ambiguous(kind, name, ids.collect())
 }
 
-fn not_found(kind: &'static str, tenant: &TenantState, name: &str, hint: &str) -> AdminError {
-    let namespaces = || tenant.namespaces.keys().map(|id| namespace_path(tenant, *id));
-    let keyrings = || tenant.keyrings.keys().map(|id| keyring_path(tenant, id));
+fn not_found(kind: &'static str, tenant: &PartialState, name: &str, hint: &str) -> AdminError {
+    let namespaces = || tenant.namespaces().keys().map(|id| namespace_path(tenant, *id));
+    let keyrings = || tenant.keyrings().keys().map(|id| keyring_path(tenant, id));
     let paths: Vec<String> = match kind {
         "namespace" => namespaces().collect(),
         "keyring" => keyrings().collect(),
         "namespace or keyring" => namespaces().chain(keyrings()).collect(),
-        "key" => tenant.keys.keys().map(|id| key_path(tenant, id)).collect(),
+        "key" => tenant.loaded_keys().keys().map(|id| key_path(tenant, id)).collect(),
         _ => Vec::new(),
     };
     let hint = match nearest(trim_copied(name), paths.iter().map(String::as_str)) {
         Some(near) => format!("did you mean `{near}`? {hint}"),
         None => hint.to_owned(),
     };
-    AdminError::not_found(kind, name, format!("tenant {}", tenant.name)).hint(hint)
+    AdminError::not_found(kind, name, format!("tenant {}", tenant.name())).hint(hint)
 }
 
 fn unique<T: ToString>(
     kind: &'static str,
-    tenant: &TenantState,
+    tenant: &PartialState,
     name: &str,
     found: Lookup<T>,
     hint: &str,
@@ -306,33 +307,33 @@ fn or_last_part<T>(
     found.pop().map(|(id, _)| id).ok_or(missing)
 }
 
-fn namespaces_called(tenant: &TenantState, name: &str) -> Vec<(NamespaceId, String)> {
-    let called = tenant.namespaces.iter().filter(|(_, namespace)| namespace.names.contains(name));
+fn namespaces_called(tenant: &PartialState, name: &str) -> Vec<(NamespaceId, String)> {
+    let called = tenant.namespaces().iter().filter(|(_, namespace)| namespace.names.contains(name));
     called.map(|(id, _)| (*id, namespace_path(tenant, *id))).collect()
 }
 
-fn keyrings_called(tenant: &TenantState, name: &str) -> Vec<(KeyringId, String)> {
-    let called = tenant.keyrings.iter().filter(|(_, keyring)| keyring.names.contains(name));
+fn keyrings_called(tenant: &PartialState, name: &str) -> Vec<(KeyringId, String)> {
+    let called = tenant.keyrings().iter().filter(|(_, keyring)| keyring.names.contains(name));
     called.map(|(id, _)| (*id, keyring_path(tenant, id))).collect()
 }
 
 /// Finds a namespace by path (`payments/dev`), name (`dev`) or id.
-pub fn namespace(tenant: &TenantState, text: &str) -> Result<NamespaceId, AdminError> {
+pub fn namespace(tenant: &PartialState, text: &str) -> Result<NamespaceId, AdminError> {
     or_last_part("namespace", text, namespace_at(tenant, text), |name| namespaces_called(tenant, name))
 }
 
 /// Finds a namespace by its whole path or its id, such as the parent in a path.
-pub fn namespace_at(tenant: &TenantState, text: &str) -> Result<NamespaceId, AdminError> {
+pub fn namespace_at(tenant: &PartialState, text: &str) -> Result<NamespaceId, AdminError> {
     let hint = "see `keymesh namespace list`, or create one with `keymesh namespace create`";
     let missing = || not_found("namespace", tenant, text, hint);
-    let known = tenant.namespaces.keys().copied();
+    let known = tenant.namespaces().keys().copied();
     find(("namespace", NamespaceId::PREFIX), text, known, missing, |path| {
         unique("namespace", tenant, path, tenant.find_namespace(path), hint)
     })
 }
 
 /// Finds a keyring by path (`payments/volumes`), name (`volumes`) or id.
-pub fn keyring(tenant: &TenantState, text: &str) -> Result<KeyringId, AdminError> {
+pub fn keyring(tenant: &PartialState, text: &str) -> Result<KeyringId, AdminError> {
     // `payments/web-1` means the namespace `payments`, even if a team elsewhere gave a keyring this name.
     or_last_part("keyring", text, keyring_at(tenant, text), |name| match tenant.find_namespace(name) {
         Lookup::None => keyrings_called(tenant, name),
@@ -340,25 +341,25 @@ pub fn keyring(tenant: &TenantState, text: &str) -> Result<KeyringId, AdminError
     })
 }
 
-fn keyring_at(tenant: &TenantState, text: &str) -> Result<KeyringId, AdminError> {
+fn keyring_at(tenant: &PartialState, text: &str) -> Result<KeyringId, AdminError> {
     let hint = "see `keymesh keyring list`, or create one with `keymesh keyring create`";
     let missing = || not_found("keyring", tenant, text, hint);
-    find(("keyring", KeyringId::PREFIX), text, tenant.keyrings.keys().copied(), missing, |path| {
+    find(("keyring", KeyringId::PREFIX), text, tenant.keyrings().keys().copied(), missing, |path| {
         let (parent, name) = parent_and_name(path).map_err(|_| unknown_name(missing()))?;
         unique("keyring", tenant, path, tenant.find_keyring(namespace_at(tenant, parent)?, name), hint)
     })
 }
 
 /// Finds a key by path (`payments/volumes/web-1`), by its end (`volumes/web-1`, `web-1`) or by id.
-pub fn key(tenant: &TenantState, text: &str) -> Result<KeyId, AdminError> {
+pub fn key(tenant: &PartialState, text: &str) -> Result<KeyId, AdminError> {
     let hint = "see `keymesh key list`, or create one with `keymesh key create`";
     let missing = || not_found("key", tenant, text, hint);
-    let whole = find(("key", KeyId::PREFIX), text, tenant.keys.keys().copied(), missing, |path| {
+    let whole = find(("key", KeyId::PREFIX), text, tenant.loaded_keys().keys().copied(), missing, |path| {
         let (parent, name) = parent_and_name(path).map_err(|_| unknown_name(missing()))?;
         unique("key", tenant, path, tenant.find_key(keyring(tenant, parent)?, name), hint)
     });
     or_last_part("key", text, whole, |name| {
-        let called = tenant.keys.iter().filter(|(_, key)| key.has_name(key.keyring, name));
+        let called = tenant.loaded_keys().iter().filter(|(_, key)| key.has_name(key.keyring, name));
         called.map(|(id, _)| (*id, key_path(tenant, id))).collect()
     })
 }
@@ -369,7 +370,7 @@ fn unknown_name(missing: AdminError) -> AdminError {
 }
 
 /// Finds the scope of a policy or role: `/` for the whole tenant, or else a namespace or keyring.
-pub fn scope(tenant: &TenantState, text: &str) -> Result<Scope, AdminError> {
+pub fn scope(tenant: &PartialState, text: &str) -> Result<Scope, AdminError> {
     or_last_part("scope", text, scope_at(tenant, text), |name| {
         let namespaces = namespaces_called(tenant, name).into_iter().map(|(id, path)| (Scope::Namespace(id), path));
         namespaces
@@ -378,7 +379,7 @@ pub fn scope(tenant: &TenantState, text: &str) -> Result<Scope, AdminError> {
     })
 }
 
-fn scope_at(tenant: &TenantState, text: &str) -> Result<Scope, AdminError> {
+fn scope_at(tenant: &PartialState, text: &str) -> Result<Scope, AdminError> {
     if trim_copied(text) == "/" {
         return Ok(Scope::Tenant);
     }
@@ -423,7 +424,7 @@ pub fn placed_node(tenant: &TenantState, names: &Names, text: &str) -> Result<No
 
 /// Returns the names of all principals in a tenant. Nodes have their names from the mesh; without it, the context, or
 /// else their ids.
-pub fn principal_names(env: &Env, tenant: &TenantState) -> Names {
+pub fn principal_names(env: &Env, tenant: &PartialState) -> Names {
     let mesh = env.mesh_state().map(Names::of_mesh).unwrap_or_default();
     let remembered = env.context.nodes.iter().fold(mesh, |names, node| names.with(node.node, node.name.clone()));
     remembered.with_tenant(tenant)

@@ -3,8 +3,9 @@
 //! A custodian provides their parents. The signer's right is checked against the tenant's overview, so that the user
 //! learns of a missing right at once; every node checks it again when it receives the statement.
 
+use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::graph::Insertion;
-use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, ChangeProposal};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
@@ -27,7 +28,7 @@ impl PartialTenant {
     /// Returns true if a proposal of this kind arrived after the overview was read. The parents are chosen first: a new proposal
     /// that builds on an equal one is no conflict for the nodes, and the signatures of the two do not add up.
     fn may_have_missed(&mut self, body: &Body) -> Result<bool, AdminError> {
-        let has_colleagues = Self::tenant(self).admins.len() > 1;
+        let has_colleagues = Self::tenant(self).admins().len() > 1;
         if let Source::Quorum(quorum) = &mut self.source
             && has_colleagues
             && self.late_kinds.is_none()
@@ -43,14 +44,14 @@ impl PartialTenant {
 
 impl BaseState for PartialTenant {
     fn id(&self) -> DocumentId {
-        Self::tenant(self).tenant.into()
+        Self::tenant(self).id().into()
     }
 
-    fn tenant(&self) -> &TenantState {
+    fn tenant(&self) -> &PartialState {
         Self::tenant(self)
     }
 
-    fn confirmed_tenant(&self, env: &Env) -> Result<&TenantState, AdminError> {
+    fn confirmed_tenant(&self, env: &Env) -> Result<&PartialState, AdminError> {
         match &self.source {
             Source::Whole(held) => held.confirmed_tenant(env),
             Source::Quorum(_) => Ok(Self::tenant(self)),
@@ -99,17 +100,17 @@ impl BaseState for PartialTenant {
             let required = pending.required;
             return if have < required { StatementStatus::Waits { have, required } } else { StatementStatus::Agreed };
         }
-        let admins = tenant.admins.len().max(1);
+        let admins = tenant.admins().len().max(1);
         let acts_by_role = statement.body().is_some_and(Body::can_be_proposed_by_role)
-            && !tenant.admins.contains_key(&statement.author());
+            && !tenant.admins().contains_key(&statement.author());
         // An endorsed proposal that is no longer pending needs no one else.
         let rule = statement.body().map(Body::endorsement_rule).filter(|_| !acts_by_role && endorser.is_none());
         let required = match rule {
             None | Some(EndorsementRule::Single) => 1,
-            Some(EndorsementRule::Endorsed) => usize::from(tenant.endorsements).min(admins),
+            Some(EndorsementRule::Endorsed) => usize::from(tenant.endorsements()).min(admins),
             Some(EndorsementRule::Majority) => majority(admins),
         };
-        let waits_for_block = tenant.block > 0 && statement.body().and_then(|body| tenant.shows(body)) == Some(false);
+        let waits_for_block = tenant.has_block() && statement.body().and_then(|body| tenant.shows(body)) == Some(false);
         match required {
             ..=1 if waits_for_block => StatementStatus::Agreed,
             ..=1 => StatementStatus::Effective,
@@ -143,7 +144,7 @@ impl BaseState for PartialTenant {
 
     fn read_whole(&mut self, env: &Env) -> Result<&mut Document, AdminError> {
         if let Source::Quorum(_) = &self.source {
-            let tenant = Self::tenant(self).tenant.to_string();
+            let tenant = Self::tenant(self).id().to_string();
             self.source =
                 Source::Whole(Box::new(connect::tenant_document(env, Some(&tenant), NodeSelection::First)?.held));
         }
@@ -170,7 +171,7 @@ impl BaseState for PartialTenant {
             if !(may_be_equal || may_endorse && self.may_have_missed(body).unwrap_or(true)) {
                 return None;
             }
-            let tenant = Self::tenant(self).tenant.to_string();
+            let tenant = Self::tenant(self).id().to_string();
             let mut held = connect::tenant_document(env, Some(&tenant), NodeSelection::First).ok()?.held;
             for statement in unsent {
                 if let Insertion::Missing(_) = held.document.insert((*statement).clone()) {

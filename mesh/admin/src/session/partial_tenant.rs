@@ -10,6 +10,7 @@ mod without_quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::{LoadedParts, PartialState};
 use keymesh_client::query::query;
 use keymesh_entries::{self as entries, overview, revocations};
 use keymesh_mesh::state::TenantState;
@@ -55,7 +56,7 @@ pub(super) enum Source {
 pub struct PartialTenant {
     pub(super) source: Source,
     /// The overview and the requested keys; unused with the whole document.
-    state: Option<TenantState>,
+    state: Option<LoadedParts>,
     /// Doors that may hold the document, starting with those that were queried.
     doors: Vec<Door>,
     /// The parents of the next statement, if they are known. After the first one, it builds on the previous one.
@@ -137,7 +138,7 @@ impl PartialTenant {
         let source = Source::Quorum(Box::new(quorum));
         Some(Self {
             source,
-            state: Some(state),
+            state: Some(LoadedParts::new(state)),
             doors,
             parents: None,
             is_reader,
@@ -205,7 +206,7 @@ impl PartialTenant {
     }
 
     /// Returns the tenant's state: its overview, and the requested keys.
-    pub fn tenant(&self) -> &TenantState {
+    pub fn tenant(&self) -> &PartialState {
         match (&self.source, &self.state) {
             (Source::Whole(held), _) => held.tenant(),
             (Source::Quorum(_), Some(state)) => state,
@@ -260,18 +261,23 @@ impl PartialTenant {
     }
 
     fn rebase(&mut self, overview: TenantOverview) {
-        let Some(old) = self.state.take() else { return };
+        let Some(old) = self.parts_mut() else { return };
         let mut state = overview::state(overview, old.keys.iter().map(|(id, key)| (*id, Key::clone(key))));
         for (of, until) in old.expiries.iter().filter(|((_, key), _)| key.is_some()) {
             state.expiries.insert(*of, *until);
         }
-        (state.erasures, state.clients) = (old.erasures, old.clients);
-        self.state = Some(state);
+        (state.erasures, state.clients) = (old.erasures.clone(), old.clients.clone());
+        *old = state;
+    }
+
+    /// Returns the state to which entries are added; `None` with the whole document.
+    fn parts_mut(&mut self) -> Option<&mut TenantState> {
+        self.state.as_mut().map(LoadedParts::parts_mut)
     }
 
     /// Adds a quorum keyring that a statement of this command creates, so that later ones can create keys in it.
     pub(super) fn expect_keyring(&mut self, creator: PrincipalId, new: &NewKeyring) {
-        let Some(state) = self.state.as_mut().filter(|_| new.class == CustodyClass::Quorum) else { return };
+        let Some(state) = self.parts_mut().filter(|_| new.class == CustodyClass::Quorum) else { return };
         let keyring = Keyring {
             namespace: new.namespace,
             names: BTreeSet::from([new.name.clone()]),
@@ -285,7 +291,7 @@ impl PartialTenant {
     }
 
     fn take_keys(&mut self, entries: Vec<KeyEntry>) {
-        if let Some(state) = self.state.as_mut() {
+        if let Some(state) = self.parts_mut() {
             entries.into_iter().for_each(|entry| entries::keys::put(state, entry));
         }
     }
@@ -297,10 +303,10 @@ impl PartialTenant {
     pub fn decide<T: PartialEq>(
         &mut self,
         what: &str,
-        decide: impl Fn(&TenantState) -> Option<T>,
+        decide: impl Fn(&PartialState) -> Option<T>,
     ) -> Result<Option<T>, AdminError> {
         let Source::Quorum(quorum) = &mut self.source else { return Ok(decide(self.tenant())) };
-        let of_overview = |overview: &TenantOverview| decide(&overview::state(overview.clone(), []));
+        let of_overview = |overview: &TenantOverview| decide(&LoadedParts::new(overview::state(overview.clone(), [])));
         let decided = quorum.decide(what, of_overview)?;
         let agreeing = quorum.overviews().filter(|overview| of_overview(overview).as_ref() == Some(&decided));
         // A node that agrees on the decision can still lie about the rest.
@@ -315,12 +321,13 @@ impl PartialTenant {
     ///
     /// # Errors
     /// [`ErrorKind::Disagree`].
-    pub fn agree_on_root(&mut self, root: RootId, is_meant: impl Fn(&TenantState) -> bool) -> Result<(), AdminError> {
-        let publics = |tenant: &TenantState| {
-            let root = tenant.roots.get(&root).filter(|_| is_meant(tenant))?;
+    pub fn agree_on_root(&mut self, root: RootId, is_meant: impl Fn(&PartialState) -> bool) -> Result<(), AdminError> {
+        let publics = |tenant: &PartialState| {
+            let root = tenant.roots().get(&root).filter(|_| is_meant(tenant))?;
             let committees: Vec<_> = root.committees.iter().map(|committee| committee.public.clone()).collect();
             let terms: Vec<_> = root.hardware.iter().map(|served| served.term.key.clone()).collect();
-            let sets = [MaskScope::Leased, MaskScope::All].map(|scope| tenant.masks.keys_for(&root.id, scope).cloned());
+            let sets =
+                [MaskScope::Leased, MaskScope::All].map(|scope| tenant.masks().keys_for(&root.id, scope).cloned());
             Some((committees, terms, sets))
         };
         self.decide(&format!("the public half of root {root}"), publics).map(drop)
@@ -361,7 +368,7 @@ impl PartialTenant {
 
     /// Loads the keys with this name in all keyrings.
     fn load_called(&mut self, name: &str) -> Result<(), AdminError> {
-        let keyrings: Vec<KeyringId> = self.tenant().keyrings.keys().copied().collect();
+        let keyrings: Vec<KeyringId> = self.tenant().keyrings().keys().copied().collect();
         if keyrings.len() > MAX_SINGLE_REQUESTS {
             return self.load_keys(None);
         }
@@ -376,14 +383,14 @@ impl PartialTenant {
     /// Loads what shows whether a key belongs to a client of gateways: its attributes, and the clients.
     pub fn load_owner(&mut self, id: &KeyId) -> Result<(), AdminError> {
         let tenant = self.tenant();
-        let keyring = tenant.keys.get(id).and_then(|key| tenant.keyrings.get(&key.keyring));
+        let keyring = tenant.loaded_keys().get(id).and_then(|key| tenant.keyrings().get(&key.keyring));
         if !tenant.is_at_level_3() || !keyring.is_some_and(|keyring| keyring.class == CustodyClass::Quorum) {
             return Ok(());
         }
-        let known = tenant.keys.get(id).map(|key| Key::clone(key));
+        let known = tenant.loaded_keys().get(id).map(|key| Key::clone(key));
         self.load(&KeyQuery { id: Some(id.to_string()), attributes: Some(true), ..KeyQuery::default() })?;
         // That entry lacks the versions whose ciphertexts are missing.
-        if let (Some(state), Some(known)) = (self.state.as_mut(), known) {
+        if let (Some(state), Some(known)) = (self.parts_mut(), known) {
             let attributes = state.keys.get(id).and_then(|key| key.attributes);
             state.put_key(*id, Some(Key { attributes, ..known }));
         }
@@ -449,7 +456,7 @@ impl PartialTenant {
     pub fn load_clients(&mut self) -> Result<(), AdminError> {
         if let Source::Quorum(quorum) = &mut self.source {
             let clients = quorum.clients()?;
-            if let Some(state) = self.state.as_mut() {
+            if let Some(state) = self.parts_mut() {
                 entries::clients::put(state, clients);
             }
             self.has_clients = true;

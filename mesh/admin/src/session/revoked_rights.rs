@@ -1,6 +1,6 @@
 //! Keeps a repeated job from undoing a revocation: only admins, whose statements are endorsed, undo those of others.
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 
@@ -10,7 +10,13 @@ use crate::error::{AdminError, ErrorKind};
 use crate::warning::WarningKind;
 
 /// Returns an error if this statement gives `what` again that someone else has revoked, or a warning if the signer may do that.
-pub fn check(env: &Env, tenant: &TenantState, signer: &PrincipalId, body: &Body, what: &str) -> Result<(), AdminError> {
+pub fn check(
+    env: &Env,
+    tenant: &PartialState,
+    signer: &PrincipalId,
+    body: &Body,
+    what: &str,
+) -> Result<(), AdminError> {
     let Some(revoked) = tenant.undone_by(body) else { return Ok(()) };
     let by = principal_names(env, tenant).name(&revoked.by);
     if revoked.by != *signer && !tenant.is_admin(signer) {

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::{describe, is_reencoded_renewal, is_renewal};
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, Delegation, EvidenceKind, Role, Scope};
 use keymesh_wire::error::Code;
@@ -38,7 +38,7 @@ pub enum Right {
 
 impl Right {
     /// Returns the right that a statement in this tenant needs.
-    pub fn to(tenant: &TenantState, body: &Body) -> Self {
+    pub fn to(tenant: &PartialState, body: &Body) -> Self {
         match body.rights().signer {
             _ if is_reserved(body) => Self::Admin,
             Signer::TenantAdminOr(rule) => Self::by_role(tenant, rule),
@@ -61,7 +61,7 @@ impl Right {
         }
     }
 
-    fn by_role(tenant: &TenantState, rule: RoleRule<'_>) -> Self {
+    fn by_role(tenant: &PartialState, rule: RoleRule<'_>) -> Self {
         let holder = |role, scope| place(tenant, scope).map_or(Self::Admin, |scope| Self::Roles(vec![role], scope));
         match rule {
             RoleRule::Holder(role, scope) => holder(role, scope),
@@ -83,13 +83,13 @@ impl Right {
                             || tenant.has(Rule::RENEWALS_IGNORE_STRING_TYPES)
                                 && is_reencoded_renewal(new.kind, known, &new.certificate))
                 };
-                Self::TrustCertificate { has_trusted_signer: tenant.evidence_roots.values().any(is_renewed) }
+                Self::TrustCertificate { has_trusted_signer: tenant.evidence_roots().values().any(is_renewed) }
             }
         }
     }
 
     /// Returns true if `who` has the right.
-    pub fn is_held(&self, tenant: &TenantState, who: &PrincipalId) -> bool {
+    pub fn is_held(&self, tenant: &PartialState, who: &PrincipalId) -> bool {
         match self {
             Self::Admin => tenant.is_admin(who),
             Self::Roles(roles, scope) => roles.iter().all(|role| tenant.may(who, *role, *scope)),
@@ -102,12 +102,12 @@ impl Right {
     }
 
     /// Describes what `who` lacks, and who has it.
-    pub fn missing(&self, tenant: &TenantState, who: &PrincipalId, body: &Body) -> String {
+    pub fn missing(&self, tenant: &PartialState, who: &PrincipalId, body: &Body) -> String {
         if self.is_held(tenant, who) {
             return "only an admin or the author of the original statement may do that".to_owned();
         }
-        let names = Names::of_admins(&tenant.admins).with_tenant(tenant);
-        let admins = tenant.admins.iter().filter(|(_, admin)| !admin.suspended).map(|(id, _)| id);
+        let names = Names::of_admins(tenant.admins()).with_tenant(tenant);
+        let admins = tenant.admins().iter().filter(|(_, admin)| !admin.suspended).map(|(id, _)| id);
         let admins = names.sorted(admins);
         let (lacking, scope) = match self {
             Self::Admin => (Vec::new(), Scope::Tenant),
@@ -139,9 +139,9 @@ impl Right {
         if lacking.is_empty() {
             return format!("only an admin may do that; ask {}", list_words(&admins));
         }
-        let others = tenant.grants.iter().map(|grant| grant.principal);
+        let others = tenant.grants().iter().map(|grant| grant.principal);
         let others: BTreeSet<PrincipalId> =
-            others.filter(|other| !tenant.admins.contains_key(other) && self.is_held(tenant, other)).collect();
+            others.filter(|other| !tenant.admins().contains_key(other) && self.is_held(tenant, other)).collect();
         let mut have = names.sorted(&others);
         if !admins.is_empty() && !matches!(self, Self::Approver(_)) {
             have.push(format!("the admins {}", list_words(&admins)));
@@ -165,9 +165,9 @@ fn is_reserved(body: &Body) -> bool {
 
 /// Returns the scope in which a role for something in `scope` counts, or `None` for an unknown keyring. Earlier versions
 /// ignore roles in single keyrings.
-fn place(tenant: &TenantState, scope: Scope) -> Option<Scope> {
+fn place(tenant: &PartialState, scope: Scope) -> Option<Scope> {
     let Scope::Keyring(keyring) = scope else { return Some(scope) };
-    let namespace = tenant.keyrings.get(&keyring)?.namespace;
+    let namespace = tenant.keyrings().get(&keyring)?.namespace;
     Some(if tenant.has(Rule::ROLES_IN_KEYRINGS) { scope } else { Scope::Namespace(namespace) })
 }
 
@@ -194,6 +194,7 @@ pub fn role_words(roles: &[Role]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
     use keymesh_mesh::state::tenant::GrantedRole;
     use keymesh_snapshots::assert_snapshot;
     use keymesh_wire::body::{EvidenceRoot, NewRoles};

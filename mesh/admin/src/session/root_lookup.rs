@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::ids::RootId;
@@ -14,13 +15,13 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 
 /// Finds a live root by its id or a unique prefix of at least four digits.
-pub fn by_id<'t>(tenant: &'t TenantState, text: &str, names: &Names) -> Result<&'t Root, AdminError> {
+pub fn by_id<'t>(tenant: &'t PartialState, text: &str, names: &Names) -> Result<&'t Root, AdminError> {
     let digits = text.strip_prefix("root_").unwrap_or(text);
     let fits = |root: &&Root| digits.len() >= 4 && root.id.to_string().starts_with(&format!("root_{digits}"));
     let found: Vec<&Root> = tenant.live_roots().filter(fits).collect();
     match found.as_slice() {
         [one] => Ok(one),
-        [] => Err(AdminError::usage(format!("tenant {} has no live root {text}", tenant.name))
+        [] => Err(AdminError::usage(format!("tenant {} has no live root {text}", tenant.name()))
             .hint(listed(tenant, names).to_string())),
         several => {
             let ids = several.iter().map(|root| root.id.to_string()).collect();
@@ -45,12 +46,12 @@ pub fn only<'t>(tenant: &'t TenantState, names: &Names) -> Result<&'t Root, Admi
 
 /// Returns the root for a new keyring: the only live one, or the one that all existing keyrings use. Replaced roots get no
 /// new keyrings.
-pub fn for_new_keyring<'t>(tenant: &'t TenantState, names: &Names) -> Result<&'t Root, AdminError> {
+pub fn for_new_keyring<'t>(tenant: &'t PartialState, names: &Names) -> Result<&'t Root, AdminError> {
     let live: Vec<&Root> = tenant.live_roots().filter(|root| root.replaced_by.is_none()).collect();
     if live.is_empty() {
-        return Err(AdminError::no_root(&tenant.name));
+        return Err(AdminError::no_root(tenant.name()));
     }
-    let used: BTreeSet<RootId> = tenant.keyrings.values().map(|keyring| keyring.root).collect();
+    let used: BTreeSet<RootId> = tenant.keyrings().values().map(|keyring| keyring.root).collect();
     let only = match (live.as_slice(), used.len()) {
         ([only], _) => Some(*only),
         (_, 1) => live.iter().copied().find(|root| used.contains(&root.id)),
@@ -63,9 +64,9 @@ pub fn for_new_keyring<'t>(tenant: &'t TenantState, names: &Names) -> Result<&'t
 }
 
 /// Lists the live roots with their custodians and the number of their keyrings.
-fn listed(tenant: &TenantState, names: &Names) -> String {
+fn listed(tenant: &PartialState, names: &Names) -> String {
     let line = |root: &Root| {
-        let keyrings = tenant.keyrings.values().filter(|keyring| keyring.root == root.id).count();
+        let keyrings = tenant.keyrings().values().filter(|keyring| keyring.root == root.id).count();
         let opens = layout::phrase(&trust_report::layout_of(root, tenant, names));
         format!("\n  {}: {opens} open it; keyrings: {keyrings}", root.id)
     };

@@ -4,10 +4,10 @@
 //! the ids for which it was generated, and only its ciphertext is returned. The root keys come from the tenant's own
 //! folded document.
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_custody::hardware::TermKey;
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_mesh::masks::{Recipient, Sealed, SealingError};
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{CustodyClass, Generation, GenerationRef, MaskScope};
 use keymesh_wire::ids::{KeyId, KeyringId, RootId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
@@ -51,11 +51,11 @@ pub enum Material {
 
 /// Returns the public keys of a root's committees and of its hardware terms.
 pub(crate) fn publics(
-    tenant: &TenantState,
+    tenant: &PartialState,
     root: &RootId,
 ) -> Result<(Vec<RootPublic<Ristretto>>, Vec<TermKey>), AdminError> {
-    let none = || AdminError::no_root(&tenant.name);
-    let root = tenant.roots.get(root).filter(|root| root.live).ok_or_else(none)?;
+    let none = || AdminError::no_root(tenant.name());
+    let root = tenant.roots().get(root).filter(|root| root.live).ok_or_else(none)?;
     let public = |bytes: &Option<Vec<u8>>| {
         let parsed = bytes.as_deref().and_then(|bytes| RootPublic::<Ristretto>::from_bytes(bytes).ok());
         parsed.ok_or_else(none)
@@ -68,27 +68,27 @@ pub(crate) fn publics(
 
 /// Calls `seal` with the keys of a root. They include those of its sets if capsules in this scope get masks.
 fn to_root<T>(
-    tenant: &TenantState,
+    tenant: &PartialState,
     root: RootId,
     scope: MaskScope,
     seal: impl FnOnce(Recipient<'_>) -> Result<T, SealingError>,
 ) -> Result<T, AdminError> {
     let (committees, terms) = publics(tenant, &root)?;
-    if tenant.masks.is_awaited(&root, scope) {
+    if tenant.masks().is_awaited(&root, scope) {
         let what = format!("root {root} accepts no keys until they are protected against quantum computers");
         return Err(AdminError::new(ErrorKind::Seal, what).hint("see what it waits for: keymesh tenant post-quantum"));
     }
-    Ok(seal(Recipient { committees: &committees, terms: &terms, sets: tenant.masks.keys_for(&root, scope) })?)
+    Ok(seal(Recipient { committees: &committees, terms: &terms, sets: tenant.masks().keys_for(&root, scope) })?)
 }
 
-pub(crate) fn label(tenant: &TenantState, root: RootId, keyring: KeyringId, purpose: CapsulePurpose) -> Vec<u8> {
-    CapsuleLabel { suite: Suite::V1, mesh: tenant.mesh, tenant: tenant.tenant, root, keyring, purpose }.bytes()
+pub(crate) fn label(tenant: &PartialState, root: RootId, keyring: KeyringId, purpose: CapsulePurpose) -> Vec<u8> {
+    CapsuleLabel { suite: Suite::V1, mesh: tenant.mesh(), tenant: tenant.id(), root, keyring, purpose }.bytes()
 }
 
 /// Generates a new generation. Also returns the capsule with its secret key.
 pub fn generation(
     env: &Env,
-    tenant: &TenantState,
+    tenant: &PartialState,
     root: RootId,
     keyring: KeyringId,
     number: u32,
@@ -101,7 +101,7 @@ pub fn generation(
 /// Seals a new version of a key: to `generation` in a leased keyring, to the root in a quorum keyring.
 pub fn version(
     env: &Env,
-    tenant: &TenantState,
+    tenant: &PartialState,
     place: (KeyringId, Option<GenerationRef>),
     (key, version): (KeyId, VersionId),
     material: &Material,
@@ -116,14 +116,15 @@ pub fn version(
 
 fn seal_version(
     env: &Env,
-    tenant: &TenantState,
+    tenant: &PartialState,
     (keyring, generation): (KeyringId, Option<GenerationRef>),
     key: KeyId,
     version: VersionId,
     secret: &[u8],
 ) -> Result<Sealed, AdminError> {
-    let known = tenant.keyrings.get(&keyring).ok_or_else(|| {
-        AdminError::not_found("keyring", keyring, format!("tenant {}", tenant.name)).hint("see `keymesh keyring list`")
+    let known = tenant.keyrings().get(&keyring).ok_or_else(|| {
+        AdminError::not_found("keyring", keyring, format!("tenant {}", tenant.name()))
+            .hint("see `keymesh keyring list`")
     })?;
     let rng = &mut env.platform.rng();
     match &known.class {
@@ -132,8 +133,8 @@ fn seal_version(
             let chosen = chosen.ok_or_else(|| no_generation(&keyring_path(tenant, &keyring)))?;
             let label = VersionLabel {
                 suite: Suite::V1,
-                mesh: tenant.mesh,
-                tenant: tenant.tenant,
+                mesh: tenant.mesh(),
+                tenant: tenant.id(),
                 keyring,
                 generation: chosen.id.number,
                 key,

@@ -71,7 +71,7 @@ pub fn instance(part: &mut PartialTenant, text: &str) -> Result<Named<String>, A
     }
     let meant = similar.map(|id| format!("did you mean {id}? ")).unwrap_or_default();
     if !part.shows_everything() {
-        return Err(AdminError::not_found("machine", text, format!("tenant {}", part.tenant().name))
+        return Err(AdminError::not_found("machine", text, format!("tenant {}", part.tenant().name()))
             .hint(format!("{meant}see `keymesh instance list`, or give its full id")));
     }
     if is_machine(&lower) {
@@ -80,7 +80,7 @@ pub fn instance(part: &mut PartialTenant, text: &str) -> Result<Named<String>, A
         return Err(AdminError::not_found(
             "instance",
             text,
-            format!("the enrolled instances of tenant {}", part.tenant().name),
+            format!("the enrolled instances of tenant {}", part.tenant().name()),
         )
         .hint(format!(
             "{meant}see `keymesh instance list`; before an instance enrols, give its full id: {place}:{lower}"
@@ -203,9 +203,9 @@ pub fn agent(part: &mut PartialTenant, names: &Names, text: &str) -> Result<Name
     let seen = claimed_by(part, id.to_string())?;
     let tenant = part.tenant();
     // A gateway has a role, too, and the signer's roles may hide its machine.
-    let has_role = part.shows_everything() && tenant.grants.iter().any(|grant| grant.principal == id);
-    let person = tenant.admins.contains_key(&id) || has_role;
-    if seen.is_empty() && (person || tenant.nodes.contains_key(&id)) {
+    let has_role = part.shows_everything() && tenant.grants().iter().any(|grant| grant.principal == id);
+    let person = tenant.admins().contains_key(&id) || has_role;
+    if seen.is_empty() && (person || tenant.nodes().contains_key(&id)) {
         let instead = match person {
             true => "see `keymesh admin remove`, `keymesh role revoke` and `keymesh launcher revoke`",
             false => "see `keymesh node remove`",

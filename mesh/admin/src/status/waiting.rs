@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use serde::Serialize;
 
 use super::CheckedTenant;
@@ -34,19 +34,19 @@ struct InPlace {
 impl Waiting {
     /// Counts in the documents that were read, and in the user's tenant if the user sees only a part of it.
     pub(super) fn read(env: &Env, mesh: Option<&FetchedDocument>, tenants: &[CheckedTenant]) -> Self {
-        let in_tenant = |tenant: &TenantState, machines, proposals, agreed| InPlace {
-            tenant: Some(tenant.name.clone()),
+        let in_tenant = |tenant: &PartialState, machines, proposals, agreed| InPlace {
+            tenant: Some(tenant.name().clone()),
             machines,
             proposals,
             agreed,
-            needs_flag: env.context.tenant != Some(tenant.tenant),
+            needs_flag: env.context.tenant != Some(tenant.id()),
         };
         let pending = || mesh.iter().flat_map(|held| &held.mesh().pending);
         let proposals = pending().filter(|one| one.persons.len() < one.required).count();
         let agreed = pending().count() - proposals;
         let mut all = vec![InPlace { tenant: None, machines: 0, proposals, agreed, needs_flag: false }];
         all.extend(tenants.iter().map(|CheckedTenant { state, summary, .. }| {
-            in_tenant(state, summary.machines, summary.proposals, summary.agreed)
+            in_tenant(&**state, summary.machines, summary.proposals, summary.agreed)
         }));
         if tenants.is_empty() && env.context.tenant.is_some() && env.key_file().is_ok() {
             all.extend(partial_tenant::with(env, NodeSelection::First, |part| {

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::pins::{PinnedRoot, Pins};
-use keymesh_custody::Ristretto;
-use keymesh_custody::RootPublic;
 use keymesh_custody::hardware::{StoredCapsule, TermKey};
-use keymesh_mesh::state::TenantState;
+use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_wire::body::{CustodyClass, EnvelopeRef, KeyState};
 use keymesh_wire::ids::{BlobHash, KeyringId, RootId};
 use keymesh_wire::label::CapsulePurpose;
@@ -32,7 +31,7 @@ use crate::text::view::View;
 pub fn check(env: &Env, name: Option<&str>, pins: &[PathBuf]) -> Result<SealingReport, AdminError> {
     let read = connect::tenant_document(env, name, NodeSelection::All)?;
     let tenant = read.held.confirmed_tenant(env)?;
-    let mut report = SealingReport { tenant: tenant.name.clone(), pins: pins.len(), ..SealingReport::default() };
+    let mut report = SealingReport { tenant: tenant.name().clone(), pins: pins.len(), ..SealingReport::default() };
     for path in pins {
         if !has_true_roots(tenant, path)? {
             report.false_pins.push(path_text(path));
@@ -40,7 +39,7 @@ pub fn check(env: &Env, name: Option<&str>, pins: &[PathBuf]) -> Result<SealingR
     }
     let (roots, mut capsules) = (roots(tenant), capsules(tenant));
     let (source, mut missing) = (Source::all_nodes(env)?, capsules.keys().copied().collect::<BTreeSet<_>>());
-    for mut reader in read.doors.iter().filter_map(|door| source.open(tenant.tenant.into(), door).ok()) {
+    for mut reader in read.doors.iter().filter_map(|door| source.open(tenant.id().into(), door).ok()) {
         // The report names what no node returned.
         let _ = reader.find_ciphertexts(&mut missing, |bytes| {
             for capsule in capsules.remove(&BlobHash::of(&bytes)).into_iter().flatten() {
@@ -57,16 +56,16 @@ pub fn check(env: &Env, name: Option<&str>, pins: &[PathBuf]) -> Result<SealingR
 }
 
 /// Returns true if all roots in a file are roots of the tenant, with all their committees.
-fn has_true_roots(tenant: &TenantState, path: &Path) -> Result<bool, AdminError> {
+fn has_true_roots(tenant: &PartialState, path: &Path) -> Result<bool, AdminError> {
     let pins = Pins::read(path).map_err(AdminError::usage)?;
     let pins = pins.ok_or_else(|| AdminError::usage(format!("{} does not exist", path_text(path))))?;
-    if pins.tenant != tenant.tenant {
+    if pins.tenant != tenant.id() {
         let what = format!("{} belongs to another tenant, {}", path_text(path), pins.tenant);
         return Err(AdminError::usage(what).hint("name that tenant"));
     }
     let is_true = |pinned: &PinnedRoot| {
         tenant
-            .roots
+            .roots()
             .values()
             .any(|root| hash_of(root).is_some_and(|hash| hash.eq_ignore_ascii_case(&pinned.public_hash)))
     };
@@ -76,8 +75,8 @@ fn has_true_roots(tenant: &TenantState, path: &Path) -> Result<bool, AdminError>
 /// The public keys of a root's committees and hardware terms.
 type RootKeys = (Vec<RootPublic<Ristretto>>, Vec<TermKey>);
 
-fn roots(tenant: &TenantState) -> BTreeMap<RootId, RootKeys> {
-    tenant.roots.keys().filter_map(|root| Some((*root, sealing::publics(tenant, root).ok()?))).collect()
+fn roots(tenant: &PartialState) -> BTreeMap<RootId, RootKeys> {
+    tenant.roots().keys().filter_map(|root| Some((*root, sealing::publics(tenant, root).ok()?))).collect()
 }
 
 /// A capsule as the tenant's statements describe it.
@@ -91,7 +90,7 @@ struct Capsule {
 }
 
 impl Capsule {
-    fn is_sealed_to(&self, tenant: &TenantState, (committees, terms): &RootKeys, bytes: &[u8]) -> bool {
+    fn is_sealed_to(&self, tenant: &PartialState, (committees, terms): &RootKeys, bytes: &[u8]) -> bool {
         let label = |purpose: &CapsulePurpose| sealing::label(tenant, self.root, self.keyring, purpose.clone());
         let labels: Vec<Vec<u8>> = self.purposes.iter().map(label).collect();
         let envelope = self.envelope.as_ref().map(|envelope| envelope.hash.as_bytes());
@@ -101,14 +100,14 @@ impl Capsule {
 }
 
 /// Returns the capsules under live roots, by their hashes. Destroyed keys have none.
-fn capsules(tenant: &TenantState) -> BTreeMap<BlobHash, Vec<Capsule>> {
+fn capsules(tenant: &PartialState) -> BTreeMap<BlobHash, Vec<Capsule>> {
     let mut all: BTreeMap<BlobHash, Vec<Capsule>> = BTreeMap::new();
     let mut add = |hash, capsule: Capsule| {
-        if tenant.roots.get(&capsule.root).is_some_and(|root| root.live) {
+        if tenant.roots().get(&capsule.root).is_some_and(|root| root.live) {
             all.entry(hash).or_default().push(capsule);
         }
     };
-    for (id, keyring) in &tenant.keyrings {
+    for (id, keyring) in tenant.keyrings() {
         for state in &keyring.generations {
             let (generation, root) = (&state.generation, state.root.unwrap_or(keyring.root));
             let name = format!("generation {} of {}", generation.number, keyring_path(tenant, id));
@@ -116,8 +115,8 @@ fn capsules(tenant: &TenantState) -> BTreeMap<BlobHash, Vec<Capsule>> {
             add(generation.capsule, Capsule { name, keyring: *id, root, purposes, envelope: generation.envelope() });
         }
     }
-    for (id, key) in tenant.keys.iter().filter(|(_, key)| key.state != KeyState::Destroyed) {
-        let keyring = tenant.keyrings.get(&key.keyring).filter(|keyring| keyring.class == CustodyClass::Quorum);
+    for (id, key) in tenant.loaded_keys().iter().filter(|(_, key)| key.state != KeyState::Destroyed) {
+        let keyring = tenant.keyrings().get(&key.keyring).filter(|keyring| keyring.class == CustodyClass::Quorum);
         for wrapped in key.versions.iter().map(|version| &version.wrapped) {
             let Some(root) = keyring.and_then(|keyring| keyring.root_of(&wrapped.sealed_to(key.keyring))) else {
                 continue;

@@ -62,7 +62,7 @@ impl Comparison {
     /// change is already proposed, the signer only wants to agree to it.
     pub(super) fn revokes_at_once(&self, signer: &PrincipalId) -> bool {
         let (Some(document), Some(draft)) = (self.present.part.whole_document(), &self.draft) else { return false };
-        let tenant = self.present.tenant();
+        let Some(tenant) = document.tenant() else { return false };
         let is_equal = |one: &Pending| draft.change.is_proposed_by(document, &one.statement);
         self.steps.iter().all(|step| step.operation().is_none() || step.direction == Direction::Remove)
             && draft.change.steps.iter().any(Body::restricts)

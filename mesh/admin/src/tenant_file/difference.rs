@@ -291,12 +291,12 @@ impl<'a> Comparison<'a> {
         let (wanted, present) = self.setups();
         for (name, new) in &wanted.fleets {
             let (subject, known, fleet) = (format!("fleet {name}"), present.fleets.get(name), &new[0]);
-            let action = match self.present.tenant().denial_of_fleet(name) {
-                Some(_) => Action::Blocked(format!(
+            let action = match self.present.shows_revocation_of(name) {
+                true => Action::Blocked(format!(
                     "it is revoked; remove it from the file, or run: keymesh lift fleet:{name}"
                 )),
-                None if known == Some(new) => continue,
-                None => Action::Run(Operation::SetFleet { name: name.clone(), fleet: fleet.clone() }),
+                false if known == Some(new) => continue,
+                false => Action::Run(Operation::SetFleet { name: name.clone(), fleet: fleet.clone() }),
             };
             if self.sees(&subject, self.present.is_whole()) {
                 let mut after = fleet_words(fleet);
@@ -348,7 +348,7 @@ impl<'a> Comparison<'a> {
 
     /// Adds the rights in the file's scope that only the tenant has.
     fn extras(&mut self) {
-        let ((wanted, present), tenant) = (self.setups(), self.present.tenant());
+        let (wanted, present) = self.setups();
         let (scope, shown) = (&self.wanted.scope, self.present);
         let is_managed = |path: &str| contains(scope, path) && shown.shows(path);
         for path in present.clients.keys().filter(|path| !wanted.clients.contains_key(*path) && is_managed(path)) {
@@ -356,7 +356,7 @@ impl<'a> Comparison<'a> {
         }
         let is_extra = |(name, known): &(&String, &Vec<Fleet>)| {
             !wanted.fleets.contains_key(*name)
-                && tenant.denial_of_fleet(name).is_none()
+                && !shown.shows_revocation_of(name)
                 && known.iter().all(|fleet| contains(scope, &fleet.keyring))
         };
         for (name, _) in present.fleets.iter().filter(is_extra) {
@@ -415,7 +415,7 @@ impl<'a> Comparison<'a> {
         }
         for (hash, (kind, root)) in present.evidence.iter().filter(|(hash, _)| !named.contains(hash)) {
             let trusted = describe(*kind, root).ok();
-            if is_renewed(tenant.unendorsed_roots.contains(hash), trusted.as_ref()) {
+            if is_renewed(tenant.unendorsed_roots().contains(hash), trusted.as_ref()) {
                 continue;
             }
             let has_others = self.wanted.sources.iter().any(|(_, of, _)| of == kind)

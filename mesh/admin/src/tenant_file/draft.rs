@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::is_needed;
-use keymesh_mesh::state::{Document, DocumentState, TenantState};
+use keymesh_mesh::state::{Document, DocumentState};
 use keymesh_wire::body::{
     Body, ClientRevocation, EvidenceRoot, NewPolicy, NewRoles, Quota, Revocation, RoleRevocation, Scope, Subject,
 };
@@ -18,6 +19,7 @@ use crate::client::gateways;
 use crate::error::{AdminError, ErrorKind};
 use crate::session::change_set::BaseState as _;
 use crate::session::names::parent_and_name;
+use crate::session::partial_tenant::excerpts;
 use crate::{fleet, role};
 
 /// The change for some differences, as far as it can be built.
@@ -132,7 +134,7 @@ impl Builder<'_> {
                 vec![role::assignment(self.tenant(), self.signer, new)?]
             }
             Operation::Trust { kind, roots, .. } => {
-                let of_kind = self.tenant().evidence_roots.values().filter(|(of, _)| of == kind);
+                let of_kind = self.tenant().evidence_roots().values().filter(|(of, _)| of == kind);
                 let mut known: Vec<Vec<u8>> = of_kind.map(|(_, root)| root.clone()).collect();
                 let before = known.len();
                 // An entry can need an earlier one, which verifies it.
@@ -150,7 +152,8 @@ impl Builder<'_> {
             Operation::TrustIssuer(issuer) => vec![Body::TrustEvidence(issuer.to_trusted())],
             Operation::SetFleet { name, fleet } => {
                 let keyring = self.scope(&fleet.scope).and_then(|_| self.keyring(&fleet.keyring))?;
-                vec![Body::SetFleet(fleet::declared(self.tenant(), name, &options_of(fleet.clone())?, keyring)?)]
+                let tenant = excerpts::whole(self.tenant())?;
+                vec![Body::SetFleet(fleet::declared(tenant, name, &options_of(fleet.clone())?, keyring)?)]
             }
             Operation::SetClient { path, client } => {
                 let (place, name) = parent_and_name(path)?;
@@ -185,7 +188,7 @@ impl Builder<'_> {
         Ok(bodies)
     }
 
-    fn tenant(&self) -> &TenantState {
+    fn tenant(&self) -> &PartialState {
         self.present.tenant()
     }
 

@@ -48,12 +48,12 @@ pub(super) fn of(present: &mut Present) -> Result<Exported, AdminError> {
     let agents: Vec<_> = present.setup.clients.values().flat_map(|client| client.gateways.iter().copied()).collect();
     let machines = gateways::instances(&mut present.part, agents)?;
     let mut fleets = present.setup.fleets.clone();
-    fleets.retain(|name, _| present.tenant().denial_of_fleet(name).is_none());
+    fleets.retain(|name, _| !present.shows_revocation_of(name));
     let setup = &present.setup;
     let (evidence, issuers) = trust(present)?;
     let file = format::File {
         version: anywhere(VERSION),
-        tenant: anywhere(present.tenant().name.clone()),
+        tenant: anywhere(present.tenant().name().clone()),
         scope: None,
         namespaces: setup.namespaces.iter().cloned().map(anywhere).collect(),
         keyrings: entries(&setup.keyrings, |_, lease| {
@@ -106,7 +106,7 @@ fn roles(setup: &setup::Setup) -> Vec<Spanned<format::Roles>> {
 
 /// Describes the trusted evidence and issuers. Those that came from files get only their fingerprints.
 fn trust(present: &Present) -> Result<(format::Evidence, Entries<format::Issuer>), AdminError> {
-    let (setup, unendorsed) = (&present.setup, &present.tenant().unendorsed_roots);
+    let (setup, unendorsed) = (&present.setup, present.tenant().unendorsed_roots());
     let lasting = setup
         .evidence
         .iter()

@@ -81,7 +81,7 @@ impl TenantFile {
     /// Returns what the file wants. It may refer to namespaces, keyrings and machines that only the tenant has.
     pub(super) fn for_tenant(&self, env: &Env, present: &mut Present) -> Result<Wanted, AdminError> {
         let (file, mut wanted) = (&self.content, Wanted::default());
-        self.value(&file.tenant, "tenant", |named| match &present.tenant().name {
+        self.value(&file.tenant, "tenant", |named| match present.tenant().name() {
             name if name == named => Ok(()),
             name => Err(format!("the selected tenant is {name}; select the file's tenant with --tenant")),
         })?;

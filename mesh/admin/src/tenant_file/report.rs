@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use keymesh_advisor::effects::Effects;
-use keymesh_mesh::state::TenantState;
+use keymesh_advisor::partial_state::PartialState;
 use serde::Serialize;
 
 use super::difference::{Action, Direction, Step};
@@ -81,10 +81,10 @@ pub(super) struct Approvers {
 }
 
 impl Approvers {
-    pub(super) fn of(tenant: &TenantState) -> Self {
-        let active = tenant.admins.keys().filter(|admin| tenant.is_admin(admin));
-        let required = usize::from(tenant.endorsements).min(tenant.admins.len()).max(1);
-        Self { required, admins: Names::of_admins(&tenant.admins).sorted(active) }
+    pub(super) fn of(tenant: &PartialState) -> Self {
+        let active = tenant.admins().keys().filter(|admin| tenant.is_admin(admin));
+        let required = usize::from(tenant.endorsements()).min(tenant.admins().len()).max(1);
+        Self { required, admins: Names::of_admins(tenant.admins()).sorted(active) }
     }
 }
 

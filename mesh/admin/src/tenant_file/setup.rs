@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::is_renewal;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, CustodyClass, EvidenceKind, EvidenceRoot, FleetCloud, Issuer, NewFleet, Role, Scope};
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::statement::CheckedStatement;
@@ -95,14 +95,19 @@ impl Present {
             .whole_document()
             .is_none()
             .then(|| tenant.shown_scopes(me).iter().map(|scope| scope_path(tenant, scope)).collect());
-        let (spaces, rings) = (tenant.namespaces.keys().copied(), tenant.keyrings.keys().copied());
+        let (spaces, rings) = (tenant.namespaces().keys().copied(), tenant.keyrings().keys().copied());
         let scopes = spaces.map(Scope::Namespace).chain(rings.map(Scope::Keyring)).chain([Scope::Tenant]);
         let scopes = scopes.map(|scope| (scope_path(tenant, &scope), scope)).collect();
         Ok(Self { setup: Setup::of(tenant)?, shown, scopes, part })
     }
 
-    pub(super) fn tenant(&self) -> &TenantState {
+    pub(super) fn tenant(&self) -> &PartialState {
         self.part.tenant()
+    }
+
+    /// Returns true if the signer's roles show that a fleet is revoked.
+    pub(super) fn shows_revocation_of(&self, fleet: &str) -> bool {
+        self.tenant().whole().is_some_and(|whole| whole.denial_of_fleet(fleet).is_some())
     }
 
     pub(super) fn is_whole(&self) -> bool {
@@ -143,7 +148,7 @@ impl Present {
             Some(issuer) => Issuer::from_trusted(old.kind, &old.certificate).is_some_and(|old| old.name == issuer.name),
             None => old.kind == *kind && is_renewal(*kind, &old.certificate, new),
         };
-        let trusted = self.tenant().evidence_roots.iter();
+        let trusted = self.tenant().evidence_roots().iter();
         trusted
             .filter(|(other, new)| *other == hash || old.is_some_and(|old| renews(old, new)))
             .map(|(hash, _)| *hash)
@@ -161,28 +166,28 @@ impl Setup {
     ///
     /// # Errors
     /// [`ErrorKind::Ambiguous`] if paths do not identify its namespaces and keyrings.
-    fn of(tenant: &TenantState) -> Result<Self, AdminError> {
+    fn of(tenant: &PartialState) -> Result<Self, AdminError> {
         ensure_unique_paths(tenant)?;
         let path = |scope: &Scope| scope_path(tenant, scope);
         let mut setup = Self {
-            namespaces: tenant.namespaces.keys().map(|id| namespace_path(tenant, *id)).collect(),
-            quotas: tenant.quotas.iter().map(|(scope, keys)| (path(scope), *keys)).collect(),
+            namespaces: tenant.namespaces().keys().map(|id| namespace_path(tenant, *id)).collect(),
+            quotas: tenant.quotas().iter().map(|(scope, keys)| (path(scope), *keys)).collect(),
             ..Self::default()
         };
-        for (id, keyring) in &tenant.keyrings {
+        for (id, keyring) in tenant.keyrings() {
             let lease = match keyring.class {
                 CustodyClass::Leased { lease, .. } => Some(lease),
                 CustodyClass::Quorum => None,
             };
             setup.keyrings.insert(keyring_path(tenant, id), lease);
         }
-        for (scope, heads) in &tenant.policies {
+        for (scope, heads) in tenant.policies() {
             let texts: BTreeSet<String> = heads.iter().map(|head| comparable(&head.text)).collect();
             if texts.iter().any(|text| !text.is_empty()) {
                 setup.policies.insert(path(scope), texts.into_iter().collect());
             }
         }
-        for grant in tenant.grants.iter().filter(|grant| !gateways::is_assigned(grant)) {
+        for grant in tenant.grants().iter().filter(|grant| !gateways::is_assigned(grant)) {
             let key = RoleKey { scope: path(&grant.scope), holder: grant.principal, role: grant.role };
             let new = Holding { name: grant.name.clone(), until: grant.until.map(in_seconds) };
             // Of several assignments, the longest counts.
@@ -190,17 +195,17 @@ impl Setup {
                 setup.roles.insert(key, new);
             }
         }
-        for (hash, (kind, root)) in &tenant.evidence_roots {
+        for (hash, (kind, root)) in tenant.evidence_roots() {
             match Issuer::from_trusted(*kind, root) {
                 Some(issuer) => setup.issuers.entry(issuer.name.clone()).or_default().push(issuer),
                 None => _ = setup.evidence.insert(*hash, (*kind, root.clone())),
             }
         }
-        for (name, fleet) in &tenant.fleets {
+        for (name, fleet) in tenant.whole().into_iter().flat_map(|whole| &whole.fleets) {
             let definitions = fleet.conflicts.iter().chain([&fleet.definition]);
             setup.fleets.insert(name.clone(), definitions.map(|new| Fleet::of(tenant, new)).collect());
         }
-        for new in tenant.clients.values().flat_map(BTreeMap::values).map(|client| &client.new) {
+        for new in tenant.loaded_clients().values().flat_map(BTreeMap::values).map(|client| &client.new) {
             let client = Client {
                 protocol: new.protocol,
                 gateways: new.gateways.iter().copied().collect(),
@@ -218,9 +223,10 @@ impl Setup {
     }
 }
 
-fn ensure_unique_paths(tenant: &TenantState) -> Result<(), AdminError> {
-    let spaces = tenant.namespaces.iter().map(|(id, space)| (Scope::Namespace(*id), id.to_string(), space.names.len()));
-    let rings = tenant.keyrings.iter().map(|(id, ring)| (Scope::Keyring(*id), id.to_string(), ring.names.len()));
+fn ensure_unique_paths(tenant: &PartialState) -> Result<(), AdminError> {
+    let spaces =
+        tenant.namespaces().iter().map(|(id, space)| (Scope::Namespace(*id), id.to_string(), space.names.len()));
+    let rings = tenant.keyrings().iter().map(|(id, ring)| (Scope::Keyring(*id), id.to_string(), ring.names.len()));
     let mut paths = BTreeSet::new();
     for (scope, id, names) in spaces.chain(rings) {
         let path = scope_path(tenant, &scope);
@@ -246,7 +252,7 @@ impl Holding {
 }
 
 impl Fleet {
-    fn of(tenant: &TenantState, new: &NewFleet) -> Self {
+    fn of(tenant: &PartialState, new: &NewFleet) -> Self {
         Self {
             cloud: new.cloud.clone(),
             account: format!("{}:{}", new.cloud.provider(), new.account),

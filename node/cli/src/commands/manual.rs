@@ -67,8 +67,8 @@ fn names(env: &Env, argument: &clap::Arg) -> Result<Vec<String>, AdminError> {
         names.extend(ids.iter().map(|id| key_path(part.tenant(), id)));
     }
     let tenant = part.tenant();
-    names.extend(tenant.keyrings.keys().filter(|_| keyrings).map(|id| keyring_path(tenant, id)));
-    names.extend(tenant.namespaces.keys().filter(|_| namespaces).map(|id| namespace_path(tenant, *id)));
+    names.extend(tenant.keyrings().keys().filter(|_| keyrings).map(|id| keyring_path(tenant, id)));
+    names.extend(tenant.namespaces().keys().filter(|_| namespaces).map(|id| namespace_path(tenant, *id)));
     Ok(names)
 }
 

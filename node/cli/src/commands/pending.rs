@@ -54,7 +54,7 @@ fn list(env: &Env) -> Result<Output, AdminError> {
         return Err(error);
     }
     let mut output = Output::of(&PendingList { pending: proposals, unread: places.gaps() }, Detail::Summary);
-    if places.read.iter().filter_map(|place| place.document().tenant()).any(approval::is_required) {
+    if places.read.iter().filter_map(|place| place.document().tenant()).any(|tenant| approval::is_required(tenant)) {
         output.text.push_str("\nmachines that wait for approval are not proposals; see `keymesh inbox`");
     }
     Ok(output)

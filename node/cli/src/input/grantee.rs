@@ -46,8 +46,8 @@ pub fn find(env: &Env, text: &str) -> Result<Person, AdminError> {
 /// Returns the operators, and those with rights in the selected tenant, as far as they can be read.
 fn known(env: &Env) -> Vec<(PrincipalId, String)> {
     let of_tenant = partial_tenant::with(env, NodeSelection::First, |part| {
-        let admins = part.tenant().admins.iter().map(|(id, admin)| (*id, admin.person.name.clone()));
-        Ok(admins.chain(part.tenant().grants.iter().map(|grant| (grant.principal, grant.name.clone()))).collect())
+        let admins = part.tenant().admins().iter().map(|(id, admin)| (*id, admin.person.name.clone()));
+        Ok(admins.chain(part.tenant().grants().iter().map(|grant| (grant.principal, grant.name.clone()))).collect())
     });
     let mut known: Vec<(PrincipalId, String)> = of_tenant.unwrap_or_default();
     let operators = env.mesh_state().into_iter().flat_map(|mesh| &mesh.admins);

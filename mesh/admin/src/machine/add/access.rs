@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::draft::Draft;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::state::TenantState;
@@ -256,7 +257,7 @@ impl Needs {
 
 impl Access {
     /// Returns the result for a user who sees no permit for owners. Another one could bypass a policy further out.
-    fn hidden(tenant: &TenantState, keyring: &Scope) -> Self {
+    fn hidden(tenant: &PartialState, keyring: &Scope) -> Self {
         let warning = format!(
             "WARNING: no policy that your roles show lets owners get their keys in {}. Unless one further out does, an admin \
              has to add a machine there first, or a policy-maker has to pass --permit or --permit-owners",

@@ -1,8 +1,8 @@
 //! The file that `keymesh-agent join` reads: the agent's configuration, the key, and a launch ticket.
 
 use data_encoding::BASE64;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::pins::Pins;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::fleet::OwnKeys;
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, TenantId};
@@ -54,39 +54,41 @@ struct DiskKey {
 }
 
 impl DiskKey {
-    fn of(tenant: &TenantState, id: KeyId) -> Self {
+    fn of(tenant: &PartialState, id: KeyId) -> Self {
         // After a root was replaced, the newest version may still be sealed to the earlier one.
-        let root = tenant.keys.get(&id).and_then(|key| {
-            let keyring = tenant.keyrings.get(&key.keyring).filter(|keyring| keyring.class == CustodyClass::Quorum)?;
+        let root = tenant.loaded_keys().get(&id).and_then(|key| {
+            let keyring =
+                tenant.keyrings().get(&key.keyring).filter(|keyring| keyring.class == CustodyClass::Quorum)?;
             key.newest().map_or(Some(keyring.root), |newest| keyring.root_of(&newest.wrapped.sealed_to(key.keyring)))
         });
-        let root_public = root.and_then(|root| hash_of(tenant.roots.get(&root)?));
+        let root_public = root.and_then(|root| hash_of(tenant.roots().get(&root)?));
         Self { id, path: key_path(tenant, &id), root_public }
     }
 }
 
 /// Returns what a machine needs to create its own keys in a keyring.
-pub fn own_keys(tenant: &TenantState, keyring: KeyringId) -> Result<OwnKeys, AdminError> {
-    let root = tenant.keyrings.get(&keyring).and_then(|known| tenant.roots.get(&known.root)).filter(|root| root.live);
-    let root_public = root.and_then(hash_of).ok_or_else(|| AdminError::no_root(&tenant.name))?;
+pub fn own_keys(tenant: &PartialState, keyring: KeyringId) -> Result<OwnKeys, AdminError> {
+    let root =
+        tenant.keyrings().get(&keyring).and_then(|known| tenant.roots().get(&known.root)).filter(|root| root.live);
+    let root_public = root.and_then(hash_of).ok_or_else(|| AdminError::no_root(tenant.name()))?;
     Ok(OwnKeys { keyring, path: keyring_path(tenant, &keyring), root_public })
 }
 
 /// Returns the content of the file, and the time at which its ticket expires.
 pub(super) fn content(
     env: &Env,
-    tenant: &TenantState,
+    tenant: &PartialState,
     Ticket { instance, launcher, valid, is_reinstalled, .. }: &Ticket,
     (key, other_keys): (Option<KeyId>, &[KeyId]),
     keyring: Option<KeyringId>,
 ) -> Result<(Zeroizing<Vec<u8>>, WallTime), AdminError> {
     let holder = ticket::Holder { instance: Some(instance.clone()), agent: None, tpm: None, keyring };
-    let (signed, ticket) = ticket::sign(env, tenant.tenant, holder, &**launcher, *valid)?;
+    let (signed, ticket) = ticket::sign(env, tenant.id(), holder, &**launcher, *valid)?;
     let ticket = Zeroizing::new(BASE64.encode(&ticket));
     let file = JoinFile {
         keymesh_join: VERSION,
-        mesh: tenant.mesh,
-        tenant: tenant.tenant,
+        mesh: tenant.mesh(),
+        tenant: tenant.id(),
         nodes: agent::doors(env, tenant)?,
         instance,
         key: key.map(|id| DiskKey::of(tenant, id)),

@@ -63,7 +63,9 @@ pub fn key(
     let permitted = permits::all(tenant).chain(proposed).filter(|permit| permit.instance == *instance);
     // A former launcher can still create keys, which have no name.
     let is_its = |(key, owner): &(KeyId, &Owner)| {
-        owner.instance == *instance && launchers.contains(&&*owner.launcher) && !tenant.keys[key].names.is_empty()
+        owner.instance == *instance
+            && launchers.contains(&&*owner.launcher)
+            && !tenant.loaded_keys()[key].names.is_empty()
     };
     let mut own = permitted.map(|permit| permit.key).chain(tenant.owned_keys().filter(is_its).map(|(key, _)| key));
     let is_id = named.is_some_and(|text| names::id_prefix(text, KeyId::PREFIX).is_some());

@@ -1,8 +1,8 @@
 //! The changes of rights and policies that a new machine needs.
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::evidence::join;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, InstanceFacts, NewRoles, Owner, Role, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
@@ -78,8 +78,8 @@ impl Needs {
             return Err(AdminError { kind: ErrorKind::Hidden, ..needs_upgrade(tenant) });
         }
         let others =
-            || tenant.grants.iter().filter(|grant| grant.role == Role::Launcher && grant.principal != *launcher);
-        let admin = tenant.admins.get(launcher).filter(|_| launcher == signer);
+            || tenant.grants().iter().filter(|grant| grant.role == Role::Launcher && grant.principal != *launcher);
+        let admin = tenant.admins().get(launcher).filter(|_| launcher == signer);
         let (name, scope, role) = match (tenant.launcher(launcher), admin) {
             (Some(role), _) => (role.name.clone(), role.scope, false),
             // Policies trust launchers by name.
@@ -94,13 +94,13 @@ impl Needs {
         let provider = instance.split(':').next().unwrap_or_default();
         // Teams see no certificates, and cannot add any.
         let is_trusted = !part.shows_everything()
-            || tenant.evidence_roots.values().any(|(kind, _)| kind.to_string().starts_with(provider));
+            || tenant.evidence_roots().values().any(|(kind, _)| kind.to_string().starts_with(provider));
         if !is_trusted && provider != join::PROVIDER {
-            return Err(AdminError::usage(format!("tenant {} trusts no certificate of {provider}", tenant.name))
+            return Err(AdminError::usage(format!("tenant {} trusts no certificate of {provider}", tenant.name()))
                 .hint("see `keymesh evidence trust --help`"));
         }
         if let Some(other) = others().next().filter(|_| !is_trusted) {
-            return Err(AdminError::usage(format!("tenant {} accepts only machines that a cloud confirms", tenant.name))
+            return Err(AdminError::usage(format!("tenant {} accepts only machines that a cloud confirms", tenant.name()))
                 .hint(format!(
                     "give the machine's id in its cloud. Or let all launchers, such as {}, invent machines: keymesh evidence \
                      trust --join-tokens",
@@ -127,7 +127,7 @@ impl Needs {
     /// Lets the machine create its own keys in a keyring.
     pub fn create_keys_in(
         &mut self,
-        tenant: &TenantState,
+        tenant: &PartialState,
         text: &str,
         launcher: &PrincipalId,
     ) -> Result<(), AdminError> {
@@ -148,8 +148,8 @@ impl Needs {
     }
 
     /// Lists the same for a plan that can sign them only later.
-    pub fn planned(&self, tenant: &TenantState) -> Vec<PlannedChange> {
-        let others = usize::from(tenant.endorsements).min(tenant.admins.len()).saturating_sub(1);
+    pub fn planned(&self, tenant: &PartialState) -> Vec<PlannedChange> {
+        let others = usize::from(tenant.endorsements()).min(tenant.admins().len()).saturating_sub(1);
         self.lasting().map(|(kind, words)| PlannedChange::later(kind, words, others)).collect()
     }
 
@@ -166,7 +166,7 @@ impl Needs {
     }
 
     /// Returns the owner of a new key, if the signer can name it.
-    pub fn first_owner(&self, tenant: &TenantState, signer: &PrincipalId) -> Option<Owner> {
+    pub fn first_owner(&self, tenant: &PartialState, signer: &PrincipalId) -> Option<Owner> {
         // Another launcher could have taken the name first, to get the key.
         let launcher = self.enrolled.as_ref().filter(|_| self.is_wanted).map_or(&self.launcher, |old| &old.launched_by);
         let may = tenant.is_admin(signer) || tenant.launcher(signer).is_some_and(|role| role.name == *launcher);

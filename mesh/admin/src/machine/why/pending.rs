@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub(super) struct PendingChange {
 /// Returns the proposals about a machine.
 pub(super) fn about(
     machine: &MachineExcerpt,
-    tenant: &TenantState,
+    tenant: &PartialState,
     proposals: &[VerifiedProposal],
 ) -> Vec<PendingChange> {
     let change = |VerifiedProposal { statement, pending, .. }: &VerifiedProposal| {

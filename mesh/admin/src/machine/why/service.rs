@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use keymesh_advisor::conditions::list::{NO_HARDWARE_TERM, NO_LEASE};
 use keymesh_advisor::conditions::{self, Finding, Surroundings};
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::summary::SummaryQuery;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::view::releasable;
 use keymesh_wire::api::{Blob, Status};
@@ -73,7 +73,7 @@ impl<'n> Service<'n> {
     /// Returns the halts of the mesh, and all conditions of the tenant.
     pub(super) fn conditions(&self, part: &mut PartialTenant) -> Result<Vec<Finding>, AdminError> {
         let summary = part.summary(&SummaryQuery::new(&self.around, BTreeSet::new()))?;
-        let found = summary.findings(part.tenant().tenant).ok_or_else(excerpts::insufficient)?;
+        let found = summary.findings(part.tenant().id()).ok_or_else(excerpts::insufficient)?;
         Ok([self.halts.clone(), found].concat())
     }
 
@@ -90,7 +90,7 @@ impl<'n> Service<'n> {
         }
         let Some(needs) = Needs::of(part.tenant(), key, version) else { return Ok(None) };
         // An overview does not say which nodes have the keys of hardware terms.
-        let has_terms = part.tenant().roots.get(&needs.root).is_some_and(|root| !root.hardware.is_empty());
+        let has_terms = part.tenant().roots().get(&needs.root).is_some_and(|root| !root.hardware.is_empty());
         let found = if has_terms { self.conditions(part)? } else { Vec::new() };
         let hardware = found.iter().find(|finding| finding.condition.code == NO_HARDWARE_TERM);
         let lacking = without_ciphertexts(env, part, &needs)?;
@@ -100,12 +100,12 @@ impl<'n> Service<'n> {
     /// `lacking` are the nodes without the ciphertexts, and `hardware` is the finding about the root's hardware terms.
     fn evaluate(
         &self,
-        tenant: &TenantState,
+        tenant: &PartialState,
         needs: &Needs,
         lacking: &Excluded,
         hardware: Option<&Finding>,
     ) -> Option<Outage> {
-        let Some(root) = tenant.roots.get(&needs.root).filter(|root| root.live) else {
+        let Some(root) = tenant.roots().get(&needs.root).filter(|root| root.live) else {
             let why = format!("root {}, which guards this key, is not live", needs.root);
             return Some(Outage::new(why, "see what it waits for: keymesh root status".to_owned()));
         };
@@ -122,11 +122,11 @@ impl<'n> Service<'n> {
             let why = "enough nodes answer, but they do not reach each other".to_owned();
             Outage::new(why, "check the network between them: keymesh status --all".to_owned())
         } else {
-            let lessees = self.without_leases(tenant.tenant);
+            let lessees = self.without_leases(tenant.id());
             stop(up, &Excluded { lessees, ..Excluded::default() })?;
-            Outage::of(tenant, &Finding::about(tenant, NO_LEASE, String::new())?)
+            Outage::of(tenant, &Finding::about(tenant.assume_loaded(), NO_LEASE, String::new())?)
         };
-        let silent: Vec<&NodeId> = tenant.nodes.keys().filter(|node| !up.contains(*node)).collect();
+        let silent: Vec<&NodeId> = tenant.nodes().keys().filter(|node| !up.contains(*node)).collect();
         if !silent.is_empty() {
             outage.why.push(format!(
                 "the nodes that answer do not reach {}; a machine that reaches other nodes may get the key there",
@@ -140,21 +140,24 @@ impl<'n> Service<'n> {
     /// Returns the condition that stops a release among the nodes in `up`, if none has a lease.
     fn stop(
         &self,
-        tenant: &TenantState,
+        tenant: &PartialState,
         root: &Root,
         needs: &Needs,
         up: &BTreeSet<NodeId>,
         excluded: &Excluded,
     ) -> Option<Finding> {
         let without = |nodes: &BTreeSet<NodeId>| Surroundings { up: up - nodes, ..self.around.clone() };
+        let tenant = tenant.assume_loaded();
         conditions::of_root(tenant, root, &without(&excluded.custodians))
             .or_else(|| needs.leases.and_then(|_| conditions::of_lessees(tenant, &without(&excluded.lessees))))
     }
 
     /// Describes the longest lease that opens the key.
-    fn lease(&self, tenant: &TenantState, needs: &Needs, excluded: &BTreeSet<NodeId>) -> Option<String> {
+    fn lease(&self, tenant: &PartialState, needs: &Needs, excluded: &BTreeSet<NodeId>) -> Option<String> {
         let generations = needs.leases?;
-        let serves = |status: &&Status| self.around.can_lease(tenant, &status.node) && !excluded.contains(&status.node);
+        let serves = |status: &&Status| {
+            self.around.can_lease(tenant.assume_loaded(), &status.node) && !excluded.contains(&status.node)
+        };
         let leases = self.statuses().filter(serves).flat_map(|status| {
             let opening = status.leases.iter().filter(move |lease| {
                 generations.iter().any(|of| (of.keyring, of.number) == (lease.keyring, lease.generation))
@@ -187,16 +190,16 @@ impl Outage {
         Self { because: "unavailable", why: vec![why], next: vec![next], lease: None }
     }
 
-    fn of(tenant: &TenantState, finding: &Finding) -> Self {
-        Self::new(printable(&finding.text()), finding.condition.remedy_for(&tenant.name))
+    fn of(tenant: &PartialState, finding: &Finding) -> Self {
+        Self::new(printable(&finding.text()), finding.condition.remedy_for(tenant.name()))
     }
 }
 
 impl Needs {
     /// Returns `None` for a key that nodes do not release anyway.
-    fn of(tenant: &TenantState, key: KeyId, version: Option<VersionId>) -> Option<Self> {
-        let key = tenant.keys.get(&key).filter(|key| releasable(key.state))?;
-        let keyring = tenant.keyrings.get(&key.keyring)?;
+    fn of(tenant: &PartialState, key: KeyId, version: Option<VersionId>) -> Option<Self> {
+        let key = tenant.loaded_keys().get(&key).filter(|key| releasable(key.state))?;
+        let keyring = tenant.keyrings().get(&key.keyring)?;
         let named = key.versions.iter().find(|known| Some(known.wrapped.version) == version);
         let wrapped = &named.or(key.newest())?.wrapped;
         let sealed_to = wrapped.sealed_to(key.keyring);
@@ -218,7 +221,7 @@ impl Needs {
 
 /// Returns the nodes that say that they lack a ciphertext which they need for the release.
 fn without_ciphertexts(env: &Env, part: &PartialTenant, needs: &Needs) -> Result<Excluded, AdminError> {
-    let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().tenant);
+    let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().id());
     let path = format!("/v1/documents/{}/blobs", DocumentId::from(tenant));
     let answers = connect::query_all(env, &placed_doors(env, part.tenant(), part.doors()), |door| {
         let mut session = connect::open_session(env, door, mesh, &*signer, tenant)?;
@@ -239,6 +242,7 @@ fn without_ciphertexts(env: &Env, part: &PartialTenant, needs: &Needs) -> Result
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::TenantState;
     use std::collections::BTreeMap;
 
     use keymesh_entries::overview;

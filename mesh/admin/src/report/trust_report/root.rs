@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::{NodeId, RootId};
@@ -178,8 +179,8 @@ impl RootTrust {
 }
 
 /// Returns a root's committees with the tenant's records of their members.
-pub fn layout_of(root: &Root, tenant: &TenantState, names: &Names) -> Vec<Committee> {
-    let committee = |spec| Committee::of(spec, &tenant.nodes, |node| names.name(node));
+pub fn layout_of(root: &Root, tenant: &PartialState, names: &Names) -> Vec<Committee> {
+    let committee = |spec| Committee::of(spec, tenant.nodes(), |node| names.name(node));
     root.committees.iter().map(|held| committee(&held.spec)).collect()
 }
 

@@ -4,7 +4,8 @@ use keymesh_wire::body::Body;
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::kinds::EndorsementRule;
 
-use super::{BaseState, ChangeSet, Item, append, not_entitled, status_of};
+use super::base_state::append;
+use super::{BaseState, ChangeSet, Item, not_entitled, status_of};
 use crate::error::AdminError;
 use crate::report::outcome::StatementStatus;
 use crate::session::env::Env;

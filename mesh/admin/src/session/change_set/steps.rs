@@ -86,7 +86,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Returns an open proposal with the same steps.
     fn equal_change(&self, env: &Env, change: &Change) -> Option<EqualProposal> {
-        let (document, tenant) = (self.held.whole_document()?, self.held.tenant());
+        let (document, tenant) = (self.held.whole_document()?, self.held.tenant().whole()?);
         let pending =
             tenant.pending.iter().find(|one| one.is_change() && change.is_proposed_by(document, &one.statement))?;
         Some(EqualProposal {

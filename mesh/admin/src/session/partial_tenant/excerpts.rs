@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::PolicyOrder;
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
@@ -59,8 +60,9 @@ pub fn edit_visible<T>(
 ) -> Result<T, AdminError> {
     match PartialTenant::from_quorum(env) {
         Some(mut part) if !part.is_reader => {
-            let read =
-                |tenant: &TenantState| Some((tenant.roots.clone(), tenant.nodes.clone(), tenant.keyrings.clone()));
+            let read = |tenant: &PartialState| {
+                Some((tenant.roots().clone(), tenant.nodes().clone(), tenant.keyrings().clone()))
+            };
             part.decide("the tenant's roots, nodes and keyrings", read)?;
             run(part.noted(env))
         }
@@ -82,7 +84,7 @@ fn attempt_on<T>(
     part: Option<PartialTenant>,
     run: impl FnOnce(PartialTenant) -> Result<T, AdminError>,
 ) -> Option<Result<T, AdminError>> {
-    let mut part = part.filter(|part| part.is_reader && part.tenant().block > 0)?;
+    let mut part = part.filter(|part| part.is_reader && part.tenant().has_block())?;
     let Source::Quorum(quorum) = &mut part.source else { return None };
     let (mesh, placed) = (env.mesh_state()?, &quorum.overview().nodes);
     let serves = |node: NodeId| mesh.nodes.contains_key(&node) && placed.iter().any(|placed| placed.node == node);
@@ -99,6 +101,14 @@ fn attempt_on<T>(
 /// Returns the error with which a command leaves the excerpts for the whole document.
 pub fn insufficient() -> AdminError {
     AdminError::new(ErrorKind::Disagree, "the excerpts of the tenant are not enough; read its whole document")
+}
+
+/// Returns the whole state of a tenant.
+///
+/// # Errors
+/// [`insufficient`] if it was read only in part.
+pub fn whole(tenant: &PartialState) -> Result<&TenantState, AdminError> {
+    tenant.whole().ok_or_else(insufficient)
 }
 
 /// Everything in a tenant that waits for its admins.
@@ -232,7 +242,7 @@ impl PartialTenant {
             |session, path| session.get_json(&format!("{path}/inbox")),
             |document| Ok(InboxExcerpt::of(document)),
         )?;
-        let undecided = Undecided::verify(self.tenant().tenant.into(), excerpt).ok_or_else(insufficient)?;
+        let undecided = Undecided::verify(self.tenant().id().into(), excerpt).ok_or_else(insufficient)?;
         if matches!(&self.source, Source::Quorum(quorum) if !undecided.is_in(quorum.overview())) {
             return Err(insufficient());
         }
@@ -246,7 +256,7 @@ impl PartialTenant {
             |session, path| session.get_json(&format!("{path}/policies")),
             |document| Ok(PolicyExcerpt::of(document)),
         )?;
-        for head in self.state.iter_mut().flat_map(|state| state.policies.values_mut().flatten()) {
+        for head in self.parts_mut().into_iter().flat_map(|state| state.policies.values_mut().flatten()) {
             head.waits = excerpt.origins.get(&head.statement).is_some_and(|origin| origin.waits);
         }
         Ok(excerpt)
@@ -279,7 +289,9 @@ impl PartialTenant {
     /// Prepares the tenant for decisions about a machine and the keys that were loaded.
     pub fn view(&self, machine: &MachineExcerpt) -> Arc<TenantView> {
         Arc::new(match &self.source {
-            Source::Quorum(_) => machine.view_in(self.tenant().clone()).expect("a tenant's state has a view"),
+            Source::Quorum(_) => {
+                machine.view_in(self.tenant().assume_loaded().clone()).expect("a tenant's state has a view")
+            }
             Source::Whole(held) => view_of(&held.document),
         })
     }

@@ -49,7 +49,7 @@ pub fn run(env: &Env, filter: &Filter, format: Format) -> Result<Output, AdminEr
 
 fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, AdminError> {
     let Resolved { query, .. } = filter.resolve(&mut part, env.now())?;
-    let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().tenant);
+    let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().id());
     let names = principal_names(env, part.tenant());
     let follow = |door: &Door| Followed { door: door.clone(), session: None, asked: query.clone(), is_silent: false };
     let doors = placed_doors(env, part.tenant(), part.doors());
@@ -105,7 +105,7 @@ fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -
         is_first = false;
         new.sort_by_key(|(node, entry)| (entry.record.time, *node, entry.sequence));
         let keys: BTreeSet<_> = new.iter().filter_map(|(_, entry)| entry.record.key).collect();
-        let unknown = keys.into_iter().filter(|key| !part.tenant().keys.contains_key(key)).collect();
+        let unknown = keys.into_iter().filter(|key| !part.tenant().loaded_keys().contains_key(key)).collect();
         // If their paths cannot be loaded, keys are listed by id.
         let _ = part.load_ids(&unknown);
         for (node, entry) in &new {
