@@ -16,6 +16,7 @@ from .encoding import InvalidError, RescueError, date
 from .holder import HolderKey
 from .keys import Tenant, find_key, find_version
 from .request import Request, Wanted
+from .segments import read_directory
 from .volumes import HeaderCopy, find_copy, read_token
 
 NO_AUDIT = """
@@ -40,8 +41,12 @@ def ask(question: str) -> str:
 def _load(options: argparse.Namespace) -> tuple[Backup, list[Tenant]]:
     key = files.read_key(options.backup_key)
     advice = "copy the backup again as a binary file, or use another one"
-    with files.about(options.backup, advice), options.backup.open("rb") as stream:
-        backup = read_backup(stream, key, set(options.without))
+    with files.about(options.backup, advice):
+        if options.backup.is_dir():
+            backup = read_directory(options.backup, key, set(options.without), warn)
+        else:
+            with options.backup.open("rb") as stream:
+                backup = read_backup(stream, key, set(options.without))
     for document in backup.tenants:
         if document.is_outdated:
             warn(f"the backup's node was cut off or behind, so {document} may be incomplete")
@@ -59,9 +64,14 @@ def _key_file(request_file: Path) -> Path:
     return Path(f"{request_file}-key")
 
 
-def _key(tenants: list[Tenant], selector: str) -> Wanted:
+def _key(tenants: list[Tenant], selector: str, backup: Path) -> Wanted:
     name, _, version = selector.partition("@")
     tenant, key = find_key(tenants, name)
+    if not version and len(key.versions) > 1 and backup.is_dir():
+        raise RescueError(
+            "a continuous backup can have versions that the mesh rejected; name one as in KEY@VERSION, "
+            "see `keymesh-rescue list`"
+        )
     return Wanted(tenant, key, find_version(key, version))
 
 
@@ -94,7 +104,8 @@ def run_request(options: argparse.Namespace) -> None:
     files.refuse_existing(options.out)
     files.refuse_existing(_key_file(options.out))
     _, tenants = _load(options)
-    wanted = [_key(tenants, name) for name in options.key] + [_volume(tenants, path) for path in options.volume]
+    wanted = [_key(tenants, name, options.backup) for name in options.key]
+    wanted += [_volume(tenants, path) for path in options.volume]
     wanted += [_header(tenants, name)[0] for name in options.header]
     wanted += [each for name in options.secret for each in Secret(tenants, name).wanted(options.all_versions)]
     if not wanted:
@@ -159,8 +170,10 @@ def run_open(options: argparse.Namespace) -> None:
         wanted = Secret(tenants, options.secret).choose(answers.value, backup.time, options.number, options.deleted)
     elif options.header is not None:
         wanted, copy = _header(tenants, options.header)
+    elif options.volume is not None:
+        wanted = _volume(tenants, options.volume)
     else:
-        wanted = _key(tenants, options.key) if options.volume is None else _volume(tenants, options.volume)
+        wanted = _key(tenants, options.key, options.backup)
     value = answers.value(wanted)
     if copy:
         value, advice = copy.open(value)
@@ -202,7 +215,7 @@ def _parser() -> argparse.ArgumentParser:
         sub = commands.add_parser(name, help=summary, description=summary, allow_abbrev=False)
         sub.set_defaults(run=run)
         if reads_backup:
-            sub.add_argument("backup", type=Path, help="Read this backup")
+            sub.add_argument("backup", type=Path, help="Read this backup file, or this directory with segments")
             sub.add_argument("--backup-key", type=Path, required=True, metavar="FILE", help="Decrypt it with this key")
             text = "Ignore this statement, such as a false deal or a set of holders; repeatable"
             sub.add_argument("--without", type=_statement_id, action="append", default=[], metavar="ID", help=text)

@@ -152,6 +152,15 @@ class Mesh:
         self.run("keymesh machine add db-1 --own-keys app/quorum")
         self.run("keymesh-agent --config db-1/agent.toml join db-1.join --disk db-1/data.img")
 
+    def back_up_continuously(self) -> None:
+        """Restarts n1 with the destination `continuous`."""
+        (self.directory / "continuous").mkdir()
+        with (self.directory / "n1/node.toml").open("a") as config:
+            config.write('[backup]\nto = ["../safe.holder"]\ndestinations = ["../continuous"]\n')
+        self.processes[0].terminate()
+        self.processes[0].wait()
+        self.start("keymesh run --config n1/node.toml")
+
     def replace_root(self) -> None:
         """Moves the leased keyring to a second root, with the holders safe and hugo."""
         old = self.json("keymesh root status")["roots"][0]["root"]

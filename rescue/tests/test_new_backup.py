@@ -32,6 +32,8 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
         eventually(
             lambda: back_up("replaced.backup", "--key", "app/leased/leased", "--key", "app/leased/masked-leased")
         )
+        mesh.back_up_continuously()
+        eventually(lambda: Rescue(mesh.directory / "continuous").request("--key", "app/quorum/renamed").succeeded())
     finally:
         mesh.stop()
     return mesh.directory
@@ -86,3 +88,16 @@ def test_holders_of_a_new_root_open_a_copied_generation(directory: Path, name: s
     rescue, holders = Rescue(directory / "replaced.backup"), ["safe", "hugo"]
     rescue.ask("--key", f"app/leased/{name}", "--without", (directory / "first-holders").read_text(), holders=holders)
     assert rescue.value("--key", f"app/leased/{name}", answers=holders) == VALUES[name]
+
+
+def test_continuous_backup_with_a_damaged_segment(directory: Path) -> None:
+    (directory / "continuous/00000007-0123456789abcdef").write_bytes(b"keymesh segment\n")
+    rescue = Rescue(directory / "continuous")
+    assert "skipping" in rescue.request("--key", "app/quorum/masked-quorum").succeeded()
+    for holder in ["hanna", "hugo"]:
+        rescue.answer(holder).succeeded()
+    assert rescue.value("--key", "app/quorum/masked-quorum") == VALUES["masked-quorum"]
+
+    other = Rescue(directory / "continuous")
+    other.source[-1] = other.key_file("hanna")
+    assert "use the key of one of these: safe" in other.request("--key", "app/quorum/renamed").failed()

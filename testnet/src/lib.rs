@@ -50,6 +50,7 @@ pub mod released;
 pub mod report;
 pub mod scenario;
 pub mod search;
+pub mod seaweedfs;
 pub mod setup;
 pub mod softhsm;
 pub mod stored;

@@ -34,6 +34,11 @@ const MAX_ADDRESSES: usize = 32;
 /// Returns the doors at which agents of a tenant request keys, as `ZONE=ADDRESS`.
 pub fn doors(env: &Env, tenant: &PartialState) -> Result<Vec<String>, AdminError> {
     let lessees = lessees(env, tenant)?;
+    let members = &env.mesh_document()?.mesh().nodes;
+    if !tenant.nodes().is_empty() && !tenant.nodes().keys().any(|node| members.contains_key(node)) {
+        return Err(AdminError::usage(format!("tenant {} is on no node of the mesh", tenant.name()))
+            .hint("after a restore, more than half of its admins have to run `keymesh backup activate`"));
+    }
     if !lessees.is_empty() && !lessees.iter().any(|card| card.is_reachable()) {
         return Err(AdminError::usage(format!(
             "agents cannot connect to any node of tenant {} that leases keyrings",

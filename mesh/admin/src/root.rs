@@ -10,7 +10,7 @@ pub mod recover;
 pub mod repair;
 pub mod replace;
 mod replace_lost;
-mod suggestion;
+pub(crate) mod suggestion;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

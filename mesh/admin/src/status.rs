@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use self::waiting::Waiting;
 use crate::approval;
+use crate::backup::previous_nodes;
 use crate::error::AdminError;
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
@@ -178,6 +179,7 @@ fn survey(
     survey.without_data = tenants.read.iter().filter_map(|read| without_data(&*read.state, nodes, around)).collect();
     survey.awaited = mesh.map(|held| awaited_nodes(&held.document)).unwrap_or_default();
     if !env.has_node_flag() {
+        survey.replaced = mesh.map(|held| previous_nodes::still_serving(env, held.mesh())).unwrap_or_default();
         survey.former = mesh.map(|held| former_nodes(&held.document, nodes)).unwrap_or_default();
     }
     survey

@@ -24,6 +24,7 @@
 //! conditions with the row's sentence, which has no names. Only readers of the tenant see the details that the
 //! function returned, unless the row says [`Audience::Everyone`].
 
+mod backups;
 mod custody;
 mod fleets;
 mod hindrance;
@@ -47,6 +48,7 @@ use keymesh_wire::printable::{count, list_words, shell_word};
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 
+pub use backups::BackupProgress;
 pub use custody::{CommitteeHealth, committees};
 pub use hindrance::Hindrance;
 pub use list::CONDITIONS;
@@ -143,6 +145,8 @@ pub struct Surroundings {
     pub without_lease: BTreeSet<TenantId>,
     /// Tenants whose policies refused machines at this node that got the same keys before. Only nodes know that.
     pub locked_out: BTreeSet<TenantId>,
+    /// The time up to which a continuous backup has everything of each node, as far as that is known.
+    pub backed_up: BTreeMap<NodeId, WallTime>,
     /// The levels of the software of nodes that answer, as far as they are known.
     pub levels: BTreeMap<NodeId, Level>,
     /// Nodes that answer but do nothing for the tenant that is checked, as far as that is known.

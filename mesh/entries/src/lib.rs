@@ -27,6 +27,7 @@ pub mod reader;
 pub mod revocations;
 pub mod sealing_keys;
 pub mod session;
+pub mod status;
 pub mod visible_part;
 
 pub use keymesh_advisor::paths;

@@ -3,16 +3,15 @@
 //! Statements were verified when they arrived, and the store's checksums have covered them since, so their signatures
 //! are not verified again. Everything takes linear time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keymesh_custody::epochs::EpochSecret;
 use keymesh_custody::{DecodeError, KeyShare};
 use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId, PrincipalId, StatementId};
-use keymesh_wire::kinds::Object;
 use keymesh_wire::secret::SecretBytes;
-use keymesh_wire::statement::{CheckedStatement, Content, StatementError};
-use keymesh_wire::time::{Millis, Now};
+use keymesh_wire::statement::{CheckedStatement, StatementError};
+use keymesh_wire::time::Now;
 use rand_core::CryptoRng;
 
 use super::Replica;
@@ -25,20 +24,16 @@ use crate::custody::slot::Slot;
 use crate::gossip::Inventory;
 use crate::keygen::KeyGeneration;
 use crate::leases::{Attestations, GenerationCopies, Leases};
-use crate::local_node::LocalNode;
-use crate::local_node::ReplicaConfig;
+use crate::local_node::{LocalNode, ReplicaConfig};
 use crate::masks::{self, Editions};
 use crate::repair::Repairs;
 use crate::resharing::Resharing;
 use crate::state::Document;
 use crate::state::assembly::{Assembled, assemble_on};
 use crate::state::authority::ChainLink;
-use crate::state::graph::Index;
 use crate::step::{Context, Step, Write};
 use crate::view::HeldShare;
 
-/// Age from which on a start forgets statements without effect.
-const FORGOTTEN: Millis = Millis::seconds(24 * 3600);
 /// Forgetting needs a replay of the whole document, so it waits until it frees one statement in this many.
 const FORGOTTEN_PART: usize = 4096;
 
@@ -232,7 +227,7 @@ fn load_documents(
         orphans += left.len();
         let (id, first) = (document.id(), document.blocks().first().map(|first| first.proposal));
         let is_misled = id == DocumentId::from(node.config.mesh) && first_block.is_some() && first != first_block;
-        let outdated = if is_misled { Outdated::new() } else { outdated(&document, &node.me) };
+        let outdated = if is_misled { Outdated::new() } else { document.forgettable(Some(node.me)) };
         if outdated.len() * FORGOTTEN_PART >= document.graph().len() {
             drop(document);
             let kept = source.assemble(node.me, &outdated)?;
@@ -248,33 +243,4 @@ fn load_documents(
         return Err(RestoreError::NoGenesis(node.config.mesh));
     }
     Ok(all_outdated)
-}
-
-/// Returns the statements that the node forgets: they have no effect, are in no block, and are older than a day by the
-/// time of the last block, and nothing else builds on them. The node keeps its own, because its next statement must build
-/// on its last one.
-fn outdated(document: &Document, me: &NodeId) -> Outdated {
-    let mut outdated = Outdated::new();
-    let Some(last) = document.blocks().last().filter(|_| !document.idle().is_empty()) else { return outdated };
-    let is_outdated = |statement: &CheckedStatement| {
-        let is_useless = match statement.content() {
-            // The agreements on blocks and epochs also count votes of those who have lost their seats.
-            Content::Known(body) => !matches!(body.properties().object, Object::Root | Object::Block),
-            Content::NewerLevel(_) => false,
-            Content::Unreadable => true,
-        };
-        // Their statements count again when their suspension is lifted.
-        let is_suspended = document.state().admins().get(&statement.author()).is_some_and(|admin| admin.suspended);
-        is_useless && !is_suspended && statement.author() != *me && statement.time().plus(FORGOTTEN) < last.time
-    };
-    let mut named: BTreeSet<Index> = BTreeSet::new();
-    for index in document.open().into_iter().rev() {
-        let entry = &document.graph().entries()[index];
-        if document.idle().contains(&index) && !named.contains(&index) && is_outdated(&entry.statement) {
-            outdated.insert(entry.statement.id(), entry.statement.author());
-        } else {
-            named.extend(entry.parents.iter().copied());
-        }
-    }
-    outdated
 }

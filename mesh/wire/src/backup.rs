@@ -15,6 +15,8 @@
 //! Statements are signed by their authors, but a backup is not: anyone who knows a recipient's public key can create one
 //! from an older state. Operators therefore compare its time and its last blocks before they restore it.
 
+pub mod segment;
+
 use minicbor::{Decode, Encode};
 use rand_core::CryptoRng;
 use sha2::{Digest, Sha256};
@@ -226,8 +228,12 @@ impl BackupSealer {
 
     /// Returns the bytes of the next part.
     pub fn seal(&mut self, records: Vec<Record>, place: Place, rng: &mut impl CryptoRng) -> Vec<u8> {
+        self.seal_encoded(&codec::encode(&records), place, rng)
+    }
+
+    fn seal_encoded(&mut self, content: &[u8], place: Place, rng: &mut impl CryptoRng) -> Vec<u8> {
         let label = label(&self.header, self.parts, place);
-        let sealed = sealing::seal_at_rest(&self.key, &label, &codec::encode(&records), rng);
+        let sealed = sealing::seal_at_rest(&self.key, &label, content, rng);
         self.parts += 1;
         let length = u32::try_from(sealed.len()).unwrap_or(u32::MAX);
         [&[place as u8][..], &length.to_be_bytes(), &sealed].concat()
@@ -284,6 +290,14 @@ impl BackupOpener {
     /// # Errors
     /// [`BackupError`].
     pub fn open(&mut self, place: Place, sealed: &[u8]) -> Result<Vec<Record>, BackupError> {
+        self.open_as(place, sealed)
+    }
+
+    fn open_as<T: Encode<()> + for<'b> Decode<'b, ()>>(
+        &mut self,
+        place: Place,
+        sealed: &[u8],
+    ) -> Result<T, BackupError> {
         let number = self.parts + 1;
         let opened = sealing::open_at_rest(&self.key, &label(&self.header, self.parts, place), sealed);
         let opened = opened.map_err(|_| BackupError::Part(number))?;

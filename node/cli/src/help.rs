@@ -14,7 +14,7 @@ pub const GROUPS: &[Group] = &[
     ("Keys and policies", &["key", "keyring", "namespace", "rename", "policy", "approval"]),
     ("A tenant as a file", &["apply", "export"]),
     ("People", &["person", "admin", "role", "pending", "endorse"]),
-    ("Emergencies and records", &["halt", "lift", "revocation", "audit", "report", "holder"]),
+    ("Emergencies and records", &["halt", "lift", "restore", "revocation", "audit", "report", "holder"]),
     ("Nodes and tenants", &["mesh", "node", "run", "tenant", "root", "digest"]),
 ];
 
@@ -62,7 +62,7 @@ pub const GUESSES: Guesses = Guesses {
         ("fleet delete, fleet remove, fleet rm", "fleet revoke --help"),
         ("destroy", "key destroy --help"),
         ("deny, reject", "approval deny --help"),
-        ("restore, recover", "backup restore --help"),
+        ("recover", "restore --help"),
     ],
     destructive: &[
         "deny", "displace", "distrust", "expire", "forget", "remove", "replace", "reshare", "restore", "revoke",

@@ -27,6 +27,7 @@ use toml::Spanned;
 
 mod advertise;
 mod advertised_host;
+mod backup;
 mod console;
 mod fields;
 mod forward;
@@ -38,6 +39,7 @@ mod tenant_limits;
 pub use advertise::AdvertisedNames;
 pub use advertised_host::AdvertisedHost;
 use advertised_host::{ALSO_VARIABLE, VARIABLE};
+pub use backup::Backup;
 pub use console::{CertificateFiles, Console, Oidc, OidcReader};
 use fields::{LimitsSection, Number, TEN_YEARS_MS, TestingSection, Text, Time};
 pub use forward::{Forward, Otlp, Syslog};
@@ -89,6 +91,7 @@ pub struct Config {
     pub log: Log,
     /// Destinations for copies of audit records.
     pub forward: Forward,
+    pub backup: Backup,
     /// The key of a hardware term that this node can use, if there is one.
     pub hardware: Option<HardwareKey>,
     /// The ways to the issuers of fleets' tokens.
@@ -396,6 +399,7 @@ impl Config {
             tenant_limits,
             log: Log { level: file.log.level.unwrap_or_default(), format: file.log.format.unwrap_or_default() },
             forward: Forward::read(&source, file.forward)?,
+            backup: file.backup.map(|section| Backup::read(&source, section, folder)).transpose()?.unwrap_or_default(),
             issuers: issuers::read(file.issuers),
             hardware: file.hardware.map(|section| HardwareKey::read(&source, section, folder)).transpose()?,
             console: Console::read(&source, file.console, file.oidc, folder)?,
@@ -428,6 +432,7 @@ impl Config {
             tenant_limits: TenantLimits::default(),
             log: Log::default(),
             forward: Forward::default(),
+            backup: Backup::default(),
             issuers: FetchSettings::default(),
             hardware: None,
             console: None,
@@ -574,6 +579,10 @@ impl Config {
             "Destinations for copies of audit records, for a SIEM: a syslog server (udp://HOST:PORT, tcp://HOST:PORT \
              or unix:///dev/log), an OpenTelemetry collector, or both.",
             self.forward.commented(),
+        );
+        field(
+            "Continuous backups: the cards of the holders who can open them, and directories or buckets.",
+            self.backup.commented(),
         );
         // Earlier releases, to which a node may be downgraded, do not know these sections. They ignore comments.
         if self.issuers != FetchSettings::default() {

@@ -10,7 +10,9 @@
 //! | How does it reach other nodes? | [`transport`]; replacing it changes nothing in the core |
 //! | What is on disk, and how is the node's key encrypted? | [`disk`], [`node_key`] |
 //! | How do audit records reach collectors? | [`forward`] |
+//! | How does everything reach a bucket? | [`backup`] |
 
+pub mod backup;
 pub mod clock;
 pub mod config;
 pub mod critical_tasks;

@@ -33,6 +33,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use keymesh_advisor::conditions::BackupProgress;
 use keymesh_entries::approvals::WaitingReleases;
 use keymesh_entries::members::MemberProof;
 use keymesh_mesh::relay::Relays;
@@ -66,6 +67,7 @@ use self::record_copies::{AuditCopier, Keeper};
 use self::replies::Replies;
 use self::responses::ResponseRouter;
 use self::warnings::Warnings;
+use crate::backup::Backups;
 use crate::clock;
 use crate::hardware::Hardware;
 use crate::transport::{Channel, TransportHandle};
@@ -111,6 +113,7 @@ pub struct Node {
     pub copying: AuditCopier,
     /// Keeps copies of audit records for other nodes.
     pub keeper: Keeper,
+    pub backups: Backups,
     pub peers: Peers,
     /// The nodes' current addresses.
     pub addresses: Addresses,
@@ -173,6 +176,7 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     pub audit: Auditor,
     pub keeper: Keeper,
+    pub backups: Backups,
     pub addresses: Addresses,
     pub transport: TransportHandle,
     pub commands: mpsc::Sender<Command>,
@@ -198,6 +202,7 @@ impl Node {
             copying: AuditCopier::new(parts.audit.dir().to_path_buf()),
             audit: parts.audit,
             keeper: parts.keeper,
+            backups: parts.backups,
             peers: Peers::default(),
             addresses: parts.addresses,
             listing: Mutex::default(),
@@ -395,9 +400,15 @@ impl Node {
             expiring_keys: self.health.expiring_keys.load(Ordering::Relaxed),
             exposed_keys: self.health.exposed_keys.load(Ordering::Relaxed),
             uncopied_generations: self.health.uncopied_generations.load(Ordering::Relaxed),
+            backup_lag: self.backup_progress().iter().map(|backup| backup.lag.0 / 1000).max().unwrap_or(0),
             recovery_drill: earliest_drill(&view, now.wall),
             console_certificate_end: console_end.map_or(0, |end| end.0 / 1000),
         }
+    }
+
+    /// Returns the progress of the continuous backup at each destination.
+    pub fn backup_progress(&self) -> Vec<BackupProgress> {
+        self.backups.progress(clock::now().boot.since(self.started))
     }
 
     /// Returns an error if no key may currently leave this node.

@@ -12,6 +12,7 @@ pub mod boot;
 pub mod clients;
 pub mod confidential;
 pub mod confidential_image;
+pub mod continuous_backup;
 pub mod copied_folder;
 pub mod copies;
 pub mod custody_changes;
@@ -117,6 +118,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<restored_backup::RestoredBackup>(),
     Scenario::of::<copied_folder::CopiedFolder>(),
     Scenario::of::<restore::Restore>(),
+    Scenario::of::<continuous_backup::ContinuousBackup>(),
     Scenario::of::<lying_custodian::LyingCustodian>(),
     Scenario::of::<old_keys::OldKeys>(),
     Scenario::of::<lost_custodians::LostCustodians>(),

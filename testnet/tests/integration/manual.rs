@@ -19,6 +19,7 @@ keymesh() {
             echo "$BASHPID" > "$5.pid"
             exec keymesh "$@" ;;
         "node add" | "node admit" | "backup activate") wait_for_doors "${@:3}" ;;
+        "restore "*) wait_for_doors "${@:2}" ;;
         "node replace") wait_for_doors "${@:5}"; set -- "$@" --wait=10m ;;
     esac
     command keymesh --timeout=30s "$@"

@@ -41,6 +41,29 @@ fn nightly_backup() -> String {
     format!("back_up() {{\n{}\n}}\nmkdir backups", commands.join("\n"))
 }
 
+/// Lets n1 back up continuously, creates a disk whose key no other backup has, and runs the commands for such backups.
+fn continuous_backup() -> String {
+    let page = manual::read("continuous-backups.md");
+    let commands = ["Restore and test", "Prune"].map(|heading| manual::commands(&page, heading).join("\n"));
+    format!(
+        r#"mkdir continuous
+        printf '[backup]\nto = ["../safe.holder"]\ndestinations = ["../continuous"]\n' >> n1/node.toml
+        machine=n1; systemctl restart
+        wait_for_doors n1/invite.json
+        keymesh machine add db-1 --key default/fast/late
+        keymesh-agent --config db-1/agent.toml join db-1.join --disk db-1/late.img
+        for _ in {{1..60}}; do
+            rm -f tried.backup
+            keymesh backup merge continuous --holder safe.holder-key --out tried.backup --offline --json > tried || true
+            if grep -q '"keys": *3' tried && grep -q '"complete": *true' tried; then break; fi
+            sleep 1
+        done
+        keymesh status | grep 'continuous backups'
+        {}"#,
+        commands.join("\n").replace("/mnt/backups", "continuous")
+    )
+}
+
 /// Returns the commands of the quickstart up to its encrypted disk.
 fn quickstart() -> String {
     let page = manual::read("quickstart.md");
@@ -88,8 +111,8 @@ fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
 
 #[test]
 fn a_lost_mesh_is_restored_as_written() {
-    let [restore, activate, inform_machines, update_header, show_history]: [String; 5] =
-        case("All nodes").try_into().expect("five blocks");
+    let [merge, restore, activate, recover, inform_machines, update_header, show_history]: [String; 7] =
+        case("All nodes").try_into().expect("seven blocks");
     let unlock = |disk: &str| format!("keymesh-agent --config db-1/agent.toml volume unlock --file db-1/{disk} --test");
     let leased_disk = "keymesh keyring create fast --class leased
         keymesh machine add db-1 --key default/fast/logs
@@ -111,13 +134,16 @@ fn a_lost_mesh_is_restored_as_written() {
             case("Prepare").join("\n"),
             nightly_backup(),
             "back_up; sleep 1; back_up; [ $(ls backups | wc -l) = 2 ]".to_owned(),
+            continuous_backup(),
             "crash n1 n2 n3; rm -r n1 n2 n3".to_owned(),
+            merge.replace("/mnt/backups", "continuous"),
             new.map(restore_as).join("\n"),
-            format!("{{\n{activate}\n}} 2> >(tee activate.log >&2)"),
-            case("Recover a root").join("\n"),
+            // The command exits with 1 while it waits for the holders.
+            format!("if {{\n{activate}\n}} 2> >(tee activate.log >&2); then exit 1; fi"),
+            recover,
             format!("(cd db-1\n{inform_machines})"),
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),
-            ["data.img", "logs.img"].map(unlock).join("\n"),
+            ["data.img", "logs.img", "late.img"].map(unlock).join("\n"),
             // The lost nodes had ports from 7510 on.
             "cryptsetup luksDump --dump-json-metadata db-1/data.img > header; grep :7511 header".to_owned(),
             update_header
@@ -129,7 +155,50 @@ fn a_lost_mesh_is_restored_as_written() {
         ]
         .join("\n"),
     );
-    for expected in ["drill passed", "test passed", "is recovered"] {
+    for expected in ["drill passed", "test passed", "is recovered", "may read is restored"] {
+        assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
+    }
+}
+
+#[test]
+fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_named() {
+    let restore = |file: &str| {
+        format!(
+            "for n in 1 2 3; do
+                keymesh backup restore {file} --holder safe.holder-key --dir r$n --name r$n --zone cloud$n/a \\
+                    --mesh-listen 10.0.0.1$n:7400 --door-listen 10.0.0.1$n:7401
+                machine=r$n; systemctl start
+            done"
+        )
+    };
+    let activate = "keymesh backup activate r1/invite.json r2/invite.json r3/invite.json";
+    let said = manual::run(
+        9,
+        &[
+            quickstart(),
+            case("Prepare")[..2].join("\n"),
+            "keymesh holder new safe --out safe.holder-key; keymesh backup create night.backup --to safe.holder".to_owned(),
+            "keymesh key create default/keys/late; keymesh digest --check || sleep 5".to_owned(),
+            "crash n3; cp -r n3 dead; crash n2; rm -r n2 n3".to_owned(),
+            restore("night.backup"),
+            format!("if {activate} 2>&1; then exit 1; fi; crash r1 r2 r3; rm -r r1 r2 r3"),
+            // Each of the survivor and the directory has the key.
+            "keymesh backup merge night.backup dead --holder safe.holder-key --out disk.backup --offline --json | grep '\"keys\": *2'".to_owned(),
+            "keymesh backup merge night.backup --holder safe.holder-key --out all.backup".to_owned(),
+            "echo 'forbid (principal, action, resource);' > none.cedar".to_owned(),
+            "command keymesh --timeout=2s policy set / --file none.cedar --yes || true".to_owned(),
+            restore("all.backup"),
+            format!("{activate}; keymesh backup resubmit; keymesh key show late"),
+            case("Recover a root").join("\n"),
+        ]
+        .join("\n"),
+    );
+    for expected in [
+        "n1 still runs, and has 1 newer key of tenant acme that the new nodes lack: default/keys/late",
+        "acme continues on r1, r2 and r3",
+        "the backup lacks your proposal to",
+        "is recovered",
+    ] {
         assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
     }
 }

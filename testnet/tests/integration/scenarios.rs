@@ -51,6 +51,7 @@ const COVERED: &[(&str, &str)] = &[
     // `.ci/run` runs some of their cases.
     ("boot", ".ci/run"),
     ("first-boot", ".ci/run"),
+    ("continuous-backup", ".ci/run"),
     ("packages", "testnet/tests/integration/quickstart.rs"),
     ("appliance", "appliance/src/config.rs"),
     ("confidential-image", "agent/src/image/measure.rs"),

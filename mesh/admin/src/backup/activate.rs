@@ -18,7 +18,7 @@ use keymesh_wire::limits;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
 
-use super::previous_nodes::ensure_lost;
+use super::previous_nodes::{ensure_lost, ensure_no_newer_keys};
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::impact::permanent_effect;
@@ -27,7 +27,7 @@ use crate::plan::{Draft, PlannedChange, Procedure};
 use crate::report::recovery_sets::{UnrecoverableRoot, unrecoverable_roots};
 use crate::report::restored::{ActivationReport, ContinuedDocument};
 use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::connect::{self, FetchedDocument, FetchedTenant, NodeSelection, Reader};
+use crate::session::connect::{self, FetchedDocument, Reader};
 use crate::session::env::{Door, Env};
 use crate::session::equal_proposal;
 use crate::session::names::principal_names;
@@ -63,11 +63,12 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
         )));
     }
     let tenants = tenants(env, &doors, mesh);
-    let Prospects { irreplaceable, unrecoverable, upgraded, unchecked, planned } =
+    let Prospects { irreplaceable, unrecoverable, upgraded, unchecked, planned, unrestored } =
         prospects(env, &doors, &tenants, &cards)?;
     if !continues_on(&held.document, &cards) {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
+    ensure_no_newer_keys(env, &held.document, &unrestored, &cards)?;
     if let Some(upgrade) =
         upgraded.values().next().filter(|_| common_level(env, &doors) < Rule::RESTORES_RETURN_TO_THE_BACKUP.level())
     {
@@ -102,9 +103,10 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
                 .push(continue_on(env, changes, &cards, RestoreRules::Present, |card| Body::AdmitNode(card.clone()))?);
         }
         for tenant in tenants.into_keys() {
-            match connect::tenant_document(env, Some(&tenant.to_string()), NodeSelection::All) {
-                Ok(FetchedTenant { held, .. }) if !held.tenant().admins.contains_key(&signer.principal()) => {}
-                Ok(FetchedTenant { held, .. }) => {
+            // A previous node that still runs has statements that the new ones lack.
+            match Reader::signed_in(env)?.all(&doors, tenant.into(), "the tenant") {
+                Ok(held) if !held.tenant().admins.contains_key(&signer.principal()) => {}
+                Ok(held) => {
                     let (name, changes) = (name_of(&held.document), ChangeSet::on(held, doors.clone(), signer.clone()));
                     let rules =
                         if upgraded.contains_key(&tenant) { RestoreRules::Newest } else { RestoreRules::Present };
@@ -142,6 +144,8 @@ struct Prospects {
     unchecked: Vec<String>,
     /// The restores that this key signs.
     planned: Vec<PlannedChange>,
+    /// The tenants that do not continue on the new nodes yet.
+    unrestored: Vec<Document>,
 }
 
 fn prospects(
@@ -179,6 +183,7 @@ fn prospects(
             }
             prospects.planned.extend(planned_restore(&held.document, cards, rules, &env.signer()?.principal()));
             after = held.document.after_restore(rules, env.now());
+            prospects.unrestored.push(held.document.clone());
         }
         let roots = unrecoverable_roots(after.as_ref().and_then(Document::tenant).unwrap_or(held.tenant()));
         if !roots.is_empty() {

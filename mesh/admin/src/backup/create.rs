@@ -1,7 +1,7 @@
 //! Writes a backup while the nodes run.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use keymesh_mesh::state::Document;
 use keymesh_wire::backup::{RECIPIENTS, Record};
@@ -46,12 +46,8 @@ pub fn write<'e>(
         true => create.file.join(format!("{}.backup", file_time(env.now()))),
         false => create.file.clone(),
     };
-    if file.exists() {
-        return Err(
-            AdminError::usage(format!("{} exists already", file.display())).hint("name a new file, or a directory")
-        );
-    }
-    let recipients = recipients(create)?;
+    ensure_new(file)?;
+    let recipients = recipients(&create.to)?;
     let source = source()?;
     let mut places = source.documents()?;
     let named = env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?;
@@ -150,10 +146,18 @@ fn file_time(time: WallTime) -> String {
     rfc3339::format(time).replace(':', "")
 }
 
+/// Returns an error if a file exists.
+pub(super) fn ensure_new(file: &Path) -> Result<(), AdminError> {
+    match file.exists() {
+        true => Err(AdminError::usage(format!("{} exists already", file.display())).hint("name a new file")),
+        false => Ok(()),
+    }
+}
+
 /// Reads the holders' cards.
-fn recipients(create: &NewBackup) -> Result<Vec<Recipient>, AdminError> {
+pub(super) fn recipients(cards: &[PathBuf]) -> Result<Vec<Recipient>, AdminError> {
     let mut found: BTreeMap<SealingPublic, Recipient> = BTreeMap::new();
-    for path in &create.to {
+    for path in cards {
         let card = read_card(path)?;
         let key = SealingPublic::from_bytes(card.sealing)
             .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;

@@ -117,6 +117,12 @@ impl BackupReader {
         Ok(Self { path: path.to_owned(), file, opener, records: Vec::new().into_iter(), is_last: false })
     }
 
+    /// Like [`BackupReader::open`], with the first of these keys that opens it.
+    pub fn open_with_any(path: &Path, secrets: &[HolderSecret]) -> Result<Self, AdminError> {
+        let opened = secrets.iter().map(|secret| Self::open(path, secret)).reduce(Result::or);
+        opened.unwrap_or_else(|| Err(AdminError::usage("no holder's key was given")))
+    }
+
     /// Returns the next record, or `None` at the end of a complete backup.
     pub fn next_record(&mut self) -> Result<Option<Record>, AdminError> {
         loop {

@@ -1,15 +1,28 @@
 //! Backups: the file with its encryption ([`file`]), the documents as nodes have them ([`snapshot`]), the tenants that should
-//! be in it ([`last_backups`]), and the check of everything in a backup ([`contents`]). The other modules are operations.
+//! be in it ([`last_backups`]), and the check of everything in a backup ([`contents`]).
+//!
+//! Continuous backups are merged into such a file: [`segments`] reads them, [`union`] collects the objects of all sources, and
+//! `history` folds these. The other modules are operations.
 
 pub mod activate;
+mod audit_records;
 pub mod contents;
 pub mod create;
 pub mod file;
 pub mod freshness;
+mod history;
 pub mod last_backups;
-mod previous_nodes;
+pub mod merge;
+pub(crate) mod previous_nodes;
 mod prospect;
+pub mod prune;
+pub mod restore;
 pub mod resubmit;
+pub mod segments;
 pub mod snapshot;
 pub mod test;
+pub mod union;
 pub mod verify;
+
+#[cfg(test)]
+mod tests;

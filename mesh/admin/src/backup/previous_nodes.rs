@@ -6,24 +6,28 @@
 //! Nodes do not check this themselves, because statements cannot show that a node still answers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use std::{iter, slice};
 
 use keymesh_client::error::ClientError;
 use keymesh_mesh::agreement::Committee;
-use keymesh_mesh::state::Document;
+use keymesh_mesh::state::tenant::KeyVersion;
+use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::Status;
-use keymesh_wire::body::{CommitteeSpec, NodeCard};
+use keymesh_wire::body::{CommitteeSpec, KeyState, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId};
 
 use crate::error::AdminError;
 use crate::session::change_set::name_of;
 use crate::session::connect::{self, FetchedDocument, Reader};
 use crate::session::env::{Door, Env};
-use crate::text::format::list_words;
-use crate::text::names::Names;
+use crate::text::format::{abridged, count, list_words, printable};
+use crate::text::names::{Names, key_path};
 
 /// Number of nodes that have to report a connection to a node that accepts none itself. One of them may be stolen.
 const WITNESSES: usize = 2;
+/// Time limit for the answer of a replaced node. Most of them never answer again.
+const REPLACED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks that the previous nodes cannot decide any more, neither for the mesh nor for the `irreplaceable` tenants, whose keys
 /// only they can open. `restored` is the mesh's document on the `new` nodes.
@@ -60,6 +64,65 @@ pub fn ensure_lost(
         }
     }
     Ok(())
+}
+
+/// Checks that no previous node that answers has keys that the `restored` tenants lack. A stolen node cannot invent keys, because
+/// the fold checks the rights of their authors.
+///
+/// # Errors
+/// If a node has such keys.
+pub fn ensure_no_newer_keys(
+    env: &Env,
+    mesh: &Document,
+    restored: &[Document],
+    new: &[NodeCard],
+) -> Result<(), AdminError> {
+    if restored.is_empty() {
+        return Ok(());
+    }
+    let replaced = mesh.mesh().into_iter().flat_map(|mesh| mesh.replaced.values()).flat_map(connect::doors_of);
+    let mut doors: Vec<Door> = connect::every_door(env, mesh).into_iter().chain(replaced).collect();
+    doors.retain(|door| door.node.is_some_and(|node| new.iter().all(|card| card.node != node)));
+    let answers = connect::statuses(env, &doors, env.mesh()?).into_iter();
+    let (reader, survivors) = (Reader::signed_in(env)?, answers.filter(|(_, status)| status.is_ok()));
+    for (door, _) in survivors {
+        for (document, ours) in restored.iter().filter_map(|document| Some((document, document.tenant()?))) {
+            let Ok(theirs) = reader.all(slice::from_ref(&door), document.id(), "the tenant") else { continue };
+            let newer = newer_keys(theirs.tenant(), ours);
+            if !newer.is_empty() {
+                return Err(AdminError::usage(format!(
+                    "{} still runs, and has {} of tenant {} that the new nodes lack: {}. Their data would be lost, so nothing was changed",
+                    door.name,
+                    count(newer.len(), "newer key"),
+                    ours.name,
+                    printable(&abridged(&newer))
+                ))
+                .hint("include them with `keymesh backup merge BACKUP --out FILE`, and set up the new nodes again from that file")
+                .hint(format!("to give up these keys, stop {}", door.name)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the paths of the usable keys that have a version which only `theirs` knows.
+fn newer_keys(theirs: &TenantState, ours: &TenantState) -> Vec<String> {
+    let is_known = |id, version: &KeyVersion| {
+        ours.keys.get(id).is_some_and(|key| key.versions.iter().any(|known| known.wrapped == version.wrapped))
+    };
+    let usable = theirs.keys.iter().filter(|(_, key)| key.state < KeyState::Deactivated);
+    let newer = usable.filter(|(id, key)| !key.versions.iter().all(|version| is_known(*id, version)));
+    newer.map(|(id, _)| key_path(theirs, id)).collect()
+}
+
+/// Returns the names of the nodes that a restore replaced, and that still act as members.
+pub(crate) fn still_serving(env: &Env, mesh: &MeshState) -> Vec<String> {
+    let doors: Vec<Door> = mesh.replaced.values().flat_map(connect::doors_of).collect();
+    let status =
+        |door: &Door| connect::open_within(env, door, mesh.mesh, REPLACED_TIMEOUT)?.get_json::<Status>("/v1/status");
+    let answers = connect::query_all(env, &doors, status).into_iter();
+    let serving = answers.filter(|(_, status)| status.as_ref().is_ok_and(|status| status.card.is_some()));
+    serving.map(|(door, _)| door.name).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Returns true if these nodes are enough to make changes.

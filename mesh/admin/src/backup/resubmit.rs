@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{Document, Restored};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
@@ -19,7 +20,7 @@ use crate::session::change_set::{BaseState, ChangeSet, name_of};
 use crate::session::connect::NodeSelection;
 use crate::session::denial_journal::replay::proposals::PendingTwins;
 use crate::session::denial_journal::replay::{self, Step};
-use crate::session::denial_journal::{self, Decision, Journal};
+use crate::session::denial_journal::{self, Decision, Journal, rules};
 use crate::session::env::Env;
 use crate::session::partial_tenant;
 use crate::session::places::{Place, Places};
@@ -47,10 +48,14 @@ pub fn resubmit(env: &Env, waive: &[String]) -> Result<Plan<ResubmitReport>, Adm
         |denial: &&Decision| places.read.iter().all(|place| place.document().id() != denial.proposal.document());
     let unchecked = journal.denials().filter(is_unread).filter(|_| env.tenant_flag().is_none());
     let unchecked: Vec<String> = unchecked.map(|denial| words(&denial.body)).collect();
+    let own_rules = rules::read(context).map_err(|source| AdminError::file(rules::path(context), "read", source))?;
     let (mut signed, mut unknown) = (Vec::new(), waive.iter().collect::<Vec<_>>());
     for Place { held, doors, names } in places.read {
         let mut changes = ChangeSet::on(held, doors, signer.clone()).without_journal();
         let mut denials = sign_again(env, &mut changes, &journal, &names)?;
+        let document = &changes.held.document;
+        let lost = rules::lost(&own_rules, document).into_iter();
+        denials.lost_rules = lost.map(|rule| describe_body(rule, document.tenant(), Some(document), &names)).collect();
         if let Some(block) = awaits_confirmation(&changes.held.document, &signer.principal()) {
             changes.add(env, &Body::Resubmitted(block))?;
             denials.confirmed = true;
@@ -170,7 +175,7 @@ fn is_of_newer_keyring(tenant: &PartialState, body: &Body) -> bool {
 }
 
 /// Returns the last restore of a document.
-fn restored(document: &Document) -> Option<&Restored> {
+pub(super) fn restored(document: &Document) -> Option<&Restored> {
     let of_mesh = document.mesh().and_then(|mesh| mesh.restored.as_ref());
     of_mesh.or_else(|| document.tenant()?.restored.as_ref())
 }

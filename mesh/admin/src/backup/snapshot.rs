@@ -141,7 +141,8 @@ impl<'e> Source<'e> {
         Err(AdminError::no_node_succeeded(format!("no node showed {document}"), errors))
     }
 
-    fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {
+    /// Reads a document from one node.
+    pub(super) fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {
         let mut reader = self.open(id, door)?;
         let client = reader.client();
         let status = Status { node: client.node(), ..client.get_json("/v1/status")? };

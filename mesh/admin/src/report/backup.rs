@@ -284,7 +284,7 @@ impl Render for RestoredNode {
     fn text(&self, view: &View) -> String {
         let Self { node, backup } = self;
         format!(
-            "{}\n\n{}\nWhen all new nodes run, as an operator: keymesh backup activate {} …",
+            "{}\n\n{}\nWhen all new nodes run, each operator and admin runs: keymesh restore {} …",
             backup.text(view),
             node.text(view),
             node.invite

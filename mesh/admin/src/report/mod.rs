@@ -22,6 +22,7 @@ pub mod keys;
 pub mod layout;
 pub mod lifetimes;
 pub mod lockout;
+pub mod merged;
 pub mod minimal_quorums;
 pub mod new_node;
 pub mod old_versions;

@@ -1,14 +1,18 @@
 //! Documents that continue on restored nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::NodeCard;
+use keymesh_wire::ids::RootId;
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use super::outcome::SentReport;
 use super::recovery_sets::UnrecoverableRoot;
+use super::resubmitted::ResubmitReport;
 use crate::text::Render;
-use crate::text::format::list_words;
+use crate::text::format::{list_words, printable};
+use crate::text::ids::short;
 use crate::text::view::View;
 
 /// The result of `keymesh backup activate`.
@@ -46,10 +50,14 @@ impl ActivationReport {
         let (unrecoverable, unchecked, upgraded) = Default::default();
         Self { nodes, documents: Vec::new(), failed: BTreeMap::new(), unrecoverable, unchecked, upgraded }
     }
-}
 
-impl Render for ActivationReport {
-    fn text(&self, _: &View) -> String {
+    /// Returns true if the key signed for some documents, and all of these continue on the new nodes.
+    pub fn is_complete(&self) -> bool {
+        !self.documents.is_empty() && self.failed.is_empty() && self.documents.iter().all(|one| one.sent.is_effective())
+    }
+
+    /// Describes the result for each document.
+    fn results(&self) -> Vec<String> {
         let nodes = list_words(&self.nodes);
         let mut parts: Vec<String> = (self.documents.iter())
             .map(|document| {
@@ -73,6 +81,13 @@ impl Render for ActivationReport {
                 "NOTE: only its admins can check whether recovery holders can recover the root of {tenants}"
             ));
         }
+        parts
+    }
+}
+
+impl Render for ActivationReport {
+    fn text(&self, _: &View) -> String {
+        let mut parts = self.results();
         parts.push(match self.documents.as_slice() {
             [] => "this key belongs to no operator or admin, so it changed nothing".to_owned(),
             documents if documents.iter().all(|document| document.sent.is_effective()) => {
@@ -85,5 +100,110 @@ impl Render for ActivationReport {
                 .to_owned(),
         });
         parts.join("\n")
+    }
+
+    fn is_bad(&self) -> bool {
+        !self.failed.is_empty()
+    }
+}
+
+/// The result of `keymesh restore`.
+#[derive(Debug, Serialize)]
+pub struct RestoreReport {
+    pub activation: ActivationReport,
+    /// Absent until the documents continue on the new nodes.
+    pub resubmitted: Option<ResubmitReport>,
+    /// The operators and admins for whose denials releases wait.
+    pub awaited: BTreeSet<String>,
+    /// The roots that have no custodians yet.
+    pub roots: Vec<RootProgress>,
+    /// The roots whose recovery this command worked on.
+    #[serde(skip)]
+    pub(crate) requests: Vec<(RootId, RootStage)>,
+    /// Descriptions of the holders' answers that were submitted.
+    pub answers: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct RootProgress {
+    pub tenant: String,
+    pub root: RootId,
+    #[serde(flatten)]
+    pub stage: RootStage,
+}
+
+/// What the recovery of a root waits for.
+#[derive(Debug, Clone, Serialize)]
+#[serde(tag = "stage", rename_all = "kebab-case")]
+pub enum RootStage {
+    /// Its tenant is not the selected one, or the user is not one of its admins.
+    NotBegun,
+    Admins,
+    Holders {
+        request: String,
+        holders: Vec<String>,
+        threshold: u8,
+    },
+    /// It cannot be recovered.
+    NoHolders,
+}
+
+impl RestoreReport {
+    pub(crate) fn new(activation: ActivationReport) -> Self {
+        let (awaited, roots, requests, answers) = Default::default();
+        Self { activation, resubmitted: None, awaited, roots, requests, answers }
+    }
+
+    fn is_done(&self) -> bool {
+        self.resubmitted.is_some() && self.awaited.is_empty() && self.roots.is_empty()
+    }
+}
+
+impl RootProgress {
+    fn next_step(&self) -> String {
+        let (tenant, root) = (shell_word(&self.tenant), short(&self.root));
+        printable(&match &self.stage {
+            RootStage::NotBegun => format!("Next: the admins of {tenant} run this command with --tenant {tenant}"),
+            RootStage::Admins => {
+                format!("Next: the other admins of {tenant} run this command, to agree on new custodians for {root}")
+            }
+            RootStage::Holders { request, holders, threshold } => format!(
+                "Next: {threshold} of {} run `keymesh holder open {request}` offline. Put their answers into this directory, and \
+                 repeat this command",
+                list_words(holders)
+            ),
+            RootStage::NoHolders => {
+                format!("WARNING: {root} of {tenant} has no recovery holders, so its keys are lost")
+            }
+        })
+    }
+}
+
+impl Render for RestoreReport {
+    fn text(&self, view: &View) -> String {
+        let Some(resubmitted) = &self.resubmitted else { return self.activation.text(view) };
+        let mut lines = self.activation.results();
+        // Later rounds would only repeat that nothing is missing.
+        lines.extend(resubmitted.has_news().then(|| resubmitted.text(view)));
+        lines.extend(self.answers.iter().cloned());
+        if !self.awaited.is_empty() {
+            let people = printable(&list_words(&Vec::from_iter(self.awaited.iter().cloned())));
+            lines.push(format!(
+                "Next: no keys are released until this command has been run by {people}; see also --waive"
+            ));
+        }
+        lines.extend(self.roots.iter().map(RootProgress::next_step));
+        if self.is_done() {
+            lines.push(
+                "everything that your key may read is restored. Machines and gateways need the new nodes: see \"All nodes\" in \
+                 recovery.md"
+                    .to_owned(),
+            );
+        }
+        lines.join("\n")
+    }
+
+    fn is_bad(&self) -> bool {
+        !self.is_done() || self.resubmitted.as_ref().is_some_and(Render::is_bad)
     }
 }

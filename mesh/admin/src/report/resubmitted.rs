@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::outcome::SentReport;
 use super::pending::Gap;
 use crate::text::Render;
-use crate::text::format::count;
+use crate::text::format::{count, printable};
 use crate::text::view::View;
 
 /// The result of `keymesh backup resubmit`.
@@ -41,6 +41,9 @@ pub struct ResubmittedDenials {
     /// The owners and fleets whose changes cannot be signed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_repeated: Vec<String>,
+    /// Descriptions of the policies and clients that were signed on this machine after the backup, and that are not in effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_rules: Vec<String>,
     /// Descriptions of the lifts of denials that were signed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lifted: Vec<String>,
@@ -109,6 +112,7 @@ impl ResubmittedDenials {
             && self.waiting == 0
             && self.not_signed.is_empty()
             && self.not_repeated.is_empty()
+            && self.lost_rules.is_empty()
             && self.later_admins.is_empty()
             && self.removed_admins.is_empty()
     }
@@ -121,6 +125,13 @@ impl ResubmittedDenials {
         let again = self.again.iter().chain(&self.lifted).chain(&self.proposed).cloned();
         let withdrawn = self.withdrawn.iter().map(|what| format!("withdraw the obsolete proposal to {what}"));
         again.chain(withdrawn).chain(confirmed).chain(waived).map(|what| format!("{}: {what}", self.name))
+    }
+}
+
+impl ResubmitReport {
+    /// Returns true if something was signed, is missing, or could not be checked.
+    pub(super) fn has_news(&self) -> bool {
+        !self.documents.is_empty() || !self.unread.is_empty() || !self.unchecked.is_empty()
     }
 }
 
@@ -218,6 +229,13 @@ fn describe(denials: &ResubmittedDenials) -> String {
             "\n  WARNING: this key has no right to sign these missing denials: {}. Ask an admin to repeat them, or to give \
              this key its rights again",
             denials.not_signed.join("; ")
+        ));
+    }
+    for what in &denials.lost_rules {
+        text.push_str(&format!(
+            "\n  WARNING: the backup lacks your proposal to {}. If it excluded machines or tokens, they have access again; \
+             repeat it",
+            printable(what)
         ));
     }
     for what in &denials.not_repeated {

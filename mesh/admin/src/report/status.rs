@@ -10,6 +10,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use keymesh_advisor::conditions::BackupProgress;
 use keymesh_wire::api::{DocumentStatus, PeerStatus, Status};
 use keymesh_wire::body::{NodeCard, Subject, VerifiedBackup};
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId, StatementId, TenantId};
@@ -67,6 +68,9 @@ pub struct NodeReport {
     pub reachable: bool,
     #[serde(flatten)]
     pub answer: NodeAnswer,
+    /// Its continuous backup at each destination.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub continuous_backups: Vec<BackupProgress>,
     /// Its zone, if the mesh or the node itself knows it.
     #[serde(skip)]
     pub zone: Option<String>,
@@ -95,6 +99,11 @@ pub enum NodeAnswer {
 }
 
 impl NodeReport {
+    /// Returns the time up to which one of its continuous backups has everything.
+    pub fn backup_reach(&self) -> Option<WallTime> {
+        self.continuous_backups.iter().filter_map(|backup| backup.reach).max()
+    }
+
     /// Returns the node's status, if it answered.
     pub fn status(&self) -> Option<&Status> {
         match &self.answer {
@@ -313,6 +322,7 @@ pub mod tests {
     #[test]
     fn a_node_that_accepts_no_connections_is_a_problem_only_without_any() {
         let inside = |connected_to: &[&str]| NodeReport {
+            continuous_backups: Vec::new(),
             name: "c1".into(),
             door: None,
             reachable: false,

@@ -404,12 +404,6 @@ pub fn submit(env: &Env, path: &Path, files: &[PathBuf], wait: Millis) -> Result
 fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, AdminError> {
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let tenant = held.tenant();
-    let is_lost = |root: &&Root| {
-        root.committees.iter().any(|committee| {
-            let lost = committee.spec.members.iter().filter(|member| tenant.lost.contains(*member));
-            lost.count() >= committee.spec.quorum().to_lose()
-        })
-    };
     let advice = |root: &Root| {
         let remedy = match tenant.newest_recovery_set(&root.id).filter(|_| root.live) {
             Some((set, _)) => {
@@ -423,7 +417,17 @@ fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, Admin
         };
         format!("keys also need root {}, whose custodians are lost; {remedy}", root.id)
     };
-    Ok(tenant.needed_roots().filter(|root| root.id != *recovered).filter(is_lost).map(advice).collect())
+    Ok(lost_roots(tenant).filter(|root| root.id != *recovered).map(advice).collect())
+}
+
+/// Returns the roots that keys need, and that have lost too many custodians.
+pub(crate) fn lost_roots(tenant: &TenantState) -> impl Iterator<Item = &Root> {
+    tenant.needed_roots().filter(|root| {
+        root.committees.iter().any(|committee| {
+            let lost = committee.spec.members.iter().filter(|member| tenant.lost.contains(*member));
+            lost.count() >= committee.spec.quorum().to_lose()
+        })
+    })
 }
 
 /// Returns the outcome of `keymesh root recover --to`. `request` is the file for the holders; absent until the proposals are

@@ -37,7 +37,7 @@ use keymesh_wire::time::WallTime;
 pub use self::base_state::BaseState;
 use super::confirmation::Confirmation;
 use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection, Reader};
-use super::denial_journal::{self, replay};
+use super::denial_journal::{self, replay, rules};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::EqualProposal;
 use super::final_rights::settled_document;
@@ -372,13 +372,14 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Saves the denials and lifts among the statements before they are sent, because a restored mesh may lack them.
     fn record_denials(&self, env: &Env) {
-        let mut denials = Vec::new();
+        let (mut denials, mut new_rules) = (Vec::new(), Vec::new());
         for signed in self.changes.iter().filter_map(|change| change.signed.as_ref()) {
             let endorsed = match signed.body() {
                 Some(Body::Endorse(proposal)) => self.held.find(proposal),
                 _ => None,
             };
             let proposal = endorsed.unwrap_or(signed);
+            new_rules.extend(Some(proposal).filter(|one| self.is_journaled && one.body().is_some_and(rules::is_rule)));
             // A node may refuse a new fleet. After a restore, it would count as a lost change of the one that won.
             let is_new_fleet =
                 |body: &Body| self.is_raced && matches!(body, Body::SetFleet(_)) && !self.takes_away(body);
@@ -392,6 +393,8 @@ impl<G: BaseState> ChangeSet<G> {
             }
         }
         record(env, &denials);
+        // The file only improves a warning, so a read-only directory is no reason for another one.
+        let _ = env.context_path().map(|context| rules::append(context, &new_rules));
     }
 
     /// Waits until the next command can build on the changes, as far as that depends only on nodes.

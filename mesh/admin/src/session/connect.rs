@@ -21,6 +21,7 @@ use keymesh_client::client::{Client, Session, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::roster_file::RosterFile;
+use keymesh_entries::status::NodeStatus;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::{Addresses, DocumentStatements, Status, Submit, Submitted};
 use keymesh_wire::body::{Body, NodeCard};
@@ -510,11 +511,11 @@ pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -
 /// known.
 pub fn statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<Status, ClientError>)> {
     let timed = timed_statuses(env, doors, mesh).into_iter();
-    timed.map(|(door, answer)| (door, answer.map(|(status, _)| status))).collect()
+    timed.map(|(door, answer)| (door, answer.map(|(answer, _)| answer.status))).collect()
 }
 
 /// A status, and this machine's time halfway between request and response.
-pub type TimedStatus = (Status, WallTime);
+pub type TimedStatus = (NodeStatus, WallTime);
 
 /// Like [`statuses`], with the time of each response.
 pub fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<TimedStatus, ClientError>)> {
@@ -536,8 +537,9 @@ pub fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Res
 
 fn timed_status(env: &Env, client: &mut Client) -> Result<TimedStatus, ClientError> {
     let started = env.now();
+    let mut answer: NodeStatus = client.get_json("/v1/status")?;
     // Only the connection proves which node answers. Otherwise, a node could answer in the name of others.
-    let answer = Status { node: client.node(), ..client.get_json("/v1/status")? };
+    answer.status.node = client.node();
     Ok((answer, started.plus(Millis(env.now().0.saturating_sub(started.0) / 2))))
 }
 

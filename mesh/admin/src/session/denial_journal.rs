@@ -6,6 +6,7 @@
 //! The steps of a change come directly before its proposal, and only after the change has taken effect.
 
 pub mod replay;
+pub mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -66,10 +67,13 @@ pub fn path(context: &Path) -> PathBuf {
 
 /// Adds statements to the journal of a context.
 pub fn append(context: &Path, statements: &[&CheckedStatement]) -> io::Result<()> {
+    append_to(&path(context), statements)
+}
+
+fn append_to(path: &Path, statements: &[&CheckedStatement]) -> io::Result<()> {
     if statements.is_empty() {
         return Ok(());
     }
-    let path = path(context);
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(folder)?;
     // Held until the end of this function. On file systems without locks, commands can only lose entries when the file
@@ -78,10 +82,10 @@ pub fn append(context: &Path, statements: &[&CheckedStatement]) -> io::Result<()
     // The first line end separates the new lines from one that was written only in part.
     let lines = statements.iter().map(|statement| BASE64URL_NOPAD.encode(statement.bytes()) + "\n");
     let lines: String = std::iter::once("\n".to_owned()).chain(lines).collect();
-    if fs::metadata(&path).is_ok_and(|known| known.len() + lines.len() as u64 > MAX_BYTES) {
-        drop_older_half(&path)?;
+    if fs::metadata(path).is_ok_and(|known| known.len() + lines.len() as u64 > MAX_BYTES) {
+        drop_older_half(path)?;
     }
-    let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path)?;
+    let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
     file.write_all(lines.as_bytes())?;
     file.sync_data()
 }
@@ -93,15 +97,20 @@ fn drop_older_half(path: &Path) -> io::Result<()> {
     AtomicFile::private(path, &newer[start..])?.replace()
 }
 
+/// Reads the statements in a file. Lines that were written only in part are skipped.
+fn read_all(path: &Path) -> io::Result<Vec<CheckedStatement>> {
+    let lines = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        lines => lines?,
+    };
+    let decoded = lines.split(|byte| *byte == b'\n').filter_map(|line| BASE64URL_NOPAD.decode(line).ok());
+    Ok(decoded.filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok()).collect())
+}
+
 impl Journal {
-    /// Reads what `who` signed or endorsed. Lines that were written only in part are skipped.
+    /// Reads what `who` signed or endorsed.
     pub fn read(context: &Path, who: &PrincipalId) -> io::Result<Self> {
-        let lines = match fs::read(path(context)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            lines => lines?,
-        };
-        let decoded = lines.split(|byte| *byte == b'\n').filter_map(|line| BASE64URL_NOPAD.decode(line).ok());
-        Ok(Self::of(decoded.filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok()).collect(), who))
+        Ok(Self::of(read_all(&path(context))?, who))
     }
 
     pub(super) fn of(mut known: Vec<CheckedStatement>, who: &PrincipalId) -> Self {

@@ -92,7 +92,7 @@ fn distinct<A: AsRef<[Vec<u8>]>>(answers: &[A]) -> (Vec<&[u8]>, Vec<Vec<usize>>)
 }
 
 /// Verifies statements on all processors. Returns the results in the same order.
-fn verify(statements: &[&[u8]]) -> Vec<Result<CheckedStatement, String>> {
+pub(crate) fn verify(statements: &[&[u8]]) -> Vec<Result<CheckedStatement, String>> {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let part = statements.len().div_ceil(threads).max(MIN_PART);
     let verify = |bytes: &&[u8]| CheckedStatement::from_history(bytes).map_err(|error| error.to_string());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keymesh_client::error::ClientError;
+use keymesh_entries::status::NodeStatus;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::api::Status;
 use keymesh_wire::body::NodeCard;
@@ -37,20 +38,21 @@ pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeRepor
 }
 
 /// Creates the report on one node from its answer, and this machine's time at the answer.
-fn node(door: Door, answer: Result<(Status, WallTime), ClientError>, mesh: Option<&MeshState>) -> NodeReport {
-    let card = answer.as_ref().ok().and_then(|(status, _)| status.card.as_ref());
+fn node(door: Door, answer: Result<(NodeStatus, WallTime), ClientError>, mesh: Option<&MeshState>) -> NodeReport {
+    let card = answer.as_ref().ok().and_then(|(answer, _)| answer.status.card.as_ref());
     let name = card.map_or_else(|| door.name.clone(), |card| card.name.clone());
     let admitted = door.node.and_then(|node| mesh?.nodes.get(&node));
     let zone = card.or(admitted).map(|card| card.zone.clone());
     let reachable = answer.is_ok();
+    let continuous_backups = answer.as_ref().map(|(answer, _)| answer.continuous_backups.clone()).unwrap_or_default();
     let answer = match answer {
-        Ok((status, now)) => {
+        Ok((NodeStatus { status, .. }, now)) => {
             let clock_difference_ms = status.time.0.cast_signed().saturating_sub(now.0.cast_signed());
             NodeAnswer::Status { status, clock_difference_ms }
         }
         Err(error) => NodeAnswer::Error { node: door.node, error: error.to_string() },
     };
-    NodeReport { name, door: Some(door.address), reachable, answer, zone }
+    NodeReport { name, door: Some(door.address), reachable, answer, zone, continuous_backups }
 }
 
 /// Reports the nodes that accept no connections, as the others see them. `asked` are the reports of those.
@@ -68,6 +70,7 @@ fn nodes_inside(mesh: &MeshState, asked: &[NodeReport]) -> Vec<NodeReport> {
             reachable: false,
             answer: NodeAnswer::Inside { node: card.node, connected_to },
             zone: Some(card.zone.clone()),
+            continuous_backups: Vec::new(),
         }
     };
     inside.map(report).collect()

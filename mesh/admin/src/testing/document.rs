@@ -57,10 +57,15 @@ impl TestDocument {
 
     /// Begins a tenant on the node `n1`.
     pub fn tenant(endorsements: u8) -> Self {
+        Self::tenant_in(MeshId::from_bytes([1; 32]), endorsements)
+    }
+
+    /// Like [`TestDocument::tenant`], in this mesh.
+    pub fn tenant_in(mesh: MeshId, endorsements: u8) -> Self {
         let node = key_of("n1").principal();
         let (zone, provider) = ("aws/a".into(), "aws".into());
         Self::begin(&Body::TenantGenesis(TenantGenesis {
-            mesh: MeshId::from_bytes([1; 32]),
+            mesh,
             name: "acme".into(),
             admins: ADMINS.map(person).into(),
             endorsements,

@@ -55,7 +55,14 @@ pub fn answering(number: u8, digest: &str, peers: Vec<PeerStatus>) -> NodeReport
         conditions: Some(vec![]),
     };
     let answer = NodeAnswer::Status { status, clock_difference_ms: 100 };
-    NodeReport { name: format!("n{number}"), door: Some(door(number)), reachable: true, answer, zone: None }
+    NodeReport {
+        name: format!("n{number}"),
+        door: Some(door(number)),
+        reachable: true,
+        answer,
+        zone: None,
+        continuous_backups: Vec::new(),
+    }
 }
 
 pub fn silent(number: u8) -> NodeReport {
@@ -63,7 +70,14 @@ pub fn silent(number: u8) -> NodeReport {
         node: Some(NodeId::from_bytes([number; 32])),
         error: format!("{} closed the connection", door(number)),
     };
-    NodeReport { name: format!("n{number}"), door: Some(door(number)), reachable: false, answer, zone: None }
+    NodeReport {
+        name: format!("n{number}"),
+        door: Some(door(number)),
+        reachable: false,
+        answer,
+        zone: None,
+        continuous_backups: Vec::new(),
+    }
 }
 
 /// Creates a committee whose members are at `provider/zone`, in this order, and are named `n1`, `n2`, ….

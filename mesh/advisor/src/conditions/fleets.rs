@@ -1,8 +1,7 @@
-//! Conditions of fleets, and of the keys that machines create.
+//! Conditions of fleets.
 
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Fleet;
-use keymesh_wire::body::KeyState;
 use keymesh_wire::printable::count;
 
 use super::Surroundings;
@@ -29,15 +28,6 @@ pub(super) fn overdue(tenant: &TenantState, around: &Surroundings) -> Option<Str
         Some(format!("{} of {}, by {}", count(members, "machine"), fleet.definition.name, moment(until?)))
     };
     some_of(stopped.filter_map(details).collect())
-}
-
-pub(super) fn keys_without_backup(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    // A backup cannot contain its own verification.
-    let saved = tenant.backup.map(|backup| backup.created).max(tenant.restored.as_ref().map(|restored| restored.since));
-    let keys = tenant.keys.values().filter(|key| key.state < KeyState::Deactivated);
-    let newer =
-        keys.filter(|key| key.versions.iter().any(|version| version.is_own && Some(version.time) > saved)).count();
-    (newer > 0).then(|| count(newer, "key"))
 }
 
 fn unrevoked(tenant: &TenantState) -> impl Iterator<Item = &Fleet> {

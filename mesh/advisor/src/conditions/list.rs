@@ -4,7 +4,7 @@ use keymesh_mesh::replica::Limit;
 use keymesh_wire::time::Millis;
 
 use super::Severity::{self, Critical, Info, Warning};
-use super::{Audience, Check, Condition, Stops, custody, fleets, keys, mesh, node, survey, tenant};
+use super::{Audience, Check, Condition, Stops, backups, custody, fleets, keys, mesh, node, survey, tenant};
 
 /// The code of a node's own trouble, which `/healthz` shows by itself.
 pub const NOT_SERVING: &str = "not-serving";
@@ -193,6 +193,9 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("start them; if one is lost, follow the manual's page about disaster recovery")
         .after(60)
         .details_for(Audience::Everyone),
+    Condition::new("replaced-nodes", Warning, Check::Survey(survey::replaced))
+        .says("nodes from before a restore still serve, and may give keys to machines that were revoked since")
+        .remedy("stop them"),
     Condition::new("forgotten-denials", Warning, Check::Survey(survey::forgotten))
         .says("the nodes lack revocations or other denials that you signed, for example because all started from old copies")
         .remedy("you and the other admins sign them again with `keymesh backup resubmit`"),
@@ -287,6 +290,10 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("uncopied-audit-records", Warning, Check::Node(node::uncopied_records))
         .says("its audit records have had no copy on another node for a minute")
         .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
+    Condition::new("lagging-backup", Warning, Check::Node(backups::lagging))
+        .says("its continuous backup fails or is behind, so a disaster can lose new keys and revocations")
+        .remedy("its log names the cause; check the destinations in the section `[backup]` of its `node.toml`")
+        .without_limit(),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
         .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
         .remedy("check the collector in the section `[forward]` of its `node.toml`")
@@ -385,8 +392,8 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("replaced-root", Info, Check::Tenant(tenant::replaced_roots))
         .says("a replaced root still exists")
         .remedy("`keymesh root replace --status --tenant TENANT` shows what is left to do"),
-    Condition::new("keys-without-backup", Info, Check::Keys(fleets::keys_without_backup))
-        .says("machines created or rotated keys that no verified backup has yet")
+    Condition::new("keys-without-backup", Info, Check::Keys(backups::keys_without_backup))
+        .says("keys were created or rotated that no verified or continuous backup has yet")
         .remedy(NEW_BACKUP),
     Condition::new("aging-keys", Info, Check::Keys(keys::aging_soon))
         .says("keys reach their maximum age soon")

@@ -11,6 +11,7 @@ use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 
+use super::BackupProgress;
 use super::node_custody::NodeCustody;
 
 /// Maximum number of missing peers that a message names. Further ones are counted.
@@ -46,6 +47,8 @@ pub struct NodeFacts {
     pub clocks: Vec<(String, i64)>,
     /// True if a collector is unavailable, or rejected audit records in the last ten minutes.
     pub drops_forwarded: bool,
+    /// Its continuous backup at each destination.
+    pub backups: Vec<BackupProgress>,
     /// The end of the web console's certificate, if it ends soon and an operator has to replace it.
     pub console_certificate_end: Option<WallTime>,
     pub disk: DiskFacts,

@@ -18,6 +18,8 @@ pub struct Survey {
     pub awaited: Vec<String>,
     /// Nodes that left the mesh and are still in the user's context.
     pub former: Vec<String>,
+    /// Nodes that a restore replaced, and that still answer without knowing it.
+    pub replaced: Vec<String>,
     /// Which tenants need which nodes that the mesh removed.
     pub needed: Vec<String>,
     /// The documents that lack denials which the user signed on this computer, with their number.
@@ -52,6 +54,10 @@ pub(super) fn awaited(survey: &Survey) -> Vec<String> {
 
 pub(super) fn former(survey: &Survey) -> Vec<String> {
     joined(&survey.former)
+}
+
+pub(super) fn replaced(survey: &Survey) -> Vec<String> {
+    joined(&survey.replaced)
 }
 
 pub(super) fn needed(survey: &Survey) -> Vec<String> {

@@ -31,6 +31,8 @@ pub struct SummaryQuery {
     levels: BTreeMap<NodeId, Level>,
     #[serde(default)]
     hindered: BTreeMap<NodeId, Hindrance>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    backed_up: BTreeMap<NodeId, WallTime>,
     /// The agents and instances that lack approvals.
     waiting: BTreeSet<(PrincipalId, String)>,
     /// True to list the fleets.
@@ -90,11 +92,12 @@ impl SummaryQuery {
             without_token,
             levels,
             hindered,
+            backed_up,
             reasons: _,
             without_lease: _,
             locked_out: _,
         } = around.clone();
-        Self { now, up, names, without_share, without_token, levels, hindered, waiting, fleets: false }
+        Self { now, up, names, without_share, without_token, levels, hindered, backed_up, waiting, fleets: false }
     }
 
     pub fn for_fleets(now: WallTime) -> Self {
@@ -102,9 +105,19 @@ impl SummaryQuery {
     }
 
     fn surroundings(&self) -> Surroundings {
-        let Self { now, up, names, without_share, without_token, levels, hindered, waiting: _, fleets: _ } =
+        let Self { now, up, names, without_share, without_token, levels, hindered, backed_up, waiting: _, fleets: _ } =
             self.clone();
-        Surroundings { now, up, names, without_share, without_token, levels, hindered, ..Surroundings::default() }
+        Surroundings {
+            now,
+            up,
+            names,
+            without_share,
+            without_token,
+            levels,
+            hindered,
+            backed_up,
+            ..Surroundings::default()
+        }
     }
 }
 

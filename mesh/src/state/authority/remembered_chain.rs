@@ -96,6 +96,15 @@ impl AuthorityState {
         self.blocks.remembered.last
     }
 
+    /// Returns the blocks and restores that the document follows, in order. A node with an archive has only the last ones in memory.
+    pub(in crate::state) fn chain(&self) -> Vec<ChainLink> {
+        let RememberedChain { links, last, .. } = &self.blocks.remembered;
+        let link = |after: Option<StatementId>| {
+            links.get(&after).filter(|_| after != *last).map(|next| ChainLink { after, next: *next })
+        };
+        std::iter::successors(link(None), |previous| link(Some(previous.next))).collect()
+    }
+
     /// Returns true if the document followed links that are not on disk yet.
     pub(in crate::state) fn has_new_links(&self) -> bool {
         !self.blocks.remembered.unwritten.is_empty()

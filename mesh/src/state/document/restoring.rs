@@ -24,6 +24,11 @@ pub enum RestoreRules {
 }
 
 impl Document {
+    /// Returns the blocks and restores that the document follows, in order. It must have no archive.
+    pub fn chain(&self) -> Vec<ChainLink> {
+        self.judgement.chain()
+    }
+
     /// Returns the statement that continues this document on these nodes, or `None` if its rights are not final.
     pub fn restore_on(&self, nodes: &BTreeSet<NodeId>, rules: RestoreRules) -> Option<Restore> {
         let last = self.blocks().last().filter(|_| self.blocks().has(Rule::RESTORES))?;

@@ -2,9 +2,12 @@
 
 mod activate;
 mod create;
+mod merge;
+mod prune;
 mod restore;
 mod resubmit;
 mod routine;
+mod sources;
 mod test;
 mod verify;
 
@@ -43,6 +46,24 @@ Examples:
 An operator's key reads the mesh, and an admin's also the tenant. Each recipient can open the backup alone. With it, only enough
 recovery holders of a root together can open volumes.")]
     Create(create::Create),
+    /// Merge continuous backups and other sources into one backup file
+    #[command(after_help = "\
+Examples:
+  keymesh backup merge /mnt/backups --holder safe.holder-key --out all.backup
+  keymesh backup merge 's3://safe/keymesh?region=eu-west-1&credentials=reader.env' night.backup /mnt/n1/node \\
+      --holder safe.holder-key --out all.backup
+
+Name every source that you have, because each one can only add to the others. The command also reads the nodes that still run.
+It exits with 1 if a source could not be read completely, but writes the file anyway.")]
+    Merge(merge::Merge),
+    /// Delete the parts of a continuous backup whose contents later parts have
+    #[command(after_help = "\
+Examples:
+  keymesh backup prune /mnt/backups --holder safe.holder-key --check
+  keymesh backup prune 's3://safe/keymesh?region=eu-west-1&credentials=pruner.env' --holder safe.holder-key
+
+The command opens and compares all segments, and never deletes audit records. It refuses the key of a recovery holder.")]
+    Prune(prune::Prune),
     /// Open a backup completely, check everything in it, and show what it contains
     #[command(after_help = "\
 Examples:
@@ -101,6 +122,8 @@ pub fn run(env: &mut Env, backup: Backup) -> Result<Output, AdminError> {
     }
     match command {
         Command::Create(create) => create::run(env, create),
+        Command::Merge(merge) => merge::run(env, merge),
+        Command::Prune(prune) => prune::run(env, &prune),
         Command::Verify(verify) => verify::run(env, &verify),
         Command::Test(test) => test::run(env, &test),
         Command::Restore(restore) => restore::run(env, &restore),

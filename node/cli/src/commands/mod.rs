@@ -28,6 +28,7 @@ pub mod person;
 pub mod plan;
 pub mod policy;
 pub mod report;
+mod restore;
 pub mod revocation;
 pub mod role;
 pub mod root;
@@ -75,6 +76,8 @@ It shows the proposals of the mesh and of all your tenants, and the machines of 
     Revoke(everyday::revoke::Revoke),
     /// Undo a revocation or suspension, or the destruction of a key
     Lift(everyday::lift::Lift),
+    /// Continue a lost mesh on new nodes
+    Restore(restore::Restore),
     /// Invite a colleague
     Invite(everyday::invite::Invite),
     /// Accept an invitation, on the colleague's computer
@@ -277,6 +280,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Why(why) => everyday::why::run(env, &why),
         Command::Who(who) => everyday::who::run(env, &who),
         Command::Revoke(revoke) => everyday::revoke::run(env, &revoke),
+        Command::Restore(restore) => restore::run(env, restore),
         Command::Lift(lift) => everyday::lift::run(env, &lift),
         Command::Invite(invite) => everyday::invite::invite(env, &invite),
         Command::Join(join) => everyday::invite::join(env, &join),
@@ -330,7 +334,7 @@ mod tests {
         let nouns: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
         assert_eq!(
             nouns.join(" "),
-            "init inbox approve why who revoke lift invite join plan person mesh node pending endorse admin tenant apply export root namespace \
+            "init inbox approve why who revoke lift restore invite join plan person mesh node pending endorse admin tenant apply export root namespace \
              keyring key rename policy launcher role ticket evidence issuer machine fleet agent client approval revocation halt status digest \
              audit report backup holder console context run version completions complete man"
         );

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use keymesh_fetcher::{Network, Proxy};
 use keymesh_mesh::replica::TenantCreators;
+use keymesh_wire::backup::RECIPIENTS;
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::is_valid as is_name;
 use keymesh_wire::time::Millis;
@@ -69,6 +70,7 @@ sections! {
         log: LogSection = "a section `[log]`",
         #[serde(default)]
         forward: ForwardSection = "a section `[forward]`",
+        backup: Option<BackupSection> = "a section `[backup]`",
         hardware: Option<HardwareSection> = "a section `[hardware]`",
         #[serde(default)]
         issuers: IssuersSection = "a section `[issuers]`",
@@ -125,6 +127,11 @@ sections! {
             "a syslog server, such as \"udp://10.0.0.9:514\", \"tcp://siem.example:601\" or \"unix:///dev/log\"",
         otlp: Option<Spanned<String>> =
             "an OpenTelemetry collector that accepts OTLP over HTTP, such as \"http://10.0.0.9:4318\"",
+    }
+    "backup" BackupSection {
+        to: List<PathBuf, 1, RECIPIENTS> = "a list of 1 to 64 holders' cards, such as [\"safe.holder\"]",
+        destinations: Spanned<Vec<String>> = "a list of 1 to 8 directories or buckets, such as [\"/mnt/backups\", \
+                                              \"gs://BUCKET/PREFIX?credentials=machine\"]",
     }
     "hardware" HardwareSection {
         module: Text<PathBuf> = "the path of a PKCS#11 module",

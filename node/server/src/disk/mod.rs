@@ -42,6 +42,7 @@ mod powercut;
 mod presence;
 pub mod record_copies;
 pub mod redb_store;
+pub mod remains;
 mod salvage;
 pub mod slots;
 pub mod space;

@@ -10,7 +10,7 @@
 
 mod otlp;
 mod outage;
-mod progress;
+pub(crate) mod progress;
 mod sent;
 mod syslog;
 

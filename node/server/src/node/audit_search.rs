@@ -19,6 +19,7 @@ use keymesh_mesh::record_copies::outbox::{Outgoing, Owner};
 use keymesh_mesh::view::TenantView;
 use keymesh_wire::api::{AuditEntry, AuditPage, AuditQuery};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
+use keymesh_wire::backup::segment::Entry;
 use keymesh_wire::body::Scope;
 use keymesh_wire::codec;
 use keymesh_wire::error::WireError;
@@ -26,6 +27,7 @@ use keymesh_wire::ids::{NodeId, TenantId};
 use tokio::sync::Semaphore;
 
 use super::{Node, unavailable};
+use crate::backup;
 use crate::disk::audit_log::index::{Index, IndexQuery, SearchKeys};
 use crate::forward;
 
@@ -126,6 +128,19 @@ impl forward::Log for Arc<Node> {
             Some((sequence, codec::decode(&record?.copy.record, AuditRecord::LIMIT).ok()?))
         };
         records.into_iter().filter_map(decoded).collect()
+    }
+}
+
+impl backup::AuditLog for Arc<Node> {
+    fn head(&self) -> u64 {
+        self.audit.head().seq
+    }
+
+    async fn entries(&self, after: u64, most: usize) -> Vec<(u64, Entry)> {
+        let records = self.records_to_copy(None, after, self.audit.head().seq, most).await.unwrap_or_default();
+        let entry =
+            |RecordCopy { sequence, previous, record }| (sequence, Entry::AuditRecord(sequence, previous, record));
+        records.into_iter().filter_map(|(_, record)| Some(entry(record?.copy))).collect()
     }
 }
 

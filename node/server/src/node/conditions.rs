@@ -42,6 +42,7 @@ pub fn surroundings(node: &Node, view: &View) -> Surroundings {
     Surroundings {
         now: clock::wall(),
         hindered: removed.map(|id| (*id, Hindrance::NotServing)).collect(),
+        backed_up: node.backups.reach().map(|reach| (node.me, reach)).into_iter().collect(),
         levels: node.peers.levels(),
         up,
         names: view.members.iter().map(|(node, card)| (*node, card.name.clone())).collect(),

@@ -158,6 +158,8 @@ pub struct Gauges {
     /// When recovery holders last passed a drill, in seconds since 1970. With several roots, the earliest of these
     /// times.
     pub recovery_drill: u64,
+    /// The longest lag of a continuous backup, in seconds.
+    pub backup_lag: u64,
     /// When the console's certificate ends, in seconds since 1970; 0 if no operator has to replace it.
     pub console_certificate_end: u64,
 }
@@ -242,6 +244,9 @@ impl Metrics {
         one("keymesh_keys_of_replaced_roots", "gauge", help, gauges.exposed_keys as u64);
         let help = "Generations that lessees still have to copy to another root.";
         one("keymesh_generations_to_copy", "gauge", help, gauges.uncopied_generations as u64);
+        let help =
+            "The time since the slowest destination of the continuous backup had everything; 0 without a destination.";
+        one("keymesh_backup_lag_seconds", "gauge", help, gauges.backup_lag);
         let help = "When recovery holders last passed a drill, in Unix time; 0 if those of a root never did.";
         one("keymesh_recovery_drill_timestamp_seconds", "gauge", help, gauges.recovery_drill);
         let help = "When the certificate that an operator gave the web console ends, in Unix time; 0 without one.";

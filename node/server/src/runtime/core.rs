@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 
 use super::open::FIRST_BLOCK;
 use super::{dispatch, priority};
+use crate::backup::Item;
 use crate::clock;
 use crate::disk::cold_store::put_link;
 use crate::disk::error::DiskError;
@@ -298,6 +299,7 @@ fn write(disk: &Disk, node: &Node, writes: Vec<Write>) -> Result<(), DiskError> 
     let mut erased: BTreeMap<DocumentId, Vec<BlobHash>> = BTreeMap::new();
     let mut records = Vec::new();
     let kinds = node.crash.kinds(&node.me, writes.iter().filter(|write| matches!(write, Write::Statement { .. })));
+    let stored: Vec<Item> = writes.iter().filter_map(Item::of).collect();
     for write in writes {
         match write {
             Write::Statement { document, id, bytes } => {
@@ -325,6 +327,7 @@ fn write(disk: &Disk, node: &Node, writes: Vec<Write>) -> Result<(), DiskError> 
     node.crash.pass(Side::Before, &kinds);
     when_there_is_space(node, || disk.store.commit(&statements))?;
     node.crash.pass(Side::After, &kinds);
+    node.backups.note(&stored);
     node.metrics.statements.fetch_add(count, Ordering::Relaxed);
     node.metrics.statements.fetch_sub(deleted, Ordering::Relaxed);
     for (document, hashes) in erased {

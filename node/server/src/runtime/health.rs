@@ -207,6 +207,7 @@ fn facts(node: &Node, view: &View, around: &Surroundings, files: &Files, on_disk
         clocks: node.peers.all().iter().filter_map(differing_clock).collect(),
         drops_forwarded: node.health.drops_forwarded(node.metrics.forward_dropped.load(Ordering::Relaxed))
             || node.audit.forwarders.has_outage(),
+        backups: node.backup_progress(),
         console_certificate_end: node
             .console
             .get()

@@ -44,10 +44,11 @@ use zeroize::Zeroizing;
 
 use self::core::Core;
 use self::open::{Opened, open, open_with};
+use crate::backup::{Backups, NodeData, Writer};
 use crate::config::{Config, ConfigError};
 use crate::critical_tasks::CriticalTasks;
 use crate::disk::error::DiskError;
-use crate::disk::{DataDir, RedbStore, Space};
+use crate::disk::{DataDir, Space};
 use crate::doors::console::{self, ConsoleError};
 use crate::doors::{BindError, Door, native};
 use crate::forward::Forwarding;
@@ -265,6 +266,7 @@ impl Running {
             metrics,
             audit,
             keeper,
+            backups: Backups::new(config.backup.destinations.len()),
             addresses,
             transport,
             commands,
@@ -276,7 +278,7 @@ impl Running {
         for warning in warnings {
             node.warn(warning);
         }
-        let store = disk.store.clone();
+        let stored = NodeData { store: disk.store.clone(), ciphertexts: disk.ciphertexts.clone() };
         let core = Core { replica, disk, node: node.clone(), commands: receiver, runtime: Handle::current() };
         core.refresh_membership();
         let (ended, core_ended) = oneshot::channel();
@@ -289,7 +291,7 @@ impl Running {
                 let _ = ended.send(outcome);
             })
             .map_err(RuntimeError::Threads)?;
-        let tasks = start_tasks(&node, &critical, &config, &data, store, events, forwarding);
+        let tasks = start_tasks(&node, &critical, &config, &data, stored, events, forwarding);
         let idle = Duration::from_millis(config.limits.idle.0);
         let clients = Clients::new(config.limits.connections, idle, node.metrics.clients.clone());
         let open = |door: Door| door.open(node.clone(), clients.clone(), critical.watch("client connections"));
@@ -405,16 +407,16 @@ fn start_tasks(
     critical: &CriticalTasks,
     config: &Config,
     data: &DataDir,
-    store: Arc<RedbStore>,
+    stored: NodeData,
     events: Events,
     forwarding: Vec<Forwarding>,
 ) -> Vec<JoinHandle<()>> {
     let (dir, key) = (data.path().to_path_buf(), config.key_file.clone());
-    let files = health::Files { dir, key, store: store.clone() };
+    let files = health::Files { dir, key, store: stored.store.clone() };
     let own_addresses = addresses::own::follow(node.clone(), config.clone());
     let mut tasks = vec![
         critical.spawn("messages of other nodes", dispatch::events(node.clone(), events)),
-        critical.spawn("hellos to other nodes", dispatch::hellos(node.clone(), store)),
+        critical.spawn("hellos to other nodes", dispatch::hellos(node.clone(), stored.store.clone())),
         critical.spawn("addresses of other nodes", addresses::keep(node.clone())),
         critical.spawn("own addresses", own_addresses),
         critical.spawn("queries to the core", health::watch_core(node.clone())),
@@ -431,6 +433,9 @@ fn start_tasks(
     }
     for forwarding in forwarding {
         tasks.push(critical.spawn("forwarding of audit records", forwarding.run(node.clone())));
+    }
+    for writer in Writer::all(config, &node.backups, &stored, &node.identity) {
+        tasks.push(critical.spawn("continuous backups", writer.run(node.clone())));
     }
     if !config.hints.is_empty() {
         let roster = RosterFile::new(data.path().join("hints.roster"), config.mesh);

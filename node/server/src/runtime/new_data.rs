@@ -8,6 +8,7 @@ use keymesh_wire::suite::LEVEL;
 
 use super::open::{FIRST_BLOCK, FIRST_LEVEL, RESTORED};
 use super::recover::open_store;
+use crate::disk::cold_store::put_link;
 use crate::disk::error::DiskError;
 use crate::disk::{Batch, Ciphertexts, DataDir, RedbStore, Store as _};
 
@@ -40,7 +41,7 @@ impl NewData {
         Ok(Self { mesh, store, ciphertexts, waiting: Vec::new(), size: 0, document: mesh.into(), _data: data })
     }
 
-    /// Writes a document. The node will accept no other first block of the mesh than the one in it.
+    /// Writes a document. The node will follow the same blocks and restores, and accept no other first block of the mesh.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -53,16 +54,16 @@ impl NewData {
             }
             self.store.commit(&batch)?;
         }
+        let mut batch = Batch::new();
+        document.chain().iter().for_each(|link| put_link(&mut batch, document.id(), link));
         if document.id() == DocumentId::from(self.mesh) {
-            let mut batch = Batch::new();
             batch.put_meta(FIRST_LEVEL, LEVEL.0.to_be_bytes());
             batch.put_meta(RESTORED, Vec::new());
             if let Some(first) = document.blocks().first() {
                 batch.put_meta(FIRST_BLOCK, *first.proposal.as_bytes());
             }
-            self.store.commit(&batch)?;
         }
-        Ok(())
+        self.store.commit(&batch).map(drop)
     }
 
     /// Adds a ciphertext of a document. It is written at the latest by [`NewData::complete`].

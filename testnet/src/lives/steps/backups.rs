@@ -62,7 +62,12 @@ fn back_up(life: &mut Life) -> Result<(), Fault> {
     let versions = versions.map(|version| text(&version["version"])).collect();
     let may_refuse = life.model.has_lost_node() || life.model.roots.iter().any(|root| root.holders.is_none());
     life.model.verified_on = Some(life.model.day);
-    for line in [format!("create {file} --to safe.holder"), format!("verify {file} --holder safe.holder-key")] {
+    // A merge also reads the running nodes, so it has the same result.
+    let write = match &life.model.backup {
+        Some(last) if !may_refuse => format!("merge {} --holder safe.holder-key --out {file}", last.file),
+        _ => format!("create {file} --to safe.holder"),
+    };
+    for line in [write, format!("verify {file} --holder safe.holder-key")] {
         let line = format!("backup {line}");
         let report = if may_refuse { life.may(&person, &line)?.done().ok() } else { Some(life.must(&person, &line)?) };
         let Some(report) = report else { return Ok(()) };

@@ -21,8 +21,9 @@ use crate::text::table::list_cell;
 use crate::text::time::moment;
 
 /// The limits of these confirmations.
-const LIMITS: &str = "each node signs that it erased its own ciphertexts; this does not cover backups and other copies of its \
-                      disk, so delete those, too";
+const LIMITS: &str = "each node signs that it erased its own ciphertexts; this does not cover copies of its disk, or \
+                      backups that began before the erasure. Delete those, too; `keymesh backup prune` lists the keys that \
+                      continuous ones still have";
 
 /// The destroyed keys.
 #[derive(Debug, Serialize)]

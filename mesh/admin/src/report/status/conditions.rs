@@ -176,6 +176,7 @@ pub fn surroundings(nodes: &[NodeReport], names: BTreeMap<NodeId, String>, now: 
             .collect(),
         without_lease: BTreeSet::new(),
         locked_out: BTreeSet::new(),
+        backed_up: nodes.iter().filter_map(|node| node.node().zip(node.backup_reach())).collect(),
         levels: statuses().map(|status| (status.node, status.level)).collect(),
         hindered: not_serving.map(|status| (status.node, Hindrance::NotServing)).collect(),
     }

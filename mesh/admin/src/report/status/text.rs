@@ -41,6 +41,23 @@ impl MeshStatus {
         if more > 0 { format!("{table}\nand {more} with newer backups") } else { table }
     }
 
+    /// Describes how far the continuous backup of each node reaches, at its slowest destination.
+    fn continuous_line(&self) -> Option<String> {
+        let answered = || self.nodes.iter().filter(|node| node.status().is_some());
+        let lag = |node: &NodeReport| {
+            let slowest = node.continuous_backups.iter().max_by_key(|backup| (backup.reach.is_none(), backup.lag));
+            let lag = match slowest {
+                None => "none".to_owned(),
+                Some(backup) if backup.reach.is_none() => "no complete base yet".to_owned(),
+                Some(backup) => format!("{} s ago", backup.lag.0 / 1000),
+            };
+            format!("{} {lag}", printable(&node.name))
+        };
+        let lags: Vec<String> = answered().map(lag).collect();
+        let has_any = answered().any(|node| !node.continuous_backups.is_empty());
+        has_any.then(|| format!("continuous backups, complete up to: {}", abridged(&lags)))
+    }
+
     /// Describes the last drills of recovery holders.
     fn drill_lines(&self) -> impl Iterator<Item = String> {
         self.drills.iter().map(|LastDrill { tenant, last_drill, .. }| {
@@ -100,6 +117,7 @@ impl MeshStatus {
         if !equal.is_empty() {
             lines.push(format!("documents with the same content on all their nodes: {}", printable(&abridged(&equal))));
         }
+        lines.extend(self.continuous_line());
         lines.extend(self.drill_lines());
         lines.extend(self.side_notes());
         let leases: usize = self.nodes.iter().filter_map(NodeReport::status).map(|status| status.leases.len()).sum();
@@ -138,6 +156,7 @@ impl MeshStatus {
         parts.push(reach(&self.nodes, summed, view));
         parts.push(documents_table(&self.documents, view.detail == Detail::All).text(view, "no documents"));
         parts.push(self.backups(view));
+        parts.extend(self.continuous_line());
         parts.extend(self.drill_lines());
         parts.extend(self.side_notes());
         parts.push(leases_table(&reached, &self.documents, summed, view).text(view, "no leases"));

@@ -92,6 +92,11 @@ impl Blocks {
         agreement.map(|agreement| agreement.certified()).unwrap_or_default()
     }
 
+    /// Returns true if the voters have certified two proposals of the next block, so that nothing more becomes final.
+    pub fn has_rivals(&self) -> bool {
+        self.certified(&self.voters).len() > 1
+    }
+
     /// Returns the position of the voter that leads the next block's first ballot. Voters take turns, so that none of
     /// them decides for long what is in a block.
     fn turn(&self) -> u32 {

@@ -10,6 +10,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::{BackupReport, RestoredNode};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::view::Detail;
+use keymesh_server::backup::location::Location;
 use keymesh_server::runtime::new_data::NewData;
 use keymesh_wire::ids::DocumentId;
 use keymesh_wire::statement::CheckedStatement;
@@ -41,6 +42,10 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, AdminError> {
     if fs::read_dir(&init.dir).is_ok_and(|mut files| files.next().is_some()) {
         return Err(AdminError::usage(format!("{} is not empty", init.dir.display()))
             .hint("name a new directory, also after an interruption, because a restored node gets a new key"));
+    }
+    if file.is_dir() || file.to_str().is_some_and(Location::is_bucket) {
+        return Err(AdminError::usage("all new nodes need the same backup file")
+            .hint("create it from your buckets and directories with `keymesh backup merge`"));
     }
     let protection = init.protection(env)?;
     let secret = holder::read_secret(holder.as_deref())?;

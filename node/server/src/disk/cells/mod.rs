@@ -38,6 +38,11 @@ pub use layout::LARGEST;
 /// Zeros written at a time.
 const BLANK: usize = 64 * 1024;
 
+/// Returns the ciphertexts of all whole cells in the bytes of a file.
+pub(super) fn intact(file: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (0..file.len()).step_by(UNIT).filter_map(|start| Some(decode(&file[start..])?.1))
+}
+
 /// A directory of files with cells.
 #[derive(Debug)]
 pub struct Cells {

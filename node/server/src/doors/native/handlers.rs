@@ -12,12 +12,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use keymesh_advisor::conditions::health_text;
 use keymesh_entries::session::no_session;
+use keymesh_entries::status::NodeStatus;
 use keymesh_mesh::release::{ReleaseRequest, RequestHistory};
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, CheckEvidence, ConsoleLink,
     DocumentStatements, Enrol, Enrolled, EvidenceAccepted, FirstBlock, HYBRID_KEY_HEADER, Membership, MembershipQuery,
     NodeInfo, OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, Renewed, SessionOpen,
-    SessionOpened, Status, Submit, Submitted,
+    SessionOpened, Submit, Submitted,
 };
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys};
@@ -259,8 +260,8 @@ pub(super) async fn blob(
     Ok(Json(shared.node.blob(connection.caller(&shared.node).as_ref(), document, blob).await?))
 }
 
-pub(super) async fn status(State(shared): Node) -> Answer<Status> {
-    Ok(Json(shared.node.status().await?))
+pub(super) async fn status(State(shared): Node) -> Answer<NodeStatus> {
+    Ok(Json(NodeStatus::new(shared.node.status().await?, shared.node.backup_progress())))
 }
 
 pub(super) async fn audit(

@@ -1,0 +1,307 @@
+//! Merges continuous backups, backup files, directories of nodes and running nodes into one backup file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use data_encoding::HEXLOWER;
+use keymesh_client::holder::HolderSecret;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::backup::Record;
+use keymesh_wire::backup::segment::{Entry, Series};
+use keymesh_wire::ids::{BlobHash, StatementId};
+use keymesh_wire::suite::LEVEL;
+use keymesh_wire::time::WallTime;
+
+use super::audit_records;
+use super::contents::{self, describe, needed_ciphertexts};
+use super::create::{ensure_new, recipients};
+use super::file::{BackupReader, BackupWriter, Recipient};
+use super::history::{Folded, History};
+use super::segments::{Objects, SegmentReader};
+use super::snapshot;
+use super::union::Union;
+use crate::error::{AdminError, ErrorKind};
+use crate::report::backup::{BackedUpDocument, BackupReport, Beginning};
+use crate::report::merged::{MergeReport, SourceReport};
+use crate::session::change_set::name_of;
+use crate::session::env::Env;
+use crate::text::format::{count, path_text};
+
+/// Maximum number of damaged objects and gaps that are named for one source.
+const MAX_NAMED: usize = 10;
+
+/// Passes the objects in a node's directory to its argument.
+pub type DirectoryReader = Box<dyn Fn(&mut dyn FnMut(Entry)) -> Result<(), String>>;
+
+/// A place with data of the mesh.
+pub enum Source {
+    /// A directory or a bucket to which nodes back up.
+    Segments(Box<dyn Objects>),
+    File(PathBuf),
+    NodeDirectory(PathBuf, DirectoryReader),
+    /// All nodes of the context that answer, as far as the user's key may read them.
+    RunningNodes,
+}
+
+/// A merge to carry out.
+#[derive(Default)]
+pub struct Merge {
+    pub sources: Vec<Source>,
+    /// The keys that open the sources. They also open the result.
+    pub secrets: Vec<HolderSecret>,
+    /// The cards of further holders who can open the result.
+    pub to: Vec<PathBuf>,
+    /// The blocks and restores to follow at forks.
+    pub follow: Vec<StatementId>,
+    /// A new file for the audit records.
+    pub audit: Option<PathBuf>,
+}
+
+/// Writes the union of all sources to the new file `out`. A source that fails makes the report incomplete, but stops nothing.
+pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminError> {
+    [out].into_iter().chain(merge.audit.as_deref()).try_for_each(ensure_new)?;
+    let recipients = all_recipients(merge)?;
+    let mut backup = BackupWriter::create(out, &recipients)?;
+    let mut gathered = Gathered::read(env, merge);
+    let history = gathered.fold(env, &merge.follow)?;
+    let Gathered { union, mut failures, mut warnings } = gathered;
+
+    let time = union.parts.iter().filter_map(|part| part.reach).max().or_else(|| last_block_time(&history));
+    let beginning =
+        Beginning { mesh: history.mesh, time: time.unwrap_or_default().min(env.now()), expected: Vec::new() };
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    backup.add(Record::Begin {
+        mesh: history.mesh,
+        time: beginning.time,
+        version,
+        level: LEVEL,
+        expected: Vec::new(),
+    })?;
+    let documents = history.documents.iter().map(|folded| save(&mut backup, folded, &union));
+    let documents = documents.collect::<Result<Vec<_>, _>>()?;
+    if let Some(path) = &merge.audit {
+        warnings.extend(audit_records::write(path, &union, &history)?);
+    }
+    let bytes = backup.finish()?;
+
+    warnings.extend(gaps(&union, &history));
+    warnings.extend(history.warnings.iter().cloned());
+    failures.extend(incomplete(&history));
+    let mut backup = BackupReport::new(out, beginning, documents, env.now());
+    backup.complete &= failures.is_empty();
+    backup.without_hybrid_key =
+        recipients.iter().filter(|one| one.hybrid.is_none()).map(|one| one.name.clone()).collect();
+    (backup.bytes, backup.recipients) = (Some(bytes), recipients.into_iter().map(|one| one.name).collect());
+    let audit = merge.audit.as_deref().map(path_text);
+    Ok(MergeReport { sources: sources(&union, &history), failures, warnings, audit, backup })
+}
+
+fn all_recipients(merge: &Merge) -> Result<Vec<Recipient>, AdminError> {
+    let mut all = recipients(&merge.to)?;
+    for (number, secret) in (1..).zip(&merge.secrets) {
+        let (key, hybrid) = (secret.sealing().public(), Some(secret.hybrid().public().clone()));
+        let name = if merge.secrets.len() == 1 {
+            "your holder's key".to_owned()
+        } else {
+            format!("your holder's key {number}")
+        };
+        if all.iter().all(|known| known.key != key) {
+            all.push(Recipient { name, key, hybrid });
+        }
+    }
+    Ok(all)
+}
+
+/// The data of all sources, and the problems with them.
+#[derive(Default)]
+pub(super) struct Gathered {
+    pub union: Union,
+    /// The problems that may hide intact data.
+    pub failures: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Gathered {
+    fn read(env: &Env, merge: &Merge) -> Self {
+        let (mut gathered, reader) = (Self::default(), SegmentReader::new(&merge.secrets, env.mesh().ok()));
+        let reader = if merge.audit.is_some() { reader.with_audit() } else { reader };
+        for source in &merge.sources {
+            let failure = match source {
+                Source::Segments(objects) => {
+                    gathered.add_segments(env, &reader, &**objects);
+                    None
+                }
+                Source::File(path) => gathered.add_file(path, &merge.secrets).err().map(|error| error.to_string()),
+                Source::NodeDirectory(path, read) => {
+                    let part = gathered.union.begin(&path_text(path), None, None);
+                    read(&mut |entry| gathered.union.add(part, entry)).err()
+                }
+                Source::RunningNodes => {
+                    let problems = gathered.add_running_nodes(env).unwrap_or_else(|error| vec![error.to_string()]);
+                    gathered.warnings.extend(problems.into_iter().map(|why| format!("running nodes: {why}")));
+                    None
+                }
+            };
+            gathered.failures.extend(failure);
+        }
+        gathered
+    }
+
+    /// Folds the union. If that fails, the error includes the problems of the sources.
+    pub(super) fn fold(&mut self, env: &Env, follow: &[StatementId]) -> Result<History, AdminError> {
+        if self.union.statements.is_empty() && !self.failures.is_empty() {
+            return Err(AdminError::new(ErrorKind::NotFound, self.failures.join("; ")));
+        }
+        env.progress(format_args!("verifying {}", count(self.union.statements.len(), "statement")));
+        History::of(&mut self.union, env.mesh().ok(), follow)
+            .map_err(|error| self.failures.iter().fold(error, AdminError::hint))
+    }
+
+    pub(super) fn add_segments(&mut self, env: &Env, reader: &SegmentReader, objects: &dyn Objects) {
+        let (unused, source) = (reader.read(env, objects, &mut self.union), objects.name());
+        self.failures.extend(unused.failures.iter().map(|why| format!("{source}: {why}")));
+        let damaged = unused.damaged.iter().map(|(name, why)| format!("{source}: {name} is damaged: {why}"));
+        self.warnings.extend(abridged(damaged.collect(), &format!("{source}: more objects are damaged")));
+    }
+
+    /// Adds a backup file up to its first damage.
+    fn add_file(&mut self, path: &Path, secrets: &[HolderSecret]) -> Result<(), AdminError> {
+        let mut backup = BackupReader::open_with_any(path, secrets)?;
+        let Beginning { mesh, time, .. } = contents::begin(&mut backup)?;
+        let mut part = None;
+        while let Some(record) = backup.next_record()? {
+            let entry = match record {
+                Record::Document { node, .. } => {
+                    part = Some(self.union.begin(&path_text(path), Some((mesh, node)), Some(time)));
+                    continue;
+                }
+                Record::Statement { envelope } => Entry::Statement(envelope),
+                Record::Ciphertext { bytes } => Entry::Ciphertext(bytes),
+                Record::Begin { .. } => return Err(backup.invalid("it begins twice")),
+            };
+            self.union.add(part.ok_or_else(|| backup.invalid("an entry belongs to no document"))?, entry);
+        }
+        Ok(())
+    }
+
+    /// Adds the documents of each node that answers. Returns the problems with single nodes.
+    fn add_running_nodes(&mut self, env: &Env) -> Result<Vec<String>, AdminError> {
+        let (nodes, mut problems) = (snapshot::Source::all_nodes(env)?, Vec::new());
+        for (document, doors) in nodes.documents()? {
+            for door in doors {
+                let now = env.now();
+                let mut snapshot = match nodes.read_from(document, &door) {
+                    Ok(snapshot) => snapshot,
+                    Err(error) => {
+                        problems.push(format!("{} did not show {document}: {error}", door.name));
+                        continue;
+                    }
+                };
+                let part =
+                    self.union.begin(&format!("running {}", door.name), Some((nodes.mesh, snapshot.node)), Some(now));
+                for entry in snapshot.document.graph().entries() {
+                    self.union.add(part, Entry::Statement(entry.statement.bytes().to_vec()));
+                }
+                let mut missing = needed_ciphertexts(&snapshot.document);
+                missing.retain(|hash| !self.union.ciphertexts.contains_key(hash));
+                let read = snapshot.reader.find_ciphertexts(&mut missing, |bytes| {
+                    self.union.add(part, Entry::Ciphertext(bytes));
+                    Ok(())
+                });
+                problems.extend(read.err().map(|error| format!("{}: {error}", door.name)));
+            }
+        }
+        Ok(problems)
+    }
+}
+
+/// Writes a document, and the ciphertexts that it needs.
+fn save(
+    backup: &mut BackupWriter,
+    Folded { document, node }: &Folded,
+    union: &Union,
+) -> Result<BackedUpDocument, AdminError> {
+    let digest = HEXLOWER.encode(&document.shown_digest());
+    backup.add(Record::Document { document: document.id(), node: *node, digest, audit: None, is_outdated: false })?;
+    for entry in document.graph().entries() {
+        backup.add(Record::Statement { envelope: entry.statement.bytes().to_vec() })?;
+    }
+    let (found, missing): (BTreeSet<BlobHash>, _) =
+        kept_ciphertexts(document).into_iter().partition(|hash| union.ciphertexts.contains_key(hash));
+    for hash in &found {
+        backup.add(Record::Ciphertext { bytes: union.ciphertexts[hash].clone() })?;
+    }
+    Ok(describe(document, found.len(), &missing, true))
+}
+
+/// Returns the ciphertexts that a restore brings back. Old segments still have erased keys, and one node cannot erase a key alone.
+pub(super) fn kept_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
+    let mut kept = needed_ciphertexts(document);
+    let Some(tenant) = document.tenant() else { return kept };
+    let is_erased = |id| tenant.erasures.get(id).is_some_and(|nodes| nodes.len() > most_faults(tenant));
+    for (_, key) in tenant.destroyed().filter(|(id, _)| is_erased(*id)) {
+        for hash in
+            key.versions.iter().map(|version| version.wrapped.ciphertext).filter(|hash| !tenant.wants_blob(hash))
+        {
+            kept.remove(&hash);
+        }
+    }
+    kept
+}
+
+/// Returns the number of dishonest nodes that the strictest committee of a tenant tolerates.
+pub(super) fn most_faults(tenant: &TenantState) -> usize {
+    let committees = tenant.live_roots().flat_map(|root| &root.committees);
+    committees.map(|committee| usize::from(committee.spec.faults)).max().unwrap_or(0)
+}
+
+fn last_block_time(history: &History) -> Option<WallTime> {
+    history.documents.iter().filter_map(|folded| folded.document.blocks().last().map(|block| block.time)).max()
+}
+
+/// Describes the signs that the union lacks data.
+fn incomplete(history: &History) -> Vec<String> {
+    let orphans = (!history.orphans.is_empty()).then(|| {
+        let statements = count(history.orphans.len(), "statement");
+        format!("left out {statements}, because no source has all earlier ones; add the other destinations and nodes")
+    });
+    let stuck = history.documents.iter().filter(|folded| folded.document.blocks().has_rivals()).map(|Folded { document, .. }| {
+        let (name, number) = (name_of(document), document.blocks().number() + 1);
+        format!("{name}: its voters' keys signed two blocks with the number {number}, so later changes of rights are lost")
+    });
+    orphans.into_iter().chain(stuck).collect()
+}
+
+/// Names the segments that are missing before later ones.
+fn gaps(union: &Union, history: &History) -> Vec<String> {
+    let runs = union.parts.iter().filter_map(|part| Some((&part.source, part.run.as_ref()?)));
+    let gaps = runs.flat_map(|(source, run)| {
+        run.gaps().into_iter().map(move |(first, last)| {
+            let numbers =
+                if first == last { format!("segment {first}") } else { format!("segments {first} to {last}") };
+            format!(
+                "{source}: a run of {} lacks {numbers}, in {}",
+                history.names.name(&run.id.node),
+                run.id.directory()
+            )
+        })
+    });
+    abridged(gaps.collect(), "more segments are missing")
+}
+
+fn abridged(mut lines: Vec<String>, more: &str) -> Vec<String> {
+    let rest = lines.split_off(lines.len().min(MAX_NAMED)).len();
+    lines.extend((rest > 0).then(|| format!("{more} ({rest})")));
+    lines
+}
+
+/// Returns how far each node reaches in each source.
+fn sources(union: &Union, history: &History) -> Vec<SourceReport> {
+    let mut reaches: BTreeMap<(&str, Option<String>), Option<WallTime>> = BTreeMap::new();
+    for part in union.parts.iter().filter(|part| part.run.as_ref().is_none_or(|run| run.id.series == Series::State)) {
+        let node = part.run.as_ref().map(|run| history.names.name(&run.id.node));
+        let reach = reaches.entry((&part.source, node)).or_default();
+        *reach = part.reach.max(*reach);
+    }
+    reaches.into_iter().map(|((source, node), reach)| SourceReport { source: source.to_owned(), node, reach }).collect()
+}

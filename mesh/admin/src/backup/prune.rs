@@ -1,0 +1,158 @@
+//! Deletes the runs of a continuous backup that later runs have made unnecessary.
+//!
+//! A signature does not show what a base contains, because a node may have lost data. So pruning opens all segments and compares
+//! their contents. It deletes only objects that it has read, and never audit records.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use keymesh_client::holder::HolderSecret;
+use keymesh_wire::backup::segment::Series;
+use keymesh_wire::ids::{BlobHash, NodeId, StatementId};
+
+use super::history::History;
+use super::merge::{Gathered, kept_ciphertexts, most_faults};
+use super::segments::{Objects, Run, SegmentReader};
+use super::union::Part;
+use crate::error::{AdminError, ErrorKind};
+use crate::plan::{Draft, Plan};
+use crate::report::merged::{PruneReport, RunFate, RunReport};
+use crate::session::env::Env;
+use crate::text::format::count;
+use crate::text::names::key_path;
+
+/// An object that a restore needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Content {
+    Statement(StatementId),
+    Ciphertext(BlobHash),
+}
+
+/// Plans the pruning of one directory or bucket. With `is_dry_run`, the plan only reports.
+pub fn prune(
+    env: &Env,
+    objects: Box<dyn Objects>,
+    (secrets, follow): (&[HolderSecret], &[StatementId]),
+    is_dry_run: bool,
+) -> Result<Plan<PruneReport>, AdminError> {
+    let mut gathered = Gathered::default();
+    gathered.add_segments(env, &SegmentReader::new(secrets, env.mesh().ok()), &*objects);
+    let history = gathered.fold(env, follow)?;
+    ensure_no_recovery_holder(&history, secrets)?;
+
+    let runs = gathered.union.parts.iter().filter_map(|part| Some((part, part.run.as_ref()?)));
+    let mut runs: Vec<(&Part, &Run)> = runs.filter(|(_, run)| run.id.series == Series::State).collect();
+    runs.sort_by_key(|(_, run)| Reverse(run.id));
+    let fates = fates(&runs, &history);
+    let with_fate = || runs.iter().zip(fates.iter().copied());
+    // The last segments go first, so that an interruption leaves no gap.
+    let deleted =
+        with_fate().filter(|(_, fate)| *fate == RunFate::Covered).flat_map(|((_, run), _)| run.objects.iter().rev());
+    let deleted: Vec<String> = deleted.map(|(_, name)| name.clone()).collect();
+    let kept: Vec<&Part> =
+        with_fate().filter(|(_, fate)| *fate != RunFate::Covered).map(|((part, _), _)| *part).collect();
+    let describe = |((part, run), fate): (&(&Part, &Run), RunFate)| RunReport {
+        node: history.names.name(&run.id.node),
+        started: run.id.started,
+        reach: part.reach,
+        objects: run.objects.len(),
+        fate,
+    };
+    let report = PruneReport {
+        source: objects.name(),
+        runs: with_fate().map(describe).collect(),
+        deleted: 0,
+        dry_run: is_dry_run,
+        destroyed_keys: destroyed_keys(&kept, &history),
+        failures: gathered.failures,
+        warnings: [gathered.warnings, history.warnings].concat(),
+    };
+    if is_dry_run || deleted.is_empty() {
+        return Ok(Plan::done(report));
+    }
+    let impact = vec![
+        format!("delete {} in {}, whose contents later runs have", count(deleted.len(), "object"), report.source),
+        "This cannot be undone. Destroyed keys that only these objects have are then gone.".to_owned(),
+    ];
+    Ok(Draft::with(report).warn(impact).then(move |_, mut report| {
+        for name in &deleted {
+            objects.delete(name).map_err(|error| {
+                let what = format!(
+                    "{}: deleted {} of {}, but not {name}: {error}",
+                    report.source,
+                    report.deleted,
+                    deleted.len()
+                );
+                AdminError::new(ErrorKind::Refused, what)
+                    .hint("the backup is still complete; repeat this with credentials that may delete")
+            })?;
+            report.deleted += 1;
+        }
+        Ok(report)
+    }))
+}
+
+/// Pruning runs on a machine with access to the bucket. There, a recovery holder's key would be a step towards all keys.
+fn ensure_no_recovery_holder(history: &History, secrets: &[HolderSecret]) -> Result<(), AdminError> {
+    let tenants = history.documents.iter().filter_map(|folded| folded.document.tenant());
+    let mut holders = tenants.flat_map(|tenant| tenant.recovery_sets.values()).flat_map(|set| &set.holders.holders);
+    match holders.find(|holder| secrets.iter().any(|secret| *secret.sealing().public().as_bytes() == holder.sealing)) {
+        Some(holder) => Err(AdminError::usage(format!(
+            "this is the key of the recovery holder {}, which has to stay offline; nothing was deleted",
+            holder.name
+        ))
+        .hint("create a key for backups with `keymesh holder new`, and add its card to `[backup]` in each node.toml")),
+        None => Ok(()),
+    }
+}
+
+/// Decides about runs, which are ordered from the newest. Only later runs that stay can replace one, so two prunings cannot
+/// delete each other's copies.
+fn fates(runs: &[(&Part, &Run)], history: &History) -> Vec<RunFate> {
+    let documents = || history.documents.iter().map(|folded| &folded.document);
+    let forgotten: BTreeSet<StatementId> = documents().flat_map(|one| one.forgettable(None).into_keys()).collect();
+    let needed: BTreeSet<BlobHash> = documents().flat_map(kept_ciphertexts).collect();
+    // A statement that lacks its ancestors may need any ciphertext.
+    let is_needed = |hash: &&BlobHash| needed.contains(hash) || !history.orphans.is_empty();
+    let contents = |part: &Part| -> HashSet<Content> {
+        let ids = part.statements.iter().filter_map(|index| history.ids[*index]).filter(|id| !forgotten.contains(id));
+        ids.map(Content::Statement)
+            .chain(part.ciphertexts.iter().filter(is_needed).copied().map(Content::Ciphertext))
+            .collect()
+    };
+    // A dishonest node could delete or overwrite its own copy.
+    let enough = documents().filter_map(|one| one.tenant()).map(most_faults).max().unwrap_or(0).max(1) + 1;
+    let is_member = |node: &NodeId| documents().filter_map(|one| one.mesh()).any(|mesh| mesh.nodes.contains_key(node));
+
+    let mut later: BTreeMap<NodeId, HashSet<Content>> = BTreeMap::new();
+    let fate = |(part, run): &(&Part, &Run)| {
+        let (node, contents) = (run.id.node, contents(part));
+        let is_covered = |content: &Content| {
+            later.get(&node).is_some_and(|own| own.contains(content))
+                || later.values().filter(|other| other.contains(content)).count() >= enough
+        };
+        let fate = match is_member(&node) && !later.contains_key(&node) {
+            true => RunFate::Newest,
+            false if contents.iter().all(is_covered) => return RunFate::Covered,
+            false => RunFate::Needed,
+        };
+        if part.reach.is_some() {
+            later.entry(node).or_default().extend(contents);
+        }
+        fate
+    };
+    runs.iter().map(fate).collect()
+}
+
+/// Returns the destroyed keys whose ciphertexts these parts have.
+fn destroyed_keys(parts: &[&Part], history: &History) -> Vec<String> {
+    let stored: HashSet<&BlobHash> = parts.iter().flat_map(|part| &part.ciphertexts).collect();
+    let mut paths = Vec::new();
+    for tenant in history.documents.iter().filter_map(|folded| folded.document.tenant()) {
+        let keys = tenant
+            .destroyed()
+            .filter(|(_, key)| key.versions.iter().any(|one| stored.contains(&one.wrapped.ciphertext)));
+        paths.extend(keys.map(|(id, _)| format!("{}: {}", tenant.name, key_path(tenant, id))));
+    }
+    paths
+}

@@ -1,0 +1,173 @@
+//! Leads through the restore of a mesh on new nodes: [`activate`], [`resubmit`], and the recovery of each root.
+//!
+//! The procedure stores nothing but the requests for the holders. It finds its next step in the documents, and the holders' answers
+//! next to their request.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use keymesh_mesh::state::{Restored, TenantState};
+use keymesh_wire::ids::{PrincipalId, RootId, StatementId};
+use keymesh_wire::time::Millis;
+
+use super::activate::activate;
+use super::resubmit::{restored, resubmit};
+use crate::error::AdminError;
+use crate::plan::Procedure;
+use crate::report::restored::{RestoreReport, RootProgress, RootStage};
+use crate::root::recover::{self, Recovery};
+use crate::root::suggestion;
+use crate::session::committee::CommitteeText;
+use crate::session::connect::{self, NodeSelection};
+use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::session::places::Places;
+use crate::text::Render as _;
+use crate::text::format::path_text;
+use crate::text::view::{Detail, View};
+use crate::text::words::holder_names;
+
+/// A restore on nodes that are running.
+#[derive(Debug, Clone)]
+pub struct Restoring {
+    pub invites: Vec<PathBuf>,
+    /// The admins whose newer denials the user waives.
+    pub waive: Vec<String>,
+    /// The new custodians of each committee [default: the planner's choice].
+    pub to: Vec<CommitteeText>,
+    /// The longest time to wait for the new custodians.
+    pub wait: Millis,
+}
+
+/// Takes all steps that the user's key may take.
+pub fn restore(env: &mut Env, restoring: Restoring) -> Result<Procedure<RestoreReport>, AdminError> {
+    activate(env, &restoring.invites)?.and_then(env, move |env, activation| {
+        let mut report = RestoreReport::new(activation);
+        if !report.activation.is_complete() {
+            return Ok(Procedure::Done(report));
+        }
+        env.forget_mesh_document();
+        Procedure::from(resubmit(env, &still_awaited(env, &restoring.waive)?)?).and_then(
+            env,
+            move |env, resubmitted| {
+                report.resubmitted = Some(resubmitted);
+                let lost = lost_roots(env)?;
+                recover_each(env, restoring, lost, report)
+            },
+        )
+    })
+}
+
+/// Leaves out the people whom the documents no longer wait for, so that the same command can be repeated.
+fn still_awaited(env: &Env, waive: &[String]) -> Result<Vec<String>, AdminError> {
+    if waive.is_empty() {
+        return Ok(Vec::new());
+    }
+    let places = Places::read(env)?;
+    let all: Vec<&Restored> = places.read.iter().filter_map(|place| restored(place.document())).collect();
+    let is_settled = |text: &&String| {
+        let is_meant = |(id, name): (&PrincipalId, &String)| name == *text || id.to_string() == **text;
+        all.iter().any(|one| one.admins.iter().any(is_meant)) && !all.iter().any(|one| one.unconfirmed().any(is_meant))
+    };
+    Ok(waive.iter().filter(|text| !is_settled(text)).cloned().collect())
+}
+
+/// Returns the roots without custodians in the selected tenant, if the user is one of its admins.
+fn lost_roots(env: &Env) -> Result<Vec<RootId>, AdminError> {
+    let held = match connect::tenant_document(env, None, NodeSelection::All) {
+        Ok(read) => read.held,
+        // An operator may have no tenant.
+        Err(error) if error.is_denied() || env.tenant_offline(None)?.is_none() => return Ok(Vec::new()),
+        Err(error) => return Err(error),
+    };
+    let is_admin = held.tenant().is_admin(&env.signer()?.principal());
+    Ok(recover::lost_roots(held.tenant()).filter(|_| is_admin).map(|root| root.id).collect())
+}
+
+fn recover_each(
+    env: &mut Env,
+    restoring: Restoring,
+    mut roots: Vec<RootId>,
+    mut report: RestoreReport,
+) -> Result<Procedure<RestoreReport>, AdminError> {
+    let Some(root) = roots.pop() else { return finish(env, report).map(Procedure::Done) };
+    let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
+    let tenant = held.tenant();
+    let Some((set, named)) = tenant.newest_recovery_set(&root) else {
+        return recover_each(env, restoring, roots, report);
+    };
+    let (holders, threshold, request) = (holder_names(&named.holders), named.holders.threshold, request_path(set));
+    let to = custodians(env, tenant, &root, &restoring.to)?;
+    let recovery =
+        Recovery { to, committee: None, set: Some(set.to_string()), request: request.clone(), wait: restoring.wait };
+    recover::request(env, recovery)?.and_then(env, move |env, requested| {
+        let answers = if requested.sent.is_effective() { answers(&request)? } else { Vec::new() };
+        let stage = match requested.sent.is_effective() {
+            true => RootStage::Holders { request: path_text(&request), holders, threshold },
+            false => RootStage::Admins,
+        };
+        report.requests.push((root, stage));
+        if answers.is_empty() {
+            return recover_each(env, restoring, roots, report);
+        }
+        Procedure::from(recover::submit(env, &request, &answers, restoring.wait)?).and_then(
+            env,
+            move |env, submitted| {
+                report.answers.push(submitted.text(&View { width: None, detail: Detail::Summary }));
+                recover_each(env, restoring, roots, report)
+            },
+        )
+    })
+}
+
+/// Returns the committees that the user named, or else the one that all admins get by default.
+fn custodians(
+    env: &Env,
+    tenant: &TenantState,
+    root: &RootId,
+    named: &[CommitteeText],
+) -> Result<Vec<CommitteeText>, AdminError> {
+    let hint = "all admins can name the new custodians of each committee, as in --to \"2 of r1 r2 r3\"";
+    match tenant.roots[root].committees.len() {
+        _ if !named.is_empty() => Ok(named.to_vec()),
+        1 => match suggestion::committee(tenant, &principal_names(env, tenant)) {
+            Ok(committee) => Ok(vec![committee]),
+            Err(error) => Err(AdminError::new(error.kind, error.message).hint(hint)),
+        },
+        several => Err(AdminError::usage(format!("root {root} has {several} committees")).hint(hint)),
+    }
+}
+
+fn request_path(set: &StatementId) -> PathBuf {
+    format!("recover-{}.request", set.short()).into()
+}
+
+/// Returns the answers in the working directory that have the names which `keymesh holder open` gives them.
+fn answers(request: &Path) -> Result<Vec<PathBuf>, AdminError> {
+    let prefix = format!("{}-", request.with_extension("").display());
+    let names =
+        fs::read_dir(".").and_then(|files| files.map(|file| Ok(file?.file_name())).collect::<Result<Vec<_>, _>>());
+    let mut names = names.map_err(|source| AdminError::file(".", "list", source))?;
+    names.retain(|name| name.to_str().is_some_and(|name| name.starts_with(&prefix) && name.ends_with(".answer")));
+    names.sort();
+    Ok(names.into_iter().map(PathBuf::from).collect())
+}
+
+/// Adds what is left in all documents that the user may read.
+fn finish(env: &Env, mut report: RestoreReport) -> Result<RestoreReport, AdminError> {
+    let places = Places::read(env)?;
+    for document in places.read.iter().map(|place| place.document()) {
+        let operators =
+            document.mesh().and_then(|mesh| mesh.restored.as_ref()).into_iter().flat_map(|one| one.unconfirmed());
+        report.awaited.extend(operators.map(|(_, name)| name.clone()));
+        let Some(tenant) = document.tenant() else { continue };
+        report.awaited.extend(tenant.awaited_denials());
+        for root in recover::lost_roots(tenant).map(|root| root.id) {
+            let requested = report.requests.iter().find(|(id, _)| *id == root).map(|(_, stage)| stage.clone());
+            let other =
+                if tenant.newest_recovery_set(&root).is_some() { RootStage::NotBegun } else { RootStage::NoHolders };
+            report.roots.push(RootProgress { tenant: tenant.name.clone(), root, stage: requested.unwrap_or(other) });
+        }
+    }
+    Ok(report)
+}

@@ -1,0 +1,135 @@
+//! Merged and pruned backups.
+
+use keymesh_wire::time::WallTime;
+use serde::Serialize;
+
+use super::backup::BackupReport;
+use crate::text::Render;
+use crate::text::format::{abridged, count, printable};
+use crate::text::table::Table;
+use crate::text::time::moment;
+use crate::text::view::View;
+
+/// The result of `keymesh backup merge`.
+#[derive(Debug, Serialize)]
+pub struct MergeReport {
+    pub sources: Vec<SourceReport>,
+    /// The problems because of which the backup may lack intact data.
+    pub failures: Vec<String>,
+    /// Damage, gaps, and data that was left out.
+    #[serde(rename = "source_warnings")]
+    pub warnings: Vec<String>,
+    /// The file with the audit records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit: Option<String>,
+    #[serde(flatten)]
+    pub backup: BackupReport,
+}
+
+/// The data of one node in one source.
+#[derive(Debug, Serialize)]
+pub struct SourceReport {
+    pub source: String,
+    /// The node that signed the segments. Other sources prove no node.
+    pub node: Option<String>,
+    /// The time up to which it has everything that its node had, if that is known.
+    pub reach: Option<WallTime>,
+}
+
+impl MergeReport {
+    /// Describes how far the sources reach, and their problems.
+    pub fn sources_text(&self, view: &View) -> String {
+        let mut table = Table::new(["SOURCE", "NODE", "COMPLETE UP TO"]);
+        for SourceReport { source, node, reach } in &self.sources {
+            let unknown = if node.is_some() { "no complete run" } else { "unknown" };
+            let reach = reach.map_or_else(|| unknown.to_owned(), moment);
+            table.row([printable(source), printable(node.as_deref().unwrap_or("-")), reach]);
+        }
+        let lines = warning_lines(&self.failures, &self.warnings);
+        [table.text(view, "no sources")].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl Render for MergeReport {
+    fn text(&self, view: &View) -> String {
+        let audit =
+            self.audit.as_ref().map(|file| format!("the audit records are in {file}, which is not encrypted\n"));
+        format!("{}\n\n{}{}", self.sources_text(view), audit.unwrap_or_default(), self.backup.text(view))
+    }
+
+    fn is_bad(&self) -> bool {
+        self.backup.is_bad()
+    }
+}
+
+/// The result of `keymesh backup prune`.
+#[derive(Debug, Serialize)]
+pub struct PruneReport {
+    pub source: String,
+    /// The runs with statements and ciphertexts, the newest first.
+    pub runs: Vec<RunReport>,
+    /// The number of objects that were deleted.
+    pub deleted: usize,
+    pub dry_run: bool,
+    /// The destroyed keys that the remaining runs still have.
+    pub destroyed_keys: Vec<String>,
+    /// The problems because of which some objects were not examined.
+    pub failures: Vec<String>,
+    #[serde(rename = "source_warnings")]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct RunReport {
+    pub node: String,
+    pub started: WallTime,
+    pub reach: Option<WallTime>,
+    pub objects: usize,
+    pub fate: RunFate,
+}
+
+/// The decision about a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RunFate {
+    /// It stays, because its node is in the mesh and has no later complete run.
+    Newest,
+    /// It stays, because later runs lack a part of it.
+    Needed,
+    /// Later runs have its contents.
+    Covered,
+}
+
+impl Render for PruneReport {
+    fn text(&self, view: &View) -> String {
+        let mut table = Table::new(["NODE", "RUN BEGAN", "COMPLETE UP TO", "OBJECTS", ""]);
+        for RunReport { node, started, reach, objects, fate } in &self.runs {
+            let fate = match fate {
+                RunFate::Newest => "kept: no later complete run",
+                RunFate::Needed => "kept: later runs lack a part of it",
+                RunFate::Covered if self.dry_run => "would be deleted",
+                RunFate::Covered => "deleted",
+            };
+            let reach = reach.map_or_else(|| "-".to_owned(), moment);
+            table.row([printable(node), moment(*started), reach, objects.to_string(), fate.to_owned()]);
+        }
+        let mut lines = vec![table.text(view, "no runs")];
+        lines.extend(warning_lines(&self.failures, &self.warnings));
+        if !self.destroyed_keys.is_empty() {
+            let (keys, paths) = (count(self.destroyed_keys.len(), "destroyed key"), abridged(&self.destroyed_keys));
+            lines.push(printable(&format!(
+                "NOTE: the remaining runs still have {keys}: {paths}. After their erasure, restart the nodes in turn, and prune again"
+            )));
+        }
+        lines.push(format!("deleted {} in {}", count(self.deleted, "object"), printable(&self.source)));
+        lines.join("\n")
+    }
+
+    fn is_bad(&self) -> bool {
+        !self.failures.is_empty()
+    }
+}
+
+fn warning_lines<'l>(failures: &'l [String], warnings: &'l [String]) -> impl Iterator<Item = String> + 'l {
+    failures.iter().chain(warnings).map(|line| format!("WARNING: {}", printable(line)))
+}

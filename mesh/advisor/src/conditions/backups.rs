@@ -1,0 +1,81 @@
+//! Conditions of continuous backups, and of keys that no backup has.
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::KeyState;
+use keymesh_wire::printable::count;
+use keymesh_wire::time::{Millis, WallTime};
+use serde::{Deserialize, Serialize};
+
+use super::{NodeFacts, Surroundings};
+use crate::words::moment;
+
+/// The lag from which a backup is reported. An idle node writes once a minute.
+const MAX_LAG: Millis = Millis::seconds(150);
+/// Time that a new key may need to reach a continuous backup.
+const IN_FLIGHT: Millis = Millis::seconds(60);
+
+/// A node's continuous backup at one destination. It does not name the destination, because every client can read it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupProgress {
+    /// The time up to which the destination has everything that the node stored. Absent until a base is complete.
+    pub reach: Option<WallTime>,
+    /// The time since the reach, or since the node's start.
+    pub lag: Millis,
+    /// True if writes have been failing for longer than a short outage.
+    pub is_failing: bool,
+}
+
+impl BackupProgress {
+    pub fn new(reach: Option<WallTime>, lag: Millis, is_failing: bool) -> Self {
+        Self { reach, lag, is_failing }
+    }
+}
+
+pub(super) fn lagging(facts: &NodeFacts) -> Option<String> {
+    let late = (1..).zip(&facts.backups).filter(|(_, backup)| backup.is_failing || backup.lag > MAX_LAG);
+    let describe = |(number, backup): (usize, &BackupProgress)| {
+        let verb = if backup.is_failing { "cannot write to" } else { "is behind at" };
+        let has = match backup.reach {
+            Some(reach) => format!("is complete up to {}", moment(reach)),
+            None => "has got no complete backup since the node's start".to_owned(),
+        };
+        format!("{verb} backup destination {number}, which {has}")
+    };
+    let late: Vec<String> = late.map(describe).collect();
+    (!late.is_empty()).then(|| late.join(", and "))
+}
+
+pub(super) fn keys_without_backup(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    // A backup cannot contain its own verification.
+    let saved = tenant.backup.map(|backup| backup.created).max(tenant.restored.as_ref().map(|restored| restored.since));
+    let reach = tenant.nodes.keys().filter_map(|node| around.backed_up.get(node)).max().copied();
+    let is_missing = |created: WallTime| {
+        Some(created) > saved.max(reach) && (reach.is_none() || created.plus(IN_FLIGHT) < around.now)
+    };
+    let keys = tenant.keys.values().filter(|key| key.state < KeyState::Deactivated);
+    let newer = keys.filter(|key| key.versions.iter().any(|version| is_missing(version.time))).count();
+    (newer > 0).then(|| count(newer, "key"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_stall_is_reported_like_a_failure_and_an_idle_node_is_not() {
+        let report = |seconds, is_failing| {
+            let (fine, reach) = (BackupProgress::new(Some(WallTime(0)), Millis(0), false), Some(WallTime(0)));
+            lagging(&NodeFacts {
+                backups: vec![fine, BackupProgress::new(reach, Millis::seconds(seconds), is_failing)],
+                ..NodeFacts::default()
+            })
+        };
+        assert_eq!(report(70, false), None);
+        assert!(
+            report(70, true)
+                .is_some_and(|text| text.starts_with("cannot write to backup destination 2, which is complete"))
+        );
+        assert!(report(151, false).is_some_and(|text| text.starts_with("is behind at backup destination 2")));
+    }
+}

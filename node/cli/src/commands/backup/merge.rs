@@ -1,0 +1,41 @@
+//! `keymesh backup merge`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use keymesh_admin::backup::merge::{self, Source};
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
+
+use super::sources::{Reading, source};
+use crate::output::Output;
+
+/// Sources to merge.
+#[derive(Debug, Args)]
+pub struct Merge {
+    /// Read these buckets and directories with continuous backups, backup files, and directories of nodes
+    #[arg(required = true, value_name = "SOURCE")]
+    sources: Vec<PathBuf>,
+    /// Write the backup to this new file
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    #[command(flatten)]
+    reading: Reading,
+    /// Also encrypt it to the holder with this card; repeatable
+    #[arg(long, value_name = "HOLDER")]
+    to: Vec<PathBuf>,
+    /// Write the audit records of the continuous backups to this new file, as lines of JSON
+    #[arg(long, value_name = "FILE")]
+    audit: Option<PathBuf>,
+    /// Do not read the nodes that still run
+    #[arg(long)]
+    offline: bool,
+}
+
+pub fn run(env: &Env, command: Merge) -> Result<Output, AdminError> {
+    let Merge { sources, out, reading, to, audit, offline } = command;
+    let mut sources: Vec<Source> = sources.iter().map(|text| source(text)).collect::<Result<_, _>>()?;
+    sources.extend((!offline && env.mesh().is_ok() && env.key_file().is_ok()).then_some(Source::RunningNodes));
+    let merge = merge::Merge { sources, secrets: reading.secrets()?, to, follow: reading.follow, audit };
+    Ok(Output::summary(&merge::write(env, &merge, &out)?))
+}

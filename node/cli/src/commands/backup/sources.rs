@@ -1,0 +1,97 @@
+//! The sources of `keymesh backup merge`, `prune` and `test`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use keymesh_admin::backup::merge::Source;
+use keymesh_admin::backup::segments::Objects;
+use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_client::holder::HolderSecret;
+use keymesh_server::backup::bucket::{Bucket, Retries};
+use keymesh_server::backup::location::Location;
+use keymesh_server::disk::remains;
+use keymesh_wire::ids::StatementId;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::input::holder::read_secret;
+
+/// Maximum number of objects in one source, including audit records.
+const MAX_OBJECTS: usize = 10_000_000;
+
+/// The keys that open the sources, and the decisions about forks.
+#[derive(Debug, Args)]
+pub struct Reading {
+    /// Open it with the holder's key in this file, or - for standard input; repeatable [default: ask for the written key]
+    #[arg(long, value_name = "FILE")]
+    holder: Vec<PathBuf>,
+    /// Follow this block or restore if the sources continue in different ways; repeatable
+    #[arg(long, value_name = "ID")]
+    pub follow: Vec<StatementId>,
+}
+
+impl Reading {
+    pub fn secrets(&self) -> Result<Vec<HolderSecret>, AdminError> {
+        if self.holder.is_empty() {
+            return Ok(vec![read_secret(None)?]);
+        }
+        self.holder.iter().map(|file| read_secret(Some(file))).collect()
+    }
+}
+
+/// Finds out what kind of source a text names. This sends no request.
+pub fn source(text: &Path) -> Result<Source, AdminError> {
+    let is_bucket = text.to_str().is_some_and(Location::is_bucket);
+    if !is_bucket && !text.metadata().map_err(|source| AdminError::file(text, "read", source))?.is_dir() {
+        return Ok(Source::File(text.to_owned()));
+    }
+    Ok(match remains::data_directory(text) {
+        Some(data) => Source::NodeDirectory(
+            text.to_owned(),
+            Box::new(move |take| remains::read(&data, take).map_err(|error| error.to_string())),
+        ),
+        None => Source::Segments(destination(text)?),
+    })
+}
+
+/// Opens a directory or a bucket to which nodes back up.
+pub fn destination(text: &Path) -> Result<Box<dyn Objects>, AdminError> {
+    let text = text.to_string_lossy();
+    let location: Location = text.parse().map_err(|expected| {
+        // The rest can contain a secret by mistake.
+        let scheme = text.split_once("://").map_or("", |(scheme, _)| scheme);
+        AdminError::usage(format!("invalid source {scheme}://…: expected {expected}"))
+            .hint("put it in quotes, because of the `&`")
+    })?;
+    let name = location.place().to_owned();
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime =
+        runtime.map_err(|error| AdminError::new(ErrorKind::DaemonThreads, format!("cannot start threads: {error}")))?;
+    let bucket = Bucket::open(&location, Path::new(""), Retries::Few);
+    let bucket = bucket.map_err(|error| AdminError::new(ErrorKind::File, format!("cannot open {name}: {error}")))?;
+    Ok(Box::new(Blocking { name, bucket, runtime }))
+}
+
+/// A bucket for the library, which has no asynchronous runtime.
+struct Blocking {
+    name: String,
+    bucket: Bucket,
+    runtime: Runtime,
+}
+
+impl Objects for Blocking {
+    fn name(&self) -> String {
+        self.name.clone()
+    }
+
+    fn list(&self) -> Result<Vec<String>, String> {
+        self.runtime.block_on(self.bucket.list(MAX_OBJECTS)).map_err(|error| error.to_string())
+    }
+
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
+        self.runtime.block_on(self.bucket.read(name)).map_err(|error| error.to_string())
+    }
+
+    fn delete(&self, name: &str) -> Result<(), String> {
+        self.runtime.block_on(self.bucket.delete(name)).map_err(|error| error.to_string())
+    }
+}

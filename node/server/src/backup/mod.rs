@@ -1,0 +1,82 @@
+//! Continuous backups: the node appends everything that it stores to directories and buckets.
+//!
+//! The core puts the ids of new statements and ciphertexts into a queue for each destination. A task for each destination reads
+//! them from disk, seals them into segments (`run`), and stores these (`writer`, [`bucket`]).
+//!
+//! Guarantees: nothing else waits for a destination, and each needs a bounded amount of memory. A run claims a time as its reach
+//! only if it has everything from before. So a restart or a full queue begins a new run, which repeats all data.
+
+pub mod bucket;
+mod credentials;
+pub mod location;
+mod queue;
+mod run;
+mod writer;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use keymesh_advisor::conditions::BackupProgress;
+use keymesh_wire::time::{Millis, WallTime};
+
+pub(crate) use self::queue::Item;
+use self::queue::Queue;
+pub(crate) use self::run::NodeData;
+pub(crate) use self::writer::{AuditLog, Writer};
+use crate::clock;
+
+/// Time for which writes may fail without a report.
+const SHORT_OUTAGE: Duration = Duration::from_secs(20);
+
+/// The state that a node shares with the writers of its backups.
+#[derive(Debug, Default)]
+pub struct Backups(Vec<Arc<Destination>>);
+
+impl Backups {
+    pub fn new(destinations: usize) -> Self {
+        Self((0..destinations).map(|_| Arc::default()).collect())
+    }
+
+    /// Queues objects that are durable. Call this before any client learns of them.
+    pub(crate) fn note(&self, items: &[Item]) {
+        self.0.iter().for_each(|destination| destination.queue.extend(items));
+    }
+
+    /// Returns the progress at each destination. `uptime` is the time since the node's start.
+    pub fn progress(&self, uptime: Millis) -> Vec<BackupProgress> {
+        let of = |destination: &Arc<Destination>| {
+            let Outcome { reach, failing_since } = *destination.outcome();
+            let lag = reach.map_or(uptime, |reach| Millis(clock::wall().0.saturating_sub(reach.0)));
+            BackupProgress::new(reach, lag, failing_since.is_some_and(|since| since.elapsed() > SHORT_OUTAGE))
+        };
+        self.0.iter().map(of).collect()
+    }
+
+    /// Returns the time up to which at least one destination has everything.
+    pub fn reach(&self) -> Option<WallTime> {
+        self.0.iter().filter_map(|destination| destination.outcome().reach).max()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Destination {
+    queue: Queue,
+    outcome: Mutex<Outcome>,
+}
+
+impl Destination {
+    fn outcome(&self) -> MutexGuard<'_, Outcome> {
+        self.outcome.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The result of the writes so far.
+#[derive(Debug, Clone, Copy, Default)]
+struct Outcome {
+    /// The reach of the last segment that had one and was acknowledged.
+    reach: Option<WallTime>,
+    failing_since: Option<Instant>,
+}
+
+#[cfg(test)]
+mod tests;

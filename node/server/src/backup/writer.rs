@@ -1,0 +1,261 @@
+//! The task that writes to one destination.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use keymesh_client::holder::HolderCard;
+use keymesh_client::system::randomness;
+use keymesh_wire::backup::PART_BYTES;
+use keymesh_wire::backup::segment::{Entry, RunWriter, SealedSegment, Series};
+use keymesh_wire::carried::CarriedText;
+use keymesh_wire::ids::{BlobHash, MeshId};
+use keymesh_wire::sealing::SealingPublic;
+use keymesh_wire::sealing::hybrid::HybridPublic;
+use keymesh_wire::sign::Identity;
+use keymesh_wire::time::WallTime;
+use tokio::time::{Instant, sleep};
+
+use super::bucket::{Bucket, BucketError, Retries};
+use super::location::Location;
+use super::run::{Base, Interruption, NodeData};
+use super::{Backups, Destination};
+use crate::clock;
+use crate::config::{Backup, Config};
+use crate::forward::progress::Progress;
+
+/// Minimum time between two segments with changes, because providers charge for each object.
+const CHANGES_INTERVAL: Duration = Duration::from_secs(2);
+/// Time after which an idle node writes an empty segment, which shows that nothing is missing.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// Time between two segments with audit records, so that each record arrives within a minute.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(55);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Number of segments after which a new run begins, so that the old one can be pruned.
+const RUN_SEGMENTS: u64 = 10_000;
+/// Number of audit records that are read at once.
+const AUDIT_PAGE: usize = 1024;
+/// Pause after the first failure. It doubles with each further one, up to [`MAX_RETRY_DELAY`].
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
+/// Maximum size of a holder's card.
+const CARD_BYTES: usize = 64 * 1024;
+
+/// The source of audit records.
+pub trait AuditLog: Sync {
+    /// Returns the number of the newest durable record.
+    fn head(&self) -> u64;
+
+    /// Returns at most `most` records after a number, with their numbers, oldest first.
+    fn entries(&self, after: u64, most: usize) -> impl Future<Output = Vec<(u64, Entry)>> + Send;
+}
+
+/// Writes a node's data to one destination.
+#[derive(Debug)]
+pub struct Writer {
+    target: Arc<Target>,
+    /// Absent after a failure, so that the next attempt reads the credentials again.
+    bucket: Option<Bucket>,
+    retry_delay: Duration,
+}
+
+/// The parts of a writer that blocking tasks need.
+#[derive(Debug)]
+struct Target {
+    location: Location,
+    settings: Backup,
+    destination: Arc<Destination>,
+    data: NodeData,
+    mesh: MeshId,
+    identity: Arc<Identity>,
+    /// The file with the number of the last audit record that the destination has.
+    audit_progress: PathBuf,
+}
+
+/// A run of statements and ciphertexts.
+#[derive(Debug)]
+struct StateRun {
+    segments: RunWriter,
+    base: Base,
+}
+
+impl Writer {
+    /// Returns a writer for each destination in the configuration.
+    pub fn all(config: &Config, backups: &Backups, data: &NodeData, identity: &Arc<Identity>) -> Vec<Self> {
+        let writer = |(location, destination): (&Location, &Arc<Destination>)| {
+            let name = format!("backup-{}.sent", BlobHash::of(location.key().as_bytes()).short());
+            let target = Target {
+                location: location.clone(),
+                settings: config.backup.clone(),
+                destination: destination.clone(),
+                data: data.clone(),
+                mesh: config.mesh,
+                identity: identity.clone(),
+                audit_progress: config.data_dir.join(name),
+            };
+            Self { target: Arc::new(target), bucket: None, retry_delay: FIRST_RETRY_DELAY }
+        };
+        config.backup.destinations.iter().zip(&backups.0).map(writer).collect()
+    }
+
+    /// Writes until the node ends.
+    pub async fn run(mut self, log: impl AuditLog) {
+        let head = log.head();
+        let mut audit = self.blocking(move |target| Progress::open_from(target.audit_progress.clone(), head, 0)).await;
+        loop {
+            match self.blocking(Target::begin).await {
+                Ok((state, audit_run)) => match self.write_run(state, audit_run, (&log, &mut audit)).await {
+                    Ok(()) => {}
+                    Err(why @ Interruption::Overflow) => {
+                        tracing::warn!(to = self.target.location.place(), "the backup begins again, because {why}");
+                    }
+                    Err(error @ Interruption::Disk(_)) => self.wait_after_failure(error).await,
+                },
+                Err(error) => self.wait_after_failure(error).await,
+            }
+        }
+    }
+
+    /// Writes one run of each series.
+    async fn write_run(
+        &mut self,
+        mut state: StateRun,
+        mut audit_run: RunWriter,
+        (log, (progress, sent)): (&impl AuditLog, &mut (Progress, u64)),
+    ) -> Result<(), Interruption> {
+        // The time of the last segment that left nothing waiting.
+        let (mut caught_up, mut audit_caught_up) = (None::<Instant>, None::<Instant>);
+        let is_due = |last: Option<Instant>, interval| last.is_none_or(|last| last.elapsed() >= interval);
+        // A base can have more segments than a usual run.
+        let mut limit = u64::MAX;
+        while state.segments.count() < limit {
+            let interval = if self.target.destination.queue.is_idle() { IDLE_INTERVAL } else { CHANGES_INTERVAL };
+            if is_due(caught_up, interval) {
+                let started = Instant::now();
+                let (segment, reach);
+                (state, segment, reach) = self.blocking(move |target| target.next_segment(state)).await?;
+                self.store(&segment).await;
+                caught_up = reach.map(|_| started);
+                if reach.is_some() {
+                    self.target.destination.outcome().reach = reach;
+                    limit = limit.min(state.segments.count() + RUN_SEGMENTS);
+                }
+            }
+            let has_base = limit < u64::MAX;
+            if has_base && log.head() > *sent && is_due(audit_caught_up, AUDIT_INTERVAL) {
+                let started = Instant::now();
+                let (entries, last, is_all) = audit_entries(log, *sent).await;
+                if !entries.is_empty() {
+                    self.store(&audit_run.seal(&entries, None, &self.target.identity, &mut randomness())).await;
+                    *sent = last;
+                    progress.save(last).await;
+                }
+                audit_caught_up = is_all.then_some(started);
+            } else if caught_up.is_some() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a segment, however long that takes.
+    async fn store(&mut self, segment: &SealedSegment) {
+        while let Err(error) = self.try_to_store(segment).await {
+            self.wait_after_failure(error).await;
+        }
+        self.retry_delay = FIRST_RETRY_DELAY;
+        if self.target.destination.outcome().failing_since.take().is_some() {
+            tracing::info!(to = self.target.location.place(), "the backup is written again");
+        }
+    }
+
+    async fn try_to_store(&mut self, segment: &SealedSegment) -> Result<(), BucketError> {
+        let open = |target: &Target| Bucket::open(&target.location, &target.settings.folder, Retries::None);
+        let bucket = match self.bucket.take() {
+            Some(bucket) => bucket,
+            None => self.blocking(open).await?,
+        };
+        let name = segment.new_name(&mut randomness());
+        bucket.create(&name, segment.bytes().to_vec()).await?;
+        self.bucket = Some(bucket);
+        Ok(())
+    }
+
+    async fn wait_after_failure(&mut self, error: impl Display) {
+        if self.retry_delay == FIRST_RETRY_DELAY {
+            let to = self.target.location.place();
+            tracing::warn!(to, %error, "cannot write the backup; retrying, and releases continue");
+        }
+        self.target.destination.outcome().failing_since.get_or_insert_with(std::time::Instant::now);
+        sleep(self.retry_delay).await;
+        self.retry_delay = (self.retry_delay * 2).min(MAX_RETRY_DELAY);
+    }
+
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Target) -> T + Send + 'static) -> T {
+        let target = self.target.clone();
+        match tokio::task::spawn_blocking(move || work(&target)).await.map_err(|error| error.try_into_panic()) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    }
+}
+
+impl Target {
+    /// Begins a run of each series, for the recipients whose cards are on disk now.
+    fn begin(&self) -> Result<(StateRun, RunWriter), String> {
+        let cards = self.settings.to.iter().map(|card| recipient(&self.settings.folder.join(card)));
+        let recipients: Vec<_> = cards.collect::<Result<_, _>>()?;
+        let run = |series| {
+            RunWriter::new(
+                (self.mesh, self.identity.principal()),
+                series,
+                recipients.clone(),
+                clock::wall(),
+                &mut randomness(),
+            )
+        };
+        let base = Base::begin(&self.data, &self.destination.queue).map_err(|error| error.to_string())?;
+        Ok((StateRun { segments: run(Series::State), base }, run(Series::Audit)))
+    }
+
+    /// Seals the next segment, and returns it with its reach.
+    fn next_segment(&self, mut run: StateRun) -> Result<(StateRun, SealedSegment, Option<WallTime>), Interruption> {
+        let content = run.base.next_content(&self.data, &self.destination.queue, clock::wall())?;
+        let segment = run.segments.seal(&content.entries, content.reach, &self.identity, &mut randomness());
+        Ok((run, segment, content.reach))
+    }
+}
+
+/// Reads a holder's card.
+fn recipient(path: &Path) -> Result<(String, SealingPublic, HybridPublic), String> {
+    let wrong = |why: &dyn Display| format!("{} is not a holder's card (NAME.holder): {why}", path.display());
+    let text = CarriedText::read(path, CARD_BYTES).map_err(|error| error.to_string())?;
+    let card: HolderCard = text.json().map_err(|damage| wrong(&damage))?;
+    let hybrid = card.hybrid.ok_or_else(|| {
+        format!("{} is the card of an earlier version; its holder runs `keymesh holder upgrade`", path.display())
+    })?;
+    Ok((card.name, SealingPublic::from_bytes(card.sealing).map_err(|error| wrong(&error))?, hybrid))
+}
+
+/// Returns the audit records after a number that fit into a segment, the number of the last one, and whether these are all.
+async fn audit_entries(log: &impl AuditLog, mut after: u64) -> (Vec<Entry>, u64, bool) {
+    let (mut entries, mut size, head) = (Vec::new(), 0, log.head());
+    while after < head {
+        let page = log.entries(after, AUDIT_PAGE).await;
+        if page.is_empty() {
+            // The log cannot be read, which its own checks report.
+            break;
+        }
+        for (sequence, entry) in page {
+            if size >= PART_BYTES {
+                return (entries, after, false);
+            }
+            (after, size) = (sequence, size + entry.size());
+            entries.push(entry);
+        }
+    }
+    (entries, after, true)
+}

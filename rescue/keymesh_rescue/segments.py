@@ -1,0 +1,114 @@
+"""The segments of a continuous backup, in a directory."""
+
+import io
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from . import container
+from .backup import DOMAIN, Backup, Document, Kind
+from .ciphers import COSE_HEADER, sha256, verify_signature
+from .encoding import Fields, InvalidError, RescueError, frame, printable, require
+from .holder import HolderKey
+
+MAGIC = b"keymesh segment\n"
+LABEL_DOMAIN = b"keymesh backup segment v1"
+NAME = re.compile(r"[0-9]{8,}-[0-9a-f]{16}")
+MAX_SEGMENT = 3 << 20
+
+
+def _open(data: bytes, key: HolderKey) -> tuple[Fields, list[Fields]]:
+    """Returns the label and the entries of a segment."""
+    require(data.startswith(MAGIC), "it is not a segment")
+    start = len(MAGIC) + 4
+    end = start + int.from_bytes(data[len(MAGIC) : start])
+    envelope = Fields.decode(data[start:end])
+    require(envelope.data(0) == COSE_HEADER, "its label has an unknown signature algorithm")
+    label = Fields.decode(envelope.data(2))
+    verify_signature(label.array(0).id(3), LABEL_DOMAIN, envelope.data(2), envelope.data(3))
+    require(label.id(2) == sha256(data[end:]), "its content is not what its node signed")
+    parts = container.unseal("backup", io.BytesIO(data[end:]), key)
+    return label, [entry for part in parts for entry in Fields.decode(part).arrays()]
+
+
+def _segments(directory: Path, key: HolderKey, warn: Callable[[str], None]) -> Iterator[tuple[Fields, list[Fields]]]:
+    """Yields the segments with statements and ciphertexts that the key opens."""
+    wrong_key, is_opened = None, False
+    for path in sorted(directory.rglob("*")):
+        if NAME.fullmatch(path.name) and path.parent.parent.name != "audit" and path.is_file():
+            try:
+                with path.open("rb") as stream:
+                    opened = _open(stream.read(MAX_SEGMENT), key)
+            except container.WrongKeyError as error:
+                wrong_key = error
+            except (InvalidError, OSError) as error:
+                warn(f"skipping {printable(str(path))}: {error}")
+            else:
+                is_opened = True
+                yield opened
+    if not is_opened:
+        raise wrong_key or RescueError("the directory has no intact segments; name a copy of the whole bucket")
+    if wrong_key:
+        warn(f"skipping some segments: {wrong_key}")
+
+
+def _parents_first(statements: dict[bytes, tuple[bytes, list[bytes]]]) -> Iterator[bytes]:
+    """Yields the signed statements whose ancestors are all there."""
+    lacking = {statement_id: set(parents) for statement_id, (_, parents) in statements.items()}
+    children: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for statement_id, parents in sorted(lacking.items()):
+        for parent in parents:
+            children[parent].append(statement_id)
+    ready = [statement_id for statement_id, parents in lacking.items() if not parents]
+    while ready:
+        statement_id = ready.pop()
+        yield statements[statement_id][0]
+        for child in children[statement_id]:
+            lacking[child].remove(statement_id)
+            if not lacking[child]:
+                ready.append(child)
+
+
+def read_directory(directory: Path, key: HolderKey, without: Collection[bytes], warn: Callable[[str], None]) -> Backup:
+    """Merges all segments below a directory. Damaged ones and invalid statements are skipped."""
+    signed: set[bytes] = set()
+    ciphertexts: dict[bytes, bytes] = {}
+    meshes: set[bytes] = set()
+    time = size = 0
+    for label, entries in _segments(directory, key, warn):
+        meshes.add(label.array(0).id(2))
+        time = max(time, label.number(4) if label.has(4) else label.array(0).number(0))
+        for kind, fields in (entry.choice() for entry in entries):
+            if kind == 0 and fields.data(0) not in signed:
+                signed.add(fields.data(0))
+                size += len(fields.data(0))
+            elif kind == 1 and sha256(fields.data(0)) not in ciphertexts:
+                ciphertexts[sha256(fields.data(0))] = fields.data(0)
+                size += len(fields.data(0))
+        if size > container.MAX_CONTENT:
+            raise RescueError("the segments have more than 2 GiB; name the directory of one run")
+    if len(meshes) > 1:
+        raise RescueError("the segments belong to several meshes; name the directory of one")
+
+    by_document: defaultdict[bytes, dict[bytes, tuple[bytes, list[bytes]]]] = defaultdict(dict)
+    for statement in signed:
+        with suppress(InvalidError):
+            envelope = Fields.decode(statement)
+            payload, statement_id = Fields.decode(envelope.data(2)), sha256(frame(DOMAIN) + envelope.data(2))
+            # A copy with a false signature must not displace the real one.
+            verify_signature(payload.id(2), DOMAIN, envelope.data(2), envelope.data(3))
+            by_document[payload.optional_id(3) or statement_id][statement_id] = statement, payload.array(4).strings(32)
+    mesh, tenants = meshes.pop(), []
+    for document_id, statements in sorted(by_document.items()):
+        document = Document(document_id)
+        document.ciphertexts = ciphertexts
+        for statement in _parents_first(statements):
+            with suppress(InvalidError):
+                document.add_statement(statement, without)
+        if len(document.parents) < len(statements):
+            warn(f"skipping {len(statements) - len(document.parents)} statements, because earlier ones are missing")
+        if any(one.id == document_id for one in document.of_kind(Kind.TENANT_GENESIS)) and document.mesh == mesh:
+            tenants.append(document)
+    return Backup(mesh, time, tenants)
