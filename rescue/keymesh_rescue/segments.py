@@ -5,10 +5,11 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from . import container
-from .backup import DOMAIN, Backup, Document, Kind
+from .backup import DOMAIN, Backup, Document
 from .ciphers import COSE_HEADER, sha256, verify_signature
 from .encoding import Fields, InvalidError, RescueError, frame, printable, require
 from .holder import HolderKey
@@ -19,8 +20,15 @@ NAME = re.compile(r"[0-9]{8,}-[0-9a-f]{16}")
 MAX_SEGMENT = 3 << 20
 
 
-def _open(data: bytes, key: HolderKey) -> tuple[Fields, list[Fields]]:
-    """Returns the label and the entries of a segment."""
+@dataclass(frozen=True)
+class Segment:
+    mesh: bytes
+    time: int
+    statements: list[bytes]
+    ciphertexts: list[bytes]
+
+
+def _open(data: bytes, key: HolderKey) -> Segment:
     require(data.startswith(MAGIC), "it is not a segment")
     start = len(MAGIC) + 4
     end = start + int.from_bytes(data[len(MAGIC) : start])
@@ -30,10 +38,16 @@ def _open(data: bytes, key: HolderKey) -> tuple[Fields, list[Fields]]:
     verify_signature(label.array(0).id(3), LABEL_DOMAIN, envelope.data(2), envelope.data(3))
     require(label.id(2) == sha256(data[end:]), "its content is not what its node signed")
     parts = container.unseal("backup", io.BytesIO(data[end:]), key)
-    return label, [entry for part in parts for entry in Fields.decode(part).arrays()]
+    entries = [entry.choice() for part in parts for entry in Fields.decode(part).arrays()]
+    return Segment(
+        mesh=label.array(0).id(2),
+        time=label.number(4) if label.has(4) else label.array(0).number(0),
+        statements=[fields.data(0) for kind, fields in entries if kind == 0],
+        ciphertexts=[fields.data(0) for kind, fields in entries if kind == 1],
+    )
 
 
-def _segments(directory: Path, key: HolderKey, warn: Callable[[str], None]) -> Iterator[tuple[Fields, list[Fields]]]:
+def _segments(directory: Path, key: HolderKey, warn: Callable[[str], None]) -> Iterator[Segment]:
     """Yields the segments with statements and ciphertexts that the key opens."""
     wrong_key, is_opened = None, False
     for path in sorted(directory.rglob("*")):
@@ -77,16 +91,14 @@ def read_directory(directory: Path, key: HolderKey, without: Collection[bytes], 
     ciphertexts: dict[bytes, bytes] = {}
     meshes: set[bytes] = set()
     time = size = 0
-    for label, entries in _segments(directory, key, warn):
-        meshes.add(label.array(0).id(2))
-        time = max(time, label.number(4) if label.has(4) else label.array(0).number(0))
-        for kind, fields in (entry.choice() for entry in entries):
-            if kind == 0 and fields.data(0) not in signed:
-                signed.add(fields.data(0))
-                size += len(fields.data(0))
-            elif kind == 1 and sha256(fields.data(0)) not in ciphertexts:
-                ciphertexts[sha256(fields.data(0))] = fields.data(0)
-                size += len(fields.data(0))
+    for segment in _segments(directory, key, warn):
+        meshes.add(segment.mesh)
+        time = max(time, segment.time)
+        hashed = {sha256(ciphertext): ciphertext for ciphertext in segment.ciphertexts}
+        size += sum(map(len, set(segment.statements) - signed))
+        size += sum(len(ciphertext) for digest, ciphertext in hashed.items() if digest not in ciphertexts)
+        signed.update(segment.statements)
+        ciphertexts.update(hashed)
         if size > container.MAX_CONTENT:
             raise RescueError("the segments have more than 2 GiB; name the directory of one run")
     if len(meshes) > 1:
@@ -109,6 +121,8 @@ def read_directory(directory: Path, key: HolderKey, without: Collection[bytes], 
                 document.add_statement(statement, without)
         if len(document.parents) < len(statements):
             warn(f"skipping {len(statements) - len(document.parents)} statements, because earlier ones are missing")
-        if any(one.id == document_id for one in document.of_kind(Kind.TENANT_GENESIS)) and document.mesh == mesh:
-            tenants.append(document)
+        # The mesh's own document is no tenant.
+        with suppress(InvalidError):
+            if document.mesh == mesh:
+                tenants.append(document)
     return Backup(mesh, time, tenants)

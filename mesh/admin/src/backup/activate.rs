@@ -68,7 +68,9 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
     if !continues_on(&held.document, &cards) {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
-    ensure_no_newer_keys(env, &held.document, &unrestored, &cards)?;
+    if !unrestored.is_empty() || !continues_on(&held.document, &cards) {
+        ensure_no_newer_keys(env, &held.document, (&tenants, &unrestored), &cards)?;
+    }
     if let Some(upgrade) =
         upgraded.values().next().filter(|_| common_level(env, &doors) < Rule::RESTORES_RETURN_TO_THE_BACKUP.level())
     {

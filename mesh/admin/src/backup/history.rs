@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::assembly::{Assembled, assemble_by};
 use keymesh_wire::body::{BlockMessage, BlockStatement, Body};
-use keymesh_wire::ids::{DocumentId, MeshId, NodeId, StatementId};
+use keymesh_wire::ids::{DocumentId, MeshId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
 
+use super::merge::Choices;
 use super::union::{Part, Union};
 use crate::error::{AdminError, ErrorKind};
 use crate::session::change_set::name_of;
@@ -38,19 +40,21 @@ pub(super) struct Folded {
     pub document: Document,
     /// A node that makes a reader of the statements choose the same first block and restores.
     pub node: NodeId,
+    /// The latest reach of the sources that have it.
+    pub reach: Option<WallTime>,
 }
 
 /// The statements of one document that one node had, or one directory.
 struct NodeCopy<'s> {
     name: String,
     node: Option<NodeId>,
+    reach: Option<WallTime>,
     statements: BTreeMap<usize, &'s CheckedStatement>,
 }
 
 impl History {
-    /// Folds the union, and removes the parts that belong to other meshes, or that no node of the mesh has signed. At a fork, the
-    /// branch with a statement in `follow` wins.
-    pub(super) fn of(union: &mut Union, mesh: Option<MeshId>, follow: &[StatementId]) -> Result<Self, AdminError> {
+    /// Folds the union, and removes the parts that belong to other meshes, or that no node of the mesh has signed.
+    pub(super) fn of(union: &mut Union, mesh: Option<MeshId>, choices: &Choices) -> Result<Self, AdminError> {
         union.ensure_fits()?;
         let envelopes = std::mem::take(&mut union.statements);
         let checked: Vec<Option<CheckedStatement>> =
@@ -71,8 +75,9 @@ impl History {
         };
         history.keep_members(union, &checked)?;
         let mut all = copies(&union.parts, &checked, &history.names);
+        all.retain(|id, _| !choices.without.iter().any(|tenant| *id == (*tenant).into()));
         for (id, copies) in all.remove_entry(&mesh.into()).into_iter().chain(all) {
-            history.add(id, &copies, follow)?;
+            history.add(id, &copies, &choices.follow)?;
         }
         Ok(history)
     }
@@ -84,14 +89,17 @@ impl History {
             return Err(AdminError::new(ErrorKind::NotFound, format!("no source has the document of {}", self.mesh))
                 .hint("add a node's continuous backup or directory, or the backup of an operator"));
         };
-        let statements = document.graph().entries().iter().map(|entry| &entry.statement);
-        let mut members = BTreeSet::new();
-        for statement in
-            statements.filter(|statement| !document.is_invalid(&statement.id()) || is_admin(&document, statement))
-        {
-            if let Some(Body::AdmitNode(card)) = statement.body() {
-                members.insert(card.node);
-                self.names = std::mem::take(&mut self.names).with(card.node, card.name.clone());
+        // The fold may follow the wrong branch of a fork, so it cannot decide who is an operator. Proposals are enough.
+        let founders = document.authority().founders().iter().map(|founder| founder.principal).collect();
+        let (mut operators, mut members): (BTreeSet<PrincipalId>, _) = (founders, BTreeSet::new());
+        for statement in document.graph().entries().iter().map(|entry| &entry.statement) {
+            match statement.body().filter(|_| operators.contains(&statement.author())) {
+                Some(Body::AddAdmin(person)) => _ = operators.insert(person.principal),
+                Some(Body::AdmitNode(card)) => {
+                    members.insert(card.node);
+                    self.names = std::mem::take(&mut self.names).with(card.node, card.name.clone());
+                }
+                _ => {}
             }
         }
         let mut left_out = BTreeSet::new();
@@ -131,7 +139,11 @@ impl History {
             (assembled, chosen) = self.without_fork(&assembled.document, copies, follow)?;
         }
         self.orphans.extend(assembled.orphans.iter().map(CheckedStatement::id));
-        self.documents.push(Folded { document: assembled.document, node: chosen });
+        self.documents.push(Folded {
+            document: assembled.document,
+            node: chosen,
+            reach: copies.iter().filter_map(|copy| copy.reach).max(),
+        });
         Ok(())
     }
 
@@ -142,7 +154,8 @@ impl History {
         copies: &[NodeCopy<'_>],
         follow: &[StatementId],
     ) -> Result<(Assembled, NodeId), AdminError> {
-        let own_chain = |copy| (copy, fold(&[copy], copy.node).map(|own| chain(&own.document)).unwrap_or_default());
+        let own_chain =
+            |copy| (copy, fold(&[copy], copy.node).map(|own| chain(&own.document, union)).unwrap_or_default());
         let mut chains: Vec<(&NodeCopy<'_>, Vec<StatementId>)> = copies.iter().map(own_chain).collect();
         chains.sort_by_key(|(_, chain)| std::cmp::Reverse(chain.len()));
         for chosen in follow {
@@ -160,14 +173,18 @@ impl History {
         }
         let (all, agreeing): (Vec<_>, Vec<_>) =
             (copies.iter().collect(), chains.iter().map(|(copy, _)| *copy).collect());
-        let node = agreeing.first().and_then(|copy| copy.node);
-        let continues = |assembled: &Assembled| chain(&assembled.document).starts_with(&longest);
-        if let Some(assembled) = fold(&all, node).filter(continues) {
-            return Ok((assembled, node.unwrap_or(NO_NODE)));
+        // A dishonest node can make a fold fail that trusts it.
+        let continuation = |copies: &[&NodeCopy<'_>]| {
+            let mut folds =
+                agreeing.iter().filter_map(|copy| Some((fold(copies, copy.node)?, copy.node.unwrap_or(NO_NODE))));
+            folds.find(|(assembled, _)| chain(&assembled.document, union).starts_with(&longest))
+        };
+        if let Some(found) = continuation(&all) {
+            return Ok(found);
         }
         // A backup file cannot say which of two valid branches counts.
         let name = name_of(union);
-        let assembled = fold(&agreeing, node).filter(continues).ok_or_else(|| {
+        let (assembled, node) = continuation(&agreeing).ok_or_else(|| {
             AdminError::new(
                 ErrorKind::Disagree,
                 format!("together, the sources lead {name} to another history than each has"),
@@ -179,17 +196,12 @@ impl History {
             "{name}: left out {} that only the other branch has; keys and revocations among them are lost",
             count(lacking, "statement")
         ));
-        Ok((assembled, node.unwrap_or(NO_NODE)))
+        Ok((assembled, node))
     }
 }
 
 /// Stands for the node of a directory, which is unknown.
 const NO_NODE: NodeId = NodeId::from_bytes([0; 32]);
-
-/// Returns true if a statement's author was ever an admin. An admission may be void on one branch of a fork, and count on the other.
-fn is_admin(document: &Document, statement: &CheckedStatement) -> bool {
-    document.authority().all_admins().contains(&statement.author())
-}
 
 /// Returns the meshes whose first statements a part has.
 fn meshes(part: &Part, checked: &[Option<CheckedStatement>]) -> impl Iterator<Item = MeshId> {
@@ -223,9 +235,10 @@ fn copies<'s>(
         let name = || node.filter(|_| source.is_empty()).map_or_else(|| source.to_owned(), |node| names.name(&node));
         for (index, statement) in part.statements.iter().filter_map(|index| Some((*index, checked[*index].as_ref()?))) {
             let copy = all.entry(statement.document()).or_default().entry((node, source));
-            copy.or_insert_with(|| NodeCopy { name: name(), node, statements: BTreeMap::new() })
-                .statements
-                .insert(index, statement);
+            let copy =
+                copy.or_insert_with(|| NodeCopy { name: name(), node, reach: None, statements: BTreeMap::new() });
+            copy.reach = copy.reach.max(part.reach);
+            copy.statements.insert(index, statement);
         }
     }
     all.into_iter().map(|(id, copies)| (id, copies.into_values().collect())).collect()
@@ -237,8 +250,15 @@ fn fold(copies: &[&NodeCopy<'_>], node: Option<NodeId>) -> Option<Assembled> {
     assemble_by(node.into_iter().collect(), distinct.into_values().map(|statement| (*statement).clone()).collect())
 }
 
-fn chain(document: &Document) -> Vec<StatementId> {
-    document.chain().into_iter().map(|link| link.next).collect()
+/// Returns the blocks and restores that a document follows. Admins can propose one restore at the same time, so the lowest id in the
+/// `union` stands for all equal ones.
+fn chain(document: &Document, union: &Document) -> Vec<StatementId> {
+    let lowest = |id: StatementId| {
+        let restore = union.graph().get(&id)?.body().filter(|body| matches!(body, Body::Restore(_)))?;
+        let statements = union.graph().entries().iter().map(|entry| &entry.statement);
+        statements.filter(|other| other.body() == Some(restore)).map(CheckedStatement::id).min()
+    };
+    document.chain().into_iter().map(|link| lowest(link.next).unwrap_or(link.next)).collect()
 }
 
 /// Returns false if all copies must follow one chain, which saves folding each of them.

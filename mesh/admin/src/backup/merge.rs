@@ -8,7 +8,8 @@ use keymesh_client::holder::HolderSecret;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::backup::Record;
 use keymesh_wire::backup::segment::{Entry, Series};
-use keymesh_wire::ids::{BlobHash, StatementId};
+use keymesh_wire::error::Code;
+use keymesh_wire::ids::{BlobHash, StatementId, TenantId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
@@ -16,12 +17,13 @@ use super::audit_records;
 use super::contents::{self, describe, needed_ciphertexts};
 use super::create::{ensure_new, recipients};
 use super::file::{BackupReader, BackupWriter, Recipient};
+use super::freshness::adds_version;
 use super::history::{Folded, History};
 use super::segments::{Objects, SegmentReader};
 use super::snapshot;
 use super::union::Union;
 use crate::error::{AdminError, ErrorKind};
-use crate::report::backup::{BackedUpDocument, BackupReport, Beginning};
+use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
 use crate::report::merged::{MergeReport, SourceReport};
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
@@ -43,6 +45,15 @@ pub enum Source {
     RunningNodes,
 }
 
+/// The user's decisions about the content of the sources.
+#[derive(Debug, Clone, Default)]
+pub struct Choices {
+    /// The blocks and restores to follow at forks.
+    pub follow: Vec<StatementId>,
+    /// The tenants to ignore.
+    pub without: Vec<TenantId>,
+}
+
 /// A merge to carry out.
 #[derive(Default)]
 pub struct Merge {
@@ -51,8 +62,7 @@ pub struct Merge {
     pub secrets: Vec<HolderSecret>,
     /// The cards of further holders who can open the result.
     pub to: Vec<PathBuf>,
-    /// The blocks and restores to follow at forks.
-    pub follow: Vec<StatementId>,
+    pub choices: Choices,
     /// A new file for the audit records.
     pub audit: Option<PathBuf>,
 }
@@ -63,20 +73,17 @@ pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminE
     let recipients = all_recipients(merge)?;
     let mut backup = BackupWriter::create(out, &recipients)?;
     let mut gathered = Gathered::read(env, merge);
-    let history = gathered.fold(env, &merge.follow)?;
-    let Gathered { union, mut failures, mut warnings } = gathered;
+    let history = gathered.fold(env, &merge.choices)?;
+    let Gathered { union, mut failures, mut warnings, mut expected, unreadable } = gathered;
+    expected.extend(env.context.tenant);
+    let expected: Vec<TenantId> =
+        expected.into_iter().filter(|tenant| !merge.choices.without.contains(tenant)).collect();
 
-    let time = union.parts.iter().filter_map(|part| part.reach).max().or_else(|| last_block_time(&history));
-    let beginning =
-        Beginning { mesh: history.mesh, time: time.unwrap_or_default().min(env.now()), expected: Vec::new() };
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    backup.add(Record::Begin {
-        mesh: history.mesh,
-        time: beginning.time,
-        version,
-        level: LEVEL,
-        expected: Vec::new(),
-    })?;
+    // Each document is complete up to this time.
+    let time = history.documents.iter().filter_map(|folded| folded.reach).min().or_else(|| last_block_time(&history));
+    let (mesh, time, version) =
+        (history.mesh, time.unwrap_or_default().min(env.now()), env!("CARGO_PKG_VERSION").to_owned());
+    backup.add(Record::Begin { mesh, time, version, level: LEVEL, expected: expected.clone() })?;
     let documents = history.documents.iter().map(|folded| save(&mut backup, folded, &union));
     let documents = documents.collect::<Result<Vec<_>, _>>()?;
     if let Some(path) = &merge.audit {
@@ -87,7 +94,11 @@ pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminE
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());
     failures.extend(incomplete(&history));
-    let mut backup = BackupReport::new(out, beginning, documents, env.now());
+    warnings.extend(history.documents.iter().filter_map(|folded| rejected_versions(&folded.document, &union)));
+    let mut backup = BackupReport::new(out, Beginning { mesh, time, expected }, documents, env.now());
+    backup.missing.iter_mut().for_each(|missing| missing.cause = MissingCause::NoSource);
+    let is_missing = |tenant: &&TenantId| history.documents.iter().all(|one| one.document.id() != (**tenant).into());
+    backup.unreadable_tenants = Some(unreadable.iter().filter(is_missing).count());
     backup.complete &= failures.is_empty();
     backup.without_hybrid_key =
         recipients.iter().filter(|one| one.hybrid.is_none()).map(|one| one.name.clone()).collect();
@@ -119,6 +130,10 @@ pub(super) struct Gathered {
     /// The problems that may hide intact data.
     pub failures: Vec<String>,
     pub warnings: Vec<String>,
+    /// The tenants that files should have, and those that running nodes failed to show.
+    expected: BTreeSet<TenantId>,
+    /// The tenants on running nodes that the key may not read.
+    unreadable: BTreeSet<TenantId>,
 }
 
 impl Gathered {
@@ -148,12 +163,12 @@ impl Gathered {
     }
 
     /// Folds the union. If that fails, the error includes the problems of the sources.
-    pub(super) fn fold(&mut self, env: &Env, follow: &[StatementId]) -> Result<History, AdminError> {
+    pub(super) fn fold(&mut self, env: &Env, choices: &Choices) -> Result<History, AdminError> {
         if self.union.statements.is_empty() && !self.failures.is_empty() {
             return Err(AdminError::new(ErrorKind::NotFound, self.failures.join("; ")));
         }
         env.progress(format_args!("verifying {}", count(self.union.statements.len(), "statement")));
-        History::of(&mut self.union, env.mesh().ok(), follow)
+        History::of(&mut self.union, env.mesh().ok(), choices)
             .map_err(|error| self.failures.iter().fold(error, AdminError::hint))
     }
 
@@ -167,7 +182,8 @@ impl Gathered {
     /// Adds a backup file up to its first damage.
     fn add_file(&mut self, path: &Path, secrets: &[HolderSecret]) -> Result<(), AdminError> {
         let mut backup = BackupReader::open_with_any(path, secrets)?;
-        let Beginning { mesh, time, .. } = contents::begin(&mut backup)?;
+        let Beginning { mesh, time, expected } = contents::begin(&mut backup)?;
+        self.expected.extend(expected);
         let mut part = None;
         while let Some(record) = backup.next_record()? {
             let entry = match record {
@@ -192,7 +208,12 @@ impl Gathered {
                 let now = env.now();
                 let mut snapshot = match nodes.read_from(document, &door) {
                     Ok(snapshot) => snapshot,
+                    Err(error) if error.code() == Some(Code::Refused) => {
+                        self.unreadable.insert(document.into());
+                        continue;
+                    }
                     Err(error) => {
+                        self.expected.extend((document != nodes.mesh.into()).then(|| TenantId::from(document)));
                         problems.push(format!("{} did not show {document}: {error}", door.name));
                         continue;
                     }
@@ -218,7 +239,7 @@ impl Gathered {
 /// Writes a document, and the ciphertexts that it needs.
 fn save(
     backup: &mut BackupWriter,
-    Folded { document, node }: &Folded,
+    Folded { document, node, .. }: &Folded,
     union: &Union,
 ) -> Result<BackedUpDocument, AdminError> {
     let digest = HEXLOWER.encode(&document.shown_digest());
@@ -253,6 +274,26 @@ pub(super) fn kept_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
 pub(super) fn most_faults(tenant: &TenantState) -> usize {
     let committees = tenant.live_roots().flat_map(|root| &root.committees);
     committees.map(|committee| usize::from(committee.spec.faults)).max().unwrap_or(0)
+}
+
+/// Counts the versions of keys that the sources have, but that a restore lacks because the mesh rejected them.
+fn rejected_versions(document: &Document, union: &Union) -> Option<String> {
+    let statements = document.graph().entries().iter().map(|entry| &entry.statement);
+    let void =
+        statements.filter(|statement| document.is_invalid(&statement.id())).filter_map(|statement| statement.body());
+    let mut hashes: BTreeSet<BlobHash> =
+        void.filter(|body| adds_version(body)).filter_map(|body| body.references().ciphertext).collect();
+    hashes.retain(|hash| {
+        union.ciphertexts.contains_key(hash) && !document.tenant().is_some_and(|tenant| tenant.wants_blob(hash))
+    });
+    (!hashes.is_empty()).then(|| {
+        format!(
+            "{}: left out {} of keys whose authors lacked the right, such as replaced nodes; if a disk needs one, \
+             keymesh-rescue can read it from the segments",
+            name_of(document),
+            count(hashes.len(), "version")
+        )
+    })
 }
 
 fn last_block_time(history: &History) -> Option<WallTime> {

@@ -15,7 +15,7 @@ use keymesh_mesh::state::tenant::KeyVersion;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::Status;
 use keymesh_wire::body::{CommitteeSpec, KeyState, NodeCard};
-use keymesh_wire::ids::{DocumentId, NodeId};
+use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 
 use crate::error::AdminError;
 use crate::session::change_set::name_of;
@@ -23,6 +23,7 @@ use crate::session::connect::{self, FetchedDocument, Reader};
 use crate::session::env::{Door, Env};
 use crate::text::format::{abridged, count, list_words, printable};
 use crate::text::names::{Names, key_path};
+use crate::warning::WarningKind;
 
 /// Number of nodes that have to report a connection to a node that accepts none itself. One of them may be stolen.
 const WITNESSES: usize = 2;
@@ -66,7 +67,8 @@ pub fn ensure_lost(
     Ok(())
 }
 
-/// Checks that no previous node that answers has keys that the `restored` tenants lack. A stolen node cannot invent keys, because
+/// Checks that no previous node that answers has keys that the new ones lack. These have the `tenants`, and the
+/// `restored` ones still have to continue there. A stolen node cannot invent keys, because
 /// the fold checks the rights of their authors.
 ///
 /// # Errors
@@ -74,41 +76,55 @@ pub fn ensure_lost(
 pub fn ensure_no_newer_keys(
     env: &Env,
     mesh: &Document,
-    restored: &[Document],
+    (tenants, restored): (&BTreeMap<TenantId, String>, &[Document]),
     new: &[NodeCard],
 ) -> Result<(), AdminError> {
-    if restored.is_empty() {
-        return Ok(());
-    }
     let replaced = mesh.mesh().into_iter().flat_map(|mesh| mesh.replaced.values()).flat_map(connect::doors_of);
     let mut doors: Vec<Door> = connect::every_door(env, mesh).into_iter().chain(replaced).collect();
     doors.retain(|door| door.node.is_some_and(|node| new.iter().all(|card| card.node != node)));
-    let answers = connect::statuses(env, &doors, env.mesh()?).into_iter();
-    let (reader, survivors) = (Reader::signed_in(env)?, answers.filter(|(_, status)| status.is_ok()));
-    for (door, _) in survivors {
-        for (document, ours) in restored.iter().filter_map(|document| Some((document, document.tenant()?))) {
-            let Ok(theirs) = reader.all(slice::from_ref(&door), document.id(), "the tenant") else { continue };
-            let newer = newer_keys(theirs.tenant(), ours);
-            if !newer.is_empty() {
-                return Err(AdminError::usage(format!(
-                    "{} still runs, and has {} of tenant {} that the new nodes lack: {}. Their data would be lost, so nothing was changed",
-                    door.name,
-                    count(newer.len(), "newer key"),
-                    ours.name,
-                    printable(&abridged(&newer))
-                ))
-                .hint("include them with `keymesh backup merge BACKUP --out FILE`, and set up the new nodes again from that file")
-                .hint(format!("to give up these keys, stop {}", door.name)));
+    let reader = Reader::signed_in(env)?;
+    for (door, status) in connect::statuses(env, &doors, env.mesh()?) {
+        for held in status.iter().flat_map(|status| &status.documents).filter(|held| held.document != mesh.id()) {
+            let ours = restored.iter().find(|document| document.id() == held.document).and_then(Document::tenant);
+            if ours.is_none() && tenants.contains_key(&held.document.into()) {
+                continue;
+            }
+            match (reader.all(slice::from_ref(&door), held.document, "the tenant"), ours) {
+                (Ok(theirs), _) => ensure_none(&door, theirs.tenant(), &newer_keys(theirs.tenant(), ours))?,
+                (Err(_), Some(_)) => {}
+                (Err(_), None) => env.warn(
+                    WarningKind::LossOfKeys,
+                    printable(&format!(
+                        "{} still runs, and says that it has tenant {}, which the new nodes lack",
+                        door.name, held.name
+                    )),
+                ),
             }
         }
     }
     Ok(())
 }
 
+fn ensure_none(door: &Door, tenant: &TenantState, newer: &[String]) -> Result<(), AdminError> {
+    if newer.is_empty() {
+        return Ok(());
+    }
+    Err(AdminError::usage(printable(&format!(
+        "{} still runs, and has {} of tenant {} that the new nodes lack: {}. Their data would be lost, so nothing was changed",
+        door.name,
+        count(newer.len(), "newer key"),
+        tenant.name,
+        abridged(newer)
+    )))
+    .hint("include them with `keymesh backup merge BACKUP --holder HOLDER-KEY --out FILE`, and set up the new nodes again from that file")
+    .hint(format!("to give up these keys, stop {}", door.name)))
+}
+
 /// Returns the paths of the usable keys that have a version which only `theirs` knows.
-fn newer_keys(theirs: &TenantState, ours: &TenantState) -> Vec<String> {
+fn newer_keys(theirs: &TenantState, ours: Option<&TenantState>) -> Vec<String> {
     let is_known = |id, version: &KeyVersion| {
-        ours.keys.get(id).is_some_and(|key| key.versions.iter().any(|known| known.wrapped == version.wrapped))
+        ours.and_then(|ours| ours.keys.get(id))
+            .is_some_and(|key| key.versions.iter().any(|known| known.wrapped == version.wrapped))
     };
     let usable = theirs.keys.iter().filter(|(_, key)| key.state < KeyState::Deactivated);
     let newer = usable.filter(|(id, key)| !key.versions.iter().all(|version| is_known(*id, version)));

@@ -4,24 +4,32 @@
 //! their contents. It deletes only objects that it has read, and never audit records.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use keymesh_client::holder::HolderSecret;
+use keymesh_mesh::state::Document;
 use keymesh_wire::backup::segment::Series;
+use keymesh_wire::body::{Body, Holder};
 use keymesh_wire::ids::{BlobHash, NodeId, StatementId};
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::{Millis, WallTime};
 
+use super::freshness::adds_version;
 use super::history::History;
-use super::merge::{Gathered, kept_ciphertexts, most_faults};
+use super::merge::{Choices, Gathered, kept_ciphertexts, most_faults};
 use super::segments::{Objects, Run, SegmentReader};
 use super::union::Part;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::merged::{PruneReport, RunFate, RunReport};
 use crate::session::env::Env;
-use crate::text::format::count;
+use crate::text::format::{count, printable};
 use crate::text::names::key_path;
 
-/// An object that a restore needs.
+/// How far a node's clock may be ahead of this machine's.
+const CLOCKS: Millis = Millis::seconds(600);
+
+/// An object in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Content {
     Statement(StatementId),
@@ -32,18 +40,19 @@ enum Content {
 pub fn prune(
     env: &Env,
     objects: Box<dyn Objects>,
-    (secrets, follow): (&[HolderSecret], &[StatementId]),
+    secrets: &[HolderSecret],
+    choices: &Choices,
     is_dry_run: bool,
 ) -> Result<Plan<PruneReport>, AdminError> {
     let mut gathered = Gathered::default();
     gathered.add_segments(env, &SegmentReader::new(secrets, env.mesh().ok()), &*objects);
-    let history = gathered.fold(env, follow)?;
+    let history = gathered.fold(env, choices)?;
     ensure_no_recovery_holder(&history, secrets)?;
 
     let runs = gathered.union.parts.iter().filter_map(|part| Some((part, part.run.as_ref()?)));
     let mut runs: Vec<(&Part, &Run)> = runs.filter(|(_, run)| run.id.series == Series::State).collect();
     runs.sort_by_key(|(_, run)| Reverse(run.id));
-    let fates = fates(&runs, &history);
+    let fates = fates(&runs, &history, env.now());
     let with_fate = || runs.iter().zip(fates.iter().copied());
     // The last segments go first, so that an interruption leaves no gap.
     let deleted =
@@ -95,12 +104,16 @@ pub fn prune(
 /// Pruning runs on a machine with access to the bucket. There, a recovery holder's key would be a step towards all keys.
 fn ensure_no_recovery_holder(history: &History, secrets: &[HolderSecret]) -> Result<(), AdminError> {
     let tenants = history.documents.iter().filter_map(|folded| folded.document.tenant());
-    let mut holders = tenants.flat_map(|tenant| tenant.recovery_sets.values()).flat_map(|set| &set.holders.holders);
-    match holders.find(|holder| secrets.iter().any(|secret| *secret.sealing().public().as_bytes() == holder.sealing)) {
-        Some(holder) => Err(AdminError::usage(format!(
-            "this is the key of the recovery holder {}, which has to stay offline; nothing was deleted",
-            holder.name
-        ))
+    let is_ours =
+        |holder: &&Holder| secrets.iter().any(|secret| *secret.sealing().public().as_bytes() == holder.sealing);
+    let mut found = tenants.filter_map(|tenant| {
+        Some((tenant, tenant.recovery_sets.values().flat_map(|set| &set.holders.holders).find(is_ours)?))
+    });
+    match found.next() {
+        Some((tenant, holder)) => Err(AdminError::usage(printable(&format!(
+            "this key has to stay offline, because it belongs to {}, a recovery holder of tenant {} ({}); nothing was deleted",
+            holder.name, tenant.name, tenant.tenant
+        )))
         .hint("create a key for backups with `keymesh holder new`, and add its card to `[backup]` in each node.toml")),
         None => Ok(()),
     }
@@ -108,18 +121,21 @@ fn ensure_no_recovery_holder(history: &History, secrets: &[HolderSecret]) -> Res
 
 /// Decides about runs, which are ordered from the newest. Only later runs that stay can replace one, so two prunings cannot
 /// delete each other's copies.
-fn fates(runs: &[(&Part, &Run)], history: &History) -> Vec<RunFate> {
+fn fates(runs: &[(&Part, &Run)], history: &History, now: WallTime) -> Vec<RunFate> {
     let documents = || history.documents.iter().map(|folded| &folded.document);
-    let forgotten: BTreeSet<StatementId> = documents().flat_map(|one| one.forgettable(None).into_keys()).collect();
-    let needed: BTreeSet<BlobHash> = documents().flat_map(kept_ciphertexts).collect();
-    // A statement that lacks its ancestors may need any ciphertext.
-    let is_needed = |hash: &&BlobHash| needed.contains(hash) || !history.orphans.is_empty();
+    // A tenant can name the ciphertext of another one.
+    let kept: HashSet<Content> = documents().flat_map(kept_ciphertexts).map(Content::Ciphertext).collect();
+    let dispensable: HashSet<Content> = documents().flat_map(may_be_erased).filter(|one| !kept.contains(one)).collect();
     let contents = |part: &Part| -> HashSet<Content> {
-        let ids = part.statements.iter().filter_map(|index| history.ids[*index]).filter(|id| !forgotten.contains(id));
-        ids.map(Content::Statement)
-            .chain(part.ciphertexts.iter().filter(is_needed).copied().map(Content::Ciphertext))
-            .collect()
+        let statements = part.statements.iter().filter_map(|index| history.ids[*index]).map(Content::Statement);
+        let all = statements.chain(part.ciphertexts.iter().copied().map(Content::Ciphertext));
+        all.filter(|content| !dispensable.contains(content)).collect()
     };
+    // A node whose clock was wrong still writes to a run that does not seem to be its newest.
+    let is_past = |time: WallTime| time <= now.plus(CLOCKS);
+    let reaches = |node| runs.iter().filter(move |(_, run)| run.id.node == node).filter_map(|(part, _)| part.reach);
+    let is_live =
+        |part: &Part, node| part.reach.is_some() && part.reach == reaches(node).filter(|reach| is_past(*reach)).max();
     // A dishonest node could delete or overwrite its own copy.
     let enough = documents().filter_map(|one| one.tenant()).map(most_faults).max().unwrap_or(0).max(1) + 1;
     let is_member = |node: &NodeId| documents().filter_map(|one| one.mesh()).any(|mesh| mesh.nodes.contains_key(node));
@@ -131,17 +147,34 @@ fn fates(runs: &[(&Part, &Run)], history: &History) -> Vec<RunFate> {
             later.get(&node).is_some_and(|own| own.contains(content))
                 || later.values().filter(|other| other.contains(content)).count() >= enough
         };
-        let fate = match is_member(&node) && !later.contains_key(&node) {
+        let fate = match is_member(&node) && (!later.contains_key(&node) || is_live(part, node)) {
             true => RunFate::Newest,
             false if contents.iter().all(is_covered) => return RunFate::Covered,
             false => RunFate::Needed,
         };
-        if part.reach.is_some() {
+        if part.reach.is_some() && is_past(run.id.started) {
             later.entry(node).or_default().extend(contents);
         }
         fate
     };
     runs.iter().map(fate).collect()
+}
+
+/// Returns the contents of a document that nodes erase or forget once no key needs them. A version that the mesh rejected is not among them, because a disk
+/// may depend on it (I4). Nor is a ciphertext whose statement was not read.
+fn may_be_erased(document: &Document) -> Vec<Content> {
+    let statements = || document.graph().entries().iter().map(|entry| &entry.statement);
+    let forgettable = document.forgettable(None);
+    let names_none =
+        |statement: &&CheckedStatement| statement.body().is_none_or(|body| body.ciphertexts().next().is_none());
+    let forgotten = statements().filter(names_none).map(CheckedStatement::id).filter(|id| forgettable.contains_key(id));
+
+    let bodies = statements().filter(|one| document.is_in_effect(&one.id())).filter_map(CheckedStatement::body);
+    let replaceable = bodies.filter(|body| !adds_version(body)).flat_map(Body::ciphertexts);
+    let destroyed =
+        document.tenant().into_iter().flat_map(|tenant| tenant.destroyed()).flat_map(|(_, key)| &key.versions);
+    let erased = replaceable.chain(destroyed.flat_map(|version| version.wrapped.ciphertexts()));
+    forgotten.map(Content::Statement).chain(erased.map(Content::Ciphertext)).collect()
 }
 
 /// Returns the destroyed keys whose ciphertexts these parts have.

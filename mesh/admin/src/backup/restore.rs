@@ -51,6 +51,7 @@ pub fn restore(env: &mut Env, restoring: Restoring) -> Result<Procedure<RestoreR
             env,
             move |env, resubmitted| {
                 report.resubmitted = Some(resubmitted);
+                env.forget_mesh_document();
                 let lost = lost_roots(env)?;
                 recover_each(env, restoring, lost, report)
             },

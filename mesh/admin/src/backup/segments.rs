@@ -30,7 +30,8 @@ pub trait Objects: Send + Sync {
     /// Returns the name of the place.
     fn name(&self) -> String;
 
-    fn list(&self) -> Result<Vec<String>, String>;
+    /// Returns the wanted names that it could list, and an error if there may be others.
+    fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<String>);
 
     /// Returns `None` if the object no longer exists.
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String>;
@@ -116,10 +117,9 @@ impl SegmentReader {
     pub(super) fn read(&self, env: &Env, objects: &dyn Objects, union: &mut Union) -> Unused {
         let mut reading = Reading { source: objects.name(), ..Reading::default() };
         for _ in 0..LISTINGS {
-            match objects.list() {
-                Ok(names) => self.read_new(env, (objects, names), &mut reading, union),
-                Err(error) => reading.unused.failures.push(format!("cannot list it: {error}")),
-            }
+            let (names, error) = objects.list(&|name| self.is_wanted(name));
+            reading.unused.failures.extend(error.map(|error| format!("cannot list it: {error}")));
+            self.read_new(env, (objects, names), &mut reading, union);
             if !std::mem::take(&mut reading.has_lost_objects) {
                 break;
             }
@@ -134,26 +134,28 @@ impl SegmentReader {
         reading: &mut Reading,
         union: &mut Union,
     ) {
-        names.retain(|name| self.is_wanted(name) && reading.seen.insert(name.clone()));
-        for (number, names_at_once) in names.chunks(PARALLEL_READS).enumerate() {
-            let done = number * PARALLEL_READS;
-            if done > 0 && done.is_multiple_of(PROGRESS_OBJECTS) {
+        names.retain(|name| reading.seen.insert(name.clone()));
+        names.sort_unstable_by(|one, other| (directory(one), one).cmp(&(directory(other), other)));
+        let (mut rest, mut shown) = (names.as_slice(), 0);
+        while let Some(first) = rest.first() {
+            let done = names.len() - rest.len();
+            if done >= shown + PROGRESS_OBJECTS {
                 env.progress(format_args!("{}: read {done} of {}", reading.source, count(names.len(), "segment")));
+                shown = done;
             }
+            let in_run = rest.partition_point(|name| directory(name) == directory(first)).max(1);
+            let names_at_once = &rest[..in_run.min(PARALLEL_READS)];
             let outcomes: Vec<Outcome> = thread::scope(|scope| {
                 let reads = names_at_once.iter().map(|name| scope.spawn(move || self.open(objects, name)));
                 let reads: Vec<_> = reads.collect();
                 reads.into_iter().map(|read| read.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
             });
-            // Otherwise, each further object of an unreachable bucket would take until its time limit.
-            let is_down =
-                outcomes.len() == PARALLEL_READS && outcomes.iter().all(|one| matches!(one, Outcome::Failed(_)));
+            // Otherwise, each further object of an unreadable run would take until its time limit.
+            let is_down = outcomes.iter().all(|one| matches!(one, Outcome::Failed(_)));
             names_at_once.iter().zip(outcomes).for_each(|(name, outcome)| reading.note(name, outcome, union));
-            if is_down {
-                let skipped = names.len() - done - PARALLEL_READS;
-                reading.unread.0 += skipped;
-                return;
-            }
+            let skipped = if is_down { in_run - names_at_once.len() } else { 0 };
+            reading.unread.0 += skipped;
+            rest = &rest[names_at_once.len() + skipped..];
         }
     }
 
@@ -185,6 +187,10 @@ impl SegmentReader {
         };
         Segment::verify(&bytes).map_or_else(Outcome::Invalid, open)
     }
+}
+
+fn directory(name: &str) -> &str {
+    name.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
 /// The progress of reading one source.
@@ -236,6 +242,27 @@ impl Reading {
         }
         if self.runs.is_empty() && self.unused.failures.is_empty() {
             self.unused.failures.push("it has no intact segments of this mesh".to_owned());
+        }
+        let runs = || self.runs.values().map(|(_, run)| run).filter(|run| run.id.series == Series::State);
+        if runs().all(|run| run.reach().is_none()) && self.unused.failures.is_empty() {
+            self.unused
+                .failures
+                .push("it has no complete run; restart its nodes, so that they write new bases".to_owned());
+        }
+        // No later segment needs the last one of a run, so nothing else shows that its content is missing.
+        let is_lost_end = |name: &str| {
+            let is_its = |run: &&Run| run.objects.first().is_some_and(|(_, first)| directory(first) == directory(name));
+            let is_repeated = |run: &Run| {
+                runs().any(|later| {
+                    later.id.node == run.id.node && later.id.started > run.id.started && later.reach().is_some()
+                })
+            };
+            runs()
+                .filter(is_its)
+                .any(|run| run.objects.last().is_some_and(|(_, last)| last.as_str() < name) && !is_repeated(run))
+        };
+        if let ends @ 1.. = self.unused.damaged.iter().filter(|(name, _)| is_lost_end(name)).count() {
+            self.unused.failures.push(format!("its newest changes may be lost in {}", count(ends, "damaged segment")));
         }
         for (part, run) in self.runs.into_values() {
             let part = &mut union.parts[part];

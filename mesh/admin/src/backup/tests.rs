@@ -14,7 +14,7 @@ use keymesh_wire::time::WallTime;
 
 use super::contents::{self, Item};
 use super::file::BackupReader;
-use super::merge::{self, Merge, Source};
+use super::merge::{self, Choices, Merge, Source};
 use super::prune::prune;
 use super::segments::Objects;
 use crate::report::merged::{MergeReport, RunFate};
@@ -25,6 +25,9 @@ use crate::{AdminError, ErrorKind};
 
 /// The admitted nodes. The first one stores the tenant.
 const NODES: [&str; 3] = ["n1", "p2", "q3"];
+
+/// The content of an object that cannot be read.
+const ARCHIVED: &[u8] = b"archived";
 
 #[derive(Clone, Default)]
 struct MemoryBucket {
@@ -44,17 +47,17 @@ impl Objects for MemoryBucket {
         "bucket".to_owned()
     }
 
-    fn list(&self) -> Result<Vec<String>, String> {
-        Ok(self
-            .old_listing
-            .lock()
-            .expect("no panic")
-            .take()
-            .unwrap_or_else(|| self.objects().keys().cloned().collect()))
+    fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<String>) {
+        let names = self.old_listing.lock().expect("no panic").take();
+        let names = names.unwrap_or_else(|| self.objects().keys().cloned().collect());
+        (names.into_iter().filter(|name| is_wanted(name)).collect(), None)
     }
 
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
-        Ok(self.objects().get(name).cloned())
+        match self.objects().get(name) {
+            Some(bytes) if bytes == ARCHIVED => Err("it is archived".to_owned()),
+            found => Ok(found.cloned()),
+        }
     }
 
     fn delete(&self, name: &str) -> Result<(), String> {
@@ -106,9 +109,13 @@ impl World {
 
     /// Creates a key whose ciphertext is its name, and returns what a node stores for it.
     fn key(&mut self, name: &str) -> Vec<Entry> {
+        self.key_by("ann", name)
+    }
+
+    fn key_by(&mut self, author: &str, name: &str) -> Vec<Entry> {
         let Body::CreateKey(new) = new_key(self.keyring, name) else { unreachable!("it creates a key") };
         let version = WrappedVersion { ciphertext: BlobHash::of(name.as_bytes()), ..new.version };
-        self.tenant.sign("ann", &Body::CreateKey(NewKey { version, ..new }));
+        self.tenant.sign(author, &Body::CreateKey(NewKey { version, ..new }));
         self.ciphertexts.push(Entry::Ciphertext(name.into()));
         [statements(&self.tenant.document).pop(), self.ciphertexts.last().cloned()].into_iter().flatten().collect()
     }
@@ -153,7 +160,12 @@ impl World {
     fn merge(&self, follow: &[StatementId]) -> Result<(MergeReport, Document, BTreeSet<Vec<u8>>), AdminError> {
         let folder = tempfile::tempdir().expect("a directory");
         let (file, sources) = (folder.path().join("all.backup"), vec![Source::Segments(Box::new(self.bucket.clone()))]);
-        let merge = Merge { sources, secrets: vec![secret()], follow: follow.to_vec(), ..Merge::default() };
+        let merge = Merge {
+            sources,
+            secrets: vec![secret()],
+            choices: Choices { follow: follow.to_vec(), without: Vec::new() },
+            ..Merge::default()
+        };
         let report = merge::write(&env(), &merge, &file).inspect_err(|_| assert!(!file.exists()))?;
         let (mut backup, mut tenant, mut ciphertexts) = (BackupReader::open(&file, &secret())?, None, BTreeSet::new());
         contents::begin(&mut backup)?;
@@ -170,7 +182,8 @@ impl World {
 
     /// Prunes the bucket, and returns the fates of the runs, the newest first.
     fn prune(&self) -> Vec<RunFate> {
-        let plan = prune(&env(), Box::new(self.bucket.clone()), (&[secret()], &[]), false).expect("a plan");
+        let plan =
+            prune(&env(), Box::new(self.bucket.clone()), &[secret()], &Choices::default(), false).expect("a plan");
         plan.apply(&env()).expect("pruned").runs.iter().map(|run| run.fate).collect()
     }
 }
@@ -334,4 +347,99 @@ fn pruning_keeps_audit_records_and_objects_that_it_cannot_read() {
     assert_eq!(world.prune(), [RunFate::Newest, RunFate::Covered]);
     let left: BTreeSet<String> = world.bucket.objects().keys().cloned().collect();
     assert_eq!(left, [&old[1], &audit[0], &moved, &new[0]].into_iter().cloned().collect());
+}
+
+#[test]
+fn a_version_that_the_mesh_rejected_is_named_and_survives_pruning() {
+    let mut world = World::new();
+    let ciphertext = world.key_by("stranger", "void").remove(1);
+    world.run("n1", 10, &[world.base()]);
+    let mut repaired = world.base();
+    repaired.retain(|entry| *entry != ciphertext);
+    world.run("n1", 20, &[repaired]);
+    assert_eq!(world.prune(), [RunFate::Newest, RunFate::Needed]);
+    let (report, ..) = world.merge(&[]).expect("merged");
+    assert!(report.warnings[0].contains("left out 1 version of keys whose authors lacked the right"), "{report:?}");
+}
+
+#[test]
+fn pruning_keeps_the_live_run_of_a_node_whose_clock_was_ahead() {
+    let world = World::new();
+    let tomorrow = env().now().0 / 1000 + 24 * 3600;
+    world.run("n1", tomorrow, &[world.base()]);
+    world.run("n1", 11, &[world.base()]);
+    world.run("n1", 10, &[world.base(), Vec::new(), Vec::new()]);
+    world.run("n1", 5, &[world.base()]);
+    assert_eq!(world.prune(), [RunFate::Newest, RunFate::Newest, RunFate::Newest, RunFate::Covered]);
+}
+
+#[test]
+fn an_unreadable_run_hides_no_other() {
+    let mut world = World::new();
+    for name in world.run("n1", 10, &vec![Vec::new(); 40]) {
+        world.bucket.objects().insert(name, ARCHIVED.to_vec());
+    }
+    world.key("disk");
+    world.run("n1", 90, &[world.base()]);
+    let (report, _, ciphertexts) = world.merge(&[]).expect("merged");
+    assert_eq!(
+        (report.failures, ciphertexts),
+        (vec!["bucket: cannot read 40 objects: it is archived".to_owned()], names(&["disk"]))
+    );
+}
+
+#[test]
+fn a_backup_is_as_old_as_its_oldest_document() {
+    let world = World::new();
+    world.run("n1", 10, &[world.base()]);
+    world.run("p2", 99, &[statements(&world.mesh.document)]);
+    assert_eq!(world.merge(&[]).expect("merged").0.backup.time, WallTime(10_000));
+}
+
+#[test]
+fn the_tenant_of_the_context_is_expected() {
+    let (world, folder, mut env) = (World::new(), tempfile::tempdir().expect("a directory"), env());
+    world.run("p2", 10, &[statements(&world.mesh.document)]);
+    env.context.tenant = Some(world.tenant.document.id().into());
+    let is_complete = |file: &str, without| {
+        let (sources, choices) =
+            (vec![Source::Segments(Box::new(world.bucket.clone()))], Choices { follow: Vec::new(), without });
+        let merge = Merge { sources, secrets: vec![secret()], choices, ..Merge::default() };
+        merge::write(&env, &merge, &folder.path().join(file)).expect("merged").backup.complete
+    };
+    assert!(!is_complete("first", Vec::new()) && is_complete("second", Vec::from_iter(env.context.tenant)));
+}
+
+#[test]
+fn nodes_count_that_an_operator_admitted_on_another_branch() {
+    let mut world = World::new();
+    let before = world.mesh.heads();
+    let admission = world.mesh.document.graph().entries()[1].statement.body().cloned();
+    let Some(Body::AdmitNode(card)) = admission else { unreachable!("the first statement admits a node") };
+    let removal = world.mesh.sign("bob", &Body::RemoveAdmin(key_of("ann").principal()));
+    world.mesh.sign("cem", &Body::Endorse(removal));
+    let new = NodeCard { node: key_of("r4").principal(), name: "r4".into(), ..card };
+    world.mesh.sign_after("ann", &before, &Body::AdmitNode(new));
+    world.run("r4", 10, &[world.base()]);
+    assert_eq!(reaches(&world.merge(&[]).expect("merged").0), [("r4", Some(10))]);
+}
+
+#[test]
+fn a_source_without_a_complete_run_fails_even_if_nothing_seems_to_be_missing() {
+    let world = World::new();
+    world.write("n1", (Series::State, 100), [(world.base(), None)]);
+    let (report, ..) = world.merge(&[]).expect("merged");
+    assert!(!report.backup.complete && report.failures[0].contains("no complete run"), "{:?}", report.failures);
+}
+
+#[test]
+fn a_damaged_last_segment_fails_until_its_node_has_written_a_new_base() {
+    let mut world = World::new();
+    let segments = [world.base(), world.key("db")];
+    let objects = world.run("n1", 100, &segments);
+    world.bucket.objects().get_mut(&objects[1]).expect("stored").truncate(100);
+    let (report, ..) = world.merge(&[]).expect("merged");
+    assert_eq!(report.failures, ["bucket: its newest changes may be lost in 1 damaged segment"]);
+    world.run("n1", 200, &[world.base()]);
+    assert_eq!(world.merge(&[]).expect("merged").0.failures, [""; 0]);
 }

@@ -84,6 +84,8 @@ pub enum MissingCause {
     NoRight,
     /// No node that answered has the tenant.
     NoNode,
+    /// No source of a merge has the tenant.
+    NoSource,
     /// Only the command that created the backup knows.
     Unknown,
 }
@@ -215,6 +217,10 @@ impl MissingTenant {
             MissingCause::NoNode => format!(
                 "tenant {name} is missing, because no node that answered stores it; start one of its nodes. If it should not \
                  be in your backups: --without {name}"
+            ),
+            MissingCause::NoSource => format!(
+                "tenant {name} is missing, because no source has it; add the backups of its nodes. If it should not be in this \
+                 backup: --without {name}"
             ),
             MissingCause::Unknown => {
                 format!("tenant {name} is missing; `keymesh backup create` said why, and who can fix it")

@@ -121,7 +121,10 @@ impl Render for PruneReport {
                 "NOTE: the remaining runs still have {keys}: {paths}. After their erasure, restart the nodes in turn, and prune again"
             )));
         }
-        lines.push(format!("deleted {} in {}", count(self.deleted, "object"), printable(&self.source)));
+        lines.push(match self.dry_run {
+            true => "nothing was deleted, because of --check".to_owned(),
+            false => format!("deleted {} in {}", count(self.deleted, "object"), printable(&self.source)),
+        });
         lines.join("\n")
     }
 

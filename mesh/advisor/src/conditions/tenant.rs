@@ -238,7 +238,7 @@ pub(super) fn overdue_backup(
 ) -> Option<String> {
     match newest {
         None if restored.is_some() => Some("none was verified since the restore".to_owned()),
-        None => Some("there is none at all".to_owned()),
+        None => Some("none was ever verified".to_owned()),
         Some(backup) if now > backup.created.plus(BACKUP_AGE) => {
             Some(format!("the newest one is from {}", rfc3339::format(backup.created)))
         }

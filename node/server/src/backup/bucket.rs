@@ -1,5 +1,6 @@
 //! Stores, lists, reads and deletes objects in a directory or a bucket. A node only stores them.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +24,10 @@ use super::location::{BucketAddress, CredentialSource, Location, Provider};
 
 /// Time limit for one request.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of names in a listing.
+const MAX_NAMES: usize = 10_000_000;
+/// The number of directories down to that of a node.
+const NODE_DEPTH: usize = 2;
 /// Maximum size of a file with credentials.
 const CREDENTIALS_BYTES: usize = 64 * 1024;
 /// Maximum length of an error, which can quote a server's answer.
@@ -82,19 +87,32 @@ impl Bucket {
         Ok(())
     }
 
-    /// Returns the names of all objects.
-    ///
-    /// # Errors
-    /// If a request fails, or there are more than `most`.
-    pub async fn list(&self, most: usize) -> Result<Vec<String>, BucketError> {
-        let (mut objects, mut names) = (self.0.list(None), Vec::new());
-        while let Some(object) = objects.try_next().await? {
-            if names.len() == most {
-                return Err(BucketError(format!("it has more than {most} objects; name a longer prefix")));
+    /// Returns the wanted names that it could list, and an error if there may be others.
+    pub async fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<BucketError>) {
+        let (mut names, mut first_error, mut open) = (BTreeSet::new(), None, vec![ObjectPath::default()]);
+        while let Some(directory) = open.pop() {
+            let mut objects = self.0.list(Some(&directory));
+            let error = loop {
+                match objects.try_next().await {
+                    Ok(Some(_)) if names.len() == MAX_NAMES => {
+                        let error = BucketError(format!("it has more than {MAX_NAMES} segments; name a longer prefix"));
+                        return (names.into_iter().collect(), Some(error));
+                    }
+                    Ok(Some(object)) => names.extend(Some(object.location.to_string()).filter(|name| is_wanted(name))),
+                    Ok(None) => break None,
+                    Err(error) => break Some(error),
+                }
+            };
+            let Some(error) = error else { continue };
+            first_error.get_or_insert(error.into());
+            // One invalid name fails a whole listing, and one node must not hide the objects of the others.
+            if directory.parts().count() < NODE_DEPTH
+                && let Ok(listed) = self.0.list_with_delimiter(Some(&directory)).await
+            {
+                open.extend(listed.common_prefixes);
             }
-            names.push(object.location.to_string());
         }
-        Ok(names)
+        (names.into_iter().collect(), first_error)
     }
 
     /// Returns an object, or `None` if it does not exist. Reads only the start of one that is larger than a segment.

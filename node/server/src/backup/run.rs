@@ -39,6 +39,8 @@ impl NodeData {
 pub(super) enum Interruption {
     #[error("more changes waited than its queue holds")]
     Overflow,
+    #[error("its directory no longer has the first segment")]
+    Vanished,
     #[error(transparent)]
     Disk(#[from] DiskError),
 }
@@ -47,7 +49,9 @@ pub(super) enum Interruption {
 #[derive(Debug)]
 pub(super) struct Content {
     pub entries: Vec<Entry>,
-    /// Absent if more is waiting.
+    /// True if nothing more is waiting.
+    pub is_all: bool,
+    /// Absent if more is waiting, or if the run lacks something.
     pub reach: Option<WallTime>,
 }
 
@@ -58,6 +62,8 @@ pub(super) struct Base {
     /// The start of the next page; `None` after the last one.
     next_page: Option<Bound<(DocumentId, StatementId)>>,
     ciphertexts: Vec<(DocumentId, Vec<BlobHash>)>,
+    /// True if a statement could not be read. The run continues, because a new one would fail in the same way.
+    has_gap: bool,
 }
 
 impl Base {
@@ -65,7 +71,7 @@ impl Base {
     pub(super) fn begin(data: &NodeData, queue: &Queue) -> Result<Self, DiskError> {
         queue.restart();
         let ciphertexts = data.ciphertexts.hashes()?.into_iter().collect();
-        Ok(Self { page: Vec::new().into_iter(), next_page: Some(Bound::Unbounded), ciphertexts })
+        Ok(Self { page: Vec::new().into_iter(), next_page: Some(Bound::Unbounded), ciphertexts, has_gap: false })
     }
 
     /// Returns the content of the next segment. `now` must be from before the call.
@@ -81,12 +87,19 @@ impl Base {
                 Some(item) => Some(item),
                 None => self.pop(data)?,
             };
-            let Some(item) = item else { return Ok(Content { entries, reach: Some(now) }) };
-            let entry = data.read(item)?;
+            let Some(item) = item else {
+                return Ok(Content { entries, is_all: true, reach: (!self.has_gap).then_some(now) });
+            };
+            let entry = data.read(item).unwrap_or_else(|error| {
+                if !std::mem::replace(&mut self.has_gap, true) {
+                    tracing::error!(%error, "the backup lacks a statement; restart the node, which then fetches it again");
+                }
+                None
+            });
             size += entry.as_ref().map_or(0, Entry::size);
             entries.extend(entry);
         }
-        Ok(Content { entries, reach: None })
+        Ok(Content { entries, is_all: false, reach: None })
     }
 
     fn pop(&mut self, data: &NodeData) -> Result<Option<Item>, DiskError> {

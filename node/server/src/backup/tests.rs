@@ -99,6 +99,11 @@ fn the_directory_of_a_node_is_read_without_its_lock() {
         [Entry::Statement(b"statement".to_vec()), Entry::Ciphertext(b"small".to_vec()), Entry::Ciphertext(large)];
     assert_eq!(found, expected);
     assert_eq!(remains::data_directory(&data.join("cells")), None);
+
+    fs::remove_file(data.join("store.redb")).expect("removed");
+    let (data, mut found) = (remains::data_directory(&data).expect("a node's directory"), Vec::new());
+    assert!(remains::read(&data, |entry| found.push(entry)).is_err());
+    assert_eq!(found, expected[1..]);
 }
 
 /// An audit log with three records.
@@ -139,10 +144,8 @@ async fn until(what: &str, is_done: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(60), done).await.expect(what);
 }
 
-#[tokio::test]
-async fn a_writer_waits_for_its_directory_and_repeats_the_base_but_no_audit_records_after_a_restart() {
-    let (disk, secret) = (Disk::new(), HolderSecret::generate(&mut randomness()));
-    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
+/// Returns the configuration of a node in `folder` that backs up to its subdirectory `backups`.
+fn config(folder: &Path, secret: &HolderSecret) -> Config {
     let (sealing, hybrid) = (*secret.sealing().public().as_bytes(), Some(secret.hybrid().public().clone()));
     let card = HolderCard { name: "safe".into(), sealing, shares: Vec::new(), hybrid };
     fs::write(folder.join("safe.holder"), serde_json::to_vec(&card).expect("JSON")).expect("written");
@@ -152,6 +155,37 @@ async fn a_writer_waits_for_its_directory_and_repeats_the_base_but_no_audit_reco
     config.backup.to.push("safe.holder".into());
     config.backup.destinations.push("backups".parse().expect("a directory"));
     config.backup.folder = folder.to_owned();
+    config
+}
+
+#[tokio::test]
+async fn a_directory_that_disappears_is_not_complete_until_it_has_a_new_base() {
+    let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(1));
+    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
+    let directory = folder.join("backups");
+    let has = |wanted: Entry| segments(&directory, &secret).iter().any(|(_, entries)| entries.contains(&wanted));
+    let is_complete = || has(Entry::Statement(b"old".to_vec())) && has(Entry::AuditRecord(3, [0; 32], Vec::new()));
+    fs::create_dir(&directory).expect("created");
+    disk.statement(b"old");
+    let task = tokio::spawn(
+        Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
+    );
+    until("a base", || is_complete() && backups.reach().is_some()).await;
+
+    fs::rename(&directory, folder.join("elsewhere")).expect("moved");
+    backups.note(&[disk.statement(b"new")]);
+    until("a failure", || backups.0[0].outcome().failing_since.is_some()).await;
+    assert_eq!((backups.reach(), directory.exists()), (None, false));
+    fs::create_dir(&directory).expect("created");
+    until("a new base", || is_complete() && backups.reach().is_some()).await;
+    task.abort();
+}
+
+#[tokio::test]
+async fn a_writer_waits_for_its_directory_and_repeats_the_base_but_no_audit_records_after_a_restart() {
+    let (disk, secret) = (Disk::new(), HolderSecret::generate(&mut randomness()));
+    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
+    let config = config(folder, &secret);
     let start = || {
         let backups = Backups::new(1);
         let task = tokio::spawn(Writer::all(&config, &backups, &disk.data, &identity).remove(0).run(ThreeRecords));
@@ -232,6 +266,19 @@ async fn each_provider_gets_one_request_that_cannot_overwrite_and_errors_show_no
         assert!(request.starts_with("put /safe/keys") && request.contains(condition), "{request}");
         assert!(error.contains("503") && !error.contains("hidden"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn an_invalid_name_hides_only_the_objects_of_its_own_node() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let bucket = Bucket::open(&".".parse().expect("a directory"), folder.path(), Retries::None).expect("opened");
+    let names: Vec<String> = (1..=8).map(|node| format!("mesh/n{node}/run/1")).collect();
+    for name in names.iter().map(String::as_str).chain(["mesh/liar/run/1", "mesh/n1/audit/1"]) {
+        bucket.create(name, Vec::new()).await.expect("stored");
+    }
+    fs::write(folder.path().join("mesh/liar/run/\u{1}"), "").expect("written");
+    let (listed, error) = bucket.list(&|name| !name.contains("audit") && !name.contains("liar")).await;
+    assert!(listed == names && error.is_some(), "{listed:?}, {error:?}");
 }
 
 #[test]

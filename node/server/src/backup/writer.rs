@@ -1,6 +1,7 @@
 //! The task that writes to one destination.
 
 use std::fmt::Display;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,11 @@ use keymesh_wire::ids::{BlobHash, MeshId};
 use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::sign::Identity;
-use keymesh_wire::time::WallTime;
 use tokio::time::{Instant, sleep};
 
 use super::bucket::{Bucket, BucketError, Retries};
 use super::location::Location;
-use super::run::{Base, Interruption, NodeData};
+use super::run::{Base, Content, Interruption, NodeData};
 use super::{Backups, Destination};
 use crate::clock;
 use crate::config::{Backup, Config};
@@ -39,6 +39,8 @@ const AUDIT_PAGE: usize = 1024;
 /// Pause after the first failure. It doubles with each further one, up to [`MAX_RETRY_DELAY`].
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
+/// Pause after the store could not be listed, because each attempt writes a part of a base again.
+const DISK_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Maximum size of a holder's card.
 const CARD_BYTES: usize = 64 * 1024;
 
@@ -57,6 +59,8 @@ pub struct Writer {
     target: Arc<Target>,
     /// Absent after a failure, so that the next attempt reads the credentials again.
     bucket: Option<Bucket>,
+    /// The name of the first segment of the present run.
+    first_object: Option<String>,
     retry_delay: Duration,
 }
 
@@ -94,7 +98,7 @@ impl Writer {
                 identity: identity.clone(),
                 audit_progress: config.data_dir.join(name),
             };
-            Self { target: Arc::new(target), bucket: None, retry_delay: FIRST_RETRY_DELAY }
+            Self { target: Arc::new(target), bucket: None, first_object: None, retry_delay: FIRST_RETRY_DELAY }
         };
         config.backup.destinations.iter().zip(&backups.0).map(writer).collect()
     }
@@ -104,13 +108,21 @@ impl Writer {
         let head = log.head();
         let mut audit = self.blocking(move |target| Progress::open_from(target.audit_progress.clone(), head, 0)).await;
         loop {
+            self.first_object = None;
             match self.blocking(Target::begin).await {
                 Ok((state, audit_run)) => match self.write_run(state, audit_run, (&log, &mut audit)).await {
                     Ok(()) => {}
                     Err(why @ Interruption::Overflow) => {
                         tracing::warn!(to = self.target.location.place(), "the backup begins again, because {why}");
                     }
-                    Err(error @ Interruption::Disk(_)) => self.wait_after_failure(error).await,
+                    Err(why @ Interruption::Vanished) => {
+                        tracing::warn!(to = self.target.location.place(), "the backup begins again, because {why}");
+                        (self.bucket, self.target.destination.outcome().reach, audit.1) = (None, None, 0);
+                    }
+                    Err(error @ Interruption::Disk(_)) => {
+                        self.wait_after_failure(error).await;
+                        sleep(DISK_RETRY_DELAY).await;
+                    }
                 },
                 Err(error) => self.wait_after_failure(error).await,
             }
@@ -133,13 +145,15 @@ impl Writer {
             let interval = if self.target.destination.queue.is_idle() { IDLE_INTERVAL } else { CHANGES_INTERVAL };
             if is_due(caught_up, interval) {
                 let started = Instant::now();
-                let (segment, reach);
-                (state, segment, reach) = self.blocking(move |target| target.next_segment(state)).await?;
-                self.store(&segment).await;
-                caught_up = reach.map(|_| started);
-                if reach.is_some() {
-                    self.target.destination.outcome().reach = reach;
+                let (segment, content);
+                (state, segment, content) = self.blocking(move |target| target.next_segment(state)).await?;
+                self.store(&segment).await?;
+                caught_up = content.is_all.then_some(started);
+                if content.is_all {
                     limit = limit.min(state.segments.count() + RUN_SEGMENTS);
+                }
+                if content.reach.is_some() {
+                    self.target.destination.outcome().reach = content.reach;
                 }
             }
             let has_base = limit < u64::MAX;
@@ -147,7 +161,7 @@ impl Writer {
                 let started = Instant::now();
                 let (entries, last, is_all) = audit_entries(log, *sent).await;
                 if !entries.is_empty() {
-                    self.store(&audit_run.seal(&entries, None, &self.target.identity, &mut randomness())).await;
+                    self.store(&audit_run.seal(&entries, None, &self.target.identity, &mut randomness())).await?;
                     *sent = last;
                     progress.save(last).await;
                 }
@@ -160,14 +174,24 @@ impl Writer {
     }
 
     /// Stores a segment, however long that takes.
-    async fn store(&mut self, segment: &SealedSegment) {
-        while let Err(error) = self.try_to_store(segment).await {
-            self.wait_after_failure(error).await;
+    async fn store(&mut self, segment: &SealedSegment) -> Result<(), Interruption> {
+        loop {
+            // Writing would create a deleted or unmounted directory again, and continue the run without its base.
+            if let Some(name) = self.first_object.clone()
+                && self.blocking(move |target| target.has_lost(&name)).await
+            {
+                return Err(Interruption::Vanished);
+            }
+            match self.try_to_store(segment).await {
+                Ok(()) => break,
+                Err(error) => self.wait_after_failure(error).await,
+            }
         }
         self.retry_delay = FIRST_RETRY_DELAY;
         if self.target.destination.outcome().failing_since.take().is_some() {
             tracing::info!(to = self.target.location.place(), "the backup is written again");
         }
+        Ok(())
     }
 
     async fn try_to_store(&mut self, segment: &SealedSegment) -> Result<(), BucketError> {
@@ -179,6 +203,7 @@ impl Writer {
         let name = segment.new_name(&mut randomness());
         bucket.create(&name, segment.bytes().to_vec()).await?;
         self.bucket = Some(bucket);
+        self.first_object.get_or_insert(name);
         Ok(())
     }
 
@@ -221,11 +246,19 @@ impl Target {
         Ok((StateRun { segments: run(Series::State), base }, run(Series::Audit)))
     }
 
-    /// Seals the next segment, and returns it with its reach.
-    fn next_segment(&self, mut run: StateRun) -> Result<(StateRun, SealedSegment, Option<WallTime>), Interruption> {
+    /// Returns true if the destination is a directory without this object. A node may not read a bucket.
+    fn has_lost(&self, name: &str) -> bool {
+        let is_absent =
+            |error: io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+        self.location.bucket.is_none()
+            && self.settings.folder.join(self.location.place()).join(name).metadata().is_err_and(is_absent)
+    }
+
+    /// Seals the next segment, and returns it with its content.
+    fn next_segment(&self, mut run: StateRun) -> Result<(StateRun, SealedSegment, Content), Interruption> {
         let content = run.base.next_content(&self.data, &self.destination.queue, clock::wall())?;
         let segment = run.segments.seal(&content.entries, content.reach, &self.identity, &mut randomness());
-        Ok((run, segment, content.reach))
+        Ok((run, segment, content))
     }
 }
 

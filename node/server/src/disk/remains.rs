@@ -1,5 +1,5 @@
 //! Reads the statements and ciphertexts in the directory of a node, for a restore. It changes nothing, needs no key, and skips
-//! whatever is damaged.
+//! damaged objects and unreadable files.
 
 use std::fs;
 use std::io;
@@ -13,27 +13,30 @@ use super::{cells, redb_store, salvage};
 
 /// Returns the data directory, given itself or the directory of its node. Returns `None` for other directories.
 pub fn data_directory(path: &Path) -> Option<PathBuf> {
-    [path.to_owned(), path.join("data")].into_iter().find(|dir| redb_store::path(dir).is_file())
+    [path.to_owned(), path.join("data")]
+        .into_iter()
+        .find(|dir| redb_store::path(dir).is_file() || dir.join("cells").is_dir())
 }
 
 /// Passes every intact statement and ciphertext in a data directory to `take`.
 ///
 /// # Errors
-/// If a file cannot be read. `take` has got the objects before it.
+/// The first file that cannot be read. `take` still gets the objects in all others.
 pub fn read(dir: &Path, mut take: impl FnMut(Entry)) -> Result<(), DiskError> {
-    salvage::read(dir)?.into_iter().for_each(|record| take(Entry::Statement(record.value)));
-    for path in entries(&dir.join("cells"))? {
-        let file = fs::read(&path).map_err(DiskError::io(&path, "reading"))?;
+    let mut errors = Vec::new();
+    let statements = salvage::read(dir).map_err(|error| errors.push(error)).unwrap_or_default();
+    statements.into_iter().for_each(|record| take(Entry::Statement(record.value)));
+    let mut list = |dir: &Path| entries(dir).map_err(|error| errors.push(error)).unwrap_or_default();
+    let (cells, documents) = (list(&dir.join("cells")), list(&dir.join("blobs")));
+    let blobs: Vec<PathBuf> = documents.iter().filter(|path| path.is_dir()).flat_map(|path| list(path)).collect();
+    let mut read =
+        |path: &PathBuf| fs::read(path).map_err(|error| errors.push(DiskError::io(path, "reading")(error))).ok();
+    for file in cells.iter().filter_map(&mut read) {
         cells::intact(&file).for_each(|bytes| take(Entry::Ciphertext(bytes.to_vec())));
     }
-    for document in entries(&dir.join("blobs"))?.iter().filter(|path| path.is_dir()) {
-        for path in entries(document)? {
-            if path.metadata().is_ok_and(|file| file.len() <= MAX_BLOB as u64) {
-                take(Entry::Ciphertext(fs::read(&path).map_err(DiskError::io(&path, "reading"))?));
-            }
-        }
-    }
-    Ok(())
+    let blobs = blobs.iter().filter(|path| path.metadata().is_ok_and(|file| file.len() <= MAX_BLOB as u64));
+    blobs.filter_map(read).map(Entry::Ciphertext).for_each(take);
+    errors.into_iter().next().map_or(Ok(()), Err)
 }
 
 fn entries(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {

@@ -36,6 +36,6 @@ pub fn run(env: &Env, command: Merge) -> Result<Output, AdminError> {
     let Merge { sources, out, reading, to, audit, offline } = command;
     let mut sources: Vec<Source> = sources.iter().map(|text| source(text)).collect::<Result<_, _>>()?;
     sources.extend((!offline && env.mesh().is_ok() && env.key_file().is_ok()).then_some(Source::RunningNodes));
-    let merge = merge::Merge { sources, secrets: reading.secrets()?, to, follow: reading.follow, audit };
+    let merge = merge::Merge { sources, secrets: reading.secrets()?, to, choices: reading.choices(), audit };
     Ok(Output::summary(&merge::write(env, &merge, &out)?))
 }

@@ -28,5 +28,5 @@ pub struct Prune {
 
 pub fn run(env: &Env, command: &Prune) -> Result<Output, AdminError> {
     let (objects, reading) = (destination(&command.destination)?, &command.reading);
-    command.consent.apply(env, prune(env, objects, (&reading.secrets()?, &reading.follow), command.check)?)
+    command.consent.apply(env, prune(env, objects, &reading.secrets()?, &reading.choices(), command.check)?)
 }

@@ -3,22 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keymesh_admin::backup::merge::Source;
+use keymesh_admin::backup::merge::{Choices, Source};
 use keymesh_admin::backup::segments::Objects;
 use keymesh_admin::error::{AdminError, ErrorKind};
 use keymesh_client::holder::HolderSecret;
 use keymesh_server::backup::bucket::{Bucket, Retries};
 use keymesh_server::backup::location::Location;
 use keymesh_server::disk::remains;
-use keymesh_wire::ids::StatementId;
+use keymesh_wire::ids::{StatementId, TenantId};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::input::holder::read_secret;
 
-/// Maximum number of objects in one source, including audit records.
-const MAX_OBJECTS: usize = 10_000_000;
-
-/// The keys that open the sources, and the decisions about forks.
+/// The keys that open the sources, and the decisions about their content.
 #[derive(Debug, Args)]
 pub struct Reading {
     /// Open it with the holder's key in this file, or - for standard input; repeatable [default: ask for the written key]
@@ -26,10 +23,17 @@ pub struct Reading {
     holder: Vec<PathBuf>,
     /// Follow this block or restore if the sources continue in different ways; repeatable
     #[arg(long, value_name = "ID")]
-    pub follow: Vec<StatementId>,
+    follow: Vec<StatementId>,
+    /// Ignore the tenant with this id; repeatable
+    #[arg(long, value_name = "ID")]
+    without: Vec<TenantId>,
 }
 
 impl Reading {
+    pub fn choices(&self) -> Choices {
+        Choices { follow: self.follow.clone(), without: self.without.clone() }
+    }
+
     pub fn secrets(&self) -> Result<Vec<HolderSecret>, AdminError> {
         if self.holder.is_empty() {
             return Ok(vec![read_secret(None)?]);
@@ -83,8 +87,9 @@ impl Objects for Blocking {
         self.name.clone()
     }
 
-    fn list(&self) -> Result<Vec<String>, String> {
-        self.runtime.block_on(self.bucket.list(MAX_OBJECTS)).map_err(|error| error.to_string())
+    fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<String>) {
+        let (names, error) = self.runtime.block_on(self.bucket.list(is_wanted));
+        (names, error.map(|error| error.to_string()))
     }
 
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {

@@ -31,7 +31,7 @@ pub struct Test {
     #[command(flatten)]
     reading: Reading,
     /// Evaluate these answers of the recovery holders
-    #[arg(long, value_name = "ANSWER", num_args = 1.., conflicts_with_all = ["sources", "holder", "follow"])]
+    #[arg(long, value_name = "ANSWER", num_args = 1.., conflicts_with_all = ["sources", "holder", "follow", "without"])]
     answers: Vec<PathBuf>,
     /// The file with the request for the recovery holders; requests for further roots are next to it, as in test-2.request
     #[arg(long, value_name = "FILE", default_value = "test.request")]
@@ -49,12 +49,12 @@ pub fn run(env: &Env, test: &Test) -> Result<Output, AdminError> {
 fn restore_temporarily(env: &Env, test: &Test, examine: impl FnMut(&Item<'_>)) -> Result<BackupReport, AdminError> {
     let sources = test.sources.iter().map(|text| source(text)).collect::<Result<_, _>>()?;
     let merge =
-        Merge { sources, secrets: test.reading.secrets()?, follow: test.reading.follow.clone(), ..Merge::default() };
+        Merge { sources, secrets: test.reading.secrets()?, choices: test.reading.choices(), ..Merge::default() };
     let name = format!("restore-test-{}", data_encoding::HEXLOWER.encode(&random_bytes::<8>()));
     let dir = test.request.with_file_name(name);
     fs::create_dir(&dir).map_err(|source| AdminError::file(&dir, "create", source))?;
     let restored = match merge.sources.as_slice() {
-        [Source::File(file)] => restore(env, (file, &merge.secrets), &dir, examine),
+        [Source::File(file)] if merge.choices.without.is_empty() => restore(env, (file, &merge.secrets), &dir, examine),
         _ => merge::write(env, &merge, &dir.join("merged.backup")).and_then(|merged| {
             env.progress(merged.sources_text(&View { width: None, detail: Detail::Summary }));
             let mut report = restore(env, (Path::new(&merged.backup.file), &merge.secrets), &dir, examine)?;
