@@ -133,7 +133,7 @@ fn one_by_one(mesh: &Mesh, maker: &mut KeyMaker<'_>, tenant: &Tenant) -> Result<
 }
 
 /// Releases keys spread over all of `ids` on one connection.
-fn releases(mesh: &Mesh, tenant: &Tenant, agent: &Identity, ids: &[KeyId]) -> Result<Samples, BenchError> {
+pub(crate) fn releases(mesh: &Mesh, tenant: &Tenant, agent: &Identity, ids: &[KeyId]) -> Result<Samples, BenchError> {
     let mut session = mesh.session(DOOR, agent, tenant)?;
     let mut samples = Samples::default();
     let mut spread = ids.iter().step_by((ids.len() / RELEASES).max(1)).cycle().copied();

@@ -8,6 +8,7 @@
 //!
 //! [`keymesh_testnet`] starts and stops the processes, and [`keymesh_agent`] provides the agent's part.
 
+pub mod backups;
 pub mod bulk;
 pub mod commands;
 pub mod disk;

@@ -12,11 +12,10 @@ use clap::{Parser, Subcommand};
 use keymesh_benches::error::BenchError;
 use keymesh_benches::figures::{Figures, Row, show};
 use keymesh_benches::live::Mesh;
-use keymesh_benches::people::Committee;
-use keymesh_benches::people::{Keys, Tenant};
+use keymesh_benches::people::{Committee, Keys, Tenant};
 use keymesh_benches::{
-    commands, dkg, enrol, epochs, fleet, gateways, grow, join, many, peers, plot, quorum, refresh, release, spread,
-    start, storm, tenants, volumes, wan,
+    backups, commands, dkg, enrol, epochs, fleet, gateways, grow, join, many, peers, plot, quorum, refresh, release,
+    spread, start, storm, tenants, volumes, wan,
 };
 use keymesh_testnet::process::forbid_default_addresses;
 use keymesh_testnet::topology::THREE_CLOUDS;
@@ -103,6 +102,12 @@ enum Command {
     },
     /// Measure the cost of many keys in one tenant: creating them, one more, a restart, memory, a release
     Grow {
+        /// Create this many keys
+        #[arg(long, default_value_t = 10_000, value_parser = at_least_one())]
+        keys: usize,
+    },
+    /// Measure what continuous backups cost releases, and the time to merge them and to set up a node from the result
+    Backups {
         /// Create this many keys
         #[arg(long, default_value_t = 10_000, value_parser = at_least_one())]
         keys: usize,
@@ -325,6 +330,10 @@ fn run(cli: Cli) -> Result<(), BenchError> {
         Command::Grow { keys: many } => {
             let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
             show(&grow::measure(&mesh, &tenant, &keys, &agent, many)?, json)
+        }
+        Command::Backups { keys: many } => {
+            let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
+            show(&backups::measure(&mesh, &tenant, &keys, &agent, many)?, json)
         }
         Command::Commands { statements } => {
             let Prepared { mesh, tenant, keys, .. } = Prepared::on(five()?)?;

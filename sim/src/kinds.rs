@@ -104,6 +104,7 @@ kinds! { Body, STATEMENTS, statement,
     CountAdditions by "admins_change",
     Step by "propose_change",
     ProposeChange by "propose_change",
+    RequireBackup by "limit_lifetime",
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

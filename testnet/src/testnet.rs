@@ -306,6 +306,27 @@ impl Testnet {
     /// Sets up one more node from a backup, which the key in the file `holder` opens, and starts it.
     pub fn restore(&mut self, place: Place, backup: &Path, holder: &Path) -> Result<(), TestnetError> {
         let index = self.add(place)?;
+        self.restore_node(index, backup, holder)
+    }
+
+    /// Like [`Testnet::restore`], but erases a node that has ended, and gives its addresses to the new one.
+    ///
+    /// # Errors
+    /// [`TestnetError::Command`] if the backup cannot be restored.
+    pub fn restore_instead_of(
+        &mut self,
+        index: usize,
+        place: Place,
+        backup: &Path,
+        holder: &Path,
+    ) -> Result<(), TestnetError> {
+        let old = &self.nodes[index];
+        fs::remove_dir_all(&old.dir).map_err(TestnetError::io("remove", &old.dir))?;
+        self.nodes[index] = Node::new(place, old.addresses, &self.dir);
+        self.restore_node(index, backup, holder)
+    }
+
+    fn restore_node(&mut self, index: usize, backup: &Path, holder: &Path) -> Result<(), TestnetError> {
         let line = ["backup".to_owned(), "restore".to_owned(), backup.display().to_string()];
         let holder = format!("--holder={}", holder.display());
         let made = self.cli.json(line.into_iter().chain([holder]).chain(self.nodes[index].flags()))?;

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::failure::{Failure, Status};
+use super::key::for_new_slot;
 use super::report::path;
 use super::settings::Settings;
 
@@ -123,7 +124,7 @@ impl OwnKeyring {
         receipt: Receipt,
     ) -> Result<OwnVersion, Failure> {
         let (mesh, tenant) = (settings.mesh()?, settings.tenant()?);
-        let new = NewVersion { mesh, tenant, keyring: self.id, root: self.root, key, receipt };
+        let new = NewVersion { mesh, tenant, keyring: self.id, root: self.root, key, receipt: for_new_slot(receipt) };
         Ok(settings.agent(enrol::WAIT)?.add_version(&new, &settings.known(tenant)?)?)
     }
 }

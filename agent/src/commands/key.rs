@@ -9,7 +9,9 @@ use keymesh_access::{Agent, CheckedKey, KeyRequest, NewSlot, Opening, Reading, T
 use keymesh_agent::access::loaded::{self, Loaded};
 use keymesh_agent::{access, handover, key_use, keyring};
 use keymesh_client::data_key::DataKey;
+use keymesh_client::system;
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::request::Receipt;
 use keymesh_wire::right::MIN_GRACE;
 use keymesh_wire::time::Millis;
 use serde_json::{Value, json};
@@ -187,8 +189,23 @@ fn unload(place: &LoadedKey) -> CommandResult {
     Ok(Report::new(text, json!({ "name": name, "user": user, "revoked": count }), Vec::new()))
 }
 
-/// Gets a key that no trusted volume can confirm, such as that for a new key slot.
+/// Gets a key for a new key slot, once it is in the backup that the tenant may require.
 pub(super) fn get(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<CheckedKey<NewSlot>, Failure> {
+    let receipt = for_new_slot(wanted.receipt.clone());
+    get_at_once(settings, key, &WantedKey { receipt, ..wanted.clone() })
+}
+
+/// Marks a request as one for a new key slot. A receipt with a counter gets that mark when it is written.
+pub(super) fn for_new_slot(receipt: Receipt) -> Receipt {
+    if receipt.counter.is_some() { receipt } else { receipt.for_new_slot(system::random_bytes(), &[]) }
+}
+
+/// Gets a key that no trusted volume can confirm, and that no disk will newly depend on.
+pub(super) fn get_at_once(
+    settings: &mut Settings,
+    key: KeyId,
+    wanted: &WantedKey,
+) -> Result<CheckedKey<NewSlot>, Failure> {
     as_member(settings, |settings| {
         let (agent, request) = prepare(settings, key, wanted)?;
         Ok(agent.key(&request, wanted.class, NewSlot, &settings.known(request.tenant)?)?)

@@ -19,6 +19,7 @@ use keymesh_client::pins::Pins;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::ids::{MeshId, TenantId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::sign::Identity;
 
 use super::failure::{Failure, Status};
@@ -206,6 +207,7 @@ impl Settings {
     /// Returns an agent that tells the user why it waits.
     pub(super) fn agent_of(&self, pool: NodePool, identity: Arc<Identity>) -> Agent {
         let agent = Agent::new(pool, identity).with_progress((!self.is_json).then_some(show_delay as OnDelay));
+        let agent = agent.with_backup_wait(self.wait.is_none().then_some(show_backup_wait));
         let first = self.first_agent.get_or_init(|| agent.clone());
         agent.with_contacts_of(first)
     }
@@ -218,6 +220,10 @@ impl Settings {
         let (candidates, trust, is_open) = (self.config.nodes.clone(), Trust::Mesh(mesh), !self.names_nodes);
         NodePool { zone: self.zone(), candidates, trust, times, memory, is_open }
     }
+}
+
+fn show_backup_wait() {
+    print_stderr(&format!("waiting without a time limit: {}", Reason::AwaitsBackup.describe()));
 }
 
 fn show_delay(failure: Option<&ClientError>, left: Duration) {

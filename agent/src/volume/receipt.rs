@@ -52,6 +52,16 @@ impl History {
     /// Writes the next receipt into the header of `volume`, and returns it. Returns `None` if the header cannot be
     /// written, or must not be because it is on a member of a RAID; the machine then requests its key without a receipt.
     pub fn write_next(&self, volume: &Path) -> Option<Receipt> {
+        self.write(volume, |receipt| receipt)
+    }
+
+    /// Like [`History::write_next`], for requests whose key will get a key slot.
+    #[doc(hidden)]
+    pub fn write_next_for_new_slot(&self, volume: &Path) -> Option<Receipt> {
+        self.write(volume, |receipt| receipt.for_new_slot(system::random_bytes(), &ProcessKey::current().public()))
+    }
+
+    fn write(&self, volume: &Path, mark: impl FnOnce(Receipt) -> Receipt) -> Option<Receipt> {
         let cryptsetup = Cryptsetup::find().ok()?;
         let uuid = cryptsetup.header(volume).ok()?.uuid;
         disk::refuse_raid_member(volume).ok()?;
@@ -62,12 +72,12 @@ impl History {
         let in_headers = [volume].into_iter().chain(open.iter().map(PathBuf::as_path));
         let in_headers = in_headers.filter_map(|at| last(&cryptsetup.header(at).ok()?));
         let known = in_headers.chain(self.stored(&uuid)).max_by_key(|receipt| receipt.counter);
-        let receipt = Receipt::of_process(
+        let receipt = mark(Receipt::of_process(
             known.as_ref(),
             (&uuid, &boot_id()),
             system::random_bytes(),
             &ProcessKey::current().public(),
-        );
+        ));
         write_receipt(&cryptsetup, volume, &receipt).ok()?;
         // One copy is enough to continue from, so ignore errors at read-only places.
         open.iter().for_each(|at| _ = write_receipt(&cryptsetup, at, &receipt));

@@ -8,7 +8,7 @@ use keymesh_client::platform::{Platform, System};
 use keymesh_wire::sign::Identity;
 
 use crate::contacts::Contacts;
-use crate::node_pool::{Answered, NodePool, NodePoolError, OnDelay};
+use crate::node_pool::{Answered, NodePool, NodePoolError, OnDelay, Progress};
 use crate::process_key::ProcessKey;
 use crate::tally::{First, Tally};
 
@@ -24,20 +24,20 @@ pub struct Agent {
     pub(crate) identity: Arc<Identity>,
     pub(crate) process: ProcessKey,
     pub(crate) contacts: Contacts,
-    on_delay: Option<OnDelay>,
+    progress: Progress,
 }
 
 impl Agent {
     /// Returns this process as an agent.
     pub fn new(pool: NodePool, identity: Arc<Identity>) -> Self {
         let (process, contacts) = (ProcessKey::current().clone(), Contacts::default());
-        Self { platform: System::shared(), pool, identity, process, contacts, on_delay: None }
+        Self { platform: System::shared(), pool, identity, process, contacts, progress: Progress::default() }
     }
 
     /// Starts a process on another platform. Nodes distinguish it from all other processes with this identity.
     pub fn on(platform: Arc<dyn Platform>, pool: NodePool, identity: Arc<Identity>) -> Self {
         let (process, contacts) = (ProcessKey::random(&*platform), Contacts::default());
-        Self { platform, pool, identity, process, contacts, on_delay: None }
+        Self { platform, pool, identity, process, contacts, progress: Progress::default() }
     }
 
     /// Lets this agent use the connections of another one, and what that has learned about the nodes.
@@ -51,7 +51,14 @@ impl Agent {
     #[doc(hidden)]
     #[must_use]
     pub fn with_progress(self, on_delay: Option<OnDelay>) -> Self {
-        Self { on_delay, ..self }
+        Self { progress: Progress { on_delay, ..self.progress }, ..self }
+    }
+
+    /// Lets requests for new key slots wait without a time limit for a required backup. `announce` tells the user.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_backup_wait(self, announce: Option<fn()>) -> Self {
+        Self { progress: Progress { on_backup_wait: announce, ..self.progress }, ..self }
     }
 
     #[doc(hidden)]
@@ -89,6 +96,6 @@ impl Agent {
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
-        self.pool.ask_until((&self.platform, &self.contacts), self.on_delay, ask, tally)
+        self.pool.ask_until((&self.platform, &self.contacts), self.progress, ask, tally)
     }
 }

@@ -26,6 +26,7 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::receipt::SignedReceipt;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
@@ -234,7 +235,9 @@ fn ask(
 
 /// Returns a key with a warning for each node that failed before.
 pub(crate) fn with_failures(Answered { value: mut got, failures, .. }: Answered<ReleasedKey>) -> ReleasedKey {
-    let failures = failures.iter().filter(|failure| failure.awaits_approval().is_none());
+    let has_waited =
+        |failure: &ClientError| matches!(failure.cause(), Some(Reason::AwaitsApproval | Reason::AwaitsBackup));
+    let failures = failures.iter().filter(|failure| !has_waited(failure));
     got.warnings.splice(..0, failures.map(ToString::to_string));
     got
 }
@@ -260,7 +263,7 @@ fn leased(agent: Agent, wanted: &KeyRequest) -> impl Fn(Client) -> Result<Releas
 /// Returns the exchange with one node that forwards the request to the custodians.
 pub(crate) fn quorum(agent: Agent, mut wanted: KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> {
     let Agent { platform, identity, process, contacts, .. } = agent;
-    if wanted.receipt.counter.is_none() {
+    if wanted.receipt.counter.is_none() && !wanted.receipt.is_for_new_slot() {
         // A request that is signed again gets another id, but uses an approval only once.
         wanted.receipt.boot = Some(HEXLOWER.encode(&platform.random_bytes::<16>()));
     }

@@ -77,6 +77,14 @@ const QUIET: Duration = Duration::from_secs(2);
 /// A function that shows why a request is delayed, if that is known, and for how much longer it is repeated.
 pub type OnDelay = fn(Option<&ClientError>, Duration);
 
+/// The functions that tell a user about requests that take long.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Progress {
+    pub on_delay: Option<OnDelay>,
+    /// If this is present, a request waits without a time limit for a backup that its tenant requires.
+    pub on_backup_wait: Option<fn()>,
+}
+
 /// Time limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Times {
@@ -314,14 +322,14 @@ impl NodePool {
         T: Send + 'static,
         F: Fn(Client) -> Result<T, ClientError> + Send + Sync + 'static,
     {
-        self.ask_until((&System::shared(), &Contacts::default()), None, ask, &mut First)
+        self.ask_until((&System::shared(), &Contacts::default()), Progress::default(), ask, &mut First)
     }
 
-    /// Like [`NodePool::ask`], but continues until `tally` has a result. Calls `on_delay` at most once.
+    /// Like [`NodePool::ask`], but continues until `tally` has a result. Calls each function of `progress` at most once.
     pub(crate) fn ask_until<T, F>(
         &self,
         (platform, contacts): (&Arc<dyn Platform>, &Contacts),
-        mut on_delay: Option<OnDelay>,
+        mut progress: Progress,
         ask: F,
         tally: &mut dyn Tally<T>,
     ) -> Result<Answered<T>, NodePoolError>
@@ -335,7 +343,7 @@ impl NodePool {
             return Err(NodePoolError::NoAddresses);
         }
         let started = platform.instant();
-        let deadline = started + self.times.total;
+        let (mut deadline, mut is_patient) = (started + self.times.total, false);
         let ask = Arc::new(ask);
         let mut failures = Vec::new();
         let mut unresolved =
@@ -364,6 +372,14 @@ impl NodePool {
                 return Ok(Answered { value, address, failures });
             }
             let now = platform.instant();
+            let names_backup = failures.iter().any(|failure| failure.cause() == Some(Reason::AwaitsBackup));
+            if let Some(show) = progress.on_backup_wait.take_if(|_| names_backup) {
+                (is_patient, progress.on_delay) = (true, None);
+                show();
+            }
+            if is_patient && names_backup {
+                deadline = now + self.times.total.max(Times::default().total);
+            }
             let next = (now + pauses.next(random_fraction(platform))).max(addresses.first_back(now).unwrap_or(now));
             let is_final =
                 names.is_empty() && !attempts.is_any_pending() && !failures.iter().any(ClientError::is_transient);
@@ -380,7 +396,7 @@ impl NodePool {
                     false => NodePoolError::Exhausted { waited: platform.since(started), rounds, failures },
                 });
             }
-            if let Some(show) = on_delay.take_if(|_| next >= started + QUIET) {
+            if let Some(show) = progress.on_delay.take_if(|_| next >= started + QUIET) {
                 show(main_failure(&failures), deadline.saturating_duration_since(now));
             }
             attempts.pause(next);

@@ -9,6 +9,8 @@
 //! If nodes name another root or keyring than the join file, only the agent knows that it fails. It tells the custodians, so that
 //! their audit logs show admins which machines need a new file.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use keymesh_client::client::Client;
@@ -24,11 +26,13 @@ use keymesh_wire::evidence::Challenge;
 use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys, VersionRequest};
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, RequestId, RootId, TenantId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose};
+use keymesh_wire::limits;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::{Identity, Signer as _};
 use keymesh_wire::suite::Suite;
+use keymesh_wire::time::Millis;
 use rand_core::Rng as _;
 
 use crate::agent::Agent;
@@ -204,6 +208,7 @@ impl Agent {
         let (platform, identity) = (self.platform.clone(), self.identity.clone());
         let (release, generated) = (keys::quorum(self.clone(), wanted), DataKey::new(secret));
         let signed = CachedRequest::on(platform.clone(), SIGNED_LIFE);
+        let awaiting_backup = Mutex::new(BTreeSet::new());
         let exchange = move |mut client: Client| {
             let address = client.address();
             let body = signed.get(|| {
@@ -214,8 +219,16 @@ impl Agent {
                 quote.map(|quote| AddOwnVersion { request: signed.bytes().to_vec(), quote })
             });
             let body = (*body).as_ref().map_err(|source| ClientError::NoQuote { address, source: source.clone() })?;
-            let _: OwnVersionAdded = client.post_json("/v1/own-keys", body)?;
-            let got = release(client)?;
+            // A wait for the backup must not use up the limit of enrolments. It can also last longer than custodians accept a version.
+            let is_old = platform.wall() > request.generated.plus(Millis(limits::OWN_VERSION_AGE_MS / 2));
+            let waiting = || awaiting_backup.lock().unwrap_or_else(PoisonError::into_inner);
+            if !waiting().remove(&address) && !is_old {
+                let _: OwnVersionAdded = client.post_json("/v1/own-keys", body)?;
+            }
+            let note_wait = |error: &ClientError| {
+                waiting().extend((error.cause() == Some(Reason::AwaitsBackup)).then_some(address))
+            };
+            let got = release(client).inspect_err(note_wait)?;
             if !generated.as_ref().is_some_and(|generated| generated.ct_eq(&got.key)) {
                 let what = "the released key is not the one that this machine generated".to_owned();
                 return Err(ClientError::Useless { address, what, passing: false });

@@ -12,6 +12,7 @@ use keymesh_client::asking::{Next, Round};
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::time::WallTime;
 
 use crate::attempts::{Attempts, Event, Stage};
 use crate::contacts::Rank;
@@ -33,7 +34,7 @@ pub(crate) struct Pass<'p, T> {
     tally: &'p mut dyn Tally<T>,
     trust: Trust,
     /// The block of the newest members that the agent remembers.
-    remembered: Option<u32>,
+    remembered: Option<(WallTime, Option<u32>)>,
     started: Instant,
     deadline: Instant,
     /// A connection counts as an answer here while it may lead to a result.
@@ -87,7 +88,11 @@ impl<'p, T: Send + 'static> Pass<'p, T> {
             is_blind: lacks_zones && favourite.is_none(),
             favourite,
             met: resting.map(|(_, node)| *node).collect(),
-            remembered: if let Trust::Remembered(file) = &trust { file.read().map(|pin| pin.block) } else { None },
+            remembered: if let Trust::Remembered(file) = &trust {
+                file.read_all().map(|(pin, memory)| (memory.restored(), Some(pin.block)))
+            } else {
+                None
+            },
             trust,
             pool,
             addresses,
@@ -233,7 +238,7 @@ impl<'p, T: Send + 'static> Pass<'p, T> {
             (Trust::Pinned(node), _) => *node == client.node(),
             (Trust::Mesh(mesh), Some(members)) => members.mesh() == *mesh,
             (Trust::Remembered(file), Some(members)) => {
-                members.mesh() == file.mesh() && members.block() >= self.remembered
+                members.mesh() == file.mesh() && Some(members.rank()) >= self.remembered
             }
             (Trust::Members(trusted), Some(members)) => Arc::ptr_eq(trusted, members),
             (_, None) => false,

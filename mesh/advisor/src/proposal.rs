@@ -20,8 +20,8 @@ use keymesh_mesh::state::halts::Halt;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole};
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::body::{
-    Body, Credential, Deactivations, Delegation, EvidenceRoot, Forgetting, Issuer, KeyState, MaskScope, Named,
-    NewClient, NewRoles, NodeCard, Placement, Restore, Scope, Subject,
+    BackupRequirement, Body, Credential, Deactivations, Delegation, EvidenceRoot, Forgetting, Issuer, KeyState,
+    MaskScope, Named, NewClient, NewRoles, NodeCard, Placement, Restore, Scope, Subject,
 };
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::printable::{list_words, printable};
@@ -36,7 +36,7 @@ use crate::effects::Preview;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::token_rules::login_warnings;
-use crate::words::{exact, exact_span, moment, state_word};
+use crate::words::{exact, exact_span, moment, required_backup, state_word};
 
 /// The request in a statement that withdraws a decision. No receipt has this hash, so the statement permits nothing.
 pub const NO_REQUEST: BlobHash = BlobHash::from_bytes([0; 32]);
@@ -313,6 +313,15 @@ impl Details {
                     "keys",
                     json!({"before": now, "after": quota.keys}),
                     format!("{} -> {}", words(now), words(quota.keys)),
+                );
+            }
+            Body::RequireBackup(new) => {
+                let (now, new) = (tenant.required_backup.as_ref(), new.as_ref());
+                let words = |one: Option<&BackupRequirement>| one.map_or_else(|| "none".to_owned(), required_backup);
+                self.fact_as(
+                    "required_backup",
+                    json!({"before": now, "after": new}),
+                    format!("{} -> {}", words(now), words(new)),
                 );
             }
             Body::SetMaxAge(limit) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_wire::body::{HardwareTerm, HolderSet, KeyState, Owner};
+use keymesh_wire::body::{BackupRequirement, HardwareTerm, HolderSet, KeyState, Owner};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
@@ -114,4 +114,10 @@ pub fn all_committees(each: &[(String, Vec<String>)]) -> String {
 /// Adds a root's hardware terms to the description of its committees.
 pub fn with_hardware_terms<'t>(committees: String, terms: impl IntoIterator<Item = &'t HardwareTerm>) -> String {
     terms.into_iter().fold(committees, |all, term| format!("{all} AND {}", hardware_term(term)))
+}
+
+/// Describes the backup that a tenant requires. Different cards can have one name, so this includes a part of their hash.
+pub fn required_backup(required: &BackupRequirement) -> String {
+    let BackupRequirement { committee, name, recipient, .. } = required;
+    format!("the continuous backups of committee {} to {name} ({})", u16::from(*committee) + 1, recipient.short())
 }

@@ -22,7 +22,7 @@ use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId, RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
-use keymesh_wire::membership::{ConfirmedRoster, MEMBERSHIP_BYTES, Members, RosterError, RosterPin};
+use keymesh_wire::membership::{ConfirmedRoster, MEMBERSHIP_BYTES, Members, OperatorMemory, RosterError, RosterPin};
 use keymesh_wire::request::{Receipt, SessionProof, session_info};
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sealing::{ENCAPSULATED, SealingSecret, SessionOpener};
@@ -47,6 +47,9 @@ pub const READ_BYTES: usize = 64 * 1024 * 1024;
 
 /// A released key with the node's response, or the reason why there is none.
 pub type ReleaseResult = Result<(DataKey, Released), ClientError>;
+
+/// Verified members, and their roster if voters confirmed them.
+type Followed = (Members, Option<RosterPin>);
 
 const SESSION: &str = "/v1/session";
 const RELEASE: &str = "/v1/release";
@@ -132,15 +135,15 @@ impl Client {
                 client.admit(Arc::new(members.with_addresses(&shown.addresses)))?;
             }
             Trust::Remembered(file) => {
-                let pin = file.read();
-                let (members, newest, shown) = client.follow(file, pin.as_ref())?;
-                if pin.is_some() && members.node(&node).is_none() && claims_membership(file.mesh(), node, &shown) {
-                    let (source, file) = (RosterError::Unconfirmed, file.path().to_owned());
-                    return Err(ClientError::Roster { address, node, source, file });
-                }
-                client.admit(Arc::new(members.with_addresses(&shown.addresses)))?;
-                if let Some(newest) = newest.filter(|newest| pin.as_ref() != Some(newest)) {
-                    file.write(&newest);
+                let known = file.read_all();
+                let (members, newest) = match &known {
+                    Some(known) => client.follow(file, known)?,
+                    None => client.follow_founders(file)?,
+                };
+                let newest = newest.map(|pin| (pin, members.memory().clone()));
+                client.admit(Arc::new(members))?;
+                if let Some((pin, memory)) = newest.filter(|newest| known.as_ref() != Some(newest)) {
+                    file.advance(&pin, &memory);
                 }
             }
             Trust::Members(members) => client.admit(members.clone())?,
@@ -157,32 +160,43 @@ impl Client {
         Ok((members.map_err(|source| ClientError::Membership { address: self.address, source })?, shown))
     }
 
-    /// Gets the members from the node, and verifies that they follow from the last ones that this machine saw or, if there
-    /// are none, from the founders. Also returns what to remember.
-    fn follow(
+    /// Gets the members from the node, and verifies that they follow from the last ones that this machine saw.
+    fn follow(&mut self, file: &RosterFile, known: &(RosterPin, OperatorMemory)) -> Result<Followed, ClientError> {
+        let query = format!("?since={}&operators={}", known.0.block, known.1.block());
+        match self.verify_members(file, Some(known), &query) {
+            // The mesh may have returned to a backup that lacks the remembered roster.
+            Err(ClientError::Roster { .. }) => {
+                self.verify_members(file, Some(known), &format!("{query}&restored=true"))
+            }
+            followed => followed,
+        }
+        .map(|(followed, _)| followed)
+    }
+
+    /// Like [`Client::follow`], for a machine that knows only the founders.
+    fn follow_founders(&mut self, file: &RosterFile) -> Result<Followed, ClientError> {
+        match self.verify_members(file, None, "")? {
+            // The founders admitted most nodes of most meshes. Only otherwise, all changes since then are needed.
+            ((_, None), shown) if !shown.rosters.is_empty() => Ok(self.verify_members(file, None, "?since=0")?.0),
+            (followed, _) => Ok(followed),
+        }
+    }
+
+    fn verify_members(
         &mut self,
         file: &RosterFile,
-        pin: Option<&RosterPin>,
-    ) -> Result<(Members, Option<RosterPin>, Membership), ClientError> {
+        known: Option<&(RosterPin, OperatorMemory)>,
+        query: &str,
+    ) -> Result<(Followed, Membership), ClientError> {
         let (address, node) = (self.address, self.node);
-        let mut ask = |query: &str| {
-            let (members, shown) = self.founders_choice(file.mesh(), &format!("/v1/membership{query}"))?;
-            let followed = members.follow(pin, &shown, file.first_votes());
-            let (members, newest) = followed.map_err(|source| ClientError::Roster {
-                address,
-                node,
-                source,
-                file: file.path().to_owned(),
-            })?;
-            Ok((members, newest, shown))
-        };
-        if let Some(pin) = pin {
-            return ask(&format!("?since={}", pin.block));
+        let refused = |source| ClientError::Roster { address, node, source, file: file.path().to_owned() };
+        let (members, shown) = self.founders_choice(file.mesh(), &format!("/v1/membership{query}"))?;
+        let (pin, memory) = (known.map(|(pin, _)| pin), known.map(|(_, memory)| memory.clone()).unwrap_or_default());
+        let (members, newest) = members.follow_with(pin, memory, &shown, file.first_votes()).map_err(refused)?;
+        if pin.is_some() && members.node(&node).is_none() && claims_membership(file.mesh(), node, &shown) {
+            return Err(refused(RosterError::Unconfirmed));
         }
-        // The founders admitted most nodes of most meshes. Only otherwise, all changes since then are needed.
-        let known = ask("")?;
-        let (_, newest, shown) = &known;
-        if newest.is_none() && !shown.rosters.is_empty() { ask("?since=0") } else { Ok(known) }
+        Ok(((members.with_addresses(&shown.addresses), newest), shown))
     }
 
     fn admit(&mut self, members: Arc<Members>) -> Result<(), ClientError> {

@@ -113,7 +113,10 @@ fn a_client_that_saw_the_mesh_refuses_the_false_nodes_of_a_former_founder() {
     let error = Client::connect(stranger.address, &trust, TIMEOUT).expect_err("a refusal");
     assert!(matches!(error, ClientError::Roster { source: RosterError::Unconfirmed, .. }), "{error}");
     assert!(error.to_string().contains("agent.roster") && error.is_transient(), "{error}");
-    assert_eq!(stranger.calls(), ["GET /v1/membership?since=4"]);
+    assert_eq!(
+        stranger.calls(),
+        ["", "&restored=true"].map(|again| format!("GET /v1/membership?since=4&operators=0{again}"))
+    );
     Client::connect(node.address, &trust, TIMEOUT).expect("a liar must not affect other nodes");
 
     // A new client knows only the mesh id.

@@ -8,13 +8,18 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
+use keymesh_wire::codec;
 use keymesh_wire::ids::{BlobHash, MeshId, NodeId};
 use keymesh_wire::limits;
-use keymesh_wire::membership::RosterPin;
+use keymesh_wire::membership::{OperatorMemory, RosterPin};
 
 use crate::atomic_file::AtomicFile;
 
-const MAX_BYTES: u64 = 4 * 1024;
+const MAX_BYTES: u64 = 64 * 1024;
+
+/// The start of the line with the [`OperatorMemory`]. It is a comment after the end, so that earlier versions can read the file.
+const OPERATORS: &str = "# operators ";
 
 /// The file for one mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +57,12 @@ impl RosterFile {
 
     /// Returns the last roster, or `None` if there is no usable file for this mesh.
     pub fn read(&self) -> Option<RosterPin> {
+        self.read_all().map(|(pin, _)| pin)
+    }
+
+    /// Like [`RosterFile::read`], with the operators.
+    #[doc(hidden)]
+    pub fn read_all(&self) -> Option<(RosterPin, OperatorMemory)> {
         let mut text = String::new();
         File::open(&self.path).and_then(|file| file.take(MAX_BYTES).read_to_string(&mut text)).ok()?;
         let mut lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -67,18 +78,27 @@ impl RosterFile {
         let voters: Vec<NodeId> = voters.into_iter().map(NodeId::from_text).collect::<Result<_, _>>().ok()?;
         let is_whole = (1..=limits::VOTERS).contains(&voters.len()) && voters.is_sorted_by(|a, b| a < b);
         let pin = RosterPin { block: block.parse().ok()?, hash: BlobHash::from_text(hash).ok()?, voters };
-        is_whole.then_some(pin)
+        let encoded = text.lines().find_map(|line| HEXLOWER.decode(line.strip_prefix(OPERATORS)?.as_bytes()).ok());
+        let memory = encoded.and_then(|bytes| codec::decode(&bytes, bytes.len()).ok());
+        is_whole.then(|| (pin, memory.unwrap_or_default()))
     }
 
     /// Replaces the file, unless another process has stored a newer roster. Ignores errors, because the file system may
     /// be read-only.
     pub fn write(&self, pin: &RosterPin) {
-        if self.read().is_none_or(|known| known.block < pin.block) {
-            let _ = self.replace(pin);
+        self.advance(pin, &self.read_all().map(|(_, memory)| memory).unwrap_or_default());
+    }
+
+    /// Like [`RosterFile::write`], with the operators.
+    pub(crate) fn advance(&self, pin: &RosterPin, memory: &OperatorMemory) {
+        let _lock = File::open(&self.path).and_then(|file| file.lock().map(|()| file));
+        let rank = |pin: &RosterPin, memory: &OperatorMemory| (memory.restored(), pin.block, memory.block());
+        if self.read_all().is_none_or(|(known, its)| rank(&known, &its) < rank(pin, memory)) {
+            let _ = self.replace(pin, memory);
         }
     }
 
-    fn replace(&self, pin: &RosterPin) -> io::Result<()> {
+    fn replace(&self, pin: &RosterPin, memory: &OperatorMemory) -> io::Result<()> {
         let mut text = format!(
             "# The nodes that confirm who belongs to the mesh. Written by keymesh. Remove this only if all of them were \
              replaced.\n{}\n{} {}\n",
@@ -86,6 +106,9 @@ impl RosterFile {
         );
         pin.voters.iter().for_each(|voter| text.push_str(&format!("{voter}\n")));
         text.push_str(&format!("{END}\n"));
+        if *memory != OperatorMemory::default() {
+            text.push_str(&format!("{OPERATORS}{}\n", HEXLOWER.encode(&codec::encode(memory))));
+        }
         let (draft, mut file) = AtomicFile::create(&self.path)?;
         file.write_all(text.as_bytes())?;
         draft.replace()

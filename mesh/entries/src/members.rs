@@ -3,7 +3,7 @@
 use keymesh_mesh::replica::Replica;
 use keymesh_wire::api::Membership;
 use keymesh_wire::ids::{MeshId, StatementId};
-use keymesh_wire::membership::{self, MemberHistory};
+use keymesh_wire::membership::{self, HistoryQuery, MemberHistory};
 
 /// The members of the mesh, and how they changed, as the mesh's voters confirmed it.
 #[derive(Debug, Default)]
@@ -21,11 +21,10 @@ impl MemberProof {
         Self { history: replica.member_history(&statements), statements }
     }
 
-    /// Returns the response without addresses. `since` is the block of the last roster that the client verified, or 0 if
-    /// it knows only the founders.
-    pub fn membership(&self, since: Option<u32>) -> Membership {
+    /// Returns the response without addresses.
+    pub fn membership(&self, query: HistoryQuery) -> Membership {
         let mut membership = Membership { statements: self.statements.clone(), ..Membership::default() };
-        self.history.add_to(&mut membership, since);
+        self.history.answer(&mut membership, query);
         membership
     }
 }

@@ -168,6 +168,12 @@ impl Decided {
         Self { decision, record, request, recipient, memory: memory.clone() }
     }
 
+    /// Turns a contribution into a refusal that may pass.
+    #[must_use]
+    pub fn postponed(self, why: &str) -> Self {
+        Self { decision: self.decision.and(Err(refusal(RefusalCode::NotReady, why))), ..self }
+    }
+
     /// Returns the code of a refusal, or `None` if the custodian contributes.
     pub fn refusal(&self) -> Option<RefusalCode> {
         self.decision.as_ref().err().map(|refusal| refusal.code)

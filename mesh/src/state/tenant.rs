@@ -56,6 +56,7 @@ mod quotas;
 mod recovery_sets;
 mod replaced_agents;
 mod replaced_roots;
+mod required_backup;
 mod restrictions;
 mod retired;
 mod revoked_rights;
@@ -71,7 +72,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use itertools::Itertools;
-use keymesh_wire::body::{CustodyClass, EvidenceKind, KeyState, Placement, Role, Scope, Subject, VerifiedBackup};
+use keymesh_wire::body::{
+    BackupRequirement, CustodyClass, EvidenceKind, KeyState, Placement, Role, Scope, Subject, VerifiedBackup,
+};
 use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, Nonce, PrincipalId, RootId, StatementId, TenantId,
 };
@@ -115,6 +118,7 @@ pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
 pub use recovery_sets::{DealtSharing, Drill, RecoverySet, Unrecoverable};
 pub use replaced_roots::RootUsage;
+pub use required_backup::BackupDuty;
 pub(crate) use roots::remaining_electors;
 pub use roots::{Root, RootClaim, RootCommittee, ServedTerm};
 pub(in crate::state) use update::FoldCache;
@@ -239,6 +243,9 @@ pub struct TenantState {
     /// The maximum age of the keys in each scope.
     #[serde(serialize_with = "as_pairs", skip_serializing_if = "is_default")]
     pub max_ages: BTreeMap<Scope, Millis>,
+    /// The backup that must have a version before it gets a key slot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub required_backup: Option<BackupRequirement>,
     /// The times after which keyrings and single keys are not released any more.
     #[serde(serialize_with = "expiries::as_pairs", skip_serializing_if = "OrdMap::is_empty")]
     pub expiries: Expiries,

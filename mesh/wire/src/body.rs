@@ -49,7 +49,9 @@ pub use key::{
 };
 pub use mask::{EnvelopeRef, HybridGeneration, MaskScope, RecoveryShares, SetMessage, SetStatement};
 pub use owner::{Owner, OwnerChange};
-pub use recovery::{DenialWaiver, DrillPassed, Holder, HolderDeal, HolderSet, HolderSharing, RecoveryDeal};
+pub use recovery::{
+    BackupRequirement, DenialWaiver, DrillPassed, Holder, HolderDeal, HolderSet, HolderSharing, RecoveryDeal,
+};
 pub use root::{CommitteeSpec, HardwareRef, HardwareTerm, RootAttestation, RootReplacement, RootRetirement, RootSpec};
 
 /// A kind of statement, with its content.
@@ -338,6 +340,9 @@ pub enum Body {
     /// the tenant.
     #[n(102)]
     ProposeChange(#[n(0)] ChangeProposal),
+    /// Proposes that a version has to be in a backup before it gets a key slot, or no longer. Takes effect by endorsements.
+    #[n(103)]
+    RequireBackup(#[n(0)] Option<BackupRequirement>),
 }
 
 /// A person who signs statements.

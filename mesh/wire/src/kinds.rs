@@ -142,6 +142,7 @@ impl Body {
             Self::CountAdditions(_)   => ("count-additions",      6, Single,   AtOnce,    Free,    Description),
             Self::Step(step)          => ("step",                 6, Endorsed, WhenFinal, Pivotal, step.body.properties().object),
             Self::ProposeChange(_)    => (ChangeProposal::KIND,   6, Endorsed, WhenFinal, Pivotal, Change),
+            Self::RequireBackup(_)    => ("require-backup",       6, Endorsed, WhenFinal, Pivotal, Rules),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -263,6 +264,7 @@ impl Body {
             Self::CountAdditions(_)    => (never,     ends,  no,  AnyAdmin, Always),
             Self::Step(_)              => (suspended, ends,  no,  Proposer, Linked),
             Self::ProposeChange(_)     => (suspended, ends,  no,  Proposer, Linked),
+            Self::RequireBackup(_)     => (suspended, ends,  no,  TenantAdmin, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -552,6 +554,7 @@ impl Body {
             | Self::Halt(_)
             | Self::Resume(_)
             | Self::SetMaxAge(_)
+            | Self::RequireBackup(_)
             | Self::SetExpiry(_)
             | Self::ConfirmErasure(_)
             | Self::VerifyBackup(_)

@@ -9,6 +9,7 @@
 //! the changes from the founders' nodes on, or from the last ones that it has seen: see [`Members::follow`].
 
 mod history;
+mod memory;
 mod operators;
 mod roster;
 
@@ -23,7 +24,9 @@ use crate::limits;
 pub use crate::released::membership::*;
 use crate::statement::{CheckedStatement, StatementError};
 use crate::text;
-pub use history::MemberHistory;
+use crate::time::WallTime;
+pub use history::{HistoryQuery, MemberHistory};
+pub use memory::OperatorMemory;
 pub use operators::{ConfirmedOperators, OperatorList, restore_hash};
 use roster::confirmations;
 pub use roster::{ConfirmedRoster, Roster, RosterError, RosterPin, select_rosters};
@@ -88,6 +91,7 @@ pub struct Members {
     moved: BTreeMap<NodeId, AddressRecord>,
     /// The block after which voters confirmed these members.
     block: Option<u32>,
+    memory: OperatorMemory,
 }
 
 impl Members {
@@ -130,7 +134,7 @@ impl Members {
                 removed.insert(*node);
             }
         }
-        Ok(Self { mesh, nodes, removed, moved: BTreeMap::new(), block: None })
+        Ok(Self { mesh, nodes, removed, moved: BTreeMap::new(), block: None, memory: OperatorMemory::default() })
     }
 
     /// Adds signed records of current addresses. Records of non-members are ignored.
@@ -163,6 +167,18 @@ impl Members {
     /// Returns the number of the block after which voters confirmed these members. Returns `None` if only founders did.
     pub fn block(&self) -> Option<u32> {
         self.block
+    }
+
+    /// Returns what a client has to remember about the operators from now on.
+    #[doc(hidden)]
+    pub fn memory(&self) -> &OperatorMemory {
+        &self.memory
+    }
+
+    /// Returns a value that is higher for newer members. A restore can return to a lower block.
+    #[doc(hidden)]
+    pub fn rank(&self) -> (WallTime, Option<u32>) {
+        (self.memory.restored(), self.block)
     }
 
     /// Returns the card of a node if it is a member.

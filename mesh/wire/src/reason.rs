@@ -290,6 +290,9 @@ reasons! {
     Restored = "restored":
         "the tenant was restored from a backup, and releases no keys yet",
         "have each admin run `keymesh backup resubmit`";
+    AwaitsBackup = "awaits-backup":
+        "the tenant requires a key to be in a backup before a disk depends on it, and that is not confirmed yet",
+        "this takes a few seconds; if it lasts, have an admin run `keymesh status`";
     NoKey = "no-key":
         "this key does not exist",
         "check the key's name and version in the machine's configuration";

@@ -28,6 +28,9 @@ const CLOCKS: Millis = Millis::seconds(600);
 /// The maximum length of a receipt's texts, in bytes.
 const TEXT: usize = 128;
 
+/// The start of the random part of a receipt for a new key slot.
+const NEW_SLOT: char = '+';
+
 impl Receipt {
     /// Creates the receipt that follows `last` on the volume with this id. `boot` is the kernel's boot id; `random`
     /// distinguishes the receipt from those of clones.
@@ -45,6 +48,25 @@ impl Receipt {
             boot: Some(format!("{start}/{}", commitment(&start, process))),
             ..Self::after(last, volume, boot, [0; 16])
         }
+    }
+
+    /// Marks the request for a key that will get a key slot, so that nodes wait for the backup that the tenant requires. The
+    /// mark is in the random part, because nodes of earlier versions refuse requests with further fields.
+    #[must_use]
+    pub fn for_new_slot(self, random: [u8; 12], process: &[u8]) -> Self {
+        let mut boot = format!("{NEW_SLOT}{}", data_encoding::HEXLOWER.encode(&random));
+        if self.counter.is_some() {
+            let (volume, boot_id) = self.volume_and_boot();
+            let start = format!("{volume}/{boot_id}/{boot}");
+            boot = format!("{start}/{}", commitment(&start, process));
+        }
+        Self { boot: Some(boot), ..self }
+    }
+
+    /// Returns true if it has the mark of [`Receipt::for_new_slot`].
+    pub fn is_for_new_slot(&self) -> bool {
+        let mut parts = self.boot.as_deref().unwrap_or_default().split('/');
+        parts.nth(if self.counter.is_some() { 2 } else { 0 }).is_some_and(|random| random.starts_with(NEW_SLOT))
     }
 
     /// Returns true if a sender that shows `process` has made this receipt, or if the receipt names no process.

@@ -156,7 +156,11 @@ pub fn decide_quorum(
     if let Some(fork) = fork {
         node.report_fork(request.tenant, fork);
     }
-    decided
+    let may_wait = request.receipt.is_for_new_slot() && decided.refusal().is_none();
+    match may_wait.then(|| node.awaited_backup(view, decided.record())).flatten() {
+        Some(why) => decided.postponed(why),
+        None => decided,
+    }
 }
 
 /// Wakes repeated requests when dropped.

@@ -24,6 +24,7 @@ mod recent_votes;
 pub mod record_copies;
 pub mod relay;
 pub mod replies;
+pub(crate) mod required_backup;
 pub mod responses;
 pub mod seats;
 pub mod warnings;

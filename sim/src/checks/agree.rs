@@ -92,6 +92,7 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
     differ(found, "quotas", &facts.quotas, &state.quotas);
     differ(found, "halts", &facts.halts, &state.halts.iter().map(|(scope, known)| (*scope, halt(known))).collect());
     differ(found, "maximum ages", &facts.max_ages, &state.max_ages);
+    differ(found, "required backups", &facts.required_backup, &state.required_backup);
     differ(found, "ends of keys", &facts.expiries, &state.expiries.iter().map(|(of, end)| (*of, *end)).collect());
     let erasures = state.erasures.iter().map(|(key, erased)| (*key, (**erased).clone()));
     differ(found, "erased keys", &facts.erasures, &erasures.collect());

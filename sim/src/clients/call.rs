@@ -7,13 +7,13 @@ use data_encoding::HEXUPPER;
 use keymesh_entries::excerpts::machines::{MachineQuery, NameQuery};
 use keymesh_entries::excerpts::summary::{PresenceQuery, SummaryQuery};
 use keymesh_wire::api::{
-    Accuse, AuditQuery, Enrol, FirstBlock, HYBRID_KEY_HEADER, LEVEL_HEADER, MembershipQuery, QuorumRelease, Release,
-    SessionOpen, Submit,
+    Accuse, AuditQuery, Enrol, FirstBlock, HYBRID_KEY_HEADER, LEVEL_HEADER, QuorumRelease, Release, SessionOpen, Submit,
 };
 use keymesh_wire::entries::{CiphertextQuery, InstanceQuery, KeyQuery, RevocationQuery, StatementQuery};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::fleet::AddOwnVersion;
 use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, StatementId};
+use keymesh_wire::membership::HistoryQuery;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::Level;
 use serde::Serialize;
@@ -24,7 +24,7 @@ use serde_json::Value;
 #[derive(Debug)]
 pub(super) enum Call {
     Node,
-    Membership(MembershipQuery),
+    Membership(HistoryQuery),
     Addresses,
     Status,
     SealingKeys,

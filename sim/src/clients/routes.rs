@@ -61,7 +61,7 @@ impl Door<'_> {
             Call::Node => json(self.info()?),
             Call::Membership(query) => {
                 let statements = self.replica()?.statements(&mesh.into()).unwrap_or_default();
-                json(MemberProof::of(self.replica()?, mesh, &statements).membership(query.since))
+                json(MemberProof::of(self.replica()?, mesh, &statements).membership(query))
             }
             // Simulated nodes never move.
             Call::Addresses => json(Addresses::default()),

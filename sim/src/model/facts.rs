@@ -8,8 +8,9 @@ mod machines;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{
-    Approval, Body, ClientRevocation, CommitteeSpec, CustodyClass, EditOp, EnrolmentVote, EvidenceKind, GenerationRef,
-    HardwareRef, InstanceFacts, Issuer, KeyState, Named, NewFleet, Owner, Placement, Role, Scope, Subject, Verdict,
+    Approval, BackupRequirement, Body, ClientRevocation, CommitteeSpec, CustodyClass, EditOp, EnrolmentVote,
+    EvidenceKind, GenerationRef, HardwareRef, InstanceFacts, Issuer, KeyState, Named, NewFleet, Owner, Placement, Role,
+    Scope, Subject, Verdict,
 };
 use keymesh_wire::ids::{
     BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, PrincipalId, RootId, StatementId, VersionId,
@@ -164,6 +165,7 @@ pub struct Facts {
     pub halts: BTreeMap<Scope, Halt>,
     /// Maximum age of keys by scope.
     pub max_ages: BTreeMap<Scope, Millis>,
+    pub required_backup: Option<BackupRequirement>,
     /// The ends of keyrings and keys.
     pub expiries: BTreeMap<(KeyringId, Option<KeyId>), WallTime>,
     /// The nodes that confirmed the erasure of each key, and when.
@@ -242,6 +244,11 @@ impl Facts {
             Body::SetMaxAge(limit) => Some((limit.scope, limit.age)),
             _ => None,
         });
+        let mut required = read.limits("require-backup", |body| match body {
+            Body::RequireBackup(required) => Some((Scope::Tenant, required.clone())),
+            _ => None,
+        });
+        facts.required_backup = required.remove(&Scope::Tenant);
         (facts.expiries, facts.erasures) = (read.expiries(), read.erasures());
         facts.approvals = read.approvals();
         facts.histories = read.histories();
@@ -535,7 +542,7 @@ impl Reading<'_, '_> {
     }
 
     /// Returns the limit of each scope: the lowest of those that no later statement replaces.
-    fn limits<T: Copy + Ord>(
+    fn limits<T: Clone + Ord>(
         &self,
         kind: &str,
         read: impl Fn(&Body) -> Option<(Scope, Option<T>)>,
@@ -547,7 +554,7 @@ impl Reading<'_, '_> {
             let Some((scope, value)) = limit(*place) else { continue };
             let newer = |other: &usize| self.saw(*other, *place) && limit(*other).is_some_and(|(of, _)| of == scope);
             if let Some(value) = value.filter(|_| !set.iter().any(newer)) {
-                let lowest = limits.get(&scope).map_or(value, |known| value.min(*known));
+                let lowest = limits.remove(&scope).into_iter().fold(value, Ord::min);
                 limits.insert(scope, lowest);
             }
         }

@@ -78,6 +78,7 @@ fn needs(body: &Body) -> Needs {
         | Body::AssignRoles(_)
         | Body::ForgetInstances(_)
         | Body::SetMaxAge(_)
+        | Body::RequireBackup(_)
         | Body::SetOwner(_)
         | Body::Step(_)
         | Body::ProposeChange(_)

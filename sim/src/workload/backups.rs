@@ -9,9 +9,9 @@ use keymesh_wire::body::{Body, DenialWaiver};
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId};
 use keymesh_wire::suite::LEVEL;
 
-use super::Run;
 use super::disasters::{Step, TENANT, is_recoverable};
 use super::promises::Promise;
+use super::{Run, restored_state};
 use crate::disk::Disk;
 use crate::draw;
 
@@ -59,8 +59,15 @@ impl Run {
         let nodes: Vec<usize> = (0..NODES).map(|_| self.world.add_node(disk.clone())).collect();
         self.pass(500);
         let documents = [self.mesh.into(), self.document()];
+        // What only waits for a block takes effect on the new nodes, and the oracle checks that.
+        let settled = self.world.document(nodes[0], self.document()).filter(|held| held.awaited().is_empty());
+        let before = settled.and_then(|held| held.tenant().cloned());
         documents.iter().try_for_each(|document| self.activate(&nodes, *document))?;
         documents.iter().try_for_each(|document| self.resubmit(nodes[0], *document))?;
+        if let Some(before) = before {
+            restored_state::compare(&before, self.tenant_at(nodes[0])?)?;
+            self.count("restored states compared");
+        }
         self.replace_lost(nodes[0])?;
         self.check_promises(nodes[0], &promises)?;
         self.world.check_states();

@@ -42,6 +42,7 @@ mod phases;
 mod promises;
 mod recovery;
 mod repeated_openings;
+mod restored_state;
 mod teams;
 #[cfg(test)]
 mod tests;

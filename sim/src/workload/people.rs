@@ -498,7 +498,17 @@ impl Run {
         // Keep the first key of each class, so that agents can be served in the end.
         let others = self.tenants[tenant].keys.get(4..).unwrap_or_default().to_vec();
         let body = match self.place(3) {
-            0 => Body::SetMaxAge(MaxAge { scope: Scope::Tenant, age: [None, Some(YEARS)][self.place(2)] }),
+            0 => match (
+                self.place(2),
+                self.state(node, tenant).is_some_and(|state| state.is_in_use(&Body::RequireBackup(None))),
+            ) {
+                (drawn, true) if others.len() % 2 == 1 => {
+                    let required =
+                        serde_json::json!({ "committee": 0, "name": "safe", "recipient": BlobHash::of(b"card") });
+                    Body::RequireBackup(serde_json::from_value(required).ok().filter(|_| drawn == 1))
+                }
+                (drawn, _) => Body::SetMaxAge(MaxAge { scope: Scope::Tenant, age: [None, Some(YEARS)][drawn] }),
+            },
             _ if others.is_empty() => return,
             drawn => {
                 let known = &others[self.place(others.len())];

@@ -96,6 +96,8 @@ fn the_mesh_recovers_from_random_scenarios() {
         "UndoDeactivations",
         // `mesh/entries/src/custody/tests.rs` covers this.
         "CountAdditions",
+        // `mesh/src/state/tests/backups.rs` covers this.
+        "RequireBackup",
     ];
     everything_is_exercised(&coverage, &seldom);
     assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");
@@ -119,6 +121,7 @@ fn no_key_is_lost_in_a_series_of_disasters() {
         "roots replaced",
         "committees recovered by holders",
         "backups restored",
+        "restored states compared",
         "versions opened after a disaster",
         "former members that return",
         "own versions opened after a renewal",

@@ -1,23 +1,29 @@
 //! Nodes back up continuously to a bucket of S3, with the right to write only. The bucket hangs, is pruned, and then is all that is
-//! left of the mesh.
+//! left of the mesh. The disks of a growing fleet wait for it, and open again after the restore.
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::error::{TestnetError, promised};
+use crate::fleet::{Account, FleetMachine};
+use crate::metadata::wall_now;
 use crate::report::Step;
 use crate::seaweedfs::SeaweedFs;
 use crate::testnet::{TIMEOUT, Testnet};
 use crate::tool::Json;
 use crate::topology::{Place, THREE_NODES};
 
-/// The node that is restored.
-const NEW: Place = Place { name: "r1", zone: "aws/eu-west-1a" };
+/// The names of the nodes that are restored.
+const NEW: [&str; 3] = ["r1", "r2", "r3"];
+const HOLDERS: [&str; 2] = ["dora", "emil"];
+const FLEET: &str = "web";
+const TEST: [&str; 5] = ["volume", "unlock", "--test", "--file", "data.img"];
 const INSTANCE: &str = "i-0aaaaaaaaaaaaaaa1";
 
 /// State that the steps share.
@@ -26,17 +32,19 @@ pub struct ContinuousBackup {
     store: Option<SeaweedFs>,
     mesh: ScenarioMesh,
     key: String,
+    /// The members of the fleet that have a volume.
+    members: Vec<FleetMachine>,
 }
 
 impl ScenarioSteps for ContinuousBackup {
     const NAME: &'static str = "continuous-backup";
     const ABOUT: &'static str = "nodes back up to a bucket that hangs and is pruned, and the mesh is restored from it";
     const PLACES: &'static [Place] = &THREE_NODES;
-    const NEEDS: &'static [(&'static str, &'static str)] = &[("curl", "curl")];
-    const STEPS: &'static [Step<Self>] = &[MESH, HANG, PRUNE, LOST];
+    const NEEDS: &'static [(&'static str, &'static str)] = &[("curl", "curl"), ("cryptsetup", "cryptsetup-bin")];
+    const STEPS: &'static [Step<Self>] = &[MESH, REQUIRE, HANG, PRUNE, LOST, RESTORE];
 
     fn new(net: Testnet) -> Self {
-        Self { store: None, mesh: ScenarioMesh::new(net), key: String::new() }
+        Self { store: None, mesh: ScenarioMesh::new(net), key: String::new(), members: Vec::new() }
     }
 
     fn into_net(self) -> Testnet {
@@ -57,6 +65,28 @@ impl ContinuousBackup {
     fn on_bucket(&mut self, command: &str, user: &str, options: &[&str]) -> Result<Json, TestnetError> {
         let (location, holder) = (self.store().location(user), self.file("safe.holder-key"));
         self.mesh.net.cli_as("ann").json([&["backup", command, &location, "--holder", &holder], options].concat())
+    }
+
+    /// Starts the next member of the fleet, and returns it with the command that gives it a volume.
+    fn launch(&self) -> Result<(FleetMachine, Vec<String>), TestnetError> {
+        let machine = Account::Gcp.start(&self.mesh.net, self.members.len() as u32 + 1, wall_now())?;
+        let line = format!("{} --disk data.img --size 20M", Account::Gcp.join(FLEET));
+        Ok((machine, line.split(' ').map(str::to_owned).collect()))
+    }
+
+    fn add_member(&mut self) -> Result<(), TestnetError> {
+        let (machine, join) = self.launch()?;
+        machine.agent.json(join)?;
+        self.members.push(machine);
+        Ok(())
+    }
+
+    /// Runs a command in the mesh's directory, and lets a second admin endorse it.
+    fn agree(&self, line: &str) -> Result<(), TestnetError> {
+        let (net, tenant) = (&self.mesh.net, self.mesh.tenant()?);
+        let proposed = net.cli_as("ann").working_in(&net.dir).with(["--tenant", &tenant.id]).json(line.split(' '))?;
+        net.endorse_all(&proposed, &["bob"])?;
+        net.wait_equal(&net.all(), EQUAL).map(drop)
     }
 
     /// Waits until the status of the mesh is as expected.
@@ -92,7 +122,7 @@ const MESH: Step<ContinuousBackup> = Step {
         for node in &mut scenario.mesh.net.nodes {
             node.sections = format!("[backup]\nto = [{card:?}]\ndestinations = [{location:?}]\n");
         }
-        scenario.mesh.begin(&["founder"], "acme", &["ann", "bob"])?;
+        scenario.mesh.begin(&["founder"], "acme", &["ann", "bob", "carl"])?;
         scenario.mesh.net.set_up_releases(scenario.mesh.tenant()?)?;
         scenario.mesh.net.create_root(scenario.mesh.tenant()?, &["n1", "n2", "n3"], 2)?;
         (_, scenario.key) = scenario.mesh.keyring("vault", None)?;
@@ -110,16 +140,57 @@ const MESH: Step<ContinuousBackup> = Step {
     },
 };
 
+const REQUIRE: Step<ContinuousBackup> = Step {
+    name: "require",
+    title: "The tenant requires that keys are in the backup before disks depend on them, and a fleet grows",
+    run: |scenario, report| {
+        scenario.mesh.net.run_endorsed(scenario.mesh.tenant()?, &["tenant", "set", "--endorsements", "2"])?;
+        let cli = scenario.mesh.net.cli().working_in(&scenario.mesh.net.dir);
+        for holder in HOLDERS {
+            cli.json(["holder", "new", holder, "--out", &format!("{holder}.holder-key")])?;
+        }
+        let refused = scenario.mesh.refused_command(&["backup", "require", &scenario.file("safe.holder")])?.to_string();
+        promised!(refused.contains("root holders"), "a backup is required that recovers nothing: {refused}");
+        scenario.agree("root holders dora.holder emil.holder --threshold 2")?;
+        let is_accepted = || Ok(scenario.agree("backup require safe.holder").map_err(|error| error.to_string()));
+        scenario.mesh.net.wait("the holders' shares", TIMEOUT, is_accepted)?;
+        Account::Gcp.commands(&scenario.mesh.net, FLEET)?.iter().try_for_each(|line| scenario.agree(line))?;
+        scenario.mesh.run_as_admin(&["fleet", "file", FLEET, "--out", &scenario.file(&format!("{FLEET}.join"))])?;
+        let started = Instant::now();
+        scenario.add_member()?;
+        report.say(format!("a machine joined and formatted its disk in {:.1?}", started.elapsed()));
+        Ok(())
+    },
+};
+
 const HANG: Step<ContinuousBackup> = Step {
     name: "hang",
-    title: "The bucket hangs: releases continue, the status warns, and the nodes catch up afterwards",
+    title: "The bucket hangs: releases continue, a new disk waits, the status warns, and the nodes catch up afterwards",
     run: |scenario, report| {
         scenario.store().process.pause();
         scenario.mesh.run_as_admin(&["key", "create", "payments/vault/during-outage"])?;
         scenario.mesh.released(&scenario.mesh.net.all(), &scenario.key, "quorum")?;
+        scenario.members[0].agent.json(TEST)?;
+        let (machine, join) = scenario.launch()?;
+        let agent = machine.agent.within(4 * TIMEOUT);
+        let joining = thread::spawn(move || agent.run(join));
         let lags = |status: &Value| status["conditions"].to_string().contains("lagging-backup");
         report.say(format!("the status warned after {:.0?}", scenario.wait_for_status("a warning", lags)?));
+        let counts = |status: &Value| status["conditions"].to_string().contains("keys-without-backup");
+        scenario.wait_for_status("the number of keys without a backup", counts)?;
+        let has_volume = fs::read(machine.dir.join("data.img")).is_ok_and(|disk| disk.starts_with(b"LUKS"));
+        promised!(!joining.is_finished() && !has_volume, "a disk did not wait for the backup");
         scenario.store().process.resume();
+        let joined = joining.join().expect("no panic")?;
+        promised!(
+            joined.stderr.contains("to be in a backup"),
+            "the machine did not say why it waits: {}",
+            joined.stderr
+        );
+        let key = joined.done().and_then(|_| machine.agent.json(TEST))?.text("/key")?;
+        let versions = scenario.mesh.run_as_admin(&["key", "show", &key])?.value.to_string();
+        promised!(versions.matches("\"version\":").count() == 1, "the wait cost further versions: {versions}");
+        scenario.members.push(machine);
         scenario.wait_for_bucket()?;
         scenario.wait_for_status("the end of the warning", |status| !lags(status)).map(drop)
     },
@@ -150,27 +221,64 @@ const PRUNE: Step<ContinuousBackup> = Step {
 
 const LOST: Step<ContinuousBackup> = Step {
     name: "lost",
-    title: "An instance is revoked, and all nodes are lost; the bucket has the keys, the revocation and the audit records",
-    run: |scenario, report| {
-        scenario.mesh.run_as_admin(&["instance", "revoke", INSTANCE, "--reason", "stolen", "--yes"])?;
+    title: "An admin revokes a member, another member formats its disk, and all nodes are killed at once",
+    run: |scenario, _| {
+        let stolen = scenario.members[1].instance.clone();
+        scenario.mesh.net.cli_as("carl").json(["machine", "revoke", &stolen, "--reason", "stolen", "--yes"])?;
         scenario.wait_for_bucket()?;
+        scenario.add_member()?;
         scenario.mesh.net.kill(&scenario.mesh.net.all());
         let (file, audit) = (scenario.file("all.backup"), scenario.file("audit.jsonl"));
         let merged = scenario.on_bucket("merge", "pruner", &["--out", &file, "--audit", &audit])?;
         promised!(merged.list("/sources")?.len() == 3, "a node is missing: {}", merged.value);
+        let cutoffs = merged.list("/cutoffs")?;
+        promised!(
+            cutoffs.len() == 2 && cutoffs.iter().all(|one| one["time"].is_u64()),
+            "a cutoff is missing: {cutoffs:?}"
+        );
         let records = fs::read_to_string(&audit).map_err(TestnetError::io("read", Path::new(&audit)))?;
         promised!(records.contains("payments/vault/web"), "the audit records lack the release: {records}");
-
-        let holder = scenario.file("safe.holder-key");
-        scenario.mesh.net.restore(NEW, file.as_ref(), holder.as_ref())?;
-        let (net, invite) = (&scenario.mesh.net, scenario.file("r1/invite.json"));
-        for person in ["founder", "ann", "bob"] {
-            net.cli_as(person).json(["backup", "activate", &invite])?;
-        }
-        scenario.mesh.run_as_admin(&["key", "show", "payments/vault/during-outage"])?;
-        let revocations = net.cli_as("ann").run(["revocation", "status"])?.printed().value.to_string();
-        promised!(revocations.contains(INSTANCE), "the revocation is lost: {revocations}");
-        report.say("the revocation returned before any admin signed it again");
         Ok(())
+    },
+};
+
+const RESTORE: Step<ContinuousBackup> = Step {
+    name: "restore",
+    title: "The mesh is restored at the same addresses without that admin; all other disks open without a visit",
+    run: |scenario, report| {
+        let (file, holder, bucket) =
+            (scenario.file("all.backup"), scenario.file("safe.holder-key"), scenario.store().location("pruner"));
+        for (index, name) in NEW.into_iter().enumerate() {
+            let place = Place { name, ..THREE_NODES[index] };
+            scenario.mesh.net.restore_instead_of(index, place, file.as_ref(), holder.as_ref())?;
+        }
+        let net = &scenario.mesh.net;
+        let invites = NEW.map(|name| format!("{name}/invite.json"));
+        let line = [
+            ["restore", "--from", &bucket, "--holder", &holder, "--waive-absent"].map(str::to_owned).as_slice(),
+            &invites,
+        ]
+        .concat();
+        let restore = |person| net.cli_as(person).working_in(&net.dir).run(&line);
+        for person in ["founder", "ann", "bob"] {
+            restore(person)?;
+        }
+        let request = restore("ann")?.printed().text("/roots/0/request")?;
+        for holder in HOLDERS {
+            net.cli().working_in(&net.dir).json([
+                "holder",
+                "open",
+                &request,
+                "--holder",
+                &format!("{holder}.holder-key"),
+            ])?;
+        }
+        restore("bob")?.done()?;
+        report.say("each admin ran `keymesh restore` twice");
+        let opens = |member: usize| scenario.members[member].agent.with(["--wait=30s"]).run(TEST);
+        [0, 2].into_iter().try_for_each(|member| opens(member)?.done().map(drop))?;
+        let refused = opens(1)?.printed().value;
+        promised!(refused["code"] == "refused", "the revocation is lost: {refused}");
+        scenario.mesh.run_as_admin(&["key", "show", "payments/vault/during-outage"]).map(drop)
     },
 };

@@ -90,7 +90,8 @@ fn the_steps_of_a_plan_for_one_cloud_work_in_order() {
         .expect("written");
     let keymesh = Tool::new(&programs().keymesh, &folder.path().join("log")).with(["--json", "plan", "--answers"]);
     let plan = keymesh.json([answers]).expect("a plan");
-    let steps = plan.list("/steps").expect("steps").iter().zip(1..);
+    // That step names buckets in clouds.
+    let steps = plan.list("/steps").expect("steps").iter().filter(|step| step["place"] != "each node").zip(1..);
     let steps: String = steps.map(|(step, number)| script_of(step, number)).collect();
     let checks = "keymesh --json status; keymesh --json tenant trust-report";
     let said = manual::run(42, &format!("{PEOPLE}{steps}{checks}"));

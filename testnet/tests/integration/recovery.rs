@@ -44,7 +44,8 @@ fn nightly_backup() -> String {
 /// Lets n1 back up continuously, creates a disk whose key no other backup has, and runs the commands for such backups.
 fn continuous_backup() -> String {
     let page = manual::read("continuous-backups.md");
-    let commands = ["Restore and test", "Prune"].map(|heading| manual::commands(&page, heading).join("\n"));
+    let commands = ["Let disks wait for the backup", "Restore and test", "Prune"]
+        .map(|heading| manual::commands(&page, heading).join("\n"));
     format!(
         r#"mkdir continuous
         printf '[backup]\nto = ["../safe.holder"]\ndestinations = ["../continuous"]\n' >> n1/node.toml
@@ -135,12 +136,16 @@ fn a_lost_mesh_is_restored_as_written() {
             nightly_backup(),
             "back_up; sleep 1; back_up; [ $(ls backups | wc -l) = 2 ]".to_owned(),
             continuous_backup(),
+            // Only n1 has a continuous backup.
+            "keymesh machine add db-1 --key default/keys/unsaved".to_owned(),
+            "if command keymesh-agent --config db-1/agent.toml '--wait=8s' join db-1.join --disk db-1/unsaved.img 2>&1; then exit 1; fi".to_owned(),
             "crash n1 n2 n3; rm -r n1 n2 n3".to_owned(),
             merge.replace("/mnt/backups", "continuous"),
             new.map(restore_as).join("\n"),
             // The command exits with 1 while it waits for the holders.
             format!("if {{\n{activate}\n}} 2> >(tee activate.log >&2); then exit 1; fi"),
             recover,
+            "keymesh tenant show | grep 'new key slots wait'; keymesh backup require --off".to_owned(),
             format!("(cd db-1\n{inform_machines})"),
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),
             ["data.img", "logs.img", "late.img"].map(unlock).join("\n"),
@@ -155,7 +160,7 @@ fn a_lost_mesh_is_restored_as_written() {
         ]
         .join("\n"),
     );
-    for expected in ["drill passed", "test passed", "is recovered", "may read is restored"] {
+    for expected in ["drill passed", "test passed", "to be in a backup", "is recovered", "may read is restored"] {
         assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
     }
 }

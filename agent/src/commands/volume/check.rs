@@ -16,7 +16,7 @@ use keymesh_wire::ids::VersionId;
 use super::header::{CopyState, check_copy};
 use super::opener::{configure, next_receipt};
 use crate::commands::failure::{Failure, Status};
-use crate::commands::key::get;
+use crate::commands::key::get_at_once;
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::settings::Settings;
 
@@ -88,7 +88,7 @@ pub(super) fn check(
     configure(&mut settings, file, token)?;
     let receipt = next_receipt(&mut settings, file);
     let wanted = WantedKey { key: KeyName::Id(token.key), key_version: None, class: None, root_public, receipt };
-    let newest = get(&mut settings, token.key, &wanted)?;
+    let newest = get_at_once(&mut settings, token.key, &wanted)?;
     let mut warnings = newest.warnings().to_vec();
     let has_other_root = token.root_public.zip(newest.root()).is_some_and(|(known, newest)| known != newest);
     if newest.version() == token.key_version {
@@ -98,7 +98,7 @@ pub(super) fn check(
         return Ok(Check { newest: newest.version(), has_other_root, verdict, damaged, copy, warnings });
     }
     let wanted = WantedKey { key_version: Some(token.key_version), class: Some(newest.class()), ..wanted };
-    let verdict = match get(&mut settings, token.key, &wanted) {
+    let verdict = match get_at_once(&mut settings, token.key, &wanted) {
         Ok(present) => {
             warnings.extend(present.warnings().iter().cloned());
             verdict(cryptsetup, file, &present)?

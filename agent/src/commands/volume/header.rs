@@ -112,8 +112,8 @@ pub(super) fn keep_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got
 /// because removing them also ends a thief's access.
 pub(super) fn older_backups_warning(file: &Path, earlier: &Token) -> String {
     format!(
-        "backups of the mesh that are older than the new key version no longer open {}; ask an admin to run `keymesh backup \
-         create` now. {}",
+        "backups of the mesh that are older than the new key version no longer open {}; unless the nodes back up \
+         continuously, ask an admin to run `keymesh backup create` now. {}",
         path(file),
         way_back(file, earlier.key)
     )

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::occupied::{Overwrite, with_advice};
 use super::opener::{checked_key, fields};
 use crate::commands::failure::{Failure, Status};
-use crate::commands::key::{get, release_json};
+use crate::commands::key::{get, get_at_once, release_json};
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path, path_json};
 use crate::commands::settings::Settings;
@@ -76,7 +76,7 @@ pub(super) fn run(common: &Common, how: OpenChecked) -> CommandResult {
             ));
         }
         wanted.key_version = Some(token.key_version);
-        (header, get(&mut settings, key, &wanted)?)
+        (header, get_at_once(&mut settings, key, &wanted)?)
     };
     match name {
         Some(_) => settings.warn(header.fit_device()?),

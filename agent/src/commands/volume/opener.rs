@@ -96,9 +96,17 @@ fn with_needed_version(settings: &mut Settings, failure: Failure, file: &Path, t
 /// Returns the next receipt in the history of the volume at `file`, to be sent with the request for its key. Call this
 /// before [`KeySlotEditor::begin`](keymesh_agent::volume::key_slots::KeySlotEditor::begin), which locks the header.
 pub(in crate::commands) fn next_receipt(settings: &mut Settings, file: &Path) -> Receipt {
+    history(settings).and_then(|history| history.write_next(file)).unwrap_or_default()
+}
+
+/// Like [`next_receipt`], for requests whose key will get a key slot.
+pub(super) fn next_receipt_for_new_slot(settings: &mut Settings, file: &Path) -> Receipt {
+    history(settings).and_then(|history| history.write_next_for_new_slot(file)).unwrap_or_default()
+}
+
+fn history(settings: &mut Settings) -> Option<History> {
     let history = History::beside(&settings.identity_path());
-    let receipt = (!settings.config.without_receipts).then(|| history.write_next(file)).flatten();
-    receipt.unwrap_or_default()
+    (!settings.config.without_receipts).then_some(history)
 }
 
 /// Takes mesh and tenant from a volume's token, and adds its nodes to the configured ones.

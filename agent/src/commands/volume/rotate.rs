@@ -11,7 +11,7 @@ use keymesh_agent::volume::{read_token, token};
 use keymesh_wire::reason::Reason;
 
 use super::header::{keep_copy, older_backups_warning};
-use super::opener::{configure, fields, next_receipt, present_key, wanted};
+use super::opener::{configure, fields, next_receipt_for_new_slot, present_key, wanted};
 use crate::commands::joined::{Joined, Record as _};
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
@@ -32,7 +32,7 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     let header = key_slots::adoptable(&cryptsetup, file)?;
     configure(&mut settings, file, &token)?;
     // Request both versions with the same receipt, like a retry after an interruption.
-    let receipt = next_receipt(&mut settings, file);
+    let receipt = next_receipt_for_new_slot(&mut settings, file);
     let slots = KeySlotEditor::begin(&cryptsetup, file)?;
     let keyring = Joined::read(&settings)?.keyring.filter(|_| token.class == Class::Quorum);
     // After a join file with a new root, the newest version can belong to either, and the pins have both.

@@ -42,12 +42,16 @@ pub(super) struct Folded {
     pub node: NodeId,
     /// The latest reach of the sources that have it.
     pub reach: Option<WallTime>,
+    /// The reach of each node whose signed segments have it.
+    pub signed_reaches: BTreeMap<NodeId, WallTime>,
 }
 
 /// The statements of one document that one node had, or one directory.
 struct NodeCopy<'s> {
     name: String,
     node: Option<NodeId>,
+    /// True if the node has signed it.
+    is_signed: bool,
     reach: Option<WallTime>,
     statements: BTreeMap<usize, &'s CheckedStatement>,
 }
@@ -57,10 +61,14 @@ impl History {
     pub(super) fn of(union: &mut Union, mesh: Option<MeshId>, choices: &Choices) -> Result<Self, AdminError> {
         union.ensure_fits()?;
         let envelopes = std::mem::take(&mut union.statements);
+        let is_ignored_restore = |statement: &CheckedStatement| match statement.body() {
+            Some(Body::Restore(restore)) => restore.nodes.iter().any(|node| choices.before_restore_on.contains(node)),
+            _ => false,
+        };
         let checked: Vec<Option<CheckedStatement>> =
             folding::verify(&envelopes.iter().map(Vec::as_slice).collect::<Vec<_>>())
                 .into_iter()
-                .map(Result::ok)
+                .map(|checked| checked.ok().filter(|statement| !is_ignored_restore(statement)))
                 .collect();
         drop(envelopes);
         let mesh = mesh.map_or_else(|| only_mesh(union, &checked), Ok)?;
@@ -143,6 +151,11 @@ impl History {
             document: assembled.document,
             node: chosen,
             reach: copies.iter().filter_map(|copy| copy.reach).max(),
+            signed_reaches: copies
+                .iter()
+                .filter(|copy| copy.is_signed)
+                .filter_map(|copy| copy.node.zip(copy.reach))
+                .collect(),
         });
         Ok(())
     }
@@ -235,8 +248,13 @@ fn copies<'s>(
         let name = || node.filter(|_| source.is_empty()).map_or_else(|| source.to_owned(), |node| names.name(&node));
         for (index, statement) in part.statements.iter().filter_map(|index| Some((*index, checked[*index].as_ref()?))) {
             let copy = all.entry(statement.document()).or_default().entry((node, source));
-            let copy =
-                copy.or_insert_with(|| NodeCopy { name: name(), node, reach: None, statements: BTreeMap::new() });
+            let copy = copy.or_insert_with(|| NodeCopy {
+                name: name(),
+                node,
+                is_signed: part.run.is_some(),
+                reach: None,
+                statements: BTreeMap::new(),
+            });
             copy.reach = copy.reach.max(part.reach);
             copy.statements.insert(index, statement);
         }

@@ -9,11 +9,10 @@ use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::backup::Record;
 use keymesh_wire::backup::segment::{Entry, Series};
 use keymesh_wire::error::Code;
-use keymesh_wire::ids::{BlobHash, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, NodeId, StatementId, TenantId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
-use super::audit_records;
 use super::contents::{self, describe, needed_ciphertexts};
 use super::create::{ensure_new, recipients};
 use super::file::{BackupReader, BackupWriter, Recipient};
@@ -22,6 +21,7 @@ use super::history::{Folded, History};
 use super::segments::{Objects, SegmentReader};
 use super::snapshot;
 use super::union::Union;
+use super::{audit_records, cutoff};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
 use crate::report::merged::{MergeReport, SourceReport};
@@ -52,6 +52,8 @@ pub struct Choices {
     pub follow: Vec<StatementId>,
     /// The tenants to ignore.
     pub without: Vec<TenantId>,
+    /// The new nodes of a restore that has begun. It is ignored, with everything after it.
+    pub before_restore_on: BTreeSet<NodeId>,
 }
 
 /// A merge to carry out.
@@ -104,7 +106,9 @@ pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminE
         recipients.iter().filter(|one| one.hybrid.is_none()).map(|one| one.name.clone()).collect();
     (backup.bytes, backup.recipients) = (Some(bytes), recipients.into_iter().map(|one| one.name).collect());
     let audit = merge.audit.as_deref().map(path_text);
-    Ok(MergeReport { sources: sources(&union, &history), failures, warnings, audit, backup })
+    let has_segments = union.parts.iter().any(|part| part.run.is_some());
+    let cutoffs = history.documents.iter().filter(|_| has_segments).map(cutoff::of).collect();
+    Ok(MergeReport { sources: sources(&union, &history), cutoffs, failures, warnings, audit, backup })
 }
 
 fn all_recipients(merge: &Merge) -> Result<Vec<Recipient>, AdminError> {
@@ -137,7 +141,7 @@ pub(super) struct Gathered {
 }
 
 impl Gathered {
-    fn read(env: &Env, merge: &Merge) -> Self {
+    pub(super) fn read(env: &Env, merge: &Merge) -> Self {
         let (mut gathered, reader) = (Self::default(), SegmentReader::new(&merge.secrets, env.mesh().ok()));
         let reader = if merge.audit.is_some() { reader.with_audit() } else { reader };
         for source in &merge.sources {

@@ -26,7 +26,7 @@ use crate::session::env::Env;
 use crate::text::format::{count, printable};
 use crate::text::names::key_path;
 
-/// How far a node's clock may be ahead of this machine's.
+/// Maximum lead of a node's clock over this machine's.
 const CLOCKS: Millis = Millis::seconds(600);
 
 /// An object in a run.

@@ -1,38 +1,53 @@
 //! Leads through the restore of a mesh on new nodes: [`activate`], [`resubmit`], and the recovery of each root.
 //!
-//! The procedure stores nothing but the requests for the holders. It finds its next step in the documents, and the holders' answers
+//! The procedure stores only the requests for the holders. It finds its next step in the documents, and the holders' answers
 //! next to their request.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use keymesh_mesh::state::{Restored, TenantState};
+use keymesh_mesh::state::{Document, Restored, TenantState};
+use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, RootId, StatementId};
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
 
 use super::activate::activate;
+use super::cutoff;
+use super::freshness;
+use super::merge::{Gathered, Merge};
 use super::resubmit::{restored, resubmit};
 use crate::error::AdminError;
+use crate::node::invite::read_invite;
+use crate::node::invite::wait_for_start;
 use crate::plan::Procedure;
+use crate::report::merged::Cutoff;
 use crate::report::restored::{RestoreReport, RootProgress, RootStage};
 use crate::root::recover::{self, Recovery};
 use crate::root::suggestion;
+use crate::session::change_set::name_of;
 use crate::session::committee::CommitteeText;
-use crate::session::connect::{self, NodeSelection};
+use crate::session::connect::{self, NodeSelection, Reader};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
-use crate::session::places::Places;
+use crate::session::places::{Place, Places};
 use crate::text::Render as _;
 use crate::text::format::path_text;
+use crate::text::time::moment;
 use crate::text::view::{Detail, View};
 use crate::text::words::holder_names;
+use crate::warning::WarningKind;
 
 /// A restore on nodes that are running.
-#[derive(Debug, Clone)]
 pub struct Restoring {
     pub invites: Vec<PathBuf>,
     /// The admins whose newer denials the user waives.
     pub waive: Vec<String>,
+    /// The continuous backups from which the cutoffs follow.
+    pub sources: Option<Merge>,
+    /// True if the user waives everyone who has not signed the restore. This needs the cutoffs.
+    pub waives_absent: bool,
     /// The new custodians of each committee [default: the planner's choice].
     pub to: Vec<CommitteeText>,
     /// The longest time to wait for the new custodians.
@@ -40,26 +55,97 @@ pub struct Restoring {
 }
 
 /// Takes all steps that the user's key may take.
-pub fn restore(env: &mut Env, restoring: Restoring) -> Result<Procedure<RestoreReport>, AdminError> {
+pub fn restore(env: &mut Env, mut restoring: Restoring) -> Result<Procedure<RestoreReport>, AdminError> {
+    let cutoffs = restoring.sources.take().map(|merge| cutoffs(env, merge, &restoring.invites)).transpose()?;
     activate(env, &restoring.invites)?.and_then(env, move |env, activation| {
         let mut report = RestoreReport::new(activation);
+        report.cutoffs = cutoffs.unwrap_or_default();
         if !report.activation.is_complete() {
             return Ok(Procedure::Done(report));
         }
         env.forget_mesh_document();
-        Procedure::from(resubmit(env, &still_awaited(env, &restoring.waive)?)?).and_then(
-            env,
-            move |env, resubmitted| {
-                report.resubmitted = Some(resubmitted);
-                env.forget_mesh_document();
-                let lost = lost_roots(env)?;
-                recover_each(env, restoring, lost, report)
-            },
-        )
+        let mut waived = still_awaited(env, &restoring.waive)?;
+        if restoring.waives_absent {
+            waived.extend(absent(env, &report.cutoffs)?);
+        }
+        Procedure::from(resubmit(env, &waived)?).and_then(env, move |env, resubmitted| {
+            report.resubmitted = Some(resubmitted);
+            env.forget_mesh_document();
+            let lost = lost_roots(env)?;
+            recover_each(env, restoring, lost, report)
+        })
     })
 }
 
-/// Leaves out the people whom the documents no longer wait for, so that the same command can be repeated.
+/// Returns the cutoffs of the documents that the user may read, if the new nodes have what these promise.
+fn cutoffs(env: &Env, mut merge: Merge, invites: &[PathBuf]) -> Result<Vec<Cutoff>, AdminError> {
+    let nodes = invites.iter().map(|invite| read_invite(invite, env.mesh()?)).collect::<Result<Vec<_>, _>>()?;
+    // Surviving nodes learn of the restore, and back it up.
+    merge.choices.before_restore_on = nodes.iter().map(|node| node.card.node).collect();
+    let mut gathered = Gathered::read(env, &merge);
+    let history = gathered.fold(env, &merge.choices)?;
+    gathered.failures.iter().for_each(|failure| env.warn(WarningKind::LossOfKeys, failure));
+    let doors: Vec<_> = nodes.into_iter().flat_map(|node| node.doors).collect();
+    wait_for_start(env, &doors);
+    let mut cutoffs = Vec::new();
+    for folded in &history.documents {
+        let (merged, cutoff) = (&folded.document, cutoff::of(folded));
+        let restored = match merged.tenant() {
+            Some(_) => Reader::signed_in(env)?.all(&doors, merged.id(), &cutoff.name),
+            None => connect::read_mesh(env, &doors),
+        };
+        let restored = match restored {
+            Err(error) if error.is_denied() => continue,
+            read => read?.document,
+        };
+        let lacks_block = merged.blocks().last().is_some_and(|block| !restored.graph().contains(&block.proposal));
+        if lacks_block || freshness::of_copy(&restored, merged).1.is_some() {
+            let name = &cutoff.name;
+            return Err(AdminError::usage(format!(
+                "the sources have keys or changes of {name} that the new nodes lack; nothing was changed"
+            ))
+            .hint("merge all sources, and set up the new nodes again from that file")
+            .hint("to lose these keys and changes, repeat this without --from"));
+        }
+        cutoffs.push(cutoff);
+    }
+    Ok(cutoffs)
+}
+
+/// Returns the ids of the awaited admins who have not signed the restore, in the user's documents. Warns of what that loses.
+fn absent(env: &Env, cutoffs: &[Cutoff]) -> Result<BTreeSet<String>, AdminError> {
+    let (places, me, mut absent) = (Places::read(env)?, env.signer()?.principal(), BTreeSet::new());
+    for document in places.read.iter().filter(|place| place.admins().contains_key(&me)).map(Place::document) {
+        let (present, name) = (signers_of_restore(document), name_of(document));
+        let awaited = restored(document).into_iter().flat_map(Restored::unconfirmed);
+        for (id, person) in awaited.filter(|(id, _)| **id != me && !present.contains(*id)) {
+            let cutoff = cutoffs.iter().find(|cutoff| cutoff.document == document.id()).and_then(|cutoff| cutoff.time);
+            let cutoff = cutoff.map(moment).ok_or_else(|| {
+                AdminError::usage(format!("the sources give {name} no cutoff, so any revocation may be missing")).hint(
+                    "add the other destinations with --from, wait for the absent admins, or name them with --waive",
+                )
+            })?;
+            env.warn(
+                WarningKind::WiderAccess,
+                format_args!("without {person}, {name} lacks this person's revocations after {cutoff}"),
+            );
+            absent.insert(id.to_string());
+        }
+    }
+    Ok(absent)
+}
+
+fn signers_of_restore(document: &Document) -> BTreeSet<PrincipalId> {
+    let (graph, last) = (document.graph(), document.blocks().restores().last());
+    let is_last = |body: Option<&Body>| matches!(body, Some(Body::Restore(restore)) if Some(restore) == last);
+    let signs = |statement: &&CheckedStatement| match statement.body() {
+        Some(Body::Endorse(target)) => is_last(graph.get(target).and_then(CheckedStatement::body)),
+        body => is_last(body),
+    };
+    graph.entries().iter().map(|entry| &entry.statement).filter(signs).map(CheckedStatement::author).collect()
+}
+
+/// Omits the admins that the documents no longer wait for, so that the same command can be repeated.
 fn still_awaited(env: &Env, waive: &[String]) -> Result<Vec<String>, AdminError> {
     if waive.is_empty() {
         return Ok(Vec::new());
@@ -103,6 +189,7 @@ fn recover_each(
         Recovery { to, committee: None, set: Some(set.to_string()), request: request.clone(), wait: restoring.wait };
     recover::request(env, recovery)?.and_then(env, move |env, requested| {
         let answers = if requested.sent.is_effective() { answers(&request)? } else { Vec::new() };
+        let used: Vec<PathBuf> = answers.iter().cloned().chain([request.clone()]).collect();
         let stage = match requested.sent.is_effective() {
             true => RootStage::Holders { request: path_text(&request), holders, threshold },
             false => RootStage::Admins,
@@ -114,6 +201,10 @@ fn recover_each(
         Procedure::from(recover::submit(env, &request, &answers, restoring.wait)?).and_then(
             env,
             move |env, submitted| {
+                // A later restore would take them for its own.
+                if !lost_roots(env)?.contains(&root) {
+                    used.iter().for_each(|file| _ = fs::remove_file(file));
+                }
                 report.answers.push(submitted.text(&View { width: None, detail: Detail::Summary }));
                 recover_each(env, restoring, roots, report)
             },

@@ -163,7 +163,7 @@ impl World {
         let merge = Merge {
             sources,
             secrets: vec![secret()],
-            choices: Choices { follow: follow.to_vec(), without: Vec::new() },
+            choices: Choices { follow: follow.to_vec(), ..Choices::default() },
             ..Merge::default()
         };
         let report = merge::write(&env(), &merge, &file).inspect_err(|_| assert!(!file.exists()))?;
@@ -317,7 +317,8 @@ fn pruning_keeps_the_only_copy_of_a_key_that_a_rolled_back_disk_has_lost() {
     assert_eq!(world.prune(), [RunFate::Newest, RunFate::Newest, RunFate::Needed]);
     world.run("q3", 40, &[world.base()]);
     assert_eq!(world.prune(), [RunFate::Newest, RunFate::Newest, RunFate::Newest, RunFate::Covered]);
-    assert_eq!((world.bucket.objects().len(), world.merge(&[]).expect("merged").2), (3, names(&["disk"])));
+    assert_eq!(world.bucket.objects().len(), 3);
+    assert_eq!(world.merge(&[]).expect("merged").2, names(&["disk"]));
 }
 
 #[test]
@@ -403,7 +404,7 @@ fn the_tenant_of_the_context_is_expected() {
     env.context.tenant = Some(world.tenant.document.id().into());
     let is_complete = |file: &str, without| {
         let (sources, choices) =
-            (vec![Source::Segments(Box::new(world.bucket.clone()))], Choices { follow: Vec::new(), without });
+            (vec![Source::Segments(Box::new(world.bucket.clone()))], Choices { without, ..Choices::default() });
         let merge = Merge { sources, secrets: vec![secret()], choices, ..Merge::default() };
         merge::write(&env, &merge, &folder.path().join(file)).expect("merged").backup.complete
     };
@@ -442,4 +443,23 @@ fn a_damaged_last_segment_fails_until_its_node_has_written_a_new_base() {
     assert_eq!(report.failures, ["bucket: its newest changes may be lost in 1 damaged segment"]);
     world.run("n1", 200, &[world.base()]);
     assert_eq!(world.merge(&[]).expect("merged").0.failures, [""; 0]);
+}
+
+#[test]
+fn the_cutoff_is_the_reach_of_enough_different_voters() {
+    let world = World::new();
+    let cutoff = || {
+        let mesh = world.merge(&[]).expect("merged").0.cutoffs.remove(0);
+        (mesh.time.map(|time| time.0 / 1000), mesh.missing_nodes)
+    };
+    let voters = world.mesh.document.voters().remove(0);
+    assert_eq!((voters.members.len(), voters.quorum().to_survey()), (3, 2));
+    world.run("n1", 300, &[world.base()]);
+    world.run("n1", 400, &[world.base()]);
+    world.run("stranger", 500, &[world.base()]);
+    assert_eq!(cutoff(), (None, 1), "a node counts once");
+    world.run("p2", 100, &[world.base()]);
+    assert_eq!(cutoff(), (Some(100), 0));
+    world.run("q3", 200, &[world.base()]);
+    assert_eq!(cutoff(), (Some(200), 0));
 }

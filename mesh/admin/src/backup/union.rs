@@ -25,7 +25,7 @@ pub struct Union {
     bytes: u64,
 }
 
-/// What one node had, according to one run, file, directory or answer.
+/// The data of one node, according to one run, file, directory or answer.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     /// The name of the source, as the user wrote it.

@@ -116,7 +116,7 @@ fn owner_of(
     };
     if !scopes.iter().any(|scope| tenant.covers(scope, &Scope::Keyring(keyring))) {
         let what = format!("{launcher} launches no machines for {}", keyring_path(tenant, &keyring));
-        return Err(AdminError::new(ErrorKind::NotEntitled, what).hint("see `keymesh launcher list`"));
+        return Err(AdminError::new(ErrorKind::NotEntitled, what).hint("see `keymesh role list`"));
     }
     Ok(Owner { instance, launcher })
 }

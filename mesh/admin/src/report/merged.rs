@@ -1,5 +1,6 @@
 //! Merged and pruned backups.
 
+use keymesh_wire::ids::DocumentId;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
@@ -14,7 +15,9 @@ use crate::text::view::View;
 #[derive(Debug, Serialize)]
 pub struct MergeReport {
     pub sources: Vec<SourceReport>,
-    /// The problems because of which the backup may lack intact data.
+    /// Empty without continuous backups.
+    pub cutoffs: Vec<Cutoff>,
+    /// The problems that may hide intact data.
     pub failures: Vec<String>,
     /// Damage, gaps, and data that was left out.
     #[serde(rename = "source_warnings")]
@@ -36,6 +39,33 @@ pub struct SourceReport {
     pub reach: Option<WallTime>,
 }
 
+/// The time before which the sources have everything that was effective in a document.
+#[derive(Debug, Clone, Serialize)]
+pub struct Cutoff {
+    pub document: DocumentId,
+    pub name: String,
+    /// Absent if too few nodes have complete runs.
+    pub time: Option<WallTime>,
+    /// The highest number of further nodes whose runs a committee needs.
+    pub missing_nodes: usize,
+}
+
+impl Cutoff {
+    pub fn text(&self) -> String {
+        let name = printable(&self.name);
+        match self.time {
+            Some(time) => format!(
+                "cutoff of {name}: everything that was effective before {} applies; later revocations may be missing",
+                moment(time)
+            ),
+            None => format!(
+                "{name} has no cutoff, because that needs the continuous backups of {}",
+                count(self.missing_nodes, "more node")
+            ),
+        }
+    }
+}
+
 impl MergeReport {
     /// Describes how far the sources reach, and their problems.
     pub fn sources_text(&self, view: &View) -> String {
@@ -45,7 +75,7 @@ impl MergeReport {
             let reach = reach.map_or_else(|| unknown.to_owned(), moment);
             table.row([printable(source), printable(node.as_deref().unwrap_or("-")), reach]);
         }
-        let lines = warning_lines(&self.failures, &self.warnings);
+        let lines = self.cutoffs.iter().map(Cutoff::text).chain(warning_lines(&self.failures, &self.warnings));
         [table.text(view, "no sources")].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
     }
 }
@@ -73,7 +103,7 @@ pub struct PruneReport {
     pub dry_run: bool,
     /// The destroyed keys that the remaining runs still have.
     pub destroyed_keys: Vec<String>,
-    /// The problems because of which some objects were not examined.
+    /// The problems that kept objects from being examined.
     pub failures: Vec<String>,
     #[serde(rename = "source_warnings")]
     pub warnings: Vec<String>,

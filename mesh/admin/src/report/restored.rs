@@ -7,6 +7,7 @@ use keymesh_wire::ids::RootId;
 use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
+use super::merged::Cutoff;
 use super::outcome::SentReport;
 use super::recovery_sets::UnrecoverableRoot;
 use super::resubmitted::ResubmitReport;
@@ -113,6 +114,8 @@ pub struct RestoreReport {
     pub activation: ActivationReport,
     /// Absent until the documents continue on the new nodes.
     pub resubmitted: Option<ResubmitReport>,
+    /// Empty unless the user named the sources.
+    pub cutoffs: Vec<Cutoff>,
     /// The operators and admins for whose denials releases wait.
     pub awaited: BTreeSet<String>,
     /// The roots that have no custodians yet.
@@ -151,7 +154,7 @@ pub enum RootStage {
 impl RestoreReport {
     pub(crate) fn new(activation: ActivationReport) -> Self {
         let (awaited, roots, requests, answers) = Default::default();
-        Self { activation, resubmitted: None, awaited, roots, requests, answers }
+        Self { activation, resubmitted: None, cutoffs: Vec::new(), awaited, roots, requests, answers }
     }
 
     fn is_done(&self) -> bool {
@@ -181,22 +184,25 @@ impl RootProgress {
 
 impl Render for RestoreReport {
     fn text(&self, view: &View) -> String {
-        let Some(resubmitted) = &self.resubmitted else { return self.activation.text(view) };
-        let mut lines = self.activation.results();
+        let mut lines: Vec<String> = self.cutoffs.iter().map(Cutoff::text).collect();
+        let Some(resubmitted) = &self.resubmitted else {
+            return [lines, vec![self.activation.text(view)]].concat().join("\n");
+        };
+        lines.extend(self.activation.results());
         // Later rounds would only repeat that nothing is missing.
         lines.extend(resubmitted.has_news().then(|| resubmitted.text(view)));
         lines.extend(self.answers.iter().cloned());
         if !self.awaited.is_empty() {
             let people = printable(&list_words(&Vec::from_iter(self.awaited.iter().cloned())));
             lines.push(format!(
-                "Next: no keys are released until this command has been run by {people}; see also --waive"
+                "Next: no keys are released until this command has been run after the move by {people}, or most admins waive them"
             ));
         }
         lines.extend(self.roots.iter().map(RootProgress::next_step));
         if self.is_done() {
             lines.push(
-                "everything that your key may read is restored. Machines and gateways need the new nodes: see \"All nodes\" in \
-                 recovery.md"
+                "everything that your key may read is restored. Machines and gateways follow if the nodes' names or addresses stayed. \
+                 Next: see \"After a restore\" in recovery.md"
                     .to_owned(),
             );
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::materialise::{Field, fields_of};
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::words::required_backup;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Placement, Scope};
 use keymesh_wire::ids::PrincipalId;
@@ -116,6 +117,12 @@ impl Render for TenantReport<'_> {
         };
         let ages: Vec<String> = tenant.max_ages.iter().map(age).collect();
         parts.extend((!ages.is_empty()).then(|| ages.join("\n")));
+        parts.extend(
+            tenant
+                .required_backup
+                .as_ref()
+                .map(|required| format!("new key slots wait for {}", required_backup(required))),
+        );
         let mut fields = Vec::new();
         field_lines("", &self.description, &mut fields);
         parts.extend((!fields.is_empty()).then(|| fields.join("\n")));

@@ -83,6 +83,7 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         (Body::NameVoters(_), Some(_), _) => !is_outdated(document, statement),
         (Body::Resume(_), Some(mesh), _) => mesh.halt.is_none(),
         (Body::SetEndorsements(number), _, Some(tenant)) => tenant.endorsements == *number,
+        (Body::RequireBackup(required), _, Some(tenant)) => tenant.required_backup == *required,
         (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
         (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
         (Body::DeclareLost(nodes), _, Some(tenant)) => nodes.iter().all(|node| tenant.lost.contains(node)),
@@ -214,6 +215,7 @@ fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
         (Body::SetKeyState(change), Body::Restore(_)) => change.state == KeyState::Destroyed,
         (Body::SetEndorsements(_), Body::SetEndorsements(_))
         | (Body::NameVoters(_), Body::NameVoters(_))
+        | (Body::RequireBackup(_), Body::RequireBackup(_))
         | (Body::TrustEvidence(_), Body::DistrustEvidence(_))
         | (Body::Resume(_), Body::Halt(_))
         | (Body::ForgetInstances(Forgetting::After(_)), Body::ForgetInstances(Forgetting::After(_))) => true,

@@ -18,7 +18,7 @@ const IN_FLIGHT: Millis = Millis::seconds(60);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BackupProgress {
-    /// The time up to which the destination has everything that the node stored. Absent until a base is complete.
+    /// The time up to which the destination has everything that the node stored. Absent until it has a complete base.
     pub reach: Option<WallTime>,
     /// The time since the reach, or since the node's start.
     pub lag: Millis,
@@ -38,12 +38,20 @@ pub(super) fn lagging(facts: &NodeFacts) -> Option<String> {
         let verb = if backup.is_failing { "cannot write to" } else { "is behind at" };
         let has = match backup.reach {
             Some(reach) => format!("is complete up to {}", moment(reach)),
-            None => "has got no complete backup since the node's start".to_owned(),
+            None => "is not known to have a complete backup".to_owned(),
         };
         format!("{verb} backup destination {number}, which {has}")
     };
     let late: Vec<String> = late.map(describe).collect();
-    (!late.is_empty()).then(|| late.join(", and "))
+    let waits = if facts.is_backup_required { "; new disks wait while too few nodes can back up" } else { "" };
+    (!late.is_empty()).then(|| late.join(", and ") + waits)
+}
+
+pub(super) fn unmet_requirements(facts: &NodeFacts) -> Option<String> {
+    let tenants = facts.unmet_backup_requirements;
+    (tenants > 0).then(|| {
+        format!("lacks the required backup of {}, so new disks may wait for their keys", count(tenants, "tenant"))
+    })
 }
 
 pub(super) fn keys_without_backup(tenant: &TenantState, around: &Surroundings) -> Option<String> {

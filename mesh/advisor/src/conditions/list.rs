@@ -294,6 +294,10 @@ pub static CONDITIONS: &[Condition] = &[
         .says("its continuous backup fails or is behind, so a disaster can lose new keys and revocations")
         .remedy("its log names the cause; check the destinations in the section `[backup]` of its `node.toml`")
         .without_limit(),
+    Condition::new("missing-required-backup", Warning, Check::Node(backups::unmet_requirements))
+        .says("it writes no backup to a recipient that a tenant requires, so new disks may wait for their keys")
+        .remedy("`keymesh tenant show TENANT` names the recipient; add its card to the section `[backup]` of the node's `node.toml`")
+        .without_limit(),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
         .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
         .remedy("check the collector in the section `[forward]` of its `node.toml`")

@@ -49,6 +49,10 @@ pub struct NodeFacts {
     pub drops_forwarded: bool,
     /// Its continuous backup at each destination.
     pub backups: Vec<BackupProgress>,
+    /// True if a tenant lets new key slots wait for its backup.
+    pub is_backup_required: bool,
+    /// The number of tenants that require a backup to a recipient that it lacks.
+    pub unmet_backup_requirements: usize,
     /// The end of the web console's certificate, if it ends soon and an operator has to replace it.
     pub console_certificate_end: Option<WallTime>,
     pub disk: DiskFacts,

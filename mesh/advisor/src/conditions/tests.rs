@@ -274,6 +274,7 @@ fn keys_are_reported_before_they_expire_and_when_they_are_too_old() {
     let (mut tenant, end) = (state(&tenant), NOW.plus(Millis(40 * DAY.0)));
     tenant.expiries.insert((keyring, Some(key)), end);
     tenant.max_ages.insert(Scope::Tenant, DAY);
+    tenant.backup = Some(keymesh_wire::body::VerifiedBackup { created: NOW, tenants: 1 });
     let found = |now| codes(&of_keys(&tenant, &reaching(&NODES, now)));
     assert_eq!(found(WallTime(1)), Vec::<&str>::new());
     assert_eq!(found(NOW.plus(DAY)), ["old-keys"]);

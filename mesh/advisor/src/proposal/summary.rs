@@ -15,7 +15,7 @@ use super::{NO_REQUEST, credential};
 use crate::fleets::who_can_enrol;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
-use crate::words::{exact, exact_span, hardware_term, holder_names, moment, short, shorten_ids};
+use crate::words::{exact, exact_span, hardware_term, holder_names, moment, required_backup, short, shorten_ids};
 
 /// The number of steps that the summary of a change names.
 const NAMED_STEPS: usize = 6;
@@ -139,6 +139,8 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             Some(keys) => format!("limit {} to {keys} keys", scope(&quota.scope)),
             None => format!("remove the key limit of {}", scope(&quota.scope)),
         },
+        Body::RequireBackup(Some(new)) => format!("let new key slots wait for {}", required_backup(new)),
+        Body::RequireBackup(None) => "let new key slots wait for no backup".to_owned(),
         Body::SetMaxAge(limit) => match limit.age {
             Some(age) => format!("limit the age of keys in {} to {}", scope(&limit.scope), exact_span(age)),
             None => format!("remove the maximum age of keys in {}", scope(&limit.scope)),

@@ -375,6 +375,15 @@ impl PartialCollector {
         self.committees.iter().map(|committee| committee.nearest(able)).collect()
     }
 
+    /// Returns true if custodians were not ready, and may have been enough with these. `own` is this node, if it was not ready.
+    pub fn only_lacks_ready_custodians(&self, own: Option<NodeId>) -> bool {
+        let not_ready = self.refusals.iter().filter(|(_, code)| **code == RefusalCode::NotReady).map(|(node, _)| *node);
+        let not_ready: BTreeSet<NodeId> = not_ready.chain(own).collect();
+        let able =
+            self.count_able(|member| [&not_ready, &self.pending, &self.rest].iter().any(|some| some.contains(member)));
+        !not_ready.is_empty() && able.iter().all(|(may_give, threshold)| may_give >= threshold)
+    }
+
     fn failure(&self) -> WireError {
         let codes: Vec<RefusalCode> = self.refusals.values().copied().collect();
         let error = most_common_refusal(&codes);

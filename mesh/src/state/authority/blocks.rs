@@ -247,7 +247,7 @@ impl Blocks {
     }
 
     /// Returns the voters that were declared lost.
-    pub(crate) fn lost(&self) -> &BTreeSet<NodeId> {
+    pub fn lost(&self) -> &BTreeSet<NodeId> {
         &self.lost
     }
 

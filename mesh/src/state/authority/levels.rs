@@ -129,6 +129,8 @@ impl Rule {
     pub const REMOVALS_COUNT_ADDITIONS: Self = Self(Level(6));
     /// Admins endorse the steps of a change as one, and one block applies them.
     pub const CHANGES_APPLY_TOGETHER: Self = Self(Level(6));
+    /// The signatures under a restore keep counting once more than half of the admins have confirmed it.
+    pub const COMPLETED_RESTORES_STAY: Self = Self(Level(6));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 

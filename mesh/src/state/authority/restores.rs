@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{Body, CommitteeSpec, Restore};
 use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
+use keymesh_wire::quorum::majority;
 use keymesh_wire::time::WallTime;
 
 use super::voters::without_root;
@@ -180,9 +181,34 @@ impl Authority<'_> {
                 && self.can_follow(*index)
         };
         let new = self.index.restore.values().filter(|equal| !equal.iter().any(is_done));
-        let supported = new.filter(|equal| self.have_majority(equal.iter().copied()));
+        let supported = new.filter(|equal| self.have_majority(equal.iter().copied()) || self.is_completed(equal));
         let overdue = supported.filter_map(|equal| equal.first().copied()).find(is_overdue);
         overdue.map(|index| self.graph.entries()[index].statement.id())
+    }
+
+    /// Returns true if more than half of the admins have confirmed these equal restores, each after seeing their majority. A
+    /// forgotten signature does not help a thief here, because an honest admin has seen the restore in effect.
+    fn is_completed(&self, equal: &[Index]) -> bool {
+        let restore =
+            equal.first().and_then(|index| self.restore(*index)).filter(|_| self.has(Rule::COMPLETED_RESTORES_STAY));
+        let Some(confirmation) = restore.map(|restore| Body::Resubmitted(restore.block)) else { return false };
+        let statement = |index: Index| &self.graph.entries()[index].statement;
+        let are_majority = |statements: &mut dyn Iterator<Item = Index>| {
+            let authors: BTreeSet<PrincipalId> = statements.map(|index| statement(index).author()).collect();
+            self.blocks.active_admins().filter(|admin| authors.contains(admin)).count()
+                >= majority(self.blocks.admins().count())
+        };
+        let signatures = equal.iter().flat_map(|proposal| self.all_endorsements(*proposal).chain([*proposal]));
+        let signatures: Vec<Index> =
+            signatures.filter(|signature| !self.is_withdrawn(*signature, Viewpoint::End)).collect();
+        let confirms = |index: &Index| {
+            statement(*index).body() == Some(&confirmation)
+                && are_majority(
+                    &mut signatures.iter().copied().filter(|signature| self.graph.precedes(*signature, *index)),
+                )
+        };
+        are_majority(&mut signatures.iter().copied())
+            && are_majority(&mut self.graph.frame().iter().copied().filter(confirms))
     }
 
     /// Returns true if the document has all heads that a restore names. A restore of the mesh must name none.

@@ -89,7 +89,7 @@ impl TenantState {
 
 /// Returns the limit of each scope, from the statements that `read` recognises. If several latest statements set the limit
 /// of a scope, the lowest wins.
-fn limits<T: Ord>(
+pub(super) fn limits<T: Ord>(
     graph: &Graph,
     authority: &Authority<'_>,
     read: impl Fn(&Body) -> Option<(Scope, Option<T>)>,

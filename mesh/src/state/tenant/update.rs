@@ -114,6 +114,7 @@ impl TenantState {
             quotas: BTreeMap::new(),
             halts: BTreeMap::new(),
             max_ages: BTreeMap::new(),
+            required_backup: None,
             expiries: OrdMap::new(),
             erasures: OrdMap::new(),
             clients: OrdMap::new(),
@@ -477,6 +478,7 @@ impl TenantState {
         self.fold_replaced_agents(graph, &valid);
         self.fold_revoked_rights(graph, &valid);
         self.fold_quotas(graph, authority);
+        self.fold_required_backup(graph, authority);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_wire::body::*;
-use keymesh_wire::ids::{NodeId, StatementId};
+use keymesh_wire::ids::{BlobHash, NodeId, StatementId};
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -226,6 +226,74 @@ fn an_old_signature_does_not_help_to_restore_a_document() {
     assert!(!builder.document_now().has_replaced(&who("n1")));
     builder.endorse("ann", proposed);
     assert!(builder.document_now().has_replaced(&who("n1")), "ann still agrees");
+}
+
+/// Returns a mesh at level 6, and its second block.
+fn mesh_at_level_6() -> (DocumentBuilder, StatementId) {
+    let (mut builder, _) = mesh();
+    builder.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(Level(6)));
+    let vote = |act| Body::Block(BlockStatement { number: 2, act });
+    let block = builder.sign(OLD[0], &vote(BlockMessage::Raise { ballot: 0, level: Level(6) }));
+    for node in OLD {
+        builder.sign(node, &vote(BlockMessage::Commit { ballot: 0, block }));
+    }
+    assert_eq!(builder.document_now().blocks().level(), Level(6));
+    (builder, block)
+}
+
+#[test]
+fn old_nodes_follow_a_completed_restore_however_late_they_return() {
+    let (mut builder, block) = mesh_at_level_6();
+    let earlier = builder.statements().len();
+    builder.propose_and_endorse(&["ann", "bob"], &restore(block, &NEW));
+    builder.sign("ann", &Body::Resubmitted(block));
+    let (heads, restored) = (builder.heads(), builder.statements()[earlier..].to_vec());
+    let last = builder.sign_after("bob", &heads, &Body::Resubmitted(block));
+    // The old nodes have not seen any of this.
+    let (mut old, _) = mesh_at_level_6();
+    old.wait(Millis::seconds(10 * 24 * 3600));
+    agree(&mut old, 3, &OLD);
+    let mut returned = old.document_now();
+    restored.into_iter().for_each(|statement| _ = returned.insert(statement));
+    returned.refold();
+    assert!(!returned.has_replaced(&who("n1")), "only one operator has confirmed it");
+    returned.insert(builder.document_now().graph().get(&last).expect("signed").clone());
+    returned.refold();
+    assert!(returned.has_replaced(&who("n1")));
+}
+
+#[test]
+fn the_confirmation_of_one_restore_keeps_no_signature_under_another_alive() {
+    let (mut builder, block) = mesh_at_level_6();
+    let abandoned = builder.sign("ann", &restore(block, &["r3"]));
+    let proposed = continue_with_block(&mut builder, block, 3);
+    builder.endorse("bob", proposed);
+    builder.sign("ann", &Body::Resubmitted(block));
+    builder.wait(Millis::seconds(10 * 24 * 3600));
+    agree(&mut builder, 4, &NEW);
+    // A thief has bob's key.
+    builder.endorse("bob", abandoned);
+    builder.sign("bob", &Body::Resubmitted(block));
+    assert_eq!(builder.mesh_now().voters, ids(&NEW).into_iter().collect());
+}
+
+#[test]
+fn a_required_backup_counts_from_level_6_and_prevails_over_its_concurrent_end() {
+    let required = serde_json::json!({ "committee": 0, "name": "safe", "recipient": BlobHash::of(b"card") });
+    let required: Option<BackupRequirement> = serde_json::from_value(required).expect("valid");
+    let after = |level| {
+        let mut builder = with_first_block(1);
+        raise_level_to(&mut builder, 2, Level(level));
+        let before = builder.heads();
+        builder.sign_after("ann", &before, &Body::RequireBackup(required.clone()));
+        builder.sign_after("bob", &before, &Body::RequireBackup(None));
+        agree(&mut builder, 3, &NODES);
+        let first = now(&builder).required_backup;
+        builder.sign("bob", &Body::RequireBackup(None));
+        agree(&mut builder, 4, &NODES);
+        [first, now(&builder).required_backup]
+    };
+    assert_eq!((after(5), after(6)), ([None, None], [required.clone(), None]));
 }
 
 #[test]

@@ -207,6 +207,10 @@ impl Body {
             Self::SetMaxAge(limit) if limit.age.is_some_and(|age| age.0 == 0) => {
                 Err(BodyError::Range { field: "maximum age", range: "above 0" })
             }
+            Self::RequireBackup(Some(required)) if usize::from(required.committee) >= limits::COMMITTEES => {
+                Err(BodyError::Range { field: "committee", range: "one that a root can have" })
+            }
+            Self::RequireBackup(required) => required.as_ref().map_or(Ok(()), |required| name(&required.name)),
             Self::ConfirmErasure(keys) => list("erased keys", keys, limits::ERASED_KEYS),
             Self::AddClient(new) => client(new),
             Self::RevokeClient(gone) => {

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::EpochRef;
-use crate::ids::{PrincipalId, RootId, StatementId};
+use crate::ids::{BlobHash, PrincipalId, RootId, StatementId};
+use crate::sealing::SealingPublic;
 use crate::sealing::hybrid::HybridPublic;
 
 /// A set of recovery holders for one root.
@@ -137,4 +138,30 @@ pub struct DenialWaiver {
     pub block: StatementId,
     #[n(1)]
     pub admin: PrincipalId,
+}
+
+/// The continuous backup that must have a version before it gets a key slot.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupRequirement {
+    /// The index of the committee whose custodians write it. In a root without that committee, all custodians do.
+    #[n(0)]
+    pub committee: u8,
+    /// The name on the card of its recipient.
+    #[n(1)]
+    pub name: String,
+    /// Identifies the keys on that card.
+    #[n(2)]
+    pub recipient: BlobHash,
+}
+
+impl BackupRequirement {
+    pub fn new(committee: u8, name: &str, keys: (&SealingPublic, &HybridPublic)) -> Self {
+        Self { committee, name: name.to_owned(), recipient: Self::recipient(keys) }
+    }
+
+    /// Returns the hash that identifies a recipient's keys.
+    pub fn recipient((sealing, hybrid): (&SealingPublic, &HybridPublic)) -> BlobHash {
+        BlobHash::of(&[sealing.as_bytes().as_slice(), &crate::codec::encode(hybrid)].concat())
+    }
 }

@@ -14,9 +14,10 @@ use crate::api::SignedOperators;
 use crate::body::{Body, Restore};
 use crate::codec;
 use crate::ids::{BlobHash, MeshId, NodeId, PrincipalId, StatementId};
-use crate::quorum::majority;
+use crate::quorum::{Quorum, majority};
 use crate::statement::CheckedStatement;
 use crate::suite::Suite;
+use crate::time::WallTime;
 
 /// The operators of a mesh after a block.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -75,10 +76,26 @@ impl ConfirmedOperators {
         Some(Self { list, confirmations })
     }
 
+    /// Returns the list with only the confirmations of these voters, if they are a quorum, and if it is not older than `block`.
+    pub(super) fn by_quorum(&self, voters: &[NodeId], block: u32) -> Option<Self> {
+        let mut known = self.clone();
+        known.confirmations.retain(|node, _| voters.contains(node));
+        (self.list.block >= block && known.confirmations.len() >= Quorum::of_voters(voters.len()).to_agree())
+            .then_some(known)
+    }
+
     /// Returns the list in the form that clients get.
     pub fn to_signed(&self) -> SignedOperators {
         let confirmations = self.confirmations.values().cloned().collect();
         SignedOperators { operators: codec::encode(&self.list), confirmations }
+    }
+
+    /// Returns the lower median of the times of its confirmations, which one wrong clock cannot move far.
+    pub(super) fn time(&self) -> WallTime {
+        let statements = self.confirmations.values().filter_map(|envelope| CheckedStatement::from_bytes(envelope).ok());
+        let mut times: Vec<WallTime> = statements.map(|statement| statement.time()).collect();
+        times.sort_unstable();
+        times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
     /// Returns the number of these nodes that confirmed the list.
@@ -92,7 +109,8 @@ impl ConfirmedOperators {
 pub(super) struct Decisions {
     /// The nodes that operators removed or declared lost.
     gone: BTreeMap<NodeId, BTreeSet<PrincipalId>>,
-    restores: Vec<(Restore, BTreeSet<PrincipalId>)>,
+    /// The restores, with the time of each signature.
+    restores: Vec<(Restore, Vec<(WallTime, PrincipalId)>)>,
 }
 
 impl Decisions {
@@ -100,21 +118,22 @@ impl Decisions {
     pub fn read(mesh: MeshId, statements: &[Vec<u8>]) -> Self {
         let checked = statements.iter().filter_map(|bytes| CheckedStatement::from_bytes(bytes).ok());
         let checked: Vec<CheckedStatement> = checked.filter(|statement| statement.document() == mesh.into()).collect();
-        let mut signers: BTreeMap<StatementId, BTreeSet<PrincipalId>> = BTreeMap::new();
+        let mut signers: BTreeMap<StatementId, Vec<(WallTime, PrincipalId)>> = BTreeMap::new();
         for statement in &checked {
             let about = match statement.body() {
                 Some(Body::Endorse(target)) => *target,
                 _ => statement.id(),
             };
-            signers.entry(about).or_default().insert(statement.author());
+            signers.entry(about).or_default().push((statement.time(), statement.author()));
         }
         let mut decisions = Self::default();
         for statement in &checked {
             let signers = signers.remove(&statement.id()).unwrap_or_default();
+            let people = || signers.iter().map(|(_, person)| *person);
             match statement.body() {
-                Some(Body::RemoveNode(node)) => decisions.gone.entry(*node).or_default().extend(signers),
+                Some(Body::RemoveNode(node)) => decisions.gone.entry(*node).or_default().extend(people()),
                 Some(Body::DeclareLost(nodes)) => {
-                    nodes.iter().for_each(|node| decisions.gone.entry(*node).or_default().extend(&signers));
+                    nodes.iter().for_each(|node| decisions.gone.entry(*node).or_default().extend(people()));
                 }
                 Some(Body::Restore(restore)) => match decisions.restores.iter_mut().find(|(known, _)| known == restore)
                 {
@@ -132,10 +151,16 @@ impl Decisions {
         self.gone.iter().filter(|(_, signers)| by.is_majority(signers)).map(|(node, _)| node)
     }
 
-    /// Returns the nodes of each new restore that more than half of these operators signed.
-    pub fn restored<'d>(&'d self, by: &'d OperatorList) -> impl Iterator<Item = &'d [NodeId]> {
-        let is_new = |restore: &Restore| !by.restores.contains(&restore_hash(restore));
-        let signed = self.restores.iter().filter(move |(restore, signers)| by.is_majority(signers) && is_new(restore));
-        signed.map(|(restore, _)| restore.nodes.as_slice())
+    /// Returns the nodes of each new restore that more than half of these operators signed, and the latest time since which that
+    /// many did.
+    pub fn restored<'d>(&'d self, by: &'d OperatorList) -> impl Iterator<Item = (&'d [NodeId], WallTime)> {
+        let new = self.restores.iter().filter(|(restore, _)| !by.restores.contains(&restore_hash(restore)));
+        new.filter_map(|(restore, signatures)| {
+            let latest =
+                |operator| signatures.iter().filter(|(_, signer)| signer == operator).map(|(time, _)| *time).max();
+            let mut times: Vec<WallTime> = by.operators.iter().filter_map(latest).collect();
+            times.sort_unstable();
+            Some((restore.nodes.as_slice(), *times.iter().nth_back(majority(by.operators.len()) - 1)?))
+        })
     }
 }

@@ -9,7 +9,7 @@
 //! operators replace destroyed nodes without them. Nor do those that more than half of the operators removed or declared
 //! lost, if the remembered voters confirmed who the operators are. Of two voters, one is enough if the other no longer
 //! belongs to the mesh, because no node can confirm its own removal. After the loss of all voters, the operators name
-//! others ([`super::operators`]).
+//! others ([`super::operators`]), even from a backup that is older than the remembered roster ([`OperatorMemory`]).
 //!
 //! **Without a remembered roster**, a client knows only the founders. It starts with a roster whose voters they admitted,
 //! and follows the changes from there, whoever admitted the later nodes.
@@ -26,7 +26,7 @@ use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
 use super::operators::{ConfirmedOperators, Decisions};
-use super::{MEMBERSHIP_BYTES, Members};
+use super::{MEMBERSHIP_BYTES, Members, OperatorMemory};
 use crate::api::{Membership, SignedRoster};
 use crate::body::{BlockMessage, BlockStatement, Body, NodeCard};
 use crate::codec;
@@ -35,6 +35,7 @@ use crate::limits;
 use crate::quorum::Quorum;
 use crate::statement::CheckedStatement;
 use crate::suite::Suite;
+use crate::time::WallTime;
 
 /// Maximum number of rosters that a client verifies in one response, and of lists of operators.
 const MAX_ROSTERS: usize = 512;
@@ -185,10 +186,28 @@ struct Replacements {
     decisions: Decisions,
     /// The nodes that enough founders removed.
     removed: BTreeSet<NodeId>,
+    memory: OperatorMemory,
+}
+
+impl Replacements {
+    /// Returns the lists of operators that these voters confirmed, except those that the client knows to be outdated.
+    fn confirmed_by(&self, pin: &RosterPin) -> impl Iterator<Item = ConfirmedOperators> {
+        self.operators.iter().filter_map(|known| known.by_quorum(&pin.voters, pin.block.max(self.memory.block())))
+    }
+
+    /// Returns the time of a restore that is new to the client, and whose nodes confirmed this roster.
+    fn restore_with(&self, roster: &ConfirmedRoster, trail: &[RosterPin]) -> Option<WallTime> {
+        let shown: Vec<ConfirmedOperators> = trail.iter().flat_map(|pin| self.confirmed_by(pin)).collect();
+        let restores = self
+            .memory
+            .deciders(shown.iter())
+            .flat_map(|(list, after)| self.decisions.restored(list).filter(move |(_, signed)| *signed > after));
+        restores.filter(|(nodes, _)| roster.count(*nodes) >= quorum(nodes.len())).map(|(_, signed)| signed).max()
+    }
 }
 
 impl RosterPin {
-    /// Returns true if enough of the remembered voters confirmed a later roster, or the voters that replaced them.
+    /// Returns true if enough of the remembered voters confirmed a later roster.
     fn vouches_for(&self, later: &ConfirmedRoster, replacements: &Replacements) -> bool {
         later.roster.block > self.block
             && (later.count(&self.voters) >= quorum(self.voters.len())
@@ -205,17 +224,11 @@ impl RosterPin {
         is_enough(&present) || (self.voters.len() == 2 && remaining.len() == 1 && is_enough(&remaining))
     }
 
-    /// Returns true if more than half of the operators replaced lost voters, and enough of the others or of the new ones
-    /// confirmed a later roster. Only operators count that the remembered voters confirmed.
+    /// Returns true if more than half of the operators gave up lost voters, and enough of the others confirmed a later roster.
     fn is_confirmed_by_replacements(&self, later: &ConfirmedRoster, replacements: &Replacements) -> bool {
-        let Replacements { operators, decisions, .. } = replacements;
-        let is_known = |known: &&ConfirmedOperators| {
-            known.list.block >= self.block && known.count(&self.voters) >= quorum(self.voters.len())
-        };
-        operators.iter().filter(is_known).any(|known| {
-            let gone: BTreeSet<NodeId> = decisions.gone(&known.list).copied().collect();
-            (!gone.is_empty() && self.is_confirmed_by_the_others(later, &gone))
-                || decisions.restored(&known.list).any(|nodes| later.count(nodes) >= quorum(nodes.len()))
+        replacements.confirmed_by(self).any(|known| {
+            let gone: BTreeSet<NodeId> = replacements.decisions.gone(&known.list).copied().collect();
+            !gone.is_empty() && self.is_confirmed_by_the_others(later, &gone)
         })
     }
 }
@@ -262,15 +275,31 @@ impl Members {
         shown: &Membership,
         first_votes: usize,
     ) -> Result<(Self, Option<RosterPin>), RosterError> {
+        self.follow_with(pin, OperatorMemory::default(), shown, first_votes)
+    }
+
+    /// Does the same as [`Members::follow`] for a client that also remembers the operators.
+    ///
+    /// # Errors
+    /// [`RosterError`].
+    #[doc(hidden)]
+    pub fn follow_with(
+        self,
+        pin: Option<&RosterPin>,
+        memory: OperatorMemory,
+        shown: &Membership,
+        first_votes: usize,
+    ) -> Result<(Self, Option<RosterPin>), RosterError> {
         let verified = shown.rosters.iter().take(MAX_ROSTERS);
         let mut rosters: Vec<ConfirmedRoster> =
             verified.filter_map(|sent| ConfirmedRoster::verify(self.mesh, sent)).collect();
         rosters.sort_by_key(|known| known.roster.block);
         let operators = shown.operators.iter().take(MAX_ROSTERS);
-        let replacements = Replacements {
+        let mut replacements = Replacements {
             operators: operators.filter_map(|sent| ConfirmedOperators::verify(self.mesh, sent)).collect(),
             decisions: Decisions::read(self.mesh, &shown.decisions[..shown.decisions.len().min(MAX_DECISIONS)]),
             removed: self.removed.clone(),
+            memory,
         };
         let is_outdated = pin.is_some_and(|pin| rosters.last().is_some_and(|last| last.roster.block < pin.block));
         let mut trail: Vec<RosterPin> = pin.cloned().into_iter().collect();
@@ -284,10 +313,14 @@ impl Members {
             {
                 trail.push(next);
                 newest = Some(known.roster);
+            } else if let Some(signed) = replacements.restore_with(&known, &trail) {
+                // The replaced voters vouch for nothing any more.
+                (trail, newest) = (vec![next], Some(known.roster));
+                replacements.memory.follow_restore(signed);
             }
         }
         match newest {
-            Some(roster) => Ok(self.with_roster(roster)),
+            Some(roster) => Ok(self.with_roster(roster, replacements)),
             None if pin.is_none() => Ok((self, None)),
             None if is_outdated => Err(RosterError::Outdated),
             None => Err(RosterError::Unconfirmed),
@@ -301,9 +334,11 @@ impl Members {
         known.count(admitted) >= known.roster.quorum().max(first_votes)
     }
 
-    fn with_roster(self, roster: Roster) -> (Self, Option<RosterPin>) {
+    fn with_roster(self, roster: Roster, replacements: Replacements) -> (Self, Option<RosterPin>) {
         let pin = RosterPin::from(&roster);
+        let mut memory = replacements.memory.clone();
+        replacements.confirmed_by(&pin).for_each(|known| memory.update(&known));
         let nodes = roster.nodes.into_iter().map(|card| (card.node, card)).collect();
-        (Self { nodes, block: Some(pin.block), ..self }, Some(pin))
+        (Self { nodes, block: Some(pin.block), memory, ..self }, Some(pin))
     }
 }

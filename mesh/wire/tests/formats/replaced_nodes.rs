@@ -8,10 +8,12 @@ use keymesh_wire::body::{BlockMessage, BlockStatement, Body, Restore};
 use keymesh_wire::codec;
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::membership::{
-    ConfirmedOperators, ConfirmedRoster, MemberHistory, OperatorList, RosterError, RosterPin, restore_hash,
+    ConfirmedOperators, ConfirmedRoster, HistoryQuery, MemberHistory, OperatorList, OperatorMemory, RosterError,
+    RosterPin, restore_hash,
 };
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Suite;
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::roster::*;
 use super::samples::*;
@@ -23,8 +25,12 @@ const MALLORY: u8 = 33;
 
 /// Returns the envelopes of a decision by the first of these operators, with the endorsements of the others.
 fn decision(body: &Body, by: &[u8]) -> Vec<Vec<u8>> {
+    decision_at(TIME, body, by)
+}
+
+fn decision_at(time: WallTime, body: &Body, by: &[u8]) -> Vec<Vec<u8>> {
     let sign = |body: &Body, seed: u8| {
-        CheckedStatement::sign(body, Some(mesh().into()), vec![mesh().into()], TIME, &identity(seed)).expect("fits")
+        CheckedStatement::sign(body, Some(mesh().into()), vec![mesh().into()], time, &identity(seed)).expect("fits")
     };
     let proposal = sign(body, by[0]);
     let endorsements = by[1..].iter().map(|seed| sign(&Body::Endorse(proposal.id()), *seed));
@@ -139,4 +145,87 @@ fn clients_get_operators_only_if_voters_were_lost() {
     let removal = decision(&Body::RemoveNode(who(11)), &[1, 2]);
     let in_steps = shown(&history(&replaced_in_steps(), &[list], removal), Some(0));
     assert_eq!((in_steps.operators.len(), in_steps.decisions.len()), (0, 0));
+}
+
+/// A client with everything that it remembers.
+#[derive(Clone)]
+struct Machine(RosterPin, OperatorMemory);
+
+impl Machine {
+    /// Returns a machine that knows the voters 11 to 13 after block 4, and these operators.
+    fn knowing(who_operates: &[u8]) -> Self {
+        let mut machine = Self(pin(&[11, 12, 13]), OperatorMemory::default());
+        let present = history(
+            &[signed(4, &[11, 12, 13], &[11, 12, 13])],
+            &[operators(6, who_operates, vec![], &[11, 12, 13])],
+            vec![],
+        );
+        assert_eq!((machine.visit(&present), machine.1.block()), (Ok(4), 6));
+        machine
+    }
+
+    /// Asks a node as a client does after a first failure. Returns the block of the accepted roster.
+    fn visit(&mut self, history: &MemberHistory) -> Result<u32, RosterError> {
+        let (mut query, mut shown) = (HistoryQuery::default(), Membership::default());
+        (query.since, query.operators, query.restored) = (Some(self.0.block), Some(self.1.block()), true);
+        history.answer(&mut shown, query);
+        self.accept(&shown)
+    }
+
+    fn accept(&mut self, shown: &Membership) -> Result<u32, RosterError> {
+        let (members, pin) =
+            founders_choice(&[11, 12, 13], &[]).follow_with(Some(&self.0), self.1.clone(), shown, 2)?;
+        *self = Self(pin.expect("a roster"), members.memory().clone());
+        Ok(self.0.block)
+    }
+}
+
+/// Returns the history of nodes that continue with this block, from a backup with only the first roster.
+fn restored_on(nodes: &[u8], block: u32, days_later: u64, by: &[u8]) -> MemberHistory {
+    let rosters = [signed(1, &[11, 12, 13], &[11, 12, 13]), signed(block, nodes, nodes)];
+    let list = operators(block, &[1, DANA, EVE], vec![restore_hash(&restore(nodes))], nodes);
+    let time = TIME.plus(Millis::seconds(days_later * 24 * 3600));
+    history(&rosters, &[list], decision_at(time, &Body::Restore(restore(nodes)), by))
+}
+
+#[test]
+fn a_client_follows_its_operators_to_a_backup_that_is_older_than_its_roster() {
+    let machine = Machine::knowing(&[1, DANA, EVE]);
+    assert_eq!(machine.clone().visit(&restored_on(&[21, 22, 23], 2, 1, &[DANA, EVE])), Ok(2));
+    for too_few in [&[DANA][..], &[DANA, MALLORY]] {
+        assert_eq!(machine.clone().visit(&restored_on(&[21, 22, 23], 2, 1, too_few)), Err(RosterError::Outdated));
+    }
+}
+
+#[test]
+fn a_client_never_returns_to_an_earlier_restore_or_to_the_replaced_nodes() {
+    let (first, second) =
+        (restored_on(&[21, 22, 23], 9, 1, &[DANA, EVE]), restored_on(&[24, 25, 26], 2, 2, &[DANA, EVE]));
+    let (mut present, mut absent) = (Machine::knowing(&[1, DANA, EVE]), Machine::knowing(&[1, DANA, EVE]));
+    assert_eq!(present.visit(&first), Ok(9));
+    for machine in [&mut present, &mut absent] {
+        assert_eq!(machine.visit(&second), Ok(2));
+        assert_eq!(machine.visit(&first), Err(RosterError::Unconfirmed));
+        assert_eq!(machine.visit(&history(&replaced_in_steps(), &[], Vec::new())), Err(RosterError::Unconfirmed));
+    }
+}
+
+#[test]
+fn the_replaced_voters_lead_nowhere_in_the_answer_that_shows_the_restore() {
+    let mut both = shown(&restored_on(&[21, 22, 23], 2, 1, &[DANA, EVE]), Some(1));
+    both.decisions = decision(&Body::Restore(restore(&[21, 22, 23])), &[DANA, EVE]);
+    both.rosters.push(signed(12, &[11, 12, 14], &[11, 12, 13, 14]));
+    assert_eq!(Machine::knowing(&[1, DANA, EVE]).accept(&both), Ok(2));
+}
+
+#[test]
+fn removed_operators_cannot_lead_a_client_that_knows_of_their_removal() {
+    let forged = Membership {
+        rosters: vec![signed(7, &[21, 22, 23], &[21, 22, 23])],
+        operators: vec![operators(4, &[MALLORY], vec![], &[11, 12, 13])],
+        decisions: decision(&Body::Restore(restore(&[21, 22, 23])), &[MALLORY]),
+        ..Membership::default()
+    };
+    assert_eq!(accepted(Some(&pin(&[11, 12, 13])), &forged), Ok(Some(7)), "this client has missed the removal");
+    assert_eq!(Machine::knowing(&[1, DANA]).accept(&forged), Err(RosterError::Unconfirmed));
 }

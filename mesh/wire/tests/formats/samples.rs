@@ -313,6 +313,12 @@ pub fn bodies() -> Vec<Body> {
             Body::SetQuota(Quota { scope: Scope::Tenant, keys: Some(9) }),
         )),
         Body::ProposeChange(ChangeProposal::new(StatementId::from_bytes([8; 32]), Some(Scope::Tenant))),
+        Body::RequireBackup(Some(
+            serde_json::from_value(
+                serde_json::json!({ "committee": 1, "name": "safe", "recipient": BlobHash::of(b"card") }),
+            )
+            .expect("valid"),
+        )),
     ]);
     bodies
 }
@@ -351,6 +357,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::Witness(_)
         | Body::Rename(_)
         | Body::SetName(_)
+        | Body::RequireBackup(_)
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)
@@ -426,7 +433,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 98;
+pub const KINDS: usize = 99;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

@@ -4,10 +4,11 @@ mod activate;
 mod create;
 mod merge;
 mod prune;
+mod require;
 mod restore;
 mod resubmit;
 mod routine;
-mod sources;
+pub(super) mod sources;
 mod test;
 mod verify;
 
@@ -64,6 +65,16 @@ Examples:
 
 The command opens and compares all segments, and never deletes audit records. It refuses the key of a recovery holder.")]
     Prune(prune::Prune),
+    /// Propose that machines use a key for a disk only once continuous backups have it
+    #[command(after_help = "\
+Examples:
+  keymesh backup require safe.holder
+  keymesh backup require safe.holder --committee 2
+  keymesh backup require --off
+
+Commands that add a key slot then wait, usually for a few seconds. While too few custodians can write their backups, no machine gets
+a new volume. Existing volumes still open. Gateways and agents of earlier versions do not wait.")]
+    Require(require::Require),
     /// Open a backup completely, check everything in it, and show what it contains
     #[command(after_help = "\
 Examples:
@@ -124,6 +135,7 @@ pub fn run(env: &mut Env, backup: Backup) -> Result<Output, AdminError> {
         Command::Create(create) => create::run(env, create),
         Command::Merge(merge) => merge::run(env, merge),
         Command::Prune(prune) => prune::run(env, &prune),
+        Command::Require(require) => require::run(env, &require),
         Command::Verify(verify) => verify::run(env, &verify),
         Command::Test(test) => test::run(env, &test),
         Command::Restore(restore) => restore::run(env, &restore),

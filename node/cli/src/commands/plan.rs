@@ -1,6 +1,7 @@
 //! `keymesh plan`: plans a mesh from a few answers. It needs no node and changes none.
 
 mod answers_file;
+mod continuous_backups;
 mod node_step;
 mod questions;
 mod steps;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use keymesh_admin::backup::merge::Merge;
 use keymesh_admin::backup::restore::{Restoring, restore};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::committee::CommitteeText;
@@ -10,14 +11,16 @@ use keymesh_admin::session::env::Env;
 use keymesh_admin::text::time::parse_span;
 use keymesh_wire::time::Millis;
 
+use super::backup::sources::{Reading, source};
 use crate::input::confirm::Consent;
 use crate::output::Output;
 
 /// The restored nodes.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example:
+Examples:
   keymesh restore r1/invite.json r2/invite.json r3/invite.json
+  keymesh restore r1/invite.json r2/invite.json r3/invite.json --from /mnt/backups --holder safe.holder-key --waive-absent
 
 First set up the new nodes with `keymesh backup merge` and `keymesh backup restore`, and start them. This command then excludes all
 previous nodes permanently, signs your newer revocations again, and lets the recovery holders give the roots to the new nodes.
@@ -31,6 +34,14 @@ pub struct Restore {
     /// Propose to release keys without the newer denials of this admin, who cannot run the command; repeatable
     #[arg(long, value_name = "NAME|ID")]
     waive: Vec<String>,
+    /// Show up to when these continuous backups have every revocation; repeatable
+    #[arg(long, value_name = "SOURCE")]
+    from: Vec<PathBuf>,
+    /// Propose to release keys without everyone who has not signed the restore. Their revocations after that cutoff are lost
+    #[arg(long, requires = "from")]
+    waive_absent: bool,
+    #[command(flatten)]
+    reading: Reading,
     /// Give the roots to these custodians, as in "2 of r1 r2 r3"; repeat it for each committee [default: as `root create` chooses]
     #[arg(long, value_name = "T of NODE ...")]
     to: Vec<CommitteeText>,
@@ -42,7 +53,12 @@ pub struct Restore {
 }
 
 pub fn run(env: &mut Env, command: Restore) -> Result<Output, AdminError> {
-    let Restore { invites, waive, to, wait, consent } = command;
-    let procedure = restore(env, Restoring { invites, waive, to, wait })?;
+    let Restore { invites, waive, from, waive_absent, reading, to, wait, consent } = command;
+    let sources: Vec<_> = from.iter().map(|text| source(text)).collect::<Result<_, _>>()?;
+    let sources = match sources.is_empty() {
+        true => None,
+        false => Some(Merge { sources, secrets: reading.secrets()?, choices: reading.choices(), ..Merge::default() }),
+    };
+    let procedure = restore(env, Restoring { invites, waive, sources, waives_absent: waive_absent, to, wait })?;
     consent.follow(env, procedure)
 }

@@ -3,10 +3,11 @@
 //! The core puts the ids of new statements and ciphertexts into a queue for each destination. A task for each destination reads
 //! them from disk, seals them into segments (`run`), and stores these (`writer`, [`bucket`]).
 //!
-//! Guarantees: nothing else waits for a destination, and each needs a bounded amount of memory. A run claims a time as its reach
+//! Guarantees: only new key slots can wait for a destination, and each needs a bounded amount of memory. A run claims a time as its reach
 //! only if it has everything from before. So a restart or a full queue begins a new run, which repeats all data.
 
 pub mod bucket;
+mod confirmations;
 mod credentials;
 pub mod location;
 mod queue;
@@ -17,8 +18,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use keymesh_advisor::conditions::BackupProgress;
+use keymesh_wire::ids::{BlobHash, KeyId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 
+use self::confirmations::Confirmations;
 pub(crate) use self::queue::Item;
 use self::queue::Queue;
 pub(crate) use self::run::NodeData;
@@ -45,11 +48,27 @@ impl Backups {
     /// Returns the progress at each destination. `uptime` is the time since the node's start.
     pub fn progress(&self, uptime: Millis) -> Vec<BackupProgress> {
         let of = |destination: &Arc<Destination>| {
-            let Outcome { reach, failing_since } = *destination.outcome();
+            let Outcome { reach, failing_since, .. } = *destination.outcome();
             let lag = reach.map_or(uptime, |reach| Millis(clock::wall().0.saturating_sub(reach.0)));
             BackupProgress::new(reach, lag, failing_since.is_some_and(|since| since.elapsed() > SHORT_OUTAGE))
         };
         self.0.iter().map(of).collect()
+    }
+
+    /// Returns true if a destination has this recipient, or may have it: a writer first has to read its cards.
+    pub(crate) fn writes_to(&self, recipient: &BlobHash) -> bool {
+        self.0.iter().any(|destination| destination.confirmations().may_have(recipient))
+    }
+
+    /// Returns true if a destination with this recipient has everything that the node had stored at the first call for a version.
+    pub(crate) fn confirms(&self, recipient: &BlobHash, version: (KeyId, VersionId)) -> bool {
+        let confirming = self.0.iter().filter(|destination| {
+            let (position, Outcome { reach, stored, .. }) = (destination.queue.position(), *destination.outcome());
+            let needed = destination.confirmations().needed_position(recipient, version, position);
+            needed.is_some_and(|needed| reach.is_some() && stored >= needed)
+        });
+        // Each destination has to note the call.
+        confirming.count() > 0
     }
 
     /// Returns the time up to which at least one destination has everything.
@@ -62,9 +81,14 @@ impl Backups {
 struct Destination {
     queue: Queue,
     outcome: Mutex<Outcome>,
+    confirmations: Mutex<Confirmations>,
 }
 
 impl Destination {
+    fn confirmations(&self) -> MutexGuard<'_, Confirmations> {
+        self.confirmations.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn outcome(&self) -> MutexGuard<'_, Outcome> {
         self.outcome.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -75,6 +99,8 @@ impl Destination {
 struct Outcome {
     /// The reach of the last segment that had one and was acknowledged.
     reach: Option<WallTime>,
+    /// The position of the queue up to which that segment completes the run.
+    stored: u64,
     failing_since: Option<Instant>,
 }
 

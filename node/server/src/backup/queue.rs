@@ -1,6 +1,7 @@
 //! The objects that a destination lacks.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keymesh_mesh::replica::Write;
@@ -31,9 +32,13 @@ impl Item {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Overflow;
 
-/// The items that were stored since a run began; `None` without a run, or after an overflow.
+/// The items that were stored since a run began. `waiting` is `None` without a run, or after an overflow.
 #[derive(Debug, Default)]
-pub(super) struct Queue(Mutex<Option<VecDeque<Item>>>);
+pub(super) struct Queue {
+    waiting: Mutex<Option<VecDeque<Item>>>,
+    /// The number of items so far, including dropped ones. It grows only once they are in the queue.
+    position: AtomicU64,
+}
 
 impl Queue {
     /// Collects items from now on. A run calls this before it lists its base.
@@ -47,6 +52,12 @@ impl Queue {
             Some(waiting) => waiting.extend(items),
             None => *queue = None,
         }
+        self.position.fetch_add(items.len() as u64, Ordering::SeqCst);
+    }
+
+    /// Returns a number that grows with each item. Once the queue is empty, a run has all items up to an earlier result.
+    pub(super) fn position(&self) -> u64 {
+        self.position.load(Ordering::SeqCst)
     }
 
     pub(super) fn pop(&self) -> Result<Option<Item>, Overflow> {
@@ -59,6 +70,6 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Item>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

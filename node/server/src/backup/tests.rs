@@ -4,7 +4,8 @@ use std::path::Path;
 use keymesh_client::holder::{HolderCard, HolderSecret};
 use keymesh_client::system::randomness;
 use keymesh_wire::backup::segment::{Entry, Label, Segment, Series};
-use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, StatementId};
+use keymesh_wire::body::BackupRequirement;
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, MeshId, StatementId, VersionId};
 use keymesh_wire::sign::Identity;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -156,6 +157,34 @@ fn config(folder: &Path, secret: &HolderSecret) -> Config {
     config.backup.destinations.push("backups".parse().expect("a directory"));
     config.backup.folder = folder.to_owned();
     config
+}
+
+#[tokio::test]
+async fn only_an_acknowledged_segment_for_the_right_recipient_confirms_a_version() {
+    let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(1));
+    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
+    let recipient = BackupRequirement::recipient((&secret.sealing().public(), secret.hybrid().public()));
+    let version = |number| (KeyId::from_bytes([1; 32]), VersionId::from_bytes([number; 16]));
+    let task = tokio::spawn(
+        Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
+    );
+    until("a failure", || backups.0[0].outcome().failing_since.is_some()).await;
+    assert!(!backups.confirms(&recipient, version(1)), "there is no base");
+    fs::create_dir(folder.join("backups")).expect("created");
+    until("a confirmation", || backups.confirms(&recipient, version(1))).await;
+    assert!(!backups.confirms(&BlobHash::of(b"other"), version(1)) && !backups.writes_to(&BlobHash::of(b"other")));
+
+    backups.note(&[disk.ciphertext(b"second")]);
+    assert!(backups.confirms(&recipient, version(1)) && !backups.confirms(&recipient, version(2)));
+    // The node stays busy.
+    until("the second version", || {
+        backups.note(&[disk.statement(b"other")]);
+        backups.confirms(&recipient, version(2))
+    })
+    .await;
+    let all = segments(&folder.join("backups"), &secret);
+    assert!(all.iter().any(|(_, entries)| entries.contains(&Entry::Ciphertext(b"second".to_vec()))));
+    task.abort();
 }
 
 #[tokio::test]

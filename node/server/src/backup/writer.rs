@@ -10,6 +10,7 @@ use keymesh_client::holder::HolderCard;
 use keymesh_client::system::randomness;
 use keymesh_wire::backup::PART_BYTES;
 use keymesh_wire::backup::segment::{Entry, RunWriter, SealedSegment, Series};
+use keymesh_wire::body::BackupRequirement;
 use keymesh_wire::carried::CarriedText;
 use keymesh_wire::ids::{BlobHash, MeshId};
 use keymesh_wire::sealing::SealingPublic;
@@ -141,19 +142,27 @@ impl Writer {
         let is_due = |last: Option<Instant>, interval| last.is_none_or(|last| last.elapsed() >= interval);
         // A base can have more segments than a usual run.
         let mut limit = u64::MAX;
+        // The queue's position before the last segment.
+        let mut sealed = 0;
         while state.segments.count() < limit {
-            let interval = if self.target.destination.queue.is_idle() { IDLE_INTERVAL } else { CHANGES_INTERVAL };
+            let position = self.target.destination.queue.position();
+            let interval = if position == sealed && self.target.destination.queue.is_idle() {
+                IDLE_INTERVAL
+            } else {
+                CHANGES_INTERVAL
+            };
             if is_due(caught_up, interval) {
                 let started = Instant::now();
                 let (segment, content);
                 (state, segment, content) = self.blocking(move |target| target.next_segment(state)).await?;
                 self.store(&segment).await?;
-                caught_up = content.is_all.then_some(started);
+                (caught_up, sealed) = (content.is_all.then_some(started), position);
                 if content.is_all {
                     limit = limit.min(state.segments.count() + RUN_SEGMENTS);
                 }
                 if content.reach.is_some() {
-                    self.target.destination.outcome().reach = content.reach;
+                    let mut outcome = self.target.destination.outcome();
+                    (outcome.reach, outcome.stored) = (content.reach, position);
                 }
             }
             let has_base = limit < u64::MAX;
@@ -173,7 +182,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores a segment, however long that takes.
+    /// Stores a segment, and retries without a time limit.
     async fn store(&mut self, segment: &SealedSegment) -> Result<(), Interruption> {
         loop {
             // Writing would create a deleted or unmounted directory again, and continue the run without its base.
@@ -232,7 +241,16 @@ impl Target {
     /// Begins a run of each series, for the recipients whose cards are on disk now.
     fn begin(&self) -> Result<(StateRun, RunWriter), String> {
         let cards = self.settings.to.iter().map(|card| recipient(&self.settings.folder.join(card)));
-        let recipients: Vec<_> = cards.collect::<Result<_, _>>()?;
+        let recipients: Result<Vec<_>, _> = cards.collect();
+        let hashes =
+            recipients.iter().flatten().map(|(_, sealing, hybrid)| BackupRequirement::recipient((sealing, hybrid)));
+        let hashes = Some(hashes.collect());
+        if self.destination.confirmations().recipients != hashes {
+            // The earlier runs were for others.
+            self.destination.outcome().reach = None;
+            self.destination.confirmations().recipients = hashes;
+        }
+        let recipients = recipients?;
         let run = |series| {
             RunWriter::new(
                 (self.mesh, self.identity.principal()),

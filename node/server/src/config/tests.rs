@@ -106,6 +106,9 @@ fn a_written_file_reads_back_and_is_never_overwritten() {
         proxies: vec!["10.0.0.8".parse().expect("an address"), "fd00::8".parse().expect("an address")],
     });
     config.hints = vec!["10.0.0.6:7400".to_owned(), "keymesh-0.example:7400".to_owned()];
+    let folder = path.parent().expect("a directory").to_owned();
+    config.backup =
+        Backup { to: vec!["safe.holder".into()], destinations: vec!["/mnt/backups".parse().expect("valid")], folder };
     config.write_new(&path).expect("a new file");
     assert_eq!(Config::load(&path).expect("its own form"), config);
     assert!(matches!(config.write_new(&path), Err(ConfigError::Exists { .. })));

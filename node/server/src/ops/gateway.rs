@@ -70,9 +70,9 @@ impl Node {
             }
         };
         let distance = |custodian: &NodeId| self.distance_to(custodian);
-        let collector = PartialCollector::for_gateway(&view, &request, record.version, without, distance)?;
+        let mut collector = PartialCollector::for_gateway(&view, &request, record.version, without, distance)?;
         let message = CustodyMessage::GatewayAsk(envelope, hybrid, quote_to_forward(tenant, quote));
-        let answered = self.gather(request.request, &message, collector, own).await;
+        let answered = self.gather(request.request, &message, &mut collector, own).await;
         let error = match answered {
             Ok(answer) => {
                 self.metrics.gateway_requests.fetch_add(1, Ordering::Relaxed);

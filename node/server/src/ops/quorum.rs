@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use keymesh_mesh::custody::answering::Decided;
 use keymesh_mesh::custody::collect::{Intake, Next, PartialCollector, intake};
-use keymesh_mesh::custody::message::CustodyMessage;
+use keymesh_mesh::custody::message::{CustodyMessage, RefusalCode};
 use keymesh_mesh::custody::partial::as_release;
 use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
 use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use super::{Allowance, Caller, Node, REFUSED_BY_CUSTODIANS, served};
 use crate::gather::ResponseCollector;
+use crate::node::required_backup::awaits_backup;
 use crate::{clock, custodian};
 
 /// Maximum number of custodians that an agent may exclude: as many as a root has.
@@ -85,10 +86,14 @@ impl Node {
         let mut asked = as_release(&request, remembered);
         let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
         asked.remembered.quote = QuoteStatus::of(shown, request.issued, &view, clock::wall());
+        if request.receipt.is_for_new_slot() {
+            self.spare_approvals(&view, &asked, Source::Custodians)?;
+        }
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided = custodian::decide_quorum(self, &view, &request, hybrid.as_ref(), asked.remembered.clone());
         let mut record = decided.record().clone();
         let is_approved = record.approvals.is_some();
+        let is_not_ready = decided.refusal() == Some(RefusalCode::NotReady);
         let own = match intake(decided.refusal(), &record, &self.me, without) {
             Intake::Collect { contributes } => contributes.then_some(decided),
             Intake::Fail(error) => return Err(error),
@@ -101,9 +106,9 @@ impl Node {
             }
         };
         let distance = |custodian: &NodeId| self.distance_to(custodian);
-        let collector = PartialCollector::start(&view, &request, record.version, without, distance)?;
+        let mut collector = PartialCollector::start(&view, &request, record.version, without, distance)?;
         let message = CustodyMessage::QuorumAsk(envelope, hybrid, quote_to_forward(tenant, quote));
-        let answered = self.gather(request.request, &message, collector, own).await;
+        let answered = self.gather(request.request, &message, &mut collector, own).await;
         if let Err(error) = &answered
             && error.code == Code::Refused
         {
@@ -111,8 +116,13 @@ impl Node {
             self.audit.record(&record).await?;
             self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
         }
+        let lacks_quorum = answered.as_ref().is_err_and(|error| error.code == Code::QuorumUnavailable);
+        let may_wait = request.receipt.is_for_new_slot() && tenant.required_backup.is_some();
+        if lacks_quorum && may_wait && collector.only_lacks_ready_custodians(is_not_ready.then_some(self.me)) {
+            return Err(awaits_backup());
+        }
         // An agent that excludes custodians could cause the failure itself.
-        if answered.as_ref().is_err_and(|error| error.code == Code::QuorumUnavailable) && without.is_empty() {
+        if lacks_quorum && without.is_empty() {
             self.note_missed_quorum(request.tenant);
         }
         let answer = answered?;
@@ -146,7 +156,7 @@ impl Node {
         self: &Arc<Self>,
         request: RequestId,
         message: &CustodyMessage,
-        mut collector: PartialCollector,
+        collector: &mut PartialCollector,
         own: Option<Decided>,
     ) -> Result<QuorumReleased, WireError> {
         let started = Instant::now();

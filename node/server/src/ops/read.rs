@@ -12,6 +12,7 @@ use keymesh_wire::api::{
 };
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{BlobHash, DocumentId, NodeId};
+use keymesh_wire::membership::HistoryQuery;
 use keymesh_wire::suite::LEVEL;
 use tokio::sync::oneshot;
 
@@ -26,12 +27,11 @@ impl Node {
         NodeInfo { mesh: self.mesh, node: self.me, level: LEVEL, time: clock::wall(), version: version() }
     }
 
-    /// Returns the members of the mesh, and the current addresses of those that have moved. `since` is the block of the
-    /// last roster that the client verified, or 0 if it knows only the founders.
-    pub fn members(&self, since: Option<u32>) -> Membership {
+    /// Returns the members of the mesh, and the current addresses of those that have moved.
+    pub fn members(&self, query: HistoryQuery) -> Membership {
         let view = self.view();
         let addresses = self.addresses.moved(|node| view.members.get(node));
-        Membership { addresses, ..self.membership.load().membership(since) }
+        Membership { addresses, ..self.membership.load().membership(query) }
     }
 
     /// Accepts signed address records, and returns all that this node knows.

@@ -18,6 +18,7 @@ use keymesh_wire::secret::SecretBytes;
 use super::{Allowance, LEASE_TIMEOUT, Node, served};
 use crate::clock;
 use crate::node::Command;
+use crate::node::required_backup::awaits_backup;
 
 /// A key for an authorised agent. The door seals it to the session.
 #[derive(Debug)]
@@ -41,6 +42,7 @@ impl Node {
         self: &Arc<Self>,
         request: &ReleaseRequest,
         receipt: Option<&VerifiedReceipt>,
+        is_for_new_slot: bool,
         allowance: &Allowance,
     ) -> Result<Released, WireError> {
         let started = Instant::now();
@@ -51,6 +53,9 @@ impl Node {
             self.ensure_serving()?;
             let view = self.view();
             served(&view, &request.tenant)?;
+            if is_for_new_slot {
+                self.spare_approvals(&view, request, Source::Lessee)?;
+            }
             self.count_opening(&view, request, Source::Lessee).await?;
             let (decision, mut record) = decide(&view, request, clock::now());
             record.receipt = receipt.map(|shown| shown.envelope.clone());
@@ -62,6 +67,9 @@ impl Node {
                         self.audit.record(&record).await?;
                         self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
                         return Err(WireError::refused());
+                    }
+                    if is_for_new_slot && self.awaited_backup(&view, &record).is_some() {
+                        return Err(awaits_backup());
                     }
                     let version = grant.version();
                     // If another thread writes the record, the curve arithmetic runs in the meantime.

@@ -208,6 +208,8 @@ fn facts(node: &Node, view: &View, around: &Surroundings, files: &Files, on_disk
         drops_forwarded: node.health.drops_forwarded(node.metrics.forward_dropped.load(Ordering::Relaxed))
             || node.audit.forwarders.has_outage(),
         backups: node.backup_progress(),
+        is_backup_required: node.is_backup_required(&node.view()),
+        unmet_backup_requirements: node.unmet_backup_requirements(&node.view()),
         console_certificate_end: node
             .console
             .get()

@@ -183,7 +183,9 @@ impl<'s> Rights<'s> {
                 let needs_others = self.needed_endorsements(from).min(self.admins_from(from).len()) > 1;
                 tenant && self.is_admin(from, &who) && !(self.is_at_level_6() && needs_others)
             }
-            Body::SetName(_) | Body::ReplaceAgents(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
+            Body::SetName(_) | Body::ReplaceAgents(_) | Body::RequireBackup(_) => {
+                tenant && self.is_at_level_6() && self.is_admin(from, &who)
+            }
             Body::UndoDeactivations(undone) => {
                 let has_rights = self.admins_from(from).contains(&undone.author)
                     || self.placed(from).contains_key(&undone.author)

@@ -40,6 +40,15 @@ pub const STEPS: &[Step] = &[
         },
         run: restore,
     },
+    Step {
+        name: "require-backup",
+        weight: |model| model.weight(model.backup.is_some() && !model.has_lost_node(), 1),
+        // These nodes have no continuous backups, so new key slots would wait. The scenario `continuous-backup` covers that.
+        run: |life| match life.may_agree("backup require safe.holder")? {
+            Some(_) => life.must_agree("backup require --off").map(drop),
+            None => Ok(()),
+        },
+    },
     Step { name: "recover-roots", weight: |model| if model.awaits_recovery { 40 } else { 0 }, run: recover },
 ];
 
@@ -140,13 +149,9 @@ fn recover(life: &mut Life) -> Result<(), Fault> {
     }
     life.model.awaits_recovery = false;
     nodes::configure_machines(life)?;
-    let gateway = life.gateway.as_ref().map(|gateway| &gateway.machine);
-    for machine in life.model.machines.keys().chain(gateway) {
-        for file in ["agent.roster", "state/gateway.roster", "state/gateway.known-admins"] {
-            life.remove(&format!("instances/{machine}/{file}"));
-        }
+    if let Some(machine) = life.gateway.as_ref().map(|gateway| gateway.machine.clone()) {
+        life.remove(&format!("instances/{machine}/state/gateway.known-admins"));
     }
-    fleets::forget_nodes(life)?;
     fleets::reconnect(life)?;
     life.restart_gateway()?;
     // In doubt, a refusal that was lifted returns.

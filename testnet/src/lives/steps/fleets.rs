@@ -113,14 +113,6 @@ pub fn reconnect(life: &mut Life) -> Result<(), Fault> {
     numbers(&life.model, |_| true).into_iter().try_for_each(|number| join(life, number))
 }
 
-/// Lets the machines forget the nodes from before a restore.
-pub fn forget_nodes(life: &Life) -> Result<(), Fault> {
-    for number in life.model.members.keys() {
-        let _ = fs::remove_file(start(life, *number)?.dir.join("agent.roster"));
-    }
-    Ok(())
-}
-
 fn launch(life: &mut Life) -> Result<(), Fault> {
     // Earlier releases lack the command.
     if !life.keymesh("ann").run(["fleet", "--help"])?.succeeded() {

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::{copies, failure};
 use crate::commands::failure::{Failure, Status};
-use crate::commands::key::{get, release_json};
+use crate::commands::key::{get_at_once, release_json};
 use crate::commands::options::{Common, VolumeKey, WantedKey};
 use crate::commands::report::{CommandResult, Report, path, path_json};
 use crate::commands::settings::Settings;
@@ -154,7 +154,7 @@ fn open_copies(
     for _ in 0..MAX_VERSIONS {
         let Some(version): Option<VersionId> = left.first().map(|(_, sealed)| sealed.version) else { break };
         let of_version: Vec<_> = left.extract_if(.., |(_, sealed)| sealed.version == version).collect();
-        let got = match get(settings, key, &WantedKey { key_version: Some(version), ..wanted.clone() }) {
+        let got = match get_at_once(settings, key, &WantedKey { key_version: Some(version), ..wanted.clone() }) {
             Ok(got) => Rc::new(got),
             Err(failure) if failure.status == Status::Refused => {
                 gaps.push(format!("the mesh did not release version {version}: {}", failure.text));

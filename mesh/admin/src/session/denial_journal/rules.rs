@@ -12,7 +12,7 @@ use keymesh_wire::body::Body;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
 
-/// How far a person's clock may be behind that of a block.
+/// Maximum lag of a person's clock behind a block's time.
 const CLOCKS: Millis = Millis::seconds(3600);
 
 /// Returns the path of the file that belongs to a context.

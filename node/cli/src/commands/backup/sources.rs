@@ -31,7 +31,7 @@ pub struct Reading {
 
 impl Reading {
     pub fn choices(&self) -> Choices {
-        Choices { follow: self.follow.clone(), without: self.without.clone() }
+        Choices { follow: self.follow.clone(), without: self.without.clone(), ..Choices::default() }
     }
 
     pub fn secrets(&self) -> Result<Vec<HolderSecret>, AdminError> {

@@ -8,7 +8,7 @@ use keymesh_admin::text::format::list_words;
 use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode};
 use keymesh_wire::quorum::majority;
 
-use super::node_step;
+use super::{continuous_backups, node_step};
 
 /// The operators of a service provider, and how many of them have to agree.
 const OPERATORS: (u32, u32) = (3, 2);
@@ -83,6 +83,7 @@ pub fn steps(plan: &Plan) -> Vec<Step> {
     steps.extend(admins.endorse_by_majority("the root"));
     steps.extend([check_root(&admins), holder_keys(), holders(&admins)]);
     steps.extend(admins.endorse_by_majority("the recovery holders"));
+    steps.extend(continuous_backups::steps(plan, founders.first()));
     steps.push(add_machine(&admins));
     steps.extend(admins.endorse("the changes for the first machine"));
     steps.extend([join_machine(), backup(&admins)]);
@@ -213,8 +214,7 @@ fn join_machine() -> Step {
 }
 
 fn backup(admins: &Group) -> Step {
-    let purpose = "Creates and checks the first backup, and a key that opens it. Keep both away from the nodes. The manual's page \
-                   about disaster recovery has a timer for every night.";
+    let purpose = "Creates and checks the first backup, and a key that opens it. Keep both away from the nodes.";
     step(admins.first(), purpose, vec!["keymesh backup".to_owned()])
 }
 
@@ -278,6 +278,20 @@ mod tests {
                 let advertises = format!("--advertise {}.keymesh.example ", node.name);
                 assert!(step.commands.iter().any(|command| command.contains(&advertises)));
             }
+        }
+    }
+
+    #[test]
+    fn the_nodes_back_up_to_two_providers() {
+        for plan in plans() {
+            let steps = steps(&plan);
+            let appended = steps.iter().flat_map(|step| &step.commands).find(|command| command.contains("[backup]"));
+            let section =
+                appended.and_then(|command| command.split('\'').nth(1)).expect("a section").replace("\\n", "\n");
+            let node = steps.iter().find_map(|step| step.node_toml.as_ref()).expect("a configuration");
+            let text = format!("mesh = \"{}\"\n{node}{section}", MeshId::from_bytes([0; 32]));
+            let config = Config::parse(Path::new("node.toml"), &text).expect("valid");
+            assert_eq!(config.backup.destinations.len(), 2, "{text}");
         }
     }
 

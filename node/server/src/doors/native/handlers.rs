@@ -16,9 +16,9 @@ use keymesh_entries::status::NodeStatus;
 use keymesh_mesh::release::{ReleaseRequest, RequestHistory};
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, CheckEvidence, ConsoleLink,
-    DocumentStatements, Enrol, Enrolled, EvidenceAccepted, FirstBlock, HYBRID_KEY_HEADER, Membership, MembershipQuery,
-    NodeInfo, OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, Renewed, SessionOpen,
-    SessionOpened, Submit, Submitted,
+    DocumentStatements, Enrol, Enrolled, EvidenceAccepted, FirstBlock, HYBRID_KEY_HEADER, Membership, NodeInfo,
+    OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, Renewed, SessionOpen, SessionOpened, Submit,
+    Submitted,
 };
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys};
@@ -89,8 +89,7 @@ pub(super) async fn node(State(shared): Node) -> Json<NodeInfo> {
 }
 
 pub(super) async fn membership(State(shared): Node, RawQuery(query): RawQuery) -> Answer<Membership> {
-    let query: MembershipQuery = query_of(query.as_deref())?;
-    Ok(Json(shared.node.members(query.since)))
+    Ok(Json(shared.node.members(query_of(query.as_deref())?)))
 }
 
 pub(super) async fn first_block(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Submitted> {
@@ -144,6 +143,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
     }
     let receipt = shared.node.sent_receipt(&asked.receipt, (asked.tenant, caller.principal, asked.key));
     let receipt = receipt.map_err(|what| WireError::new(Code::Malformed, what))?;
+    let is_for_new_slot = asked.receipt.is_for_new_slot();
     let process = asked.receipt.process.unwrap_or_default();
     let link = receipt.as_ref().filter(|shown| shown.receipt.is_from(&process)).map(|shown| shown.receipt.hash());
     let request = ReleaseRequest {
@@ -156,7 +156,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
         remembered: RequestHistory { quote: caller.quote, link, ..RequestHistory::default() },
         client: None,
     };
-    let released = shared.node.release(&request, receipt.as_ref(), &connection.allowance).await?;
+    let released = shared.node.release(&request, receipt.as_ref(), is_for_new_slot, &connection.allowance).await?;
     Ok(Json(Released {
         key: asked.key,
         version: released.version,

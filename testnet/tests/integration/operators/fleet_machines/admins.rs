@@ -95,7 +95,7 @@ fn three_commands_and_one_approval_lead_to_a_fleet() {
     scene.typed("bob", "fleet add web --hourly 2 --shared", "y\n", 0, "is defined");
     ok(&other, &get);
     scene.says("fleet list", 0, "full");
-    assert!(scene.says("status", 0, "hourly limit").contains("no verified backup has yet: 1 key"));
+    assert!(scene.says("status", 0, "hourly limit").contains("no verified or continuous backup has yet: 3 keys"));
 
     scene.says("fleet revoke wob --reason test", 1, "fleet list");
     scene.says("revoke fleet:web --reason test", 0, "with 2 members");

@@ -1,0 +1,50 @@
+//! Compares a restored tenant with its backup: no one may do more, and nothing that had ended returns.
+//!
+//! Every field of the state has to be equal, unless this file names its intended difference. So a new field is compared, too.
+
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::KeyState;
+use serde_json::{Value, json};
+
+use super::disasters::Step;
+
+/// The fields that a restore changes, because they are about nodes and blocks, or about proposals and approvals, which end.
+const CHANGED: [&str; 8] = ["nodes", "lost", "roots", "block", "restored", "pending", "quarantined", "approvals"];
+/// The fields that list only nodes which still serve the tenant.
+const OF_NODES: [&str; 1] = ["accused_by"];
+
+/// Returns a violation if the states differ in any other way.
+pub(super) fn compare(before: &TenantState, after: &TenantState) -> Step {
+    let mut expected = before.clone();
+    for (id, key) in &before.keys {
+        // The backup may lack that admins cancelled a destruction.
+        if let Some(suspended) =
+            after.keys.get(id).filter(|now| (key.state, now.state) == (KeyState::Destroyed, KeyState::Suspended))
+        {
+            expected.keys.insert(*id, suspended.clone());
+        }
+    }
+    let [expected, found] = [&expected, after].map(|state| {
+        let mut fields = json!(state);
+        CHANGED.iter().for_each(|name| fields[name] = Value::Null);
+        fields
+    });
+    difference(&expected, &found)
+        .map_or(Ok(()), |what| Err(format!("I11: the restore changed the tenant's state at {what}")))
+}
+
+/// Returns the path and the values of the first difference.
+fn difference(expected: &Value, found: &Value) -> Option<String> {
+    match (expected, found) {
+        (Value::Object(one), Value::Object(other)) => {
+            let mut names = one.keys().chain(other.keys()).filter(|name| !OF_NODES.contains(&name.as_str()));
+            names.find_map(|name| Some(format!("/{name}{}", difference(&expected[name], &found[name])?)))
+        }
+        (Value::Array(one), Value::Array(other)) if one.len() == other.len() => one
+            .iter()
+            .zip(other)
+            .enumerate()
+            .find_map(|(at, (one, other))| Some(format!("/{at}{}", difference(one, other)?))),
+        _ => (expected != found).then(|| format!(": {expected} became {found}")),
+    }
+}
