@@ -1,10 +1,13 @@
 //! Backups are made and tested, and restored after the loss of all nodes, as in `docs/recovery.md`.
 
+use std::collections::BTreeSet;
+
 use super::{Step, fleets, machines, nodes, people};
 use crate::lives::commands::words;
 use crate::lives::fault::Fault;
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{Backup, FOUNDERS, KeyState, Model, NodeState, Root};
+use crate::testnet::TIMEOUT;
 
 /// The recovery holders of every root, any two of whom recover it. `status` advises these names.
 pub const HOLDERS: [&str; 3] = ["ann", "bob", "carl"];
@@ -38,7 +41,15 @@ pub const STEPS: &[Step] = &[
             let earlier = model.backup.as_ref().map_or(0, |backup| backup.model.unfinished());
             model.weight(model.backup.is_some(), 5 + 3 * (model.unfinished() + earlier))
         },
-        run: restore,
+        run: |life| restore(life, None),
+    },
+    Step {
+        name: "lose-all-but-one",
+        weight: |model| {
+            let is_recoverable = model.roots.iter().all(|root| root.holders.is_some());
+            model.weight(model.backup.is_some() && is_recoverable && model.unfinished() == 0, 4)
+        },
+        run: restore_with_survivor,
     },
     Step {
         name: "require-backup",
@@ -66,9 +77,7 @@ pub fn answer(life: &mut Life, request: &str) -> Result<String, Fault> {
 /// Makes a backup. People rely on it if no command says that something is missing.
 fn back_up(life: &mut Life) -> Result<(), Fault> {
     let (person, file) = (life.founder(), format!("{}.backup", life.dice.name("demo")));
-    let keys = life.soon(|| life.look("key list"))?;
-    let versions = keys.list("/keys")?.iter().flat_map(|key| list(&key["versions"]));
-    let versions = versions.map(|version| text(&version["version"])).collect();
+    let versions = versions(life)?;
     let may_refuse = life.model.has_lost_node() || life.model.roots.iter().any(|root| root.holders.is_none());
     life.model.verified_on = Some(life.model.day);
     // A merge also reads the running nodes, so it has the same result.
@@ -90,11 +99,36 @@ fn back_up(life: &mut Life) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Destroys all nodes, and continues on three new ones.
-fn restore(life: &mut Life) -> Result<(), Fault> {
+/// Returns the ids of all versions of keys.
+fn versions(life: &Life) -> Result<BTreeSet<String>, Fault> {
+    let keys = life.soon(|| life.look("key list"))?;
+    let versions = keys.list("/keys")?.iter().flat_map(|key| list(&key["versions"]));
+    Ok(versions.map(|version| text(&version["version"])).collect())
+}
+
+/// Destroys all nodes but one, and restores the last backup together with everything that this one has.
+fn restore_with_survivor(life: &mut Life) -> Result<(), Fault> {
+    let (versions, mut nodes) = (versions(life)?, life.dice.shuffle(life.model.running_nodes()));
+    life.net.wait_equal_where_held(&life.indexes(&nodes), TIMEOUT)?;
+    let survivor = nodes.pop().expect("the mesh has nodes");
+    life.say(format!("only {survivor} survives"));
+    life.net.kill(&life.indexes(&nodes));
+    let last = life.model.backup.take().expect("the step's weight needs a backup");
+    let file = format!("{}.backup", life.dice.name("merged"));
+    life.must(&life.founder(), &format!("backup merge {} --holder safe.holder-key --out {file}", last.file))?;
+    life.model.backup = Some(Box::new(Backup { file, model: life.model.clone(), versions }));
+    restore(life, Some(&survivor))?;
+    life.net.kill(&life.indexes(&[survivor]));
+    Ok(())
+}
+
+/// Destroys all nodes except a `survivor`, and continues on three new ones.
+fn restore(life: &mut Life, survivor: Option<&str>) -> Result<(), Fault> {
     let backup = life.model.backup.take().expect("the step's weight needs a backup");
-    life.say(format!("all nodes are destroyed, and three new ones are restored from {}", backup.file));
-    life.net.kill(&life.indexes(&life.model.running_nodes()));
+    life.say(format!("three new nodes are restored from {}, and replace all others", backup.file));
+    let mut destroyed = life.model.running_nodes();
+    destroyed.retain(|node| Some(node.as_str()) != survivor);
+    life.net.kill(&life.indexes(&destroyed));
     life.model.nodes.clear();
     let (file, holder) = (life.net.dir.join(&backup.file), life.net.dir.join("safe.holder-key"));
     let mut line = "backup activate".to_owned();
