@@ -240,6 +240,7 @@ tests:
       - { series: 'keymesh_build_info{job="keymesh",instance="n2",version="0.1.0",level="3"}', values: 1x320 }
       - { series: 'keymesh_halted_tenants{job="keymesh",instance="n1"}', values: 1x320 }
       - { series: 'keymesh_pending_approvals{job="keymesh",instance="n1"}', values: 2x320 }
+      - { series: 'keymesh_pending_disks{job="keymesh",instance="n1"}', values: 3x320 }
       - series: keymesh_condition{job="keymesh",instance="n2",code="unforwarded-audit-records",severity="warning"}
         values: 1x320
       # A week and a minute before the test.
@@ -339,6 +340,13 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: Requests for keys wait for approvers (2); see keymesh inbox
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#one-machine-gets-no-key
+      - alertname: KeymeshDisksWait
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: Machines wait for the keys of disks (3); see keymesh inbox
               runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#one-machine-gets-no-key
       - alertname: KeymeshProposalsWait
         eval_time: 26h

@@ -216,6 +216,14 @@ groups:
         annotations:
           summary: "Requests for keys wait for approvers ({{ $value }}); see keymesh inbox"
           runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#one-machine-gets-no-key
+      - alert: KeymeshDisksWait
+        expr: max(keymesh_pending_disks{job="keymesh"}) > 0
+        for: 10m
+        keep_firing_for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Machines wait for the keys of disks ({{ $value }}); see keymesh inbox"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#one-machine-gets-no-key
       - alert: KeymeshProposalsWait
         expr: max(keymesh_pending_proposals{job="keymesh"}) > 0
         for: 1d

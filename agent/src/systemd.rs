@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use keymesh_client::disks::escape_for_unit;
 use keymesh_client::programs;
@@ -29,6 +31,15 @@ fn output(arguments: &[&str]) -> io::Result<String> {
     let said: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(300).collect();
     let failed = || io::Error::other(format!("`systemctl {}` failed: {said}", arguments.join(" ")));
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned()).ok_or_else(failed)
+}
+
+/// Waits until the boot has ended, but no longer than `within`.
+pub fn await_boot(within: Duration) {
+    let until = Instant::now() + within;
+    let state = || output(&["show", "--property=SystemState", "--value"]).unwrap_or_default();
+    while ["initializing", "starting"].contains(&state().as_str()) && Instant::now() < until {
+        thread::sleep(Duration::from_secs(1));
+    }
 }
 
 /// Returns the unit that opens a volume of `/etc/crypttab`.

@@ -84,10 +84,36 @@ pub enum Mutant {
     RivalChangesApply,
     /// I2: a change from before a restore can still take effect.
     ChangeSurvivesRestore,
+    /// I5: a member inherits a key without a signature of the disk's secret.
+    ProofNotChecked,
+    /// I5: a custodian counts an owner as silent although it has heard of it.
+    NewsIgnored,
+    /// I5: a custodian keeps counting an owner's silence while it receives no claims.
+    OutageCountsAsSilence,
+    /// I5: the silence of a former owner counts against its successor.
+    WaitSurvivesTenure,
+    /// I4: a custodian votes to transfer the key of a revoked owner.
+    VoteIgnoresRevocation,
+    /// I4: a block transfers the key of an owner whose revocation the voters did not know.
+    BlockIgnoresRevocation,
+    /// I5: the vote of a single custodian transfers a key.
+    OneVoteTransfers,
+    /// I5: votes transfer a key long after their claim.
+    OldVotesTransfer,
+    /// I9: a block carries out a transfer although another one came first.
+    RivalSuccessorsWin,
+    /// I5: a block transfers a key for a secret that its owner has replaced.
+    BlockIgnoresMark,
+    /// I5: the secret of an earlier tenure still proves a disk.
+    MarkSurvivesAssignment,
+    /// I5: a secret from before a restore still proves a disk.
+    MarkSurvivesRestore,
+    /// I11: a disk cannot move again until its successor has marked it.
+    TransferDropsMark,
 }
 
 impl Mutant {
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 46] = [
         Self::PlacementNotAsked,
         Self::RemovedAdminStays,
         Self::ReconciliationEndsEarly,
@@ -121,10 +147,23 @@ impl Mutant {
         Self::OpenWithdrawalCounts,
         Self::RivalChangesApply,
         Self::ChangeSurvivesRestore,
+        Self::ProofNotChecked,
+        Self::NewsIgnored,
+        Self::OutageCountsAsSilence,
+        Self::WaitSurvivesTenure,
+        Self::VoteIgnoresRevocation,
+        Self::BlockIgnoresRevocation,
+        Self::OneVoteTransfers,
+        Self::OldVotesTransfer,
+        Self::RivalSuccessorsWin,
+        Self::BlockIgnoresMark,
+        Self::MarkSurvivesAssignment,
+        Self::MarkSurvivesRestore,
+        Self::TransferDropsMark,
     ];
 
     /// Mutants whose situation random scenarios hardly ever contain. Tests with `detected` in their names cover them.
-    pub const RARE: [Self; 12] = [
+    pub const RARE: [Self; 25] = [
         Self::OneWitnessEnough,
         Self::OmissionAccepted,
         Self::SeatLostByFew,
@@ -137,6 +176,19 @@ impl Mutant {
         Self::OpenWithdrawalCounts,
         Self::RivalChangesApply,
         Self::ChangeSurvivesRestore,
+        Self::ProofNotChecked,
+        Self::NewsIgnored,
+        Self::OutageCountsAsSilence,
+        Self::WaitSurvivesTenure,
+        Self::VoteIgnoresRevocation,
+        Self::BlockIgnoresRevocation,
+        Self::OneVoteTransfers,
+        Self::OldVotesTransfer,
+        Self::RivalSuccessorsWin,
+        Self::BlockIgnoresMark,
+        Self::MarkSurvivesAssignment,
+        Self::MarkSurvivesRestore,
+        Self::TransferDropsMark,
     ];
 
     /// Returns the name for command lines and reports.
@@ -175,6 +227,19 @@ impl Mutant {
             Self::OpenWithdrawalCounts => "open-withdrawal-counts",
             Self::RivalChangesApply => "rival-changes-apply",
             Self::ChangeSurvivesRestore => "change-survives-restore",
+            Self::ProofNotChecked => "proof-not-checked",
+            Self::NewsIgnored => "news-ignored",
+            Self::OutageCountsAsSilence => "outage-counts-as-silence",
+            Self::WaitSurvivesTenure => "wait-survives-tenure",
+            Self::VoteIgnoresRevocation => "vote-ignores-revocation",
+            Self::BlockIgnoresRevocation => "block-ignores-revocation",
+            Self::OneVoteTransfers => "one-vote-transfers",
+            Self::OldVotesTransfer => "old-votes-transfer",
+            Self::RivalSuccessorsWin => "rival-successors-win",
+            Self::BlockIgnoresMark => "block-ignores-mark",
+            Self::MarkSurvivesAssignment => "mark-survives-assignment",
+            Self::MarkSurvivesRestore => "mark-survives-restore",
+            Self::TransferDropsMark => "transfer-drops-mark",
         }
     }
 }

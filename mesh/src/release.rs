@@ -206,7 +206,7 @@ impl Prepared {
 }
 
 /// Returns true if the current view of a tenant permits a request that an earlier one permitted. This costs nothing if
-/// the view is the same and no approval, key or membership can have expired since.
+/// the view is the same and no approval, key, loan or membership can have expired since.
 pub(crate) fn is_still_permitted(
     view: &View,
     decided_on: &Arc<TenantView>,
@@ -220,6 +220,11 @@ pub(crate) fn is_still_permitted(
     };
     let can_end = state.approvals.contains_key(&(request.agent, request.key))
         || state.expiry_of(&request.key).is_some()
+        || state
+            .keys
+            .get(&request.key)
+            .and_then(|key| key.tenure.as_ref())
+            .is_some_and(|tenure| !tenure.loans.is_empty())
         || has_ended();
     if Arc::ptr_eq(current, decided_on) && !can_end && view.halt.is_none() {
         return true;
@@ -559,7 +564,8 @@ fn evaluate_policies(
     let machine = tenant.subject(agent);
     let gateway = request.client.as_ref().map(|client| machine.as_gateway_of(client, &instance.instance));
     let mut subject = Cow::Borrowed(gateway.as_ref().unwrap_or(&*machine));
-    let is_owner = tenant.tenant().keys.get(&request.key).is_some_and(|key| key.is_owned_by(instance));
+    let state = tenant.tenant();
+    let is_owner = state.keys.get(&request.key).is_some_and(|key| key.is_held_by(instance, now.max(state.last_block)));
     let owns = is_owner && request.client.is_none();
     // The prepared subject is that of a request without approvals, receipt, age and ownership.
     if owns

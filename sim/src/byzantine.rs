@@ -440,6 +440,7 @@ impl ByzantineNode {
             | CustodyMessage::LeaseAsk(..)
             | CustodyMessage::EnrolAsk(_)
             | CustodyMessage::VersionAsk(..)
+            | CustodyMessage::DiskAsk(..)
             | CustodyMessage::QuorumAsk(..)
             | CustodyMessage::TipsAsk(..)
             | CustodyMessage::ReceiptSeen(_)

@@ -176,7 +176,8 @@ impl World {
             | CustodyRequest::Seeds(_)
             | CustodyRequest::Count(_)
             | CustodyRequest::Enrolment(_)
-            | CustodyRequest::Version(..) => return,
+            | CustodyRequest::Version(..)
+            | CustodyRequest::Disk(..) => return,
         };
         let Some(view) = self.nodes[node].view().filter(|view| view.tenant(&tenant).is_some()).cloned() else {
             return self.collected(node, handle, Err(not_served()));
@@ -205,7 +206,8 @@ impl World {
             | CustodyRequest::Seeds(_)
             | CustodyRequest::Count(_)
             | CustodyRequest::Enrolment(_)
-            | CustodyRequest::Version(..) => return,
+            | CustodyRequest::Version(..)
+            | CustodyRequest::Disk(..) => return,
         };
         let mut collector = match collector {
             Ok(collector) => Box::new(collector),

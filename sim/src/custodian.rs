@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use keymesh_mesh::custody::answering::{Decided, Next, Recording, add_version, count, enrol};
+use keymesh_mesh::custody::answering::{Decided, Next, Recording, add_version, count, enrol, note_report};
 use keymesh_mesh::custody::message::{Answer, CustodyMessage, LeaseRequest, PartialReply, RefusalCode, Verdict};
 use keymesh_mesh::custody::partial::refusal;
 use keymesh_mesh::custody::request::CustodyRequest;
-use keymesh_mesh::custody::voting::vote_response;
+use keymesh_mesh::custody::voting::{Vote, vote_response};
 use keymesh_mesh::release::{Grant, RequestHistory};
 use keymesh_mesh::replica::{Channel, Input, ReplyTo};
 use keymesh_wire::api::Submitted;
@@ -153,7 +153,8 @@ impl World {
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::CountAsk(_)
             | CustodyMessage::EnrolAsk(_)
-            | CustodyMessage::VersionAsk(..) => {
+            | CustodyMessage::VersionAsk(..)
+            | CustodyMessage::DiskAsk(..) => {
                 let is_of_node = matches!(message, CustodyMessage::LeaseAsk(..) | CustodyMessage::SeedAsk(_));
                 match CustodyRequest::open(&from, &message) {
                     Some(request) => self.serve(node, from, request),
@@ -208,6 +209,11 @@ impl World {
             }
             return self.respond(node, asked.clone(), next);
         }
+        if let CustodyRequest::Disk(report, may_vote) = &*asked.request {
+            let (needs, next) = note_report(&memory, &view, report, *may_vote, now);
+            needs.into_iter().for_each(|need| self.publish(node, report.tenant, need));
+            return self.respond(node, asked.clone(), next);
+        }
         if let CustodyRequest::Count(request) = &*asked.request {
             return self.respond(node, asked.clone(), count(&memory, &view, &from, request, now));
         }
@@ -217,6 +223,12 @@ impl World {
         if let Some(decided) = self.decide(node, &asked.request, RequestHistory::default()) {
             self.contribute(node, asked, decided);
         }
+    }
+
+    /// Lets a node state something for a machine that needs no other node.
+    pub(crate) fn publish(&mut self, node: usize, tenant: TenantId, vote: Vote) {
+        let Handle(reply) = self.handle();
+        self.pass_input(node, Input::Vote { tenant, vote, reply: ReplyTo(reply) });
     }
 
     /// Answers that too few custodians could count a request.
@@ -258,7 +270,10 @@ impl World {
                 });
                 Some(decided)
             }
-            CustodyRequest::Count(_) | CustodyRequest::Enrolment(_) | CustodyRequest::Version(..) => None,
+            CustodyRequest::Count(_)
+            | CustodyRequest::Enrolment(_)
+            | CustodyRequest::Version(..)
+            | CustodyRequest::Disk(..) => None,
         }
     }
 
@@ -358,7 +373,8 @@ impl World {
             CustodyRequest::Seeds(_)
             | CustodyRequest::Count(_)
             | CustodyRequest::Enrolment(_)
-            | CustodyRequest::Version(..) => {}
+            | CustodyRequest::Version(..)
+            | CustodyRequest::Disk(..) => {}
         }
     }
 

@@ -105,6 +105,13 @@ kinds! { Body, STATEMENTS, statement,
     Step by "propose_change",
     ProposeChange by "propose_change",
     RequireBackup by "limit_lifetime",
+    SetInheritance by "move_disk",
+    MarkDisk by "nodes, after move_disk",
+    VoteTransfer by "custodians, after move_disk",
+    LendKey by "`keymesh-testnet lives`",
+    DeclareUnused by "real processes only",
+    ReportNeed by "real processes only",
+    ReportUse by "`keymesh-testnet lives`",
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

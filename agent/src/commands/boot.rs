@@ -30,6 +30,7 @@ use serde_json::json;
 use self::volumes::Volume;
 use super::failure::{Failure, Status};
 use super::finding::{self, Verdict};
+use super::fleet::service::Renewing;
 use super::initramfs::{self, Tool};
 use super::options::Common;
 use super::report::{CommandResult, Report, path_json, print_stderr};
@@ -194,7 +195,11 @@ fn encrypt() -> CommandResult {
 
 /// Answers the prompts of an initramfs until the process is ended.
 fn answer(common: &Common) -> CommandResult {
-    let source = |say: fn(&str)| Networked { source: mesh(common), is_started: false, say };
+    let source = |say: fn(&str)| Networked {
+        source: Renewing::new(mesh(common), common).reporting(say),
+        is_started: false,
+        say,
+    };
     match Cryptroot::find() {
         Some(prompts) => {
             // Other programs write to this console, too.
@@ -229,6 +234,7 @@ impl<S: Source> Source for Networked<S> {
                 Err(error) => (self.say)(&format!("cannot bring the network up: {error}")),
             }
         }
+        network::use_name_servers(Path::new(USED), Path::new("/etc/resolv.conf"));
         let answers = self.source.get(requests);
         if answers.iter().any(|answer| matches!(answer, Err(Delay::Unreachable(_)))) {
             network::send_small_packets(Path::new(USED));

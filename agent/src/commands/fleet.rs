@@ -2,12 +2,17 @@
 
 pub(super) mod options;
 pub(super) mod service;
+pub(super) mod succession;
 
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use keymesh_access::{Answered, Evidence, Member, Times, enrol};
+use keymesh_agent::config;
 use keymesh_agent::prompts::clone_check;
+use keymesh_client::pins::Pins;
 use keymesh_client::system;
+use keymesh_client::web_tls::system_authorities;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::error::Code;
 use keymesh_wire::evidence::{Challenge, kind_named};
@@ -90,13 +95,26 @@ fn last_end(settings: &Settings) -> Option<WallTime> {
 
 /// Returns the reason why the initramfs of this machine must not open volumes, if there is one.
 pub(super) fn early_boot_problem(settings: &Settings) -> Option<Finding> {
+    let fleet = Fleet::of(settings)?;
     let text = format!(
-        "this machine is in fleet {}, and an initramfs cannot renew a membership, so the machine would not boot after a long stop",
-        Fleet::of(settings)?.named.name
+        "this machine renews its membership in fleet {} with {}, which an initramfs cannot show, so it would not boot after a long stop",
+        fleet.named.name,
+        fleet.further_evidence().next()?
     );
-    let remedy = "declare data disks with `keymesh-agent join --mount`; for an encrypted root, use a machine from \
-                  `keymesh machine add`";
+    let remedy = "declare data disks with `keymesh-agent join --mount`, or join without --evidence";
     Some(Check::Initramfs.problem(text, remedy))
+}
+
+/// Returns the files with which an initramfs renews the membership.
+pub(super) fn early_boot_files(settings: &Settings) -> Vec<PathBuf> {
+    let Some(Fleet { named, intermediate, sts, .. }) = Fleet::of(settings) else { return Vec::new() };
+    let uses_sts = kind_named(&named.provider) == Some(EvidenceKind::AwsInstanceIdentity);
+    let authorities = sts.authority.or_else(|| system_authorities().map(Path::to_owned)).filter(|_| uses_sts);
+    [Joined::path(settings), Pins::path(Path::new(config::PATH))]
+        .into_iter()
+        .chain(authorities)
+        .chain(intermediate)
+        .collect()
 }
 
 /// Describes the membership without asking a node, as findings and as JSON. Returns nothing outside of fleets.
@@ -186,14 +204,22 @@ impl Fleet {
         until: Instant,
     ) -> Result<Collected, Failure> {
         let cloud = kind_named(&self.named.provider);
-        let further = self.evidence.iter().filter(|kind| kind_named(kind) != cloud);
-        let evidence = [&self.named.provider].into_iter().chain(further).cloned().collect();
+        let evidence = [&self.named.provider].into_iter().chain(self.further_evidence()).cloned().collect();
         let shown = EvidenceArgs { evidence, intermediate: self.intermediate.clone(), ..EvidenceArgs::default() };
         let mut collected = evidence::collect(settings, &shown, challenge, until)?;
         if cloud == Some(EvidenceKind::AwsInstanceIdentity) {
             collected.pieces.push(settings.role_token(&self.sts, challenge, until)?);
         }
         Ok(collected)
+    }
+
+    /// Returns the kinds of evidence besides the cloud's own.
+    fn further_evidence(&self) -> impl Iterator<Item = &String> {
+        self.evidence.iter().filter(|kind| kind_named(kind) != kind_named(&self.named.provider))
+    }
+
+    fn lasts_until(&self, end: WallTime) -> String {
+        format!("member of fleet {} until {}", self.named.name, rfc3339::format(end))
     }
 
     pub(super) fn not_renewed(&self, failure: &Failure) -> String {

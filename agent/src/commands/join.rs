@@ -7,6 +7,7 @@ mod configuration;
 pub(super) mod disk;
 mod file;
 mod nodes;
+mod root;
 pub(super) mod target;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use keymesh_access::{Times, enrol};
-use keymesh_agent::config::Config;
+use keymesh_agent::config::{self, Config};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
@@ -31,7 +32,7 @@ use self::target::{Purpose, Target};
 use super::disk::{Declaration, declare};
 use super::failure::{Failure, Status};
 use super::fleet::options::JoinEvidence;
-use super::fleet::service;
+use super::fleet::{service, succession};
 use super::joined::{Fleet, Joined, Record as _};
 use super::options::{Common, size};
 use super::patience::within_wait;
@@ -62,6 +63,9 @@ pub struct Join {
     /// Accept a disk that loses its data when the machine stops, and format it again each time
     #[arg(long, requires = "disk")]
     temporary_disk: bool,
+    /// Only ask to borrow the key if the disk is a copy of another machine's, as in a drill; the machine then never inherits it
+    #[arg(long, requires = "disk")]
+    loan: bool,
     /// Give a new volume a file system, and mount it at this directory, now and at every boot
     #[arg(long, value_name = "DIRECTORY", requires = "disk")]
     mount: Option<MountPoint>,
@@ -74,6 +78,10 @@ pub struct Join {
     /// Only declare the disk, and leave all steps to the agent's services
     #[arg(long, requires = "mount")]
     no_block: bool,
+    /// Encrypt this machine's root with a key of its own, without a recovery passphrase. This RESTARTS the machine; repeat it then,
+    /// and it succeeds once the root is encrypted
+    #[arg(long, conflicts_with = "disk")]
+    encrypt_root: bool,
     #[command(flatten)]
     evidence: JoinEvidence,
 }
@@ -82,7 +90,7 @@ impl Join {
     fn target(&self) -> Option<Target> {
         let purpose = if self.mount.is_some() { Purpose::Mount } else { Purpose::Volume };
         let (size, is_new, may_be_temporary) = (self.size, self.new_disk, self.temporary_disk);
-        Some(Target { name: self.disk.clone()?, size, is_new, may_be_temporary, purpose })
+        Some(Target { name: self.disk.clone()?, size, is_new, may_be_temporary, purpose, is_loan: self.loan })
     }
 
     fn declaration(&self, common: &Common) -> Result<Option<Declaration>, Failure> {
@@ -94,6 +102,7 @@ impl Join {
             file_system: self.file_system,
             new_disk: self.new_disk,
             temporary_disk: self.temporary_disk,
+            loan: self.loan,
             evidence: self.evidence.with_absolute_paths()?,
             metadata: common.metadata,
             zone: common.zone.clone(),
@@ -105,6 +114,9 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     // The file may be a pipe, so read it only once.
     let source = Source::read(&join.file)?;
     check(common, &source, &join)?;
+    if join.encrypt_root {
+        return root::encrypt(common, &source, &join.evidence);
+    }
     let complete = || within_wait(common, |common| attempt(common, &source, &join));
     let Some(declared) = join.declaration(common)? else { return complete() };
     declare::check(common, &declared)?;
@@ -122,6 +134,16 @@ fn check(common: &Common, source: &Source, join: &Join) -> Result<(), Failure> {
     if join.disk.is_some() && file.key.is_none() && file.own_keys.is_none() {
         return usage(format!("{} names no key for a disk; ask for a file without --no-key", path(&join.file)));
     }
+    if join.encrypt_root && file.own_keys.is_none() {
+        return usage(format!(
+            "{} lets the machine create no keys; use `keymesh-agent volume encrypt-root`",
+            path(&join.file)
+        ));
+    }
+    if join.encrypt_root && (config != Path::new(config::PATH) || common.identity.is_some() || !common.nodes.is_empty())
+    {
+        return usage(format!("the initramfs uses {}; leave out --config, --identity and --node", config::PATH));
+    }
     if let Some(disk) = join.disk.as_ref().filter(|disk| disk.is_temporary() && !join.temporary_disk) {
         return usage(disk.warn_of_loss());
     }
@@ -135,7 +157,9 @@ fn check(common: &Common, source: &Source, join: &Join) -> Result<(), Failure> {
 fn attempt(common: &Common, source: &Source, join: &Join) -> CommandResult {
     let Some(target) = join.target() else { return set_up(common, source, &join.evidence, Need::Enrolment) };
     Cryptsetup::find()?.check()?;
-    let Report { mut text, mut json, mut warnings, .. } = set_up(common, source, &join.evidence, Need::Disk)?;
+    let enrolled = set_up(common, source, &join.evidence, Need::Disk);
+    let Report { mut text, mut json, mut warnings, .. } =
+        enrolled.map_err(|failure| target.show_to_mesh(common, failure))?;
     let (file, admission) = source.parse()?;
     let wait = common.wait.map_or(enrol::WAIT, |span| Duration::from_millis(span.0));
     let prepared = target.wait(wait).and_then(|disk| Ok((disk::prepare(common, &file, &target, &disk)?, disk)));
@@ -157,6 +181,7 @@ fn attempt(common: &Common, source: &Source, join: &Join) -> CommandResult {
     }
     json["volume"] = volume.json;
     warnings.extend(volume.warnings);
+    warnings.extend(succession::mark(common, &disk.device));
     if disk.is_temporary && !target.may_be_temporary {
         warnings.push(target.name.warn_of_loss());
     }
@@ -231,7 +256,12 @@ fn enrol(common: &Common, evidence: &JoinEvidence, file: &JoinFile, admission: A
                         vec![warning],
                     )
                 }
-                Err(failure) => return Err(failure),
+                Err(failure) => {
+                    if failure.reason == Some(Reason::Reinstalled) && !before.is_reinstalled {
+                        before.as_reinstalled().write(&settings)?;
+                    }
+                    return Err(failure);
+                }
             }
         }
     };
@@ -255,7 +285,13 @@ fn with_advice(failure: Failure, common: &Common, file: &JoinFile, fleet: Option
         advice +=
             &format!("\nIf it was reinstalled, an admin writes a new file: keymesh machine add {machine} --replace");
     }
-    if failure.status == Status::Refused { Failure { text: failure.text + &advice, ..failure } } else { failure }
+    let is_explained =
+        matches!(failure.reason, Some(Reason::AwaitsAdmins | Reason::AwaitsSilence | Reason::Reinstalled));
+    if failure.status == Status::Refused && !is_explained {
+        Failure { text: failure.text + &advice, ..failure }
+    } else {
+        failure
+    }
 }
 
 /// The machine that a join file leads to.

@@ -61,6 +61,9 @@ pub struct Joined {
     pub keyring: Option<OwnKeyring>,
     /// The disk for each of the machine's own keys, in the order of their numbers.
     disks: Vec<String>,
+    /// True if another agent has been this member before, so that its disks may have volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reinstalled: bool,
 }
 
 impl Record for Joined {
@@ -89,9 +92,17 @@ pub struct OwnKeyring {
 }
 
 impl Joined {
+    pub fn as_reinstalled(&self) -> Self {
+        Self { is_reinstalled: true, ..self.clone() }
+    }
+
     /// Takes the keyring of a join file, unless the file is older: a boot script may still have the one with a replaced root.
     pub fn update_keyring(&mut self, new: Option<OwnKeyring>) {
         self.keyring = self.keyring.take().into_iter().chain(new).max_by_key(|keyring| keyring.written);
+    }
+
+    pub fn has_number(&self, disk: &str) -> bool {
+        self.disks.iter().any(|known| known == disk)
     }
 
     /// Returns the number of a disk's key. A disk that is empty again keeps its number, because clouds erase local disks.

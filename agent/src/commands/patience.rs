@@ -4,6 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_client::system;
+use keymesh_wire::disks::CLAIM_INTERVAL;
 use keymesh_wire::error::Code;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Millis;
@@ -49,7 +50,14 @@ pub struct Pauses(Duration);
 impl Pauses {
     /// Returns the pause after a failure. It varies, so that machines that start together do not retry together.
     pub fn after(&mut self, failure: &Failure) -> Duration {
-        let most = if failure.status == Status::Refused { MAX_PAUSE_REFUSED } else { MAX_PAUSE };
+        let most = match failure.reason {
+            // Custodians count an owner's silence only while the successor keeps asking.
+            Some(Reason::AwaitsSilence | Reason::AwaitsAdmins | Reason::Reinstalled) => {
+                Duration::from_millis(CLAIM_INTERVAL.0)
+            }
+            _ if failure.status == Status::Refused => MAX_PAUSE_REFUSED,
+            _ => MAX_PAUSE,
+        };
         self.0 = (self.0 * 2).clamp(FIRST_PAUSE, most);
         self.0.mul_f64(1.0 - system::random_fraction() / 4.0)
     }

@@ -29,6 +29,8 @@ pub fn run(common: &Common) -> CommandResult {
     let own = common.clone();
     spawn("right", move || access::run_with(service, &overrides))?;
     spawn("fleet", move || fleet::service::run(&own))?;
+    let own = common.clone();
+    spawn("disks", move || fleet::succession::run(&own))?;
     let (prompts, source) =
         (PasswordAgent::new(Path::new(systemd::FOLDER)), Explaining(Renewing::new(mesh(common), common)));
     Answerer::new(prompts, source, expected(Path::new(crypttab::PATH)), print_stderr).run()

@@ -29,6 +29,7 @@ const MIN_MTU: u16 = 576;
 mod option {
     pub(super) const MASK: u8 = 1;
     pub(super) const ROUTER: u8 = 3;
+    pub(super) const NAME_SERVERS: u8 = 6;
     pub(super) const MTU: u8 = 26;
     pub(super) const REQUESTED: u8 = 50;
     pub(super) const LEASE: u8 = 51;
@@ -65,6 +66,7 @@ pub(crate) struct Lease {
     pub(crate) routes: Vec<Route>,
     /// The network's maximum packet size, if announced.
     pub(crate) mtu: Option<u16>,
+    pub(crate) name_servers: Vec<Ipv4Addr>,
     pub(crate) server: Ipv4Addr,
     /// Lifetime of the address, in seconds.
     pub(crate) seconds: u32,
@@ -108,7 +110,7 @@ pub(crate) fn request_packet(
     message.extend([option::MAX_BYTES, 2]);
     message.extend(MAX_BYTES.to_be_bytes());
     // If a client wants both, it must request routes before the router (RFC 3442).
-    let wanted = [option::MASK, option::ROUTES, option::ROUTER, option::MTU, option::LEASE];
+    let wanted = [option::MASK, option::ROUTES, option::ROUTER, option::MTU, option::LEASE, option::NAME_SERVERS];
     message.extend([option::WANTED, wanted.len() as u8]);
     message.extend(wanted);
     message.push(option::END);
@@ -168,6 +170,8 @@ pub(crate) fn parse_reply(packet: &[u8], mac: Mac, transaction: [u8; 4]) -> Opti
         mask,
         routes: reachable(routes, own, mask),
         mtu: mtu.filter(|mtu| *mtu >= MIN_MTU),
+        // The resolver uses only three.
+        name_servers: value(option::NAME_SERVERS).chunks(4).filter_map(self::address).take(3).collect(),
         server: address(option::SERVER)?,
         seconds: address(option::LEASE).map_or(3600, u32::from),
     };
@@ -297,6 +301,7 @@ mod tests {
             mask: Ipv4Addr::new(255, 255, 255, 0),
             routes: vec![Route { to: Ipv4Addr::UNSPECIFIED, mask: Ipv4Addr::UNSPECIFIED, router: Some(address(2)) }],
             mtu: None,
+            name_servers: Vec::new(),
             server: address(2),
             seconds: 86_400,
         };
@@ -304,6 +309,19 @@ mod tests {
         let request = request_packet(MAC, ID, Some(&lease), 0, ReplyMode::Broadcast);
         let wanted = [53, 1, 3, 50, 4, 10, 0, 2, 15, 54, 4, 10, 0, 2, 2];
         assert_eq!(request[HEADERS_LEN + FIXED_LEN + 4..][..wanted.len()], wanted);
+    }
+
+    #[test]
+    fn name_servers_reach_only_a_resolver_without_any() {
+        assert_eq!(lease(&[6, 6, 10, 0, 0, 2, 10, 0]).name_servers, [Ipv4Addr::new(10, 0, 0, 2)]);
+        let folder = tempfile::tempdir().expect("a folder");
+        let (used, resolver) = (folder.path().join("used"), folder.path().join("resolv.conf"));
+        std::os::unix::fs::symlink("/nowhere/stub-resolv.conf", &resolver).expect("a link");
+        for server in ["10.0.0.2", "10.0.0.3"] {
+            std::fs::write(used.with_extension("dns"), format!("nameserver {server}\n")).expect("written");
+            crate::network::use_name_servers(&used, &resolver);
+            assert_eq!(std::fs::read_to_string(&resolver).expect("a file"), "nameserver 10.0.0.2\n");
+        }
     }
 
     #[test]

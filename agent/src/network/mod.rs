@@ -7,7 +7,7 @@
 //! - It does nothing if another program has set a default route, as with `ip=`, and ignores interfaces that have an
 //!   address.
 //! - It tries every interface with hardware, including those that appear late.
-//! - It applies the address, routes and MTU from the network, and renews the address while the boot waits.
+//! - It applies the address, routes and MTU from the network, notes its name servers, and renews the address while the boot waits.
 //! - [`leave`] removes these settings, so that the system can configure its interfaces as usual.
 //!
 //! It supports only IPv4. Machines without DHCP use the kernel argument `ip=` and the tools of their distribution.
@@ -37,6 +37,9 @@ const MAX_WAIT: Duration = Duration::from_secs(4);
 
 /// An MTU that every IPv6 network supports, including tunnels.
 const SMALL_MTU: u16 = 1280;
+
+/// The ending of the file with the name servers, next to the list of used interfaces.
+const NAME_SERVERS: &str = "dns";
 
 /// A network that is being brought up while this process runs.
 #[derive(Debug, Clone)]
@@ -105,10 +108,25 @@ impl Network {
                 thread::sleep(wait);
                 continue;
             }
+            if !lease.name_servers.is_empty() {
+                let lines: String = lease.name_servers.iter().map(|server| format!("nameserver {server}\n")).collect();
+                // Nodes with addresses are still reachable without it.
+                let _ = fs::write(used.with_extension(NAME_SERVERS), lines);
+            }
             self.has_address.store(true, Ordering::Relaxed);
             thread::sleep(Duration::from_secs(u64::from(lease.seconds.max(60) / 2)));
             (current, wait, began) = (Some(lease), FIRST_WAIT, Instant::now());
         }
+    }
+}
+
+/// Writes the name servers that [`Network::start`] has learnt to the resolver's configuration, unless that has some.
+pub fn use_name_servers(used: &Path, configuration: &Path) {
+    let Ok(servers) = fs::read(used.with_extension(NAME_SERVERS)) else { return };
+    if !fs::read_to_string(configuration).is_ok_and(|text| text.lines().any(|line| line.starts_with("nameserver"))) {
+        // It can be a link to a file that only the running system has. A failure shows in the next look-up.
+        let _ = fs::remove_file(configuration);
+        let _ = fs::write(configuration, servers);
     }
 }
 
@@ -135,6 +153,7 @@ pub fn leave(used: &Path) {
             let _ = link::set_mtu(name, mtu);
         }
     }
+    let _ = fs::remove_file(used.with_extension(NAME_SERVERS));
     let _ = fs::remove_file(used);
 }
 

@@ -22,6 +22,8 @@
 
 pub mod checked;
 pub mod disk;
+#[doc(hidden)]
+pub mod disk_secret;
 mod error;
 pub mod first_use;
 pub mod header_copy;

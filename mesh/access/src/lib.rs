@@ -23,6 +23,7 @@ mod agreement;
 mod attempts;
 mod backoff;
 mod contacts;
+mod disks;
 #[doc(hidden)]
 pub mod enrol;
 mod evidence;

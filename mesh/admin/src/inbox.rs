@@ -16,6 +16,7 @@ use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId, TenantId};
 use serde::Serialize;
 
 pub use self::change::Change;
+use crate::disk::DiskRequest;
 use crate::error::{AdminError, ErrorKind};
 use crate::report::approvals::WaitingRelease;
 use crate::report::pending::{Gap, PendingProposal};
@@ -30,7 +31,7 @@ use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::view::View;
 use crate::text::words::machine;
-use crate::{approval, proposal};
+use crate::{approval, disk, proposal};
 
 const LAUNCHED_BY_YOU: &str = "you launched it, or the one who did, so another approver has to decide";
 
@@ -39,6 +40,12 @@ const LAUNCHED_BY_YOU: &str = "you launched it, or the one who did, so another a
 pub struct Inbox {
     /// Requests for keys in the selected tenant that lack approvals.
     pub machines: Vec<WaitingMachine>,
+    /// Machines in the selected tenant that wait for a decision about a disk.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) disks: Vec<DiskRequest>,
+    /// The requests for disks that each pending proposal grants, until [`Inbox::read`] has passed them to it.
+    #[serde(skip)]
+    granted_disks: Vec<(StatementId, String)>,
     /// Proposals that the user can endorse.
     pub proposals: Vec<Proposal>,
     /// Proposals that only others can endorse.
@@ -85,9 +92,12 @@ pub struct Proposal {
     /// True if a person gets or loses rights by it.
     #[serde(skip)]
     is_about_person: bool,
-    /// The machine that it adds, or whose revocation it lifts.
+    /// The machines that it adds or gives keys, or whose revocation it lifts.
     #[serde(skip)]
-    machine: Option<String>,
+    machines: Vec<String>,
+    /// The requests for disks that it grants, with what to check.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disks: Vec<String>,
     #[serde(skip)]
     topic: change::Topic,
     /// The names of the persons, fleets and places that the steps of a change are about.
@@ -190,6 +200,10 @@ impl Inbox {
             Err(error) if error.is_denied() => {}
             Err(error) => inbox.unread.push(Gap { what: "the proposals".to_owned(), reason: error.to_string() }),
         }
+        for (proposal, request) in std::mem::take(&mut inbox.granted_disks) {
+            let granting = inbox.proposals.iter_mut().find(|one| one.pending.statement == proposal);
+            granting.into_iter().for_each(|one| one.disks.push(request.clone()));
+        }
         change::connect(&mut inbox.proposals);
         change::connect(&mut inbox.for_others);
         inbox.unread.sort_by(|one, other| one.what.cmp(&other.what));
@@ -204,7 +218,12 @@ impl Inbox {
 
     /// Returns true if nothing waits for the user.
     pub fn is_done(&self) -> bool {
-        self.machines.is_empty() && self.proposals.is_empty()
+        self.machines.is_empty() && self.disks.is_empty() && self.proposals.is_empty()
+    }
+
+    /// Returns the requests for disks that one decision can cover.
+    pub fn clear_disks(&self) -> Vec<&DiskRequest> {
+        self.disks.iter().filter(|request| request.is_clear()).collect()
     }
 
     fn of_machines(env: &Env, part: &mut PartialTenant, me: &PrincipalId) -> Result<Self, AdminError> {
@@ -231,8 +250,14 @@ impl Inbox {
             let name = principal_names(env, tenant).name(me);
             format!("approving needs the role approver, also for admins: keymesh role grant {name}={me} approver")
         });
-        let unread = silent.into_iter().map(|(node, reason)| Gap { what: format!("node {node}"), reason }).collect();
-        Ok(Self { machines, missing_role, unread, ..Self::default() })
+        let mut unread: Vec<Gap> =
+            silent.into_iter().map(|(node, reason)| Gap { what: format!("node {node}"), reason }).collect();
+        let (disks, granted_disks) =
+            disk::waiting(env, part).map(|requests| requests.split()).unwrap_or_else(|error| {
+                unread.push(Gap { what: "the machines that wait for a disk".to_owned(), reason: error.to_string() });
+                Default::default()
+            });
+        Ok(Self { machines, disks, granted_disks, missing_role, unread, ..Self::default() })
     }
 
     /// Returns what waits for the admins of a whole document.
@@ -246,6 +271,7 @@ impl Inbox {
             let name = body.and_then(name_of).or_else(|| change::name_of_steps(&steps, name_of));
             let machine = body.zip(tenant).and_then(|(body, tenant)| machine_in(body, tenant));
             let added = inbox.add(proposal::in_place(place, waiting, mesh), (body, name, machine), place.admins(), me);
+            added.machines.extend(steps.iter().filter_map(|step| machine_in(step, tenant?)));
             added.step_names = steps.into_iter().filter_map(name_of).collect();
         }
         let operators = mesh.restored.iter().flat_map(|restored| restored.unconfirmed()).map(|(_, name)| name.clone());
@@ -292,7 +318,8 @@ impl Inbox {
             pending,
             name,
             is_about_person,
-            machine,
+            machines: machine.into_iter().collect(),
+            disks: Vec::new(),
             topic: change::Topic::of(body),
             step_names: Vec::new(),
         };
@@ -307,10 +334,13 @@ impl Inbox {
     }
 }
 
-/// Returns the machine that a proposal adds or gives a new agent, or whose revocation it lifts.
+/// Returns the machine that a proposal adds, gives a key or a new agent, or whose revocation it lifts.
 fn machine_in(body: &Body, tenant: &PartialState) -> Option<String> {
-    if let Body::ReplaceAgents(old) = body {
-        return Some(old.instance.clone());
+    match body {
+        Body::ReplaceAgents(old) => return Some(old.instance.clone()),
+        Body::SetOwner(change) => return Some(change.owner.as_ref()?.instance.clone()),
+        Body::LendKey(loan) => return Some(loan.machine.instance.clone()),
+        _ => {}
     }
     let Body::Lift(targets) = body else { return proposal::added_permit(body, tenant).map(|permit| permit.instance) };
     tenant.whole()?.denials.values().filter(|denial| targets.contains(&denial.statement)).find_map(|denial| {
@@ -338,6 +368,11 @@ impl Render for Inbox {
         let mut numbered = |line: String| format!("  {:>3}  {line}", numbers.next().unwrap_or_default());
         let mut machines: Vec<String> = self.machines.iter().map(|one| numbered(one.describe())).collect();
         machines.extend(self.missing_role.iter().map(|advice| format!("  NOTE: {advice}")));
+        let mut disks: Vec<String> = self.disks.iter().map(|one| numbered(one.describe())).collect();
+        let clear = Some(self.clear_disks().len()).filter(|clear| *clear > 1);
+        disks.extend(
+            clear.map(|clear| format!("  {clear} have a proof, a silent owner and no rival: keymesh approve --disks")),
+        );
         let proposals = self.changes().iter().map(|change| numbered(change.listed())).collect();
         let held = self.held.iter().map(|HeldMachine { tenant, instance }| {
             printable(&format!("  {instance}: keymesh why {instance} --tenant {tenant}"))
@@ -352,6 +387,7 @@ impl Render for Inbox {
                 self.restores.iter().map(WaitingRestore::describe).collect(),
             ),
             ("Machines that wait for a key (keymesh approve):", machines),
+            ("Machines that wait for a decision about a disk (keymesh approve):", disks),
             ("Changes of rights and rules that wait for you (keymesh approve):", proposals),
             ("Machines that may have been copied, and get no keys until an admin decides:", held.collect()),
             ("Changes that wait for others:", self.for_others.iter().map(line).collect()),

@@ -24,6 +24,8 @@ mod change;
 #[doc(hidden)]
 pub mod client;
 #[doc(hidden)]
+pub mod disk;
+#[doc(hidden)]
 pub mod error;
 #[doc(hidden)]
 pub mod evidence;

@@ -149,6 +149,18 @@ fn statements_of_key(changes: &ChangeSet, key: KeyId, state: KeyState) -> Vec<St
     of_key.map(|statement| statement.id()).filter(|id| status_of(document, id) != StatementStatus::Void).collect()
 }
 
+/// Returns the destructions that only suspend a key.
+fn interrupted(changes: &ChangeSet, key: KeyId) -> Vec<StatementId> {
+    let mut destructions = statements_of_key(changes, key, KeyState::Destroyed);
+    destructions.retain(|destruction| changes.held.document.is_interrupted_destruction(destruction));
+    destructions
+}
+
+/// Adds the end of those destructions to other changes.
+pub(crate) fn add_interrupted(env: &Env, changes: &mut ChangeSet, key: KeyId) -> Result<(), AdminError> {
+    add(env, changes, &interrupted(changes, key))
+}
+
 /// Reactivates a suspended key.
 pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
@@ -156,8 +168,7 @@ pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     ensure_final_rights(env, tenant)?;
     let id = names::key(tenant, text)?;
     let state = tenant.keys.get(&id).map_or(KeyState::Active, |key| key.state);
-    let mut statements = statements_of_key(&changes, id, KeyState::Destroyed);
-    statements.retain(|destruction| changes.held.document.is_interrupted_destruction(destruction));
+    let mut statements = interrupted(&changes, id);
     statements.extend(statements_of_key(&changes, id, KeyState::Suspended));
     // A key that has these, and is only suspended, was deactivated with a stolen key.
     let deactivations =

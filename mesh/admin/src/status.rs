@@ -21,6 +21,7 @@ use serde::Serialize;
 use self::waiting::Waiting;
 use crate::approval;
 use crate::backup::previous_nodes;
+use crate::disk;
 use crate::error::AdminError;
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
@@ -255,6 +256,8 @@ struct CheckedTenant {
     findings: Vec<Finding>,
     /// Describes the user's denials that it lacks.
     forgotten: Option<String>,
+    /// The number of requests for disks.
+    disks: usize,
 }
 
 impl CheckedTenant {
@@ -274,7 +277,8 @@ impl CheckedTenant {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();
             findings.extend(Finding::about(state.assume_loaded(), LOCKED_OUT, details));
         }
-        Ok(Self { forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
+        let disks = disk::reported(env, &*state, part.doors());
+        Ok(Self { disks, forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
     }
 
     /// Returns the last drill of the newest recovery holders of each needed root.

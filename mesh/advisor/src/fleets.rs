@@ -8,10 +8,22 @@ use keymesh_mesh::evidence::is_azure_intermediate;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Enrolment, Fleet};
 use keymesh_wire::body::{EvidenceKind, FleetCloud, NewFleet};
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::words::exact;
+use crate::words::exact_span;
+
+/// What admins accept with a fleet's rule of inheritance.
+pub const PRICE_OF_INHERITANCE: [&str; 3] = [
+    "a snapshot or a header backup proves as much as the disk: a person who can copy disks, stop the owner and launch members gets \
+     the data, on record",
+    "a machine that has opened a disk or its copy can decrypt it until it is encrypted again",
+    "a running owner loses its key if its network fails for this long while a member with a copy asks for it",
+];
+
+/// What admins accept with a loan.
+pub const PRICE_OF_LOANS: &str = "the machine can keep the key after the loan, and a copy of the disk has the same volume key as the original. No successor can prove that it has the disk until the running owner has marked it again";
 
 /// A renewal is overdue in the last two fifths of a term. Agents start to renew after half of it.
 const OVERDUE_FIFTHS: u64 = 2;
@@ -29,6 +41,20 @@ pub struct FleetStatus {
     pub until: Option<WallTime>,
     pub limit_reached: bool,
     pub obstacles: Vec<Obstacle>,
+    /// The silence after which members inherit keys, if the fleet has that rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherits_after: Option<Millis>,
+}
+
+/// Describes a fleet's rule of inheritance.
+pub fn rule_in_words(after: Option<Millis>) -> String {
+    match after {
+        Some(after) => format!(
+            "a member that has a disk inherits its key once the owner has been silent for {}",
+            exact_span(after)
+        ),
+        None => "only admins move the key of a disk to another member".to_owned(),
+    }
 }
 
 /// A reason why no machine can enrol in a fleet or renew.
@@ -69,6 +95,7 @@ impl FleetStatus {
                 until: ends.iter().max().copied(),
                 limit_reached: has_reached_limit(tenant, definition, now),
                 obstacles: Obstacle::of_fleet(tenant, fleet),
+                inherits_after: tenant.inheritance.get(&definition.name).copied(),
             }
         };
         tenant.fleets.values().map(status).collect()

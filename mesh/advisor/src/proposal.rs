@@ -369,7 +369,26 @@ impl Details {
             Body::ReplaceAgents(old) => {
                 self.fact("instance", &old.instance);
                 self.fact("replaced_agents", &old.agents);
-                self.lines.push("the first machine with a new ticket for this instance gets its keys".to_owned());
+                old.successor.iter().for_each(|agent| self.fact("new_agent", agent));
+                self.lines.push(match old.successor {
+                    Some(_) => "the new agent gets all keys of this machine, and the present one loses them".to_owned(),
+                    None => "the first machine with a new ticket for this instance gets its keys".to_owned(),
+                });
+            }
+            Body::LendKey(loan) => {
+                self.fact_as("key", loan.key, format!("{} ({})", key_path(tenant, &loan.key), loan.key));
+                self.fact_as("borrower", &loan.machine, loan.machine.to_string());
+                self.fact_as("until", loan.until, moment(loan.until));
+                self.lines.push(crate::fleets::PRICE_OF_LOANS.to_owned());
+            }
+            Body::SetInheritance(rule) => {
+                let words = |after: Option<Millis>| after.map_or_else(|| "never".to_owned(), exact_span);
+                let now = tenant.inheritance.get(&rule.fleet).copied();
+                self.fact("fleet", &rule.fleet);
+                let text = format!("{} -> {}", words(now), words(rule.after));
+                self.fact_as("inherit_after", json!({"before": now, "after": rule.after}), text);
+                self.lines
+                    .extend(rule.after.iter().flat_map(|_| crate::fleets::PRICE_OF_INHERITANCE.map(str::to_owned)));
             }
             Body::Lift(targets) | Body::UndoDeactivations(Deactivations { statements: targets, .. }) => {
                 let targets: Vec<Value> =
@@ -423,6 +442,11 @@ impl Details {
             | Body::Approve(_)
             | Body::ReportFork(_)
             | Body::CopyHeader(_)
+            | Body::MarkDisk(_)
+            | Body::VoteTransfer(_)
+            | Body::DeclareUnused(_)
+            | Body::ReportNeed(_)
+            | Body::ReportUse(_)
             | Body::SetExpiry(_)
             | Body::ConfirmErasure(_)
             | Body::DealToHolders(_)

@@ -161,6 +161,7 @@ pub fn put(state: &mut TenantState, entry: KeyEntry) {
         erase_after: entry.erase_after,
         attributes: entry.attributes.as_deref().map(BlobHash::of),
         earlier_attributes: None,
+        tenure: None,
         owner: entry.owner,
     };
     state.put_key(entry.key, Some(key));

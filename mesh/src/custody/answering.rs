@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use keymesh_custody::hardware::{TermQuestion, TermValue};
 use keymesh_wire::audit::AuditRecord;
+use keymesh_wire::disks::DiskReport;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::fleet::VersionRequest;
 use keymesh_wire::gateway::GatewayRequest;
@@ -48,6 +49,7 @@ use super::own_keys::decide_version;
 use super::partial::{decide_lease, decide_quorum, refusal};
 use super::seats::{SeatRef, SeatSeeds};
 use super::seeds::decide_seeds;
+use super::succession::{self, Reaction};
 use super::voting::Vote;
 use crate::release::{QuoteStatus, Recorded, RequestHistory, ShownQuote};
 use crate::view::View;
@@ -361,6 +363,23 @@ pub fn enrol(memory: &CustodianMemory, view: &View, request: &Verified<Enrolment
 pub fn add_version(view: &View, request: &Verified<VersionRequest>, quote: Option<ShownQuote>, now: Now) -> Next {
     let (vote, record) = decide_version(view, request, &QuoteStatus::of(quote, request.issued, view, now.wall), now);
     record_and_vote(request.tenant, vote.map(Some), record)
+}
+
+/// Notes a machine's report. Also returns what the node has to state first: see [`succession::react`].
+pub fn note_report(
+    memory: &CustodianMemory,
+    view: &View,
+    report: &Verified<DiskReport>,
+    may_vote: bool,
+    now: Now,
+) -> (Vec<Vote>, Next) {
+    match succession::react(memory, view, report, may_vote, now) {
+        Reaction::Answer(verdict) => (Vec::new(), Next::Answer(vec![verdict])),
+        Reaction::Report(needs, verdict) => (needs, Next::Answer(vec![verdict])),
+        Reaction::Vote(transfer, record) => {
+            (Vec::new(), record_and_vote(report.tenant, Ok(Some(Vote::Transfer(transfer))), *record))
+        }
+    }
 }
 
 fn record_and_vote(tenant: TenantId, vote: Result<Option<Vote>, Refusal>, record: AuditRecord) -> Next {

@@ -95,6 +95,7 @@ impl RecentContributions {
             AuditKind::Release
             | AuditKind::Enrolment
             | AuditKind::KeyVote
+            | AuditKind::Transfer
             | AuditKind::LeaseOpened
             | AuditKind::Start
             | AuditKind::ShareRepair

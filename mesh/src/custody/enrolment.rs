@@ -99,7 +99,7 @@ fn enrol(
 ) -> Result<EnrolmentDecision, Refused> {
     let tenant = tenant_of(view, &request.tenant, request.issued, now)?;
     if let Some(application) = &request.fleet {
-        return fleet::enrol(memory, (view, tenant), request, application, now.wall, record);
+        return fleet::enrol(memory, (view, tenant), request, application, now, record);
     }
     let state = tenant.tenant();
     let mut facts = verify_evidence(request, tenant, view.clock_tolerance, now.wall)?;

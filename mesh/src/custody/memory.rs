@@ -9,6 +9,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use super::agent_histories::AgentHistories;
 use super::client_rates::ClientRates;
 use super::contributions::RecentContributions;
+use super::succession::Sightings;
 use super::waiting_machines::WaitingMachines;
 use crate::release::RequestHistory;
 
@@ -23,6 +24,7 @@ pub struct Remembered {
     pub(super) contributions: RecentContributions,
     pub(super) clients: ClientRates,
     pub(super) waiting: WaitingMachines,
+    pub sightings: Sightings,
 }
 
 impl CustodianMemory {
@@ -34,6 +36,7 @@ impl CustodianMemory {
             contributions: RecentContributions::new(clock_tolerance),
             clients: ClientRates::default(),
             waiting: WaitingMachines::default(),
+            sightings: Sightings::default(),
         })))
     }
 

@@ -113,12 +113,16 @@ pub enum CustodyMessage {
     /// Forwards the envelope of a [`keymesh_wire::fleet::VersionRequest`], and the quote of a confidential machine.
     #[n(17)]
     VersionAsk(#[n(0)] ByteVec, #[n(1)] Option<ByteVec>),
+    /// Forwards the envelope of a [`keymesh_wire::disks::DiskReport`]. True asks for a vote on its claim.
+    #[n(18)]
+    DiskAsk(#[n(0)] ByteVec, #[n(1)] bool),
 }
 
 impl CustodyMessage {
     /// Returns the lowest level of nodes that can read the message.
     pub fn lowest_level(&self) -> Level {
         match self {
+            Self::DiskAsk(..) => Level(6),
             Self::VersionAsk(..) => Level(5),
             Self::CountAsk(_) | Self::SecretsAsk(..) | Self::Secrets(..) => Level(4),
             Self::GatewayAsk(..) | Self::SeedAsk(_) => Level(3),

@@ -34,6 +34,7 @@ pub mod request;
 pub mod seats;
 pub mod seeds;
 pub mod slot;
+pub mod succession;
 #[cfg(test)]
 mod test_fleet;
 #[cfg(test)]

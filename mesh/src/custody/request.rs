@@ -1,6 +1,7 @@
 //! The requests that custodians answer.
 
 use keymesh_wire::api::HYBRID_KEY_HEADER;
+use keymesh_wire::disks::DiskReport;
 use keymesh_wire::envelope::{Signable, Verified};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::fleet::VersionRequest;
@@ -39,6 +40,8 @@ pub enum CustodyRequest {
     Enrolment(Verified<EnrolmentRequest>),
     /// An agent adds a version to its own key.
     Version(Verified<VersionRequest>, Option<ShownQuote>),
+    /// A machine of a fleet reports that it runs, or claims a key. True asks for a vote.
+    Disk(Verified<DiskReport>, bool),
 }
 
 impl CustodyRequest {
@@ -70,6 +73,7 @@ impl CustodyRequest {
                 let quote = ShownQuote::of(&asked, asked.tenant, quote.as_ref().map(|quote| quote.as_slice())).ok()?;
                 Some(Self::Version(asked, quote))
             }
+            CustodyMessage::DiskAsk(envelope, may_vote) => Some(Self::Disk(verified(envelope)?, *may_vote)),
             CustodyMessage::Hello(_)
             | CustodyMessage::Ceremony(_)
             | CustodyMessage::Answer(_)
@@ -96,7 +100,12 @@ impl CustodyRequest {
             Self::Gateway(request, _, quote) => {
                 (gateway::as_release(request, memory.history(None)), request.issued, quote)
             }
-            Self::Lease(..) | Self::Seeds(_) | Self::Count(_) | Self::Enrolment(_) | Self::Version(..) => return None,
+            Self::Lease(..)
+            | Self::Seeds(_)
+            | Self::Count(_)
+            | Self::Enrolment(_)
+            | Self::Version(..)
+            | Self::Disk(..) => return None,
         };
         release.remembered.quote = QuoteStatus::of(quote.clone(), issued, view, now);
         Some(release)
@@ -112,6 +121,7 @@ impl CustodyRequest {
             Self::Count(request) => request.request,
             Self::Enrolment(request) => request.request,
             Self::Version(request, _) => request.request,
+            Self::Disk(report, _) => report.request,
         }
     }
 }

@@ -48,7 +48,7 @@ pub(super) struct TestFleet {
     /// The custodians that receive requests.
     pub(super) reachable: &'static [&'static str],
     blocks: u32,
-    memories: BTreeMap<&'static str, CustodianMemory>,
+    pub(super) memories: BTreeMap<&'static str, CustodianMemory>,
     /// The audit records of all custodians.
     records: RefCell<Vec<AuditRecord>>,
 }
@@ -114,6 +114,13 @@ impl TestFleet {
         test.change(&Body::TrustEvidence(issuer().to_trusted()));
         test.redefine(|_| ());
         test
+    }
+
+    pub(super) fn raise_to_level_6(&mut self) {
+        self.mesh.tenant.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(Level(6)));
+        self.block();
+        self.blocks += 1;
+        self.mesh.agree_on(self.blocks, BlockMessage::Raise { ballot: 0, level: Level(6) });
     }
 
     /// Leaves the custodians only what their audit logs show.

@@ -6,9 +6,9 @@
 
 use keymesh_wire::api::Submitted;
 use keymesh_wire::audit::{AuditRecord, Outcome};
-use keymesh_wire::body::{EnrolmentVote, InstanceFacts, KeyVote};
+use keymesh_wire::body::{EnrolmentVote, InstanceFacts, KeyVote, SignedMark, Transfer};
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{KeyId, StatementId, TenantId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Now, WallTime};
 
@@ -24,6 +24,13 @@ pub enum Vote {
     Enrolment(Box<EnrolmentVote>),
     /// A vote for a version, with the ciphertexts that it names.
     Key(Box<KeyVote>, Vec<Vec<u8>>),
+    Transfer(Box<Transfer>),
+    /// An owner's mark. Like the reports below, it needs no other node and no custodian.
+    Mark(Box<SignedMark>),
+    /// A report that the key of this destruction is needed.
+    Need(StatementId),
+    /// A report that another machine than its owner gets this key.
+    Use(KeyId),
 }
 
 impl From<EnrolmentVote> for Vote {

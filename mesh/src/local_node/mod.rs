@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, RootId, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
@@ -79,6 +79,12 @@ pub(crate) struct LocalNode {
     warnings: RateLimit<NodeId>,
     /// Changes of the copies of headers by each agent.
     header_changes: RateLimit<PrincipalId>,
+    /// The same for marks of disks.
+    marks: RateLimit<PrincipalId>,
+    /// This node's votes for each key and successor.
+    transfer_votes: RateLimit<(KeyId, PrincipalId)>,
+    /// The transfers for which it has voted.
+    voted_transfers: RateLimit<BlobHash>,
 }
 
 impl LocalNode {
@@ -99,6 +105,9 @@ impl LocalNode {
             last_step: now,
             warnings: RateLimit::default(),
             header_changes: RateLimit::default(),
+            marks: RateLimit::default(),
+            transfer_votes: RateLimit::default(),
+            voted_transfers: RateLimit::default(),
             config,
         }
     }

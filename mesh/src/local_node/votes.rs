@@ -3,9 +3,9 @@
 //! A decision may be based on an older view. So everything that a concurrent request can change is checked again here.
 
 use keymesh_wire::api::Submitted;
-use keymesh_wire::body::{Body, EnrolmentVote, KeyVote};
+use keymesh_wire::body::{Body, EnrolmentVote, KeyVote, Party, Transfer};
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{BlobHash, NodeId, TenantId};
+use keymesh_wire::ids::{BlobHash, NodeId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -13,13 +13,20 @@ use super::LocalNode;
 use super::envelopes::check_own_version;
 use crate::custody::enrolment::{EnrolmentDecision, complete_vote};
 use crate::custody::own_keys::{check_room, is_added};
+use crate::custody::succession::is_new_mark;
 use crate::custody::voting::Vote;
 use crate::gossip::Inventory as _;
+use crate::mutant::{self, Mutant};
+use crate::state::authority::transfer_id;
 use crate::state::tenant::{BindingStatus, TenantState, is_same_instance};
 use crate::step::{Context, Write};
 
 /// The maximum number of votes for one key within [`WINDOW`]. Each stays in the document, even if too few others agree.
 const MAX_KEY_VOTES: usize = 8;
+/// The same for the marks of one agent.
+const MAX_MARKS: u32 = 32;
+/// The same for one key and successor. That claims every half minute, through two nodes.
+const MAX_TRANSFER_VOTES: u32 = 256;
 const WINDOW: Millis = Millis::seconds(3600);
 
 impl LocalNode {
@@ -49,10 +56,51 @@ impl LocalNode {
                 }
                 return Ok(unchanged);
             }
+            Vote::Transfer(transfer) => {
+                self.check_may_vote(state)?;
+                check_transfer(state, &transfer)?;
+                // A node can repeat a claim, but that must not use up the votes for later ones.
+                if !self.voted_transfers.allows(transfer_id(&transfer), 1, WINDOW, cx.now.boot) {
+                    return Ok(unchanged);
+                }
+                if !self.transfer_votes.allows(
+                    (transfer.key, transfer.to.agent),
+                    MAX_TRANSFER_VOTES,
+                    WINDOW,
+                    cx.now.boot,
+                ) {
+                    return Err(WireError::because(Code::Throttled, Reason::AwaitsAdmins));
+                }
+                Body::VoteTransfer(transfer)
+            }
+            Vote::Mark(signed) if is_new_mark(state, &signed)? => {
+                self.count_mark(tenant, signed.mark.agent, cx)?;
+                Body::MarkDisk(signed)
+            }
+            Vote::Need(destruction) if self.is_unopposed(state, &destruction) => Body::ReportNeed(destruction),
+            Vote::Use(key) if state.keys.get(&key).is_some_and(|key| !key.was_shared()) => Body::ReportUse(key),
+            Vote::Mark(_) | Vote::Need(_) | Vote::Use(_) => return Ok(unchanged),
         };
         let id = self.author(tenant.into(), &body, cx);
         self.refold_now();
         Ok(Submitted { statements: id.into_iter().collect() })
+    }
+
+    /// Returns true if no node has reported yet that the key of a destruction is needed.
+    fn is_unopposed(&self, state: &TenantState, destruction: &StatementId) -> bool {
+        let statement =
+            self.document_store.document(&state.tenant.into()).and_then(|held| held.graph().get(destruction));
+        let Some(Body::SetKeyState(change)) = statement.and_then(|statement| statement.body()) else { return false };
+        state.keys.get(&change.key).is_some_and(|key| key.unopposed_destructions().contains(destruction))
+    }
+
+    /// Refuses a mark if its agent or the tenant has reached a limit. Each stays in the document.
+    fn count_mark(&mut self, tenant: TenantId, agent: PrincipalId, cx: &Context<'_>) -> Result<(), WireError> {
+        if !self.marks.allows(agent, MAX_MARKS, WINDOW, cx.now.boot) {
+            let what = format!("a machine may mark {MAX_MARKS} disks in an hour; try again later");
+            return Err(WireError::new(Code::Throttled, what).after(WINDOW));
+        }
+        self.count_statement_for(tenant, agent, cx.now.wall)
     }
 
     fn check_may_vote(&self, state: &TenantState) -> Result<(), WireError> {
@@ -101,6 +149,16 @@ impl LocalNode {
             }
         }
     }
+}
+
+/// Refuses a transfer if one of its machines was revoked, or the key has changed hands.
+fn check_transfer(state: &TenantState, transfer: &Transfer) -> Result<(), WireError> {
+    let is_revoked = |party: &Party| state.denial_of(&party.agent, &party.machine.instance).is_some();
+    let mark = state.keys.get(&transfer.key).map(|key| state.mark_of(key, transfer.from.agent));
+    let is_current = mark.is_some_and(|mark| (mark.tenure, mark.secret) == (transfer.tenure, Some(transfer.secret)));
+    let has_revocation = [&transfer.from, &transfer.to].into_iter().any(is_revoked);
+    let is_allowed = is_current && (!has_revocation || mutant::is(Mutant::VoteIgnoresRevocation));
+    is_allowed.then_some(()).ok_or_else(|| WireError::because(Code::Refused, Reason::AwaitsAdmins))
 }
 
 /// Returns the vote to cast, if any. A custodian votes for one key per instance, whatever other requests arrived meanwhile.

@@ -143,6 +143,7 @@ impl Replica {
             | CustodyMessage::QuorumAsk(..)
             | CustodyMessage::EnrolAsk(_)
             | CustodyMessage::VersionAsk(..)
+            | CustodyMessage::DiskAsk(..)
             | CustodyMessage::Copies(_)
             | CustodyMessage::Kept(_)
             | CustodyMessage::ReceiptSeen(_)

@@ -17,7 +17,8 @@
 //! | How is an object found that left memory? | `retired` |
 //! | What may the holder of a role read? | `visibility` |
 //! | Which instance belongs to which key? | `enrolments` |
-//! | Which machine owns a key? | `owners` |
+//! | Which machine owns, borrows or inherits a key? | `owners`, `tenures` |
+//! | Which destructions stop when a key is needed? | `unused` |
 //! | When does a key expire, and which keys are too old? | `expiries`, `ages` |
 //! | What do gateways and agents store? | `clients`, `attributes`, `header_copies` |
 //! | Which machines enrol without tickets, until when, and which keys did they create? | `fleets`, `members`, `key_votes` |
@@ -63,6 +64,8 @@ mod revoked_rights;
 mod roots;
 mod serialise;
 mod statement_index;
+mod tenures;
+mod unused;
 mod update;
 mod visibility;
 
@@ -112,7 +115,6 @@ pub(in crate::state) use generations::check_seal;
 pub use generations::{GenerationState, RotationDue, UnusableGeneration};
 pub use header_copies::{HeaderCopies, StoredHeader};
 pub use histories::{Histories, History};
-pub(in crate::state) use keys::is_interrupted;
 pub use keys::{DESTROY_DELAY, Key, KeyVersion};
 pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
@@ -121,6 +123,7 @@ pub use replaced_roots::RootUsage;
 pub use required_backup::BackupDuty;
 pub(crate) use roots::remaining_electors;
 pub use roots::{Root, RootClaim, RootCommittee, ServedTerm};
+pub use tenures::Tenure;
 pub(in crate::state) use update::FoldCache;
 pub use visibility::launcher_scope;
 
@@ -265,6 +268,9 @@ pub struct TenantState {
     pub unendorsed_roots: BTreeSet<BlobHash>,
     #[serde(skip_serializing_if = "OrdMap::is_empty")]
     pub fleets: Fleets,
+    /// The fleets whose members inherit keys, each with the time for which an owner must be silent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub inheritance: BTreeMap<String, Millis>,
     /// The custodians' votes on instances, without the former members of fleets ([`TenantState::enrolment`]).
     pub enrolments: OrdMap<String, Arc<Enrolment>>,
     /// Launch tickets that custodians voted on, with the instances and the voters.
@@ -331,6 +337,9 @@ pub struct TenantState {
     /// The last restore on new nodes.
     #[serde(skip_serializing_if = "is_default")]
     pub restored: Option<Restored>,
+    /// The statement of that restore.
+    #[serde(skip)]
+    last_restore: Option<StatementId>,
     #[serde(skip)]
     indexes: Indexes,
     /// What a lessee must know before it uses a lease from this node.

@@ -81,7 +81,7 @@ pub fn with_request<T>(
         approvals: 0,
         receipt: true,
         client: None,
-        is_owner: key.is_owned_by(facts),
+        is_owner: key.is_held_by(facts, now),
     }))
 }
 

@@ -46,6 +46,9 @@ pub enum AuditKind {
     /// A custodian decided about a version that a machine generated for its own key.
     #[n(10)]
     KeyVote,
+    /// A custodian voted that `instance` inherits a key. `reason` names the previous owner.
+    #[n(11)]
+    Transfer,
 }
 
 /// The decision.

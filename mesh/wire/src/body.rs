@@ -18,6 +18,7 @@ mod mask;
 mod owner;
 mod recovery;
 mod root;
+mod succession;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,7 @@ pub use recovery::{
     BackupRequirement, DenialWaiver, DrillPassed, Holder, HolderDeal, HolderSet, HolderSharing, RecoveryDeal,
 };
 pub use root::{CommitteeSpec, HardwareRef, HardwareTerm, RootAttestation, RootReplacement, RootRetirement, RootSpec};
+pub use succession::{Inheritance, Loan, Mark, Party, SignedMark, TenureId, Transfer};
 
 /// A kind of statement, with its content.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -323,7 +325,7 @@ pub enum Body {
     /// Like [`Body::Rename`], with endorsements. Policies and tenant files refer to names, so a new name can change access.
     #[n(97)]
     SetName(#[n(0)] Renaming),
-    /// Lets another agent take the instance of revoked ones, and with it the instance's keys.
+    /// Lets another agent take an instance, and with it the instance's keys. Takes effect by endorsements.
     #[n(98)]
     ReplaceAgents(#[n(0)] ReplacedAgents),
     /// Turns deactivations and marks of compromise into suspensions, after their author has lost all rights.
@@ -343,6 +345,27 @@ pub enum Body {
     /// Proposes that a version has to be in a backup before it gets a key slot, or no longer. Takes effect by endorsements.
     #[n(103)]
     RequireBackup(#[n(0)] Option<BackupRequirement>),
+    /// Proposes that the members of a fleet inherit the keys of their disks, or no longer. Takes effect by endorsements.
+    #[n(104)]
+    SetInheritance(#[n(0)] Inheritance),
+    /// Names the secret of a disk. A node signs it for the owner's agent.
+    #[n(105)]
+    MarkDisk(#[n(0)] Box<SignedMark>),
+    /// A custodian's vote that a successor inherits a key. Takes effect in the first block that has enough equal votes.
+    #[n(106)]
+    VoteTransfer(#[n(0)] Box<Transfer>),
+    /// Proposes a loan. Takes effect by endorsements.
+    #[n(107)]
+    LendKey(#[n(0)] Loan),
+    /// Declares that these destructions by the same author rest only on a lack of use, so that a [`Body::ReportNeed`] stops them.
+    #[n(108)]
+    DeclareUnused(#[n(0)] Vec<StatementId>),
+    /// Reports that the key of this destruction is needed: its owner has asked for it, or a member has proved its disk.
+    #[n(109)]
+    ReportNeed(#[n(0)] StatementId),
+    /// Reports that another machine than its owner gets this key.
+    #[n(110)]
+    ReportUse(#[n(0)] KeyId),
 }
 
 /// A person who signs statements.

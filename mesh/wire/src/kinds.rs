@@ -136,13 +136,22 @@ impl Body {
             Self::VoteKey(vote)       => ("vote-key",             5, Single,   AtOnce,    Chained, Key(vote.key)),
 
             Self::SetName(new)        => ("set-name",             6, Endorsed, WhenFinal, Pivotal, new.object.into()),
-            Self::ReplaceAgents(_)    => ("replace-agents",       6, Endorsed, WhenFinal, Pivotal, Instances),
+            Self::ReplaceAgents(old)  => ("replace-agents",       6, Endorsed, WhenFinal, Pivotal, Machine(&old.instance)),
             Self::UndoDeactivations(undone)
                                       => ("undo-deactivations",   6, Majority, WhenFinal, Pivotal, Lifted(&undone.statements)),
             Self::CountAdditions(_)   => ("count-additions",      6, Single,   AtOnce,    Free,    Description),
             Self::Step(step)          => ("step",                 6, Endorsed, WhenFinal, Pivotal, step.body.properties().object),
             Self::ProposeChange(_)    => (ChangeProposal::KIND,   6, Endorsed, WhenFinal, Pivotal, Change),
             Self::RequireBackup(_)    => ("require-backup",       6, Endorsed, WhenFinal, Pivotal, Rules),
+            Self::SetInheritance(_)   => ("set-inheritance",      6, Endorsed, WhenFinal, Pivotal, Instances),
+            Self::MarkDisk(signed)    => ("mark-disk",            6, Single,   AtOnce,    Free,    Key(signed.mark.key)),
+            Self::VoteTransfer(vote) if vote.replaces_agent()
+                                      => ("vote-transfer",        6, Single,   AtOnce,    Chained, Machine(&vote.to.machine.instance)),
+            Self::VoteTransfer(vote)  => ("vote-transfer",        6, Single,   AtOnce,    Chained, Key(vote.key)),
+            Self::LendKey(loan)       => ("lend-key",             6, Endorsed, WhenFinal, Pivotal, Key(loan.key)),
+            Self::DeclareUnused(all)  => ("declare-unused",       6, Single,   AtOnce,    Free,    Lifted(all)),
+            Self::ReportNeed(one)     => ("report-need",          6, Single,   AtOnce,    Free,    Lifted(std::slice::from_ref(one))),
+            Self::ReportUse(key)      => ("report-use",           6, Single,   AtOnce,    Free,    Key(*key)),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -265,6 +274,13 @@ impl Body {
             Self::Step(_)              => (suspended, ends,  no,  Proposer, Linked),
             Self::ProposeChange(_)     => (suspended, ends,  no,  Proposer, Linked),
             Self::RequireBackup(_)     => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::SetInheritance(_)    => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::MarkDisk(_)          => (never,     stays, no,  Node, Always),
+            Self::VoteTransfer(_)      => (displaced, ends,  no,  Enroller, Always),
+            Self::LendKey(_)           => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::DeclareUnused(_)     => (never,     stays, no,  TenantAdmin, Always),
+            Self::ReportNeed(_)        => (never,     ends,  no,  Node, Always),
+            Self::ReportUse(_)         => (never,     stays, no,  Node, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -380,6 +396,11 @@ impl Body {
     /// Returns true if the statement takes something away at once.
     pub fn restricts(&self) -> bool {
         self.properties().takes_effect == TakesEffect::Restricts
+    }
+
+    /// Returns true if the voters make the statement final soon.
+    pub fn is_urgent(&self) -> bool {
+        self.restricts() || matches!(self, Self::VoteTransfer(_) | Self::DeclareUnused(_) | Self::ReportNeed(_))
     }
 
     /// Returns true if suspended admins can support the statement.
@@ -555,6 +576,13 @@ impl Body {
             | Self::Resume(_)
             | Self::SetMaxAge(_)
             | Self::RequireBackup(_)
+            | Self::SetInheritance(_)
+            | Self::MarkDisk(_)
+            | Self::VoteTransfer(_)
+            | Self::LendKey(_)
+            | Self::DeclareUnused(_)
+            | Self::ReportNeed(_)
+            | Self::ReportUse(_)
             | Self::SetExpiry(_)
             | Self::ConfirmErasure(_)
             | Self::VerifyBackup(_)

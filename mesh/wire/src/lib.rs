@@ -18,6 +18,7 @@ pub mod body;
 pub mod carried;
 pub mod certificates;
 pub mod codec;
+pub mod disks;
 pub mod duration;
 pub mod entries;
 pub mod envelope;

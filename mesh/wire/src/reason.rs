@@ -214,6 +214,15 @@ reasons! {
     OtherLauncher = "other-launcher":
         "this machine has enrolled through another fleet or launcher",
         "use its first join file, or launch a new machine";
+    Reinstalled = "reinstalled":
+        "another agent's key has enrolled as this machine, as happens when its system disk is replaced",
+        "have admins decide with `keymesh approve`, unless the fleet's rule lets the new agent inherit the machine's keys";
+    AwaitsSilence = "awaits-silence":
+        "the owner of this disk has not been silent for as long as the fleet's rule demands",
+        "wait, or have admins decide with `keymesh approve`";
+    AwaitsAdmins = "awaits-admins":
+        "only admins can give this machine the key of this disk",
+        "have them decide with `keymesh approve`";
     MembershipEnded = "membership-ended":
         "this machine has not renewed its membership in its fleet",
         "run `keymesh-agent renew` on it, which also shows why a renewal fails";

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use keymesh_client::system::randomness;
-use keymesh_mesh::custody::answering::{Decided, Next, add_version, count, enrol};
+use keymesh_mesh::custody::answering::{Decided, Next, add_version, count, enrol, note_report};
 use keymesh_mesh::custody::message::{Answer, CustodyMessage, PartialReply, Refusal, RefusalCode, Verdict};
 use keymesh_mesh::custody::partial::{PartialGrant, refusal};
 use keymesh_mesh::custody::request::CustodyRequest;
@@ -60,9 +60,9 @@ pub fn serve(node: &Arc<Node>, from: NodeId, message: CustodyMessage) {
     });
 }
 
-/// Passes a custodian's response to the requests that wait for it. Without any, the core gets it.
+/// Passes a custodian's response to the requests that wait for it. Without any, the core gets it, unless it is a late confirmation.
 pub async fn deliver(node: &Node, from: NodeId, Answer { request, verdict }: Answer) {
-    if let Some(verdict) = node.responses.deliver(request, from, verdict) {
+    if let Some(verdict) = node.responses.deliver(request, from, verdict).filter(|verdict| *verdict != Verdict::Voted) {
         let message = CustodyMessage::Answer(Answer { request, verdict });
         node.input(Input::Custody { from, message }).await;
     }
@@ -116,6 +116,11 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
         }
         CustodyRequest::Version(asked, quote) => {
             return Some((request.id(), vote_for_version(node, asked, quote.clone()).await));
+        }
+        CustodyRequest::Disk(report, may_vote) => {
+            let (needs, next) = note_report(memory, &view, report, *may_vote, now);
+            node.publish_reports(report.tenant, needs).await;
+            return Some((request.id(), respond(node, next).await));
         }
         CustodyRequest::Enrolment(asked) => {
             return Some((request.id(), respond(node, enrol(memory, &view, asked, now)).await));
@@ -182,6 +187,7 @@ pub async fn respond(node: &Arc<Node>, next: Next) -> Vec<Verdict> {
         next = match next {
             Next::Record(recording) => {
                 node.custodian.recent_votes.note(recording.record());
+                node.observe_use(recording.record()).await;
                 let recorded = node.audit.record(recording.record()).await;
                 recording.written(recorded.ok())
             }

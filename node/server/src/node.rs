@@ -393,6 +393,7 @@ impl Node {
                 tenants.map(|tenant| awaiting_decision(&tenant.pending, &tenant.admins)).sum()
             },
             waiting_approvals: self.waiting.count(now.boot),
+            waiting_disks: self.waiting_disks(now.boot),
             ending_certificates: self.health.ending_certificates(),
             ending_clients: self.health.ending_clients.load(Ordering::Relaxed),
             halted_tenants: self.health.halted_tenants(),

@@ -21,7 +21,7 @@ fn activity(kind: AuditKind) -> (u32, &'static str) {
         | AuditKind::TangSeed
         | AuditKind::ConsoleQuery => (2, "Read"),
         AuditKind::Enrolment | AuditKind::KeyVote => (1, "Create"),
-        AuditKind::ShareRepair | AuditKind::ApprovalUse => (3, "Update"),
+        AuditKind::ShareRepair | AuditKind::ApprovalUse | AuditKind::Transfer => (3, "Update"),
         AuditKind::Start => (99, "Other"),
     }
 }

@@ -19,8 +19,8 @@ use crate::support::tool::Tool;
 use crate::support::{Acme, Mesh, admin, eventually, free_port, identity};
 
 /// The pages in the navigation.
-const PAGES: [&str; 9] =
-    ["/", "/nodes", "/machines", "/releases", "/pending", "/keys", "/clients", "/rights", "/tenants"];
+const PAGES: [&str; 10] =
+    ["/", "/nodes", "/machines", "/fleets", "/releases", "/pending", "/keys", "/clients", "/rights", "/tenants"];
 /// The pause before a page is loaded again. Faster reloads would use up the visitor's limit for later requests.
 const RELOAD_DELAY: Duration = Duration::from_millis(100);
 

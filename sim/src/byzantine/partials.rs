@@ -69,6 +69,7 @@ impl ByzantineNode {
             }
             CustodyMessage::EnrolAsk(_)
             | CustodyMessage::VersionAsk(..)
+            | CustodyMessage::DiskAsk(..)
             | CustodyMessage::GatewayAsk(..)
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::CountAsk(_) => None,

@@ -177,6 +177,7 @@ fn is_custodian_statement(body: &Body) -> bool {
         Body::AttestRoot(_)
             | Body::VoteEnrolment(_)
             | Body::VoteKey(_)
+            | Body::VoteTransfer(_)
             | Body::Witness(_)
             | Body::Sharing(_)
             | Body::SetSecrets(_)

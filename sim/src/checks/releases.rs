@@ -51,6 +51,7 @@ fn name(kind: AuditKind) -> &'static str {
         AuditKind::ApprovalUse => "approval use",
         AuditKind::ConsoleQuery => "console query",
         AuditKind::KeyVote => "key vote",
+        AuditKind::Transfer => "transfer",
     }
 }
 

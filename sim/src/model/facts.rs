@@ -2,6 +2,7 @@
 //! own simple rule.
 
 pub mod fleets;
+mod heirs;
 mod keys;
 mod machines;
 
@@ -271,7 +272,7 @@ impl Facts {
         facts.current = newest.collect();
         facts.denials = read.denials(&facts.roots);
         facts.own_versions = read.own_versions(&facts);
-        facts.keys = read.keys(&facts.own_versions);
+        facts.keys = read.keys(&facts);
         facts.erasures.retain(|key, _| facts.keys.get(key).is_some_and(|key| key.state == KeyState::Destroyed));
         let due = facts.keys.iter().filter(|(_, key)| {
             let generation = key.sealed_to.and_then(|of| facts.generations.get(&of.keyring)?.get(&of));

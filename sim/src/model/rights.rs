@@ -79,6 +79,8 @@ fn needs(body: &Body) -> Needs {
         | Body::ForgetInstances(_)
         | Body::SetMaxAge(_)
         | Body::RequireBackup(_)
+        | Body::SetInheritance(_)
+        | Body::LendKey(_)
         | Body::SetOwner(_)
         | Body::Step(_)
         | Body::ProposeChange(_)
@@ -622,6 +624,9 @@ impl<'s> Rights<'s> {
                 | Body::AddVersion(_)
                 | Body::SetAttributes(_)
                 | Body::CopyHeader(_)
+                | Body::MarkDisk(_)
+                | Body::DeclareUnused(_)
+                | Body::ReportUse(_)
                 | Body::Revoke(_)
         );
         if !is_work {
@@ -677,6 +682,7 @@ impl<'s> Rights<'s> {
                     | Body::AccuseGeneration(_)
                     | Body::VoteEnrolment(_)
                     | Body::VoteKey(_)
+                    | Body::VoteTransfer(_)
                     | Body::Witness(_)
             )
         );

@@ -1,12 +1,14 @@
 //! The fleets of the first tenant: how they are set up, and what their admins and their issuer do.
 //!
-//! `members` has the acts of machines, `own_keys` their keys, `impostors` the requests and votes that must fail, and `later`
-//! the checks after the faults have ended.
+//! `members` has the acts of machines, `own_keys` their keys, `impostors` the requests and votes that must fail, `successors` the
+//! disks that move, and `later` the checks after the faults have ended.
 
 mod impostors;
 mod later;
 mod members;
 mod own_keys;
+#[cfg(test)]
+mod successors;
 #[cfg(test)]
 mod tests;
 

@@ -98,6 +98,14 @@ fn the_mesh_recovers_from_random_scenarios() {
         "CountAdditions",
         // `mesh/src/state/tests/backups.rs` covers this.
         "RequireBackup",
+        // `workload/fleets/tests.rs` and `mesh/src/custody/succession/tests.rs` cover these.
+        "SetInheritance",
+        "MarkDisk",
+        "VoteTransfer",
+        "LendKey",
+        "DeclareUnused",
+        "ReportNeed",
+        "ReportUse",
     ];
     everything_is_exercised(&coverage, &seldom);
     assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");

@@ -12,15 +12,26 @@ use super::debian::{Machine, commands_service};
 use super::image::{UNLOADED, text};
 use super::{Family, base, run};
 use crate::error::TestnetError;
+use crate::process::Process;
 
 /// Increase this number when `cloud_system.sh` changes, so that no guest uses an outdated image.
-const EDITION: u32 = 1;
+const EDITION: u32 = 2;
 
 /// The identifier in the partition table of the system's disk. Device names change when disks are added.
 const DISK_ID: &str = "6b65796d";
 
 const ARGUMENTS: &str = "rootwait rw console=ttyS0 quiet no_timer_check norandmaps mitigations=off cryptomgr.notests \
     systemd.journald.forward_to_console=1";
+
+/// The start of the partition for `/boot` in MiB, in a machine with an initramfs.
+const BOOT_START: u64 = 901;
+
+/// Lets a machine boot through a small initramfs, which the machine can rebuild.
+const WITH_INITRAMFS: &str =
+    "printf '%s\\n' MODULES=list COMPRESSLEVEL=1 RESUME=none >/etc/initramfs-tools/conf.d/guest
+echo update_initramfs=yes >/etc/initramfs-tools/update-initramfs.conf
+update-initramfs -c -k \"$(ls /lib/modules)\"
+";
 
 /// The host's end of the machine's network cable.
 const TAP: &str = "cloud";
@@ -46,6 +57,8 @@ pub struct Template<'a> {
     pub files: &'a [(&'a str, &'a [u8])],
     /// Commands that change the image before the launch.
     pub commands: &'a str,
+    /// True if it boots through an initramfs on a separate partition. A restart then ends QEMU.
+    pub has_initramfs: bool,
 }
 
 /// The disks of a launched machine, which remain between its boots.
@@ -53,6 +66,7 @@ pub struct Template<'a> {
 pub struct CloudMachine {
     pub disks: Disks,
     kernel: PathBuf,
+    has_initramfs: bool,
     dir: PathBuf,
     transcript: PathBuf,
     boots: usize,
@@ -63,6 +77,22 @@ pub fn create_network(addresses: &[Ipv4Addr], transcript: &Path) -> Result<(), T
     let mut script = format!("ip link set lo up\nip tuntap add {TAP} mode tap\nip link set {TAP} up");
     script.extend(addresses.iter().map(|address| format!("\nip addr add {address}/24 dev {TAP}")));
     run(transcript, "sh", ["-ec", &script]).map(drop)
+}
+
+/// Gives initramfs images an address by DHCP, in the caller's network namespace. `dir` receives the server's files.
+pub fn serve_addresses(dir: &Path) -> Result<Process, TestnetError> {
+    let mut command = Command::new("dnsmasq");
+    command.args([
+        "--no-daemon",
+        "--user=root",
+        "--port=0",
+        "--bind-dynamic",
+        "--no-ping",
+        "--conf-file=/dev/null",
+        "--leasefile-ro",
+    ]);
+    command.args([format!("--interface={TAP}"), format!("--dhcp-range={ADDRESS},{ADDRESS},255.255.255.0")]);
+    Process::spawn("dhcp", command, &dir.join("dhcp.log"))
 }
 
 impl CloudImage {
@@ -96,6 +126,11 @@ impl CloudImage {
             ("etc/modprobe.d/guest.conf", UNLOADED.as_bytes()),
         ];
         let mut commands = "systemctl enable guest-commands.service root-shell.service\n".to_owned();
+        commands.push_str(if template.has_initramfs {
+            WITH_INITRAMFS
+        } else {
+            "dpkg --purge cryptsetup-initramfs cryptsetup\n"
+        });
         if template.provider == Provider::Gcp {
             files.push(("var/lib/startup-script", template.user_data));
             commands.push_str("dpkg --purge cloud-init\nsystemctl enable startup-script.service\n");
@@ -112,7 +147,12 @@ impl CloudImage {
         }
         let (image, script) = (self.dir.join("system.img"), include_str!("cloud_launch.sh"));
         run(transcript, "unshare", ["--mount", "--wd", text(dir), "sh", "-ec", script, text(&image), &commands])?;
+        if template.has_initramfs {
+            let (script, start) = (include_str!("cloud_boot_partition.sh"), BOOT_START.to_string());
+            run(transcript, "unshare", ["--mount", "--wd", text(dir), "sh", "-ec", script, DISK_ID, &start])?;
+        }
         Ok(CloudMachine {
+            has_initramfs: template.has_initramfs,
             disks: Disks::new(template.provider, dir),
             kernel: self.dir.join("kernel"),
             dir: dir.to_owned(),
@@ -134,6 +174,14 @@ impl CloudMachine {
         // Start paused, until the disks have their names.
         command.args(["-nodefaults", "-no-user-config", "-display", "none", "-S"]);
         command.arg("-kernel").arg(&self.kernel);
+        if self.has_initramfs {
+            // Read it from the disk, as a boot loader would.
+            let (disk, initramfs) =
+                (format!("{}/system.img?offset={}", text(&self.dir), BOOT_START << 20), self.dir.join("initramfs"));
+            let script = r#"name=$(debugfs -R 'ls -p' "$0" | grep -o 'initrd.img-[^/]*amd64/'); debugfs -R "dump ${name%/} $1" "$0""#;
+            run(&self.transcript, "sh", ["-ec", script, &disk, text(&initramfs)])?;
+            command.arg("-no-reboot").arg("-initrd").arg(initramfs);
+        }
         command.arg("-append").arg(format!("root=PARTUUID={DISK_ID}-01 {ARGUMENTS} {arguments}"));
         command.arg("-netdev").arg(format!("tap,id=net,ifname={TAP},script=no,downscript=no,vnet_hdr=off"));
         command.args(["-device", "virtio-net-pci,netdev=net,romfile=", "-device", "virtio-rng-pci"]);

@@ -109,6 +109,17 @@ impl Disks {
         }
     }
 
+    /// Attaches an empty data disk from the next boot, or that of another machine that is switched off.
+    pub fn add_data_of(&mut self, other: Option<&Self>) -> Result<(), TestnetError> {
+        let path = self.file(DATA);
+        self.add_data();
+        let filled = match other {
+            Some(other) => fs::rename(other.file(DATA), &path),
+            None => fs::metadata(&path).and_then(|before| File::create(&path)?.set_len(before.len())),
+        };
+        filled.map_err(TestnetError::io("fill", &path))
+    }
+
     /// Enlarges the data disk of a machine that is switched off.
     pub fn grow_data(&self, bytes: u64) -> Result<(), TestnetError> {
         let path = self.file(DATA);

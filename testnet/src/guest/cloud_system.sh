@@ -9,7 +9,6 @@ cp --remove-destination /etc/resolv.conf /etc/hosts tree/etc/
 env -u TMPDIR DEBIAN_FRONTEND=noninteractive chroot tree sh -ec '
     # The kernel has the drivers for the root, and an emulated machine needs minutes to build an initramfs.
     echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf
-    dpkg --purge cryptsetup-initramfs cryptsetup
     apt-get -qq update
     apt-get -qq install --no-install-recommends cloud-init curl ca-certificates nvme-cli
     cd /tmp

@@ -5,14 +5,16 @@
 
 mod faults;
 mod member;
+mod roots;
 mod site;
+mod successors;
 
 use std::fs;
 use std::thread;
 use std::time::Duration;
 
 use member::Member;
-use site::{Image, Service, Site};
+use site::{Image, Launch, Service, Site};
 
 use super::ScenarioSteps;
 use super::scenario_mesh::ScenarioMesh;
@@ -44,7 +46,18 @@ impl ScenarioSteps for FirstBoot {
     const PLACES: &'static [Place] = &THREE_NODES;
     const NEEDS: &'static [(&'static str, &'static str)] = guest::NEEDS;
     const PREPARES: Option<usize> = Some(1);
-    const STEPS: &'static [Step<Self>] = &[MESH, LAUNCH, AWS, GCP, AZURE, faults::POWER_CUTS, faults::RECOVERY];
+    const STEPS: &'static [Step<Self>] = &[
+        MESH,
+        LAUNCH,
+        AWS,
+        GCP,
+        AZURE,
+        faults::POWER_CUTS,
+        faults::RECOVERY,
+        successors::APPROVALS,
+        successors::INHERITANCE,
+        roots::ROOTS,
+    ];
 
     fn new(net: Testnet) -> Self {
         Self { mesh: ScenarioMesh::new(net), site: None, member: None }
@@ -67,9 +80,15 @@ impl ScenarioSteps for FirstBoot {
 impl FirstBoot {
     /// Ends the previous machine, adds a fleet, and creates a machine with its user data, which is still switched off.
     fn launch(&mut self, fleet: &str, image: Image) -> Result<(&ScenarioMesh, &mut Member), TestnetError> {
+        let (mesh, site) = self.clear()?;
+        let member = site.launch(mesh, fleet, image, Launch::default())?;
+        Ok((&self.mesh, self.member.insert(member)))
+    }
+
+    /// Ends the previous machine, and returns what launches others.
+    fn clear(&mut self) -> Result<(&ScenarioMesh, &mut Site), TestnetError> {
         self.member = None;
-        let site = self.site.as_mut().ok_or_else(|| TestnetError::Unexpected("the mesh does not exist".into()))?;
-        Ok((&self.mesh, self.member.insert(site.launch(&self.mesh, fleet, image)?)))
+        Ok((&self.mesh, self.site.as_mut().ok_or_else(|| TestnetError::Unexpected("the mesh does not exist".into()))?))
     }
 }
 

@@ -11,6 +11,7 @@ use keymesh_agent::volume::root::dracut;
 use keymesh_agent::volume::root::plan::{self, Plan};
 
 use crate::commands::finding::{Check, Finding};
+use crate::commands::fleet;
 use crate::commands::initramfs::Tool;
 use crate::commands::settings::Settings;
 
@@ -22,7 +23,19 @@ pub fn needed(settings: &Settings) -> Vec<PathBuf> {
     let key = settings.config.identity_file().0.to_owned();
     let (nodes, instance) = (key.with_extension("nodes"), key.with_extension(clone_check::ENDING));
     let plan = Plan::files(Path::new(plan::FOLDER));
-    [config::PATH.into(), key, nodes, instance].into_iter().chain(plan).filter(|path| path.exists()).collect()
+    let all = [config::PATH.into(), key, nodes, instance].into_iter().chain(fleet::early_boot_files(settings));
+    all.chain(plan).filter(|path| path.exists()).collect()
+}
+
+/// Returns the files without which an image is faulty. The agent writes its list of addresses at any time, and works without it.
+fn essential(settings: &Settings) -> Vec<PathBuf> {
+    needed(settings).into_iter().filter(|file| file.extension() != Some("nodes".as_ref())).collect()
+}
+
+/// Returns true if one of the agent's files has changed since an image was built.
+pub fn are_outdated(settings: &Settings) -> bool {
+    let files = essential(settings);
+    Image::all().iter().any(|image| newer_file(&image.path, &files).is_some())
 }
 
 /// Returns the kernel modules that drive the wired network interfaces in use.
@@ -85,9 +98,7 @@ fn module_name(path: &str) -> Option<String> {
 
 /// Checks that each image can get a key and open a volume with it.
 pub fn inspect(settings: &Settings, tool: Tool) -> Vec<Finding> {
-    // The agent writes its list of addresses at any time, and works without it.
-    let files: Vec<PathBuf> =
-        needed(settings).into_iter().filter(|file| file.extension() != Some("nodes".as_ref())).collect();
+    let files = essential(settings);
     let mut modules = network_drivers();
     modules.extend(["dm_crypt", "xts", "af_packet"].map(str::to_owned));
     let inspect = |image: Image| {

@@ -37,6 +37,9 @@ pub struct Declaration {
     pub file_system: FileSystem,
     pub new_disk: bool,
     pub temporary_disk: bool,
+    /// True if the machine only asks to borrow the key of another machine's disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub loan: bool,
     pub evidence: JoinEvidence,
     pub metadata: Option<SocketAddr>,
     pub zone: Option<String>,
@@ -104,7 +107,7 @@ impl Declaration {
 
     pub fn target(&self) -> Target {
         let (name, is_new, may_be_temporary) = (self.disk.clone(), self.new_disk, self.temporary_disk);
-        Target { name, size: 0, is_new, may_be_temporary, purpose: Purpose::Mount }
+        Target { name, size: 0, is_new, may_be_temporary, purpose: Purpose::Mount, is_loan: self.loan }
     }
 
     /// Adds the options that `join --mount` had to those of another command.

@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::{first_use, forget_interruption, read_token};
 use keymesh_agent::{device, systemd};
+use keymesh_wire::disks::CLAIM_INTERVAL;
 use keymesh_wire::time::Millis;
 use serde_json::json;
 
@@ -22,6 +23,7 @@ use crate::commands::failure::{Failure, Status};
 use crate::commands::files;
 use crate::commands::join::target::{Attached, History, Purpose, Target};
 use crate::commands::join::{self, Need, Source, disk};
+use crate::commands::joined::Fleet;
 use crate::commands::options::Common;
 use crate::commands::patience::Pauses;
 use crate::commands::report::{CommandResult, Report, path, print_stderr};
@@ -80,19 +82,29 @@ struct Service<'v> {
     waited_until: u32,
     /// True if the last report is a failure, which says more than the step that is repeated.
     has_failed: bool,
+    /// The time of the last claim, and what it waits for.
+    claimed: Option<(Instant, Option<String>)>,
     logged: VecDeque<String>,
 }
 
 impl<'v> Service<'v> {
     fn new(volume: &'v str) -> Self {
-        Self { volume, offered: None, mount_attempts: 0, waited_until: 0, has_failed: false, logged: VecDeque::new() }
+        Self {
+            volume,
+            offered: None,
+            mount_attempts: 0,
+            waited_until: 0,
+            has_failed: false,
+            claimed: None,
+            logged: VecDeque::new(),
+        }
     }
 
     fn attempt(&mut self, common: &Common, declared: &Declaration) -> Result<Progress, Failure> {
         // A finished volume must not wait for the enrolment. The enrolment must not wait for the disk, because a machine has to
         // ask soon after its launch.
         let _ = self.find(common, declared);
-        self.enrol(common, declared)?;
+        self.enrol(common, declared).map_err(|failure| declared.target().show_to_mesh(common, failure))?;
         let Some(attached) = self.find(common, declared)? else {
             return Ok(Progress::Waits(declared.target().absence().text));
         };
@@ -100,7 +112,7 @@ impl<'v> Service<'v> {
             self.finish(common, declared, &attached)?;
             self.offer_if_finished(common, declared, attached)?;
         }
-        Ok(self.watch_mount(declared))
+        Ok(self.watch_mount(common, declared))
     }
 
     /// Returns the disk if it is attached, and offers its volume if that is finished.
@@ -175,7 +187,7 @@ impl<'v> Service<'v> {
     }
 
     /// Starts the mount from time to time, because systemd does not repeat one that has failed.
-    fn watch_mount(&mut self, declared: &Declaration) -> Progress {
+    fn watch_mount(&mut self, common: &Common, declared: &Declaration) -> Progress {
         let (mount, opened) = (&declared.mount, Path::new("/dev/mapper").join(self.volume));
         if mount_point::is_mounted(mount) {
             return Progress::Mounted;
@@ -189,6 +201,7 @@ impl<'v> Service<'v> {
         if delay.is_some() {
             self.waited_until = self.mount_attempts;
         }
+        let delay = delay.map(|delay| self.claim(common, declared).unwrap_or(delay));
         let is_late = self.mount_attempts - self.waited_until >= MOUNT_INTERVALS;
         Progress::Waits(match delay {
             Some(delay) => format!(
@@ -210,6 +223,19 @@ impl<'v> Service<'v> {
                 "the volume is open, but systemd has not mounted it; see `journalctl -b -u {mount} -u 'systemd-fsck@*'`"
             ),
         })
+    }
+
+    /// Asks for the key from time to time, in case the disk is from another member. Returns the decision that is missing.
+    fn claim(&mut self, common: &Common, declared: &Declaration) -> Option<String> {
+        if self.claimed.as_ref().is_none_or(|(at, _)| at.elapsed() >= Duration::from_millis(CLAIM_INTERVAL.0)) {
+            let device = self
+                .offered
+                .as_ref()
+                .filter(|_| Settings::read(common).is_ok_and(|settings| Fleet::of(&settings).is_some()));
+            let waiting = device.and_then(|device| declared.target().claim(common, device));
+            self.claimed = Some((Instant::now(), waiting.map(|waiting| waiting.describe())));
+        }
+        self.claimed.as_ref()?.1.clone()
     }
 
     fn start_mount(&mut self, declared: &Declaration) {

@@ -14,7 +14,6 @@ use keymesh_agent::config;
 use keymesh_agent::passphrase::Passphrase;
 use keymesh_agent::prompts::release::{Delay, Request, Source};
 use keymesh_client::system;
-use keymesh_wire::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
 
 use crate::commands::finding::{Check, Finding};
@@ -45,7 +44,7 @@ pub fn run(common: &Common) -> ! {
                 next = system::boot()
                     .plus(schedule.pause(renewed.as_ref().ok().map(|times| times.renews), system::wall()));
                 let line = match renewed {
-                    Ok(times) => format!("member of fleet {} until {}", fleet.named.name, rfc3339::format(times.until)),
+                    Ok(times) => fleet.lasts_until(times.until),
                     Err(failure) => fleet.not_renewed(&failure),
                 };
                 if line != said {
@@ -86,11 +85,17 @@ pub struct Renewing<'c, S> {
     source: S,
     common: &'c Common,
     last: Option<Instant>,
+    say: fn(&str),
 }
 
 impl<'c, S> Renewing<'c, S> {
     pub fn new(source: S, common: &'c Common) -> Self {
-        Self { source, common, last: None }
+        Self { source, common, last: None, say: |_| () }
+    }
+
+    /// Reports the result of each renewal, which no service does in an initramfs.
+    pub fn reporting(self, say: fn(&str)) -> Self {
+        Self { say, ..self }
     }
 }
 
@@ -105,8 +110,12 @@ impl<S: Source> Source for Renewing<'_, S> {
             && let Some((mut settings, fleet)) = member(self.common)
         {
             self.last = Some(Instant::now());
-            if fleet.renew(&mut settings, Times::default().request).is_ok() {
-                return self.source.get(requests);
+            match fleet.renew(&mut settings, Times::default().request) {
+                Ok(member) => {
+                    (self.say)(&fleet.lasts_until(member.membership.until));
+                    return self.source.get(requests);
+                }
+                Err(failure) => (self.say)(&fleet.not_renewed(&failure)),
             }
         }
         answers

@@ -9,6 +9,7 @@ use keymesh_agent::device::Fill;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
+use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::{NewVolume, first_use, read_token};
 use keymesh_client::disks::MountPoint;
 use keymesh_wire::body::{OwnKey, Owner, launcher_of_fleet};
@@ -21,7 +22,8 @@ use super::configuration;
 use super::file::{DiskKey, JoinFile, Source};
 use super::target::{Attached, History, Purpose, Target};
 use crate::commands::failure::Failure;
-use crate::commands::joined::{Joined, OwnKeyring, Record as _};
+use crate::commands::fleet::succession;
+use crate::commands::joined::{Fleet, Joined, OwnKeyring, Record as _};
 use crate::commands::key::get;
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, path};
@@ -53,7 +55,11 @@ pub(super) fn prepare(common: &Common, file: &JoinFile, target: &Target, disk: &
         if failure.code == Some(Code::Refused)
             && !failure.reason.is_some_and(|reason| matches!(reason, Reason::Revoked | Reason::FleetRevoked))
         {
-            let machine = shell::word(instance(&Settings::read(common)?, file)?);
+            let settings = Settings::read(common)?;
+            if let Some(waiting) = Fleet::of(&settings).and_then(|_| target.claim(common, &disk.device)) {
+                return Err(Failure { text: waiting.describe(), reason: Some(waiting.reason()), ..failure });
+            }
+            let machine = shell::word(instance(&settings, file)?);
             failure.text += &format!(
                 "\nIf the disk is from another machine, admins run: keymesh key assign {} {machine}",
                 token.key
@@ -98,7 +104,7 @@ impl NewDisk<'_> {
                 (wanted, got, None)
             }
             None => {
-                let (key, got) = self.own_key(&mut settings)?;
+                let (key, got) = own_key(&mut settings, self.file, &self.target.id()?)?;
                 settings.warn(configuration::add_key(self.common.config_path(), &key)?);
                 (self.file.wanted(&key), got, Some(key.path))
             }
@@ -119,11 +125,14 @@ impl NewDisk<'_> {
     fn place(&self, settings: &Settings) -> Result<NewVolume, Failure> {
         let (Self { file, target, disk, .. }, cryptsetup) = (self, Cryptsetup::find()?);
         let history = History::of(settings, target)?;
-        let terms = target.terms(disk, &history, file.reinstalled);
+        let is_reinstalled = file.reinstalled || Joined::read(settings).is_ok_and(|joined| joined.is_reinstalled);
+        let mut terms = target.terms(disk, &history, is_reinstalled);
+        let may_have_moved = terms.erase != Some(Fill::Mixed) && succession::has_rule(self.common)?;
+        terms.erase.take_if(|_| may_have_moved);
         NewVolume::prepare_with(&disk.device, target.size, terms).map_err(|unprepared| {
             let key = file.key.as_ref().map_or_else(|| "KEY".to_owned(), |key| key.id.to_string());
             let mut failure = with_advice(unprepared.error, &cryptsetup, &key, Overwrite::Never);
-            let can_be_new = unprepared.fill == Some(Fill::Random) && !file.reinstalled && !history.was_completed();
+            let can_be_new = unprepared.fill == Some(Fill::Random) && !is_reinstalled && !may_have_moved && !history.was_completed();
             let by_hand = match (self.declared, target.purpose) {
                 (Some(mount), _) => format!("run `keymesh-agent disk format {mount}`"),
                 (None, Purpose::Volume) => {
@@ -156,34 +165,53 @@ impl NewDisk<'_> {
         let noted = step(&History::of(&Settings::read(self.common)?, self.target)?);
         if self.target.is_new || self.target.purpose != Purpose::Volume { noted } else { Ok(()) }
     }
+}
 
-    /// Generates a version of the key that this disk has, or of the machine's next key.
-    fn own_key(&self, settings: &mut Settings) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
-        let mut joined = Joined::read(settings)?;
-        let keyring =
-            joined.keyring.clone().ok_or_else(|| Failure::other("the record of `join` has no keyring; repeat this"))?;
-        let (id, name, got) = loop {
-            let (instance, number) = (instance(settings, self.file)?, joined.reserve_number(&self.target.id()?)?);
-            let key = OwnedKey::Numbered { instance: instance.clone(), number };
-            match (keyring.add_version(settings, key, Receipt::default()), &joined.fleet) {
-                // Admins gave the key to another machine, with the disk that was here.
-                (Err(failure), _) if failure.reason == Some(Reason::NotOwner) => joined.give_up_number(number),
-                // Failed attempts count, too, so a machine that keeps trying would have to wait for a day.
-                (Err(failure), Some(fleet)) if failure.reason == Some(Reason::VersionLimit) => {
-                    let key =
-                        OwnKey { owner: Owner { instance, launcher: launcher_of_fleet(&fleet.named.name) }, number };
-                    let id = key.id(&settings.tenant()?, &keyring.id);
-                    let newest = get(settings, id, &newest_version(id, &keyring));
-                    let both = |other: Failure| Failure { text: format!("{}\n{}", other.text, failure.text), ..other };
-                    break (id, key.name(), newest.map_err(both)?);
-                }
-                (Err(failure), _) => return Err(failure),
-                (Ok(own), _) => break (own.key, own.name.unwrap_or_default(), own.got),
+/// Generates a version of the key that a disk has, or of the machine's next key.
+pub(super) fn own_key(
+    settings: &mut Settings,
+    file: &JoinFile,
+    disk: &str,
+) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
+    let mut joined = Joined::read(settings)?;
+    let keyring =
+        joined.keyring.clone().ok_or_else(|| Failure::other("the record of `join` has no keyring; repeat this"))?;
+    let is_recorded = joined.has_number(disk);
+    let (id, name, got) = loop {
+        let (instance, number) = (instance(settings, file)?, joined.reserve_number(disk)?);
+        if joined.is_reinstalled && !is_recorded && is_in_use(&joined, settings, &instance, number)? {
+            joined.give_up_number(number);
+            continue;
+        }
+        let key = OwnedKey::Numbered { instance: instance.clone(), number };
+        match (keyring.add_version(settings, key, Receipt::default()), &joined.fleet) {
+            // Admins gave the key to another machine, with the disk that was here.
+            (Err(failure), _) if failure.reason == Some(Reason::NotOwner) => joined.give_up_number(number),
+            // Failed attempts count, too, so a machine that keeps trying would have to wait for a day.
+            (Err(failure), Some(fleet)) if failure.reason == Some(Reason::VersionLimit) => {
+                let key = numbered(fleet, instance, number);
+                let id = key.id(&settings.tenant()?, &keyring.id);
+                let newest = get(settings, id, &newest_version(id, &keyring));
+                let both = |other: Failure| Failure { text: format!("{}\n{}", other.text, failure.text), ..other };
+                break (id, key.name(), newest.map_err(both)?);
             }
-        };
-        joined.write(settings)?;
-        Ok((DiskKey { id, path: format!("{}/{name}", keyring.path), root_public: None }, got))
-    }
+            (Err(failure), _) => return Err(failure),
+            (Ok(own), _) => break (own.key, own.name.unwrap_or_default(), own.got),
+        }
+    };
+    joined.write(settings)?;
+    Ok((DiskKey { id, path: format!("{}/{name}", keyring.path), root_public: None }, got))
+}
+
+fn numbered(fleet: &Fleet, instance: String, number: u8) -> OwnKey {
+    OwnKey { owner: Owner { instance, launcher: launcher_of_fleet(&fleet.named.name) }, number }
+}
+
+/// Returns true if an attached disk has the member's key with this number. A reinstallation loses the record of that.
+fn is_in_use(joined: &Joined, settings: &Settings, instance: &str, number: u8) -> Result<bool, Failure> {
+    let Some((fleet, keyring)) = joined.fleet.as_ref().zip(joined.keyring.as_ref()) else { return Ok(false) };
+    let key = numbered(fleet, instance.to_owned(), number).id(&settings.tenant()?, &keyring.id);
+    Ok(Machine::default().volumes().0.iter().any(|found| found.token.as_ref().is_ok_and(|token| token.key == key)))
 }
 
 /// Returns the request for the newest version of one of the machine's keys, under the root of the join file.

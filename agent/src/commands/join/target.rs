@@ -12,10 +12,14 @@ use keymesh_agent::device::Fill;
 use keymesh_agent::device::cloud::CloudDisks;
 use keymesh_agent::volume::Terms;
 use keymesh_client::disks::DiskName;
+use keymesh_wire::disks::Wish;
+use keymesh_wire::reason::Reason;
 use sha2::{Digest as _, Sha256};
 
 use crate::commands::failure::{Failure, Status};
 use crate::commands::files;
+use crate::commands::fleet::succession::{self, Waiting};
+use crate::commands::options::Common;
 use crate::commands::report::{path, print_stderr};
 use crate::commands::settings::Settings;
 
@@ -33,6 +37,8 @@ pub struct Target {
     /// True if it may lose its data when the machine stops.
     pub may_be_temporary: bool,
     pub purpose: Purpose,
+    /// True if the machine only asks to borrow the key of a volume that it finds there.
+    pub is_loan: bool,
 }
 
 /// The reason for which a disk is prepared.
@@ -90,6 +96,22 @@ impl Target {
                 }
             }
         }
+    }
+
+    /// Asks for the key of the volume on this disk, which the mesh has refused.
+    pub(in crate::commands) fn claim(&self, common: &Common, device: &Path) -> Option<Waiting> {
+        succession::claim(common, device, if self.is_loan { Wish::Borrow } else { Wish::Own })
+    }
+
+    /// Proves that the machine has this disk, if its enrolment failed because it was reinstalled. Returns the failure with the result.
+    pub(in crate::commands) fn show_to_mesh(&self, common: &Common, mut failure: Failure) -> Failure {
+        let disk = (failure.reason == Some(Reason::Reinstalled)).then(|| self.find().ok().flatten()).flatten();
+        let waiting = disk.and_then(|disk| self.claim(common, &disk.device));
+        if waiting.is_some_and(|waiting| waiting.reason() == Reason::AwaitsSilence) {
+            failure.text += "
+The rule applies once the earlier agent has been silent for the fleet's period";
+        }
+        failure
     }
 
     pub fn absence(&self) -> Failure {
@@ -171,7 +193,7 @@ mod tests {
 
     fn target(path: &Path) -> Target {
         let name = DiskName::try_from(path.to_owned()).expect("a name");
-        Target { name, size: 0, is_new: false, may_be_temporary: false, purpose: Purpose::Mount }
+        Target { name, size: 0, is_new: false, may_be_temporary: false, purpose: Purpose::Mount, is_loan: false }
     }
 
     #[test]

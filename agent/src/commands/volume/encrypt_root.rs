@@ -6,6 +6,7 @@
 mod repeat;
 mod resume;
 mod saved_plan;
+pub(in crate::commands) mod unattended;
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -109,11 +110,8 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
     if let Some(problem) = fleet::early_boot_problem(&settings) {
         return Err(refused(problem));
     }
-    let cryptsetup = Cryptsetup::find()?;
-    cryptsetup.check()?;
-    let tool = Tool::ready()?;
-    let root = Root::survey().map_err(|why| refused(format!("cannot encrypt the root in place: {why}")))?;
-    settings.warn(check_boot(tool)?);
+    let (tool, root, warnings) = survey()?;
+    settings.warn(warnings);
     let left = Plan::read(folder()).map_err(Failure::other)?;
     match left.map(|plan| (plan.stage, plan)) {
         Some((Stage::Prepared, _)) => {
@@ -142,12 +140,7 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
         check_new(save)?;
     }
     let key = checked_key(&mut settings, wanted)?;
-    settings.warn(root.plain_swap.as_ref().map(|swap| {
-        format!(
-            "the system swaps to {}, which stays unencrypted; others can read parts of its memory there",
-            swap.display()
-        )
-    }));
+    settings.warn(swap_warning(&root));
     let changes = describe(&root, tool);
     if dry_run {
         let text = format!("{changes}\nNothing was changed");
@@ -156,20 +149,43 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
     print_stderr(&changes);
 
     let got = get(&mut settings, key, wanted)?;
-    let token = Token::new(fields(&settings, key, &got)?);
+    carry_out(&mut settings, (tool, &root), (key, &got), |passphrase| hand_over(save, passphrase))?;
+    Ok(prepared(settings, &root, key, got, save))
+}
+
+/// Checks that this machine's root can be encrypted, and changes nothing. Also returns warnings.
+fn survey() -> Result<(Tool, Root, Vec<String>), Failure> {
+    Cryptsetup::find()?.check()?;
+    let tool = Tool::ready()?;
+    let root = Root::survey().map_err(|why| refused(format!("cannot encrypt the root in place: {why}")))?;
+    Ok((tool, root, check_boot(tool)?))
+}
+
+fn swap_warning(root: &Root) -> Option<String> {
+    let swap = root.plain_swap.as_ref()?.display();
+    Some(format!("the system swaps to {swap}, which stays unencrypted; others can read parts of its memory there"))
+}
+
+/// Makes the next restart encrypt the root. `hand_over` gets the recovery passphrase before the plan exists.
+fn carry_out(
+    settings: &mut Settings,
+    (tool, root): (Tool, &Root),
+    (key, got): (KeyId, &CheckedKey<NewSlot>),
+    hand_over: impl FnOnce(&Passphrase) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let token = Token::new(fields(settings, key, got)?);
     let boot = root.boot.separate_boot(&root.partition).map_err(|why| {
         Failure::other(format!(
             "cannot give /boot its own partition: {why}; the machine starts as before, so run this command again"
         ))
     })?;
-    let (passphrase, plan) = create_plan(&cryptsetup, &root, boot, &got, token)?;
-    hand_over(save, &passphrase)?;
+    let (passphrase, plan) = create_plan(&Cryptsetup::find()?, root, boot, got, token)?;
+    hand_over(&passphrase)?;
     if root.room == HeaderSpace::Behind {
         root.partition.grow(ROOM).map_err(Failure::other)?;
     }
     write(&plan)?;
-    make_initramfs(&mut settings, tool, plan)?;
-    Ok(prepared(settings, &root, key, got, save))
+    make_initramfs(settings, tool, plan)
 }
 
 /// Reports that the next restart encrypts the root.

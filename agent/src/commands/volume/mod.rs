@@ -2,7 +2,7 @@
 
 mod adopt;
 mod check;
-mod encrypt_root;
+pub(super) mod encrypt_root;
 pub(super) mod format;
 mod grow;
 mod header;

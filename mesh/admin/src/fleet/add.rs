@@ -4,15 +4,15 @@
 
 use std::path::Path;
 
-use keymesh_advisor::fleets::{Obstacle, root_kind, who_can_enrol};
+use keymesh_advisor::fleets::{Obstacle, PRICE_OF_INHERITANCE, root_kind, rule_in_words, who_can_enrol};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Issuer, NewFleet};
+use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Inheritance, Issuer, NewFleet};
 use keymesh_wire::ids::{KeyringId, PrincipalId};
 use serde_json::json;
 
-use super::definition::{FleetOptions, InForce};
-use super::join_file::JoinFile;
+use super::definition::{FleetOptions, InForce, InheritAfter};
+use super::join_file::{JoinFile, NO_NEW_DISKS};
 use super::{Template, name_in, permit, proposed, rule};
 use crate::error::{AdminError, ErrorKind};
 use crate::keyring::defaults;
@@ -42,11 +42,23 @@ pub fn add_with(
     out: Option<&Path>,
     template: Option<&Template>,
 ) -> Result<Plan, AdminError> {
+    add_with_rule(env, name, options, (out, template), None)
+}
+
+/// Like [`add_with`], and also changes whether members inherit the keys of their disks.
+pub fn add_with_rule(
+    env: &Env,
+    name: &str,
+    options: &FleetOptions,
+    (out, template): (Option<&Path>, Option<&Template>),
+    inherit: Option<InheritAfter>,
+) -> Result<Plan, AdminError> {
     let mut checked = Checked::of(env, name, options)?;
+    let has_rule = checked.set_rule(env, inherit)?;
     let Checked { changes, in_force, new, notes } = &mut checked;
     let tenant = changes.held.confirmed_tenant(env)?;
     let is_shared = options.shared || permit::is_shared(tenant, new);
-    let file = JoinFile::prepare(env, tenant, new, out)?.with_user_data(new, template, is_shared)?;
+    let file = JoinFile::prepare(env, tenant, new, out)?.with_user_data(new, template, is_shared)?.under_rule(has_rule);
     let permit = permit::for_fleet(env, &mut changes.held, (in_force, new), options)?;
     notes.extend(permit.warnings);
     if let Some(policy) = permit.policy {
@@ -113,6 +125,23 @@ impl Checked {
         notes.extend(missing_trust(tenant, &undecided, &new));
         notes.extend(in_force.unaffected_members(&new));
         Ok(Self { changes, in_force, new, notes })
+    }
+
+    /// Adds a change of the rule of inheritance, with its price. Returns true if the fleet then has the rule.
+    fn set_rule(&mut self, env: &Env, inherit: Option<InheritAfter>) -> Result<bool, AdminError> {
+        let tenant = excerpts::whole(self.changes.held.tenant())?;
+        let before = tenant.inheritance.get(&self.new.name).copied();
+        let after = inherit.map_or(before, |InheritAfter(after)| after);
+        if after != before {
+            if !tenant.has(Rule::DISKS_HAVE_SUCCESSORS) {
+                return Err(needs_upgrade(tenant));
+            }
+            self.changes.add(env, &Body::SetInheritance(Inheritance::new(&self.new.name, after)))?;
+            self.notes.push(format!("note: {}", rule_in_words(after)));
+            self.notes.extend(after.iter().flat_map(|_| PRICE_OF_INHERITANCE).map(|price| format!("WARNING: {price}")));
+        }
+        self.notes.extend(after.map(|_| format!("WARNING: {NO_NEW_DISKS}")));
+        Ok(after.is_some())
     }
 
     fn plan(self, env: &Env) -> Result<Plan, AdminError> {

@@ -2,8 +2,10 @@
 //!
 //! Omitted options never come from a proposal, because an admin would then agree to values without having seen them.
 
+use std::str::FromStr;
+
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{CustodyClass, FleetCloud, NewFleet, Scope, TokenRule};
+use keymesh_wire::body::{CustodyClass, FleetCloud, Inheritance, NewFleet, Scope, TokenRule};
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::limits;
 use keymesh_wire::time::Millis;
@@ -13,6 +15,7 @@ use crate::error::AdminError;
 use crate::issuer;
 use crate::session::names;
 use crate::text::names::{keyring_path, scope_path};
+use crate::text::time::parse_age;
 
 const DEFAULT_HOURLY: u32 = 100;
 const DEFAULT_TERM: Millis = Millis::seconds(30 * 24 * 3600);
@@ -43,6 +46,22 @@ impl FleetOptions {
         let none = InForce { name: name.to_owned(), definitions: Vec::new() };
         let (hourly, term) = none.limits(self)?;
         Ok((none.cloud(self, account)?, hourly, term))
+    }
+}
+
+/// The time for which an owner must be silent before a member with its disk inherits the key, or `never`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InheritAfter(pub(super) Option<Millis>);
+
+impl FromStr for InheritAfter {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "never" {
+            return Ok(Self(None));
+        }
+        let after = parse_age(text).ok().filter(|after| (Inheritance::SHORTEST..=Inheritance::LONGEST).contains(after));
+        after.map(|after| Self(Some(after))).ok_or_else(|| "write a time from 5m to 7d, or `never`".to_owned())
     }
 }
 

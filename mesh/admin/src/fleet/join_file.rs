@@ -32,6 +32,10 @@ const VERSION: u32 = 2;
 /// The size above which the file leaves little of the 16 KB that AWS has for user data.
 const LARGE_BYTES: usize = 12 * 1024;
 
+/// What a fleet's rule of inheritance means for new disks.
+pub(super) const NO_NEW_DISKS: &str = "disks move in this fleet, so its machines ignore --new-disk and --temporary-disk for a disk of \
+    random bytes, such as a new encrypted EBS volume; a person formats it with `keymesh-agent disk format`";
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Content {
     keymesh_join: u32,
@@ -112,8 +116,12 @@ pub fn write_with(
             }
             env.warn(WarningKind::JoinFile, format!("{what}; {}", obstacle.remedy(fleet)));
         }
-        let tenant = part.confirmed_tenant(env)?;
-        JoinFile::prepare(env, tenant, fleet, out)?.with_user_data(fleet, template, permit::is_shared(tenant, fleet))
+        let (tenant, has_rule) = (part.confirmed_tenant(env)?, status.inherits_after.is_some());
+        if has_rule && template.is_some() {
+            env.warn(WarningKind::JoinFile, NO_NEW_DISKS.to_owned());
+        }
+        let file = JoinFile::prepare(env, tenant, fleet, out)?;
+        Ok(file.with_user_data(fleet, template, permit::is_shared(tenant, fleet))?.under_rule(has_rule))
     });
     file?.write()
 }
@@ -189,11 +197,18 @@ impl JoinFile {
                 "pass --disk and --mount without --new-disk; a person then formats an encrypted EBS volume with `keymesh-agent disk format`",
             ));
         }
-        let lacks_new_disk =
-            !is_shared && template.is_some_and(|template| !template.new_disk && !template.temporary_disk);
+        let lacks_new_disk = !is_shared
+            && template
+                .is_some_and(|template| !template.disks.is_empty() && !template.new_disk && !template.temporary_disk);
         let user_data =
             UserData { out, text, cloud: fleet.cloud.clone(), is_update: template.is_none(), lacks_new_disk };
         Ok(Self { user_data: Some(user_data), ..self })
+    }
+
+    /// Leaves out the advice to declare new disks if the fleet has a rule of inheritance.
+    pub(super) fn under_rule(mut self, has_rule: bool) -> Self {
+        self.user_data.iter_mut().for_each(|user_data| user_data.lacks_new_disk &= !has_rule);
+        self
     }
 
     pub(super) fn write(self) -> Result<WrittenFile, AdminError> {
@@ -216,6 +231,7 @@ impl UserData {
         };
         let kept = kept.map_err(|source| AdminError::file(&out, "write", source))?;
         let mut advice = vec![user_data::instructions(&cloud)];
+        advice.extend(user_data::price_of_roots(&text).map(str::to_owned));
         advice.extend((lacks_new_disk && matches!(cloud, FleetCloud::Aws(_))).then(|| {
             "WARNING: a new encrypted EBS volume reads as random bytes, and machines will not format it. If the template creates \
              the disk empty, repeat this with --new-disk"

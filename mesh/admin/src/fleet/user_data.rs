@@ -4,7 +4,7 @@
 //! boot. So it only protects the mount points, and starts a service that installs the agent and declares the disks. Without
 //! cloud-init, it is an ordinary script.
 
-use keymesh_client::disks::{DiskName, FileSystem, MountPoint, ServiceName};
+use keymesh_client::disks::{DiskName, FileSystem, MountPoint, ServiceName, UNITS};
 use keymesh_wire::body::{FleetCloud, NewFleet};
 use keymesh_wire::printable::{is_hidden, shell_word};
 use serde_json::{Value, json};
@@ -76,13 +76,24 @@ const INSTALL: &str = r#"if [ -n "$debs" ] || [ -e installing ]; then
 fi
 "#;
 
+/// Follows [`SETUP`] if the root is to be encrypted. dracut needs no further package.
+const SETUP_OF_ROOT: &str = r#"has_agent() { keymesh-agent join --help 2> /dev/null | grep -q -e --encrypt-root; }
+tools=/usr/share/initramfs-tools
+[ ! -e $tools/hook-functions ] || need "test -e $tools/scripts/local-top/cryptroot" cryptsetup-initramfs ''
+"#;
+
+/// The file that exists once the root is encrypted. The services need it.
+const ROOT_IS_ENCRYPTED: &str = "/etc/keymesh/root-encrypted";
+
 /// The disks of a fleet's machines, and the source of their agent.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Template {
     /// Each disk, as the cloud's template names it, with its mount point.
     pub disks: Vec<(String, MountPoint)>,
-    /// The services that need the mounts.
+    /// True if each machine encrypts its root first.
+    pub encrypts_root: bool,
+    /// The services that need the mounts and the encrypted root.
     pub services: Vec<ServiceName>,
     pub file_system: FileSystem,
     /// True if the cloud creates the disks empty for each machine.
@@ -99,6 +110,12 @@ impl Template {
     /// Returns the user data for a fleet with this join file.
     pub(super) fn user_data(&self, fleet: &NewFleet, join_file: &str) -> Result<String, AdminError> {
         let mut text = format!("{}\n{HOOK}", title(fleet));
+        for service in self.services.iter().filter(|_| self.encrypts_root) {
+            let held = format!(
+                "# keymesh: the service waits for the root's encryption.\n[Unit]\nConditionPathExists={ROOT_IS_ENCRYPTED}\n"
+            );
+            text += &put(&format!("{UNITS}/{service}.d/keymesh.root.conf"), &held);
+        }
         for (_, mount) in &self.disks {
             // Once the disk is declared, systemd may mount it at any time, and `chattr` would change the wrong directory.
             text += &format!(
@@ -123,8 +140,13 @@ impl Template {
         if let Some(word) = words.find(|word| word.chars().any(|letter| letter.is_control() || is_hidden(letter))) {
             return Err(AdminError::usage(format!("{word:?} has a line break or a hidden character")).hint("remove it"));
         }
+        if self.encrypts_root && self.agent_options.iter().any(|option| option.starts_with("--evidence=")) {
+            let what = "an initramfs cannot show further evidence, so a machine would not boot after a long stop";
+            return Err(AdminError::usage(what).hint("leave out --encrypt-root, or the agent's option --evidence"));
+        }
         let (maker, its_package) = self.file_system.maker();
         let mut text = format!("{SETUP}need 'has {maker}' {its_package} {its_package}\n");
+        text.extend(self.encrypts_root.then_some(SETUP_OF_ROOT));
         if matches!(fleet.cloud, FleetCloud::Aws(_))
             || self.package.as_ref().is_some_and(|(url, _)| url.starts_with("https"))
         {
@@ -134,10 +156,13 @@ impl Template {
         text += INSTALL;
         text += &match &self.package {
             Some((url, checksum)) => install_agent(url, checksum),
-            None => "has_agent || { echo 'this image has no keymesh-agent that mounts disks; install one, or write the user data \
-                     with --package-url' >&2; exit 1; }\n"
-                .to_owned(),
+            None => format!(
+                "has_agent || {{ echo 'this image has no keymesh-agent that {}; install one, or write the user data \
+                 with --package-url' >&2; exit 1; }}\n",
+                if self.encrypts_root { "encrypts roots" } else { "mounts disks" }
+            ),
         };
+        text.extend(self.encrypts_root.then(|| self.encrypt_root(fleet)));
         // A fault of one disk must not keep the others from being declared.
         text += "status=0\n";
         for (disk, mount) in self.names(fleet)? {
@@ -151,6 +176,18 @@ impl Template {
             text += &format!("{} || status=1\n", line.join(" "));
         }
         Ok(text + "exit $status\n")
+    }
+
+    /// Returns the commands that end once the root is encrypted. The machine restarts in between, and runs them again.
+    fn encrypt_root(&self, fleet: &NewFleet) -> String {
+        let options: String = self.agent_options.iter().map(|option| format!(" {}", shell_word(option))).collect();
+        let mut text =
+            format!("keymesh-agent join {}.join --encrypt-root{options}\ntouch {ROOT_IS_ENCRYPTED}\n", fleet.name);
+        // Otherwise, the mounts start them.
+        for service in self.services.iter().filter(|_| self.disks.is_empty()) {
+            text += &format!("systemctl start --no-block -- {service}\n");
+        }
+        text
     }
 
     /// Returns the disks as the agent names them.
@@ -187,6 +224,13 @@ pub(super) fn is_of(fleet: &NewFleet, text: &str) -> bool {
 /// Returns true if this user data lets machines format random bytes.
 pub(super) fn declares_new_disks(text: &str) -> bool {
     text.split_whitespace().any(|word| word == NEW_DISK)
+}
+
+/// Returns what admins have to know if this user data encrypts roots.
+pub(super) fn price_of_roots(text: &str) -> Option<&'static str> {
+    text.contains(ROOT_IS_ENCRYPTED).then_some(
+        "Each machine restarts once to encrypt its root. It has no recovery passphrase, so it boots only while it reaches the mesh.",
+    )
 }
 
 /// Puts another join file into user data, and keeps the rest. A shell would not run it with the line ends of Windows.

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::{Change, Inbox, Proposal, WaitingMachine};
 use crate::approval::{self, DEFAULT_DURATION, DecisionRequest, Effect};
+use crate::disk::DiskRequest;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::outcome::ChangeOutcome;
@@ -20,12 +21,15 @@ pub enum Choice<'i> {
     /// Requests of one machine.
     Machine(Vec<&'i WaitingMachine>),
     Change(Change<'i>),
+    /// Requests of one machine for disks.
+    Disks(Vec<&'i DiskRequest>),
 }
 
 /// Finds an entry by its number in the list, or like [`named`].
 pub fn numbered<'i>(inbox: &'i Inbox, answer: &str, spelling: Spelling) -> Result<Choice<'i>, AdminError> {
     let machines = inbox.machines.iter().map(|request| Choice::Machine(vec![request]));
-    let mut all = machines.chain(inbox.changes().into_iter().map(Choice::Change));
+    let disks = inbox.disks.iter().map(|request| Choice::Disks(vec![request]));
+    let mut all = machines.chain(disks).chain(inbox.changes().into_iter().map(Choice::Change));
     let number = answer.parse::<usize>().ok().and_then(|number| all.nth(number.checked_sub(1)?));
     number.map_or_else(|| named(inbox, answer, spelling), Ok)
 }
@@ -34,18 +38,22 @@ pub fn numbered<'i>(inbox: &'i Inbox, answer: &str, spelling: Spelling) -> Resul
 pub fn named<'i>(inbox: &'i Inbox, text: &str, spelling: Spelling) -> Result<Choice<'i>, AdminError> {
     let text = trim_copied(text);
     let instances = inbox.machines.iter().map(|one| one.request.facts.instance.clone());
+    let instances = instances.chain(inbox.disks.iter().map(|one| one.machine.instance.clone()));
     let instance = subject::among(instances, text, spelling)?;
     // A machine that waits for a key is meant before a change about it.
     let is_about = |id: &String| instance.is_none() && subject::is_called(id, text);
     let is_meant = |one: &&Proposal| {
         one.name == text
             || one.step_names.iter().any(|name| name == text)
-            || one.machine.as_ref().is_some_and(is_about)
+            || one.machines.iter().any(is_about)
             || names::is_id_prefix(&one.pending.statement.to_string(), "stm_", text)
     };
     let mut changes = inbox.changes();
     changes.retain(|change| change.proposals().iter().any(is_meant));
     match (instance.clone(), changes.as_slice()) {
+        (Some(id), []) if inbox.machines.iter().all(|one| one.request.facts.instance != id) => {
+            Ok(Choice::Disks(inbox.disks.iter().filter(|one| one.machine.instance == id).collect()))
+        }
         (Some(id), []) => {
             Ok(Choice::Machine(inbox.machines.iter().filter(|one| one.request.facts.instance == id).collect()))
         }

@@ -125,7 +125,7 @@ impl<'i> Change<'i> {
     /// Describes it in a sentence, above the complete ids and differences.
     pub fn describe(&self) -> String {
         let details = self.0.iter().map(|one| one.pending.describe());
-        [self.sentence()].into_iter().chain(details).collect::<Vec<_>>().join("\n\n")
+        [self.sentence()].into_iter().chain(details).chain(self.disks().cloned()).collect::<Vec<_>>().join("\n\n")
     }
 
     /// Describes it for the list of the inbox.
@@ -133,7 +133,12 @@ impl<'i> Change<'i> {
         let line = |one: &&Proposal| {
             format!("\n       {}: {}", one.pending.statement, one.pending.support(|names| printable(&names.join(", "))))
         };
-        self.sentence() + &self.0.iter().map(line).collect::<String>()
+        let disks = self.disks().map(|request| format!("\n       {request}"));
+        self.sentence() + &self.0.iter().map(line).chain(disks).collect::<String>()
+    }
+
+    fn disks(&self) -> impl Iterator<Item = &String> {
+        self.0.iter().flat_map(|one| &one.disks)
     }
 
     fn sentence(&self) -> String {

@@ -57,7 +57,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     let loses = previous.map(|previous| {
         format!(
             "{previous} no longer gets {path} as its owner. It may still know the present version, which only `keymesh key \
-             rotate` replaces."
+             rotate` replaces. To try a snapshot, use `keymesh key lend` instead."
         )
     });
     let facts = json!({"key": key, "owner": owner, "previous_owner": known.owner});
@@ -88,7 +88,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
 }
 
 /// Returns a machine as an owner, if it can get keys of this keyring.
-fn owner_of(
+pub(crate) fn owner_of(
     tenant: &TenantState,
     machine: &MachineExcerpt,
     launcher: Option<&str>,

@@ -1,14 +1,16 @@
 //! Proposes to destroy the keys of machines that are gone.
 //!
 //! Snapshots outlive their machines, and a stopped machine sends nothing. So silence never makes a key an orphan (I11): its
-//! owner must have ended or be revoked, and complete logs must show that no other machine ever received it.
+//! owner must have ended or be revoked, and no other machine may ever have received it. From level 6 on, nodes state that in the
+//! document. For older keys, and those that have changed hands, only complete logs show it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_entries::revocations::effective_since;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Claim, Key};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, KeyState, Owner, Subject};
+use keymesh_wire::body::{BlockMessage, BlockStatement, Body, CustodyClass, KeyState, Owner, Subject, key_id};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::limits::ENDED_ACCESS_INTERVAL;
 use keymesh_wire::time::{Millis, WallTime};
@@ -120,6 +122,7 @@ impl Orphans {
 
 impl Doomed for Orphans {
     const LOST: &str = "Stopped machines, disks and snapshots that need them";
+    const CAN_BE_NEEDED: bool = true;
 
     fn keys(&self) -> Vec<(KeyId, KeyringId)> {
         self.orphans.iter().map(|one| (one.key, one.keyring)).collect()
@@ -184,7 +187,8 @@ impl<'t> Departures<'t> {
             .into_iter()
             .chain([Subject::Agent(claim.agent)]);
         let revoked = subjects.filter_map(|subject| self.revoked.get(&subject).copied());
-        revoked.chain(claim.terms.values().map(|term| term.until).max()).min()
+        // A new agent that admins have accepted may still enrol.
+        revoked.chain(claim.terms.values().map(|term| term.until).max().filter(|_| !claim.is_inherited())).min()
     }
 }
 
@@ -195,6 +199,8 @@ struct Doubts<'t> {
     requests: BTreeMap<Option<KeyId>, Vec<&'t Request>>,
     /// The keys with an assignment that is pending or newer than `cutoff`.
     assigned: BTreeSet<KeyId>,
+    /// The keys of which the document would show every use by another machine.
+    watched: BTreeSet<KeyId>,
     /// The last time at which a node left whose log was not read.
     log_lost: Option<WallTime>,
     cutoff: WallTime,
@@ -216,6 +222,7 @@ impl<'t> Doubts<'t> {
             log,
             requests,
             assigned: assigned.collect(),
+            watched: watched(document, tenant),
             log_lost: former.map(|(_, left)| left).max(),
             cutoff,
         }
@@ -240,10 +247,16 @@ impl<'t> Doubts<'t> {
             requests.iter().rfind(|request| request.instance.is_some() && used_until(request) > self.cutoff)
         {
             Some(format!("{} asked for it at {}", asker(last), moment(last.time)))
+        } else if key.was_shared() {
+            Some("another machine or a client of gateways has received it".to_owned())
+        } else if key.tenure.iter().flat_map(|tenure| tenure.loans.values()).any(|until| *until > self.cutoff) {
+            Some("admins lent it recently".to_owned())
         } else if self.tenant.belongs_to_client(id) || self.tenant.is_for_tang(&key.keyring, id) {
             Some("a client of gateways uses it".to_owned())
         } else if self.assigned.contains(id) || created > self.cutoff {
             Some("it is new, or admins assigned it recently or propose to".to_owned())
+        } else if self.watched.contains(id) {
+            None
         } else if self.log_lost >= Some(start) || self.tenant.nodes.keys().any(|node| self.log.lacks_log(node, start)) {
             Some(
                 "the audit logs do not reach back to its creation, because records were archived or a node has left"
@@ -253,6 +266,37 @@ impl<'t> Doubts<'t> {
             None
         }
     }
+}
+
+/// Returns the keys that were created since nodes report the use of keys, and since the last restore, which may have lost reports.
+/// They must have had one owner all along.
+fn watched(document: &Document, tenant: &TenantState) -> BTreeSet<KeyId> {
+    let statements = || document.graph().entries().iter().map(|entry| &entry.statement).enumerate();
+    let final_at = |index: usize| document.blocks().time_of(index);
+    let starts = statements().filter_map(|(index, statement)| match statement.body()? {
+        Body::Block(BlockStatement { act: BlockMessage::Raise { level, .. }, .. }) => {
+            final_at(index).filter(|time| *level >= Rule::DISKS_HAVE_SUCCESSORS.level() && *time == statement.time())
+        }
+        _ => None,
+    });
+    let restores = statements().filter(|(_, statement)| matches!(statement.body(), Some(Body::Restore(_))));
+    let restored =
+        restores.filter(|_| tenant.restored.is_some()).map(|(index, _)| final_at(index).unwrap_or(WallTime(u64::MAX)));
+    let Some(start) = starts.min().filter(|_| tenant.has(Rule::DISKS_HAVE_SUCCESSORS)) else { return BTreeSet::new() };
+    let start = restored.fold(start, WallTime::max);
+    // A lessee releases keys alone, and its reports can be lost with it.
+    let is_quorum =
+        |key: &Key| tenant.keyrings.get(&key.keyring).is_some_and(|keyring| keyring.class == CustodyClass::Quorum);
+    let is_first = |key: &Key| is_quorum(key) && key.tenure.as_ref().is_none_or(|tenure| tenure.is_first());
+    let mut keys: BTreeSet<KeyId> = tenant.keys.iter().filter(|(_, key)| is_first(key)).map(|(id, _)| *id).collect();
+    for (_, statement) in statements().filter(|(index, _)| final_at(*index).is_some_and(|time| time <= start)) {
+        match statement.body() {
+            Some(Body::CreateKey(new)) => keys.remove(&key_id(&statement.document(), &statement.author(), &new.nonce)),
+            Some(Body::VoteKey(vote)) => keys.remove(&vote.key),
+            _ => continue,
+        };
+    }
+    keys
 }
 
 #[cfg(test)]

@@ -16,16 +16,18 @@ use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Claim, GrantedRole};
 use keymesh_wire::body::{
-    Body, ClientProtocol, Credential, InstanceFacts, Revocation, Role, RoleRevocation, Subject, fleet_of_launcher,
+    Body, ClientProtocol, Credential, InstanceFacts, Owner, Revocation, Role, RoleRevocation, Subject,
+    fleet_of_launcher,
 };
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
-use keymesh_wire::ids::{PrincipalId, StatementId};
+use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::Millis;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::permits;
+use crate::disk;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
@@ -41,7 +43,7 @@ use crate::session::subject::{self, Named};
 use crate::text::Render;
 use crate::text::format::{count, list_words, printable};
 use crate::text::ids::short;
-use crate::text::names::{keyring_path, scope_path};
+use crate::text::names::{key_path, keyring_path, scope_path};
 use crate::text::view::View;
 use crate::text::words::subject_words;
 use crate::{fleet, impact};
@@ -63,6 +65,8 @@ pub struct Revoked {
     /// The clients that trust the certificate of this gateway.
     clients: Vec<String>,
     effect: Effect,
+    /// The instance, if it is in a fleet.
+    member: Option<String>,
 }
 
 /// What the custodians say about a revocation.
@@ -85,7 +89,9 @@ impl Revoked {
         let lease_if_effective = |mut part: PartialTenant| {
             let is_effective =
                 part.revocations()?.iter().any(|one| one.statement == self.revocation && one.effective_since.is_some());
-            Ok(is_effective.then(|| longest_lease(part.tenant())))
+            let successors =
+                |part| self.member.as_ref().map(|member| successors(env, part, member)).unwrap_or_default();
+            Ok(is_effective.then(|| (longest_lease(part.tenant()), successors(&mut part))))
         };
         let until = env.platform.instant() + CONFIRMATION;
         let lease = loop {
@@ -95,6 +101,8 @@ impl Revoked {
                 read => break read.ok().flatten(),
             }
         };
+        let (lease, successors) = lease.unzip();
+        self.notes.extend(successors.into_iter().flatten());
         self.effect = lease.map_or(Effect::Pending, Effect::Effective);
         lease.is_some()
     }
@@ -255,7 +263,13 @@ fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -
     let clients = changes.held.load_clients().map(|()| clients_that_trust(changes.held.tenant(), &agents));
     notes.extend(trust_to_end(&clients));
     notes.extend(logins_to_end(changes.held.tenant(), &agents));
-    if let (Subject::Agent(_), [InstanceEntry { instance, .. }]) = (&subject, &seen[..])
+    let is_member = |entry: &&InstanceEntry| entry.claims.iter().any(|claim| claim.facts.fleet().is_some());
+    let member = seen
+        .iter()
+        .find(is_member)
+        .filter(|_| !matches!(subject, Subject::Fleet(_)))
+        .map(|entry| entry.instance.clone());
+    if let (Subject::Agent(_), [InstanceEntry { instance, .. }], None) = (&subject, &seen[..], &member)
         && changes.held.tenant().needs_endorsements_under(Rule::NEW_AGENTS_NEED_ENDORSEMENTS)
     {
         notes.push(printable(&format!(
@@ -276,7 +290,27 @@ fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -
         notes,
         clients,
         effect: Effect::NotAsked,
+        member,
     }))
+}
+
+/// Names the machines that inherited a member's keys before its revocation, and keep them.
+fn successors(env: &Env, part: &mut PartialTenant, member: &str) -> Vec<String> {
+    let Some(all) = disk::successors(env, part, member) else {
+        return vec![
+            "WARNING: no node has said whether others inherited its keys; see: keymesh audit --kind transfer"
+                .to_owned(),
+        ];
+    };
+    // Without their paths, the keys are named by id.
+    let _ = part.load_ids(&all.iter().map(|(key, _)| *key).collect());
+    let describe = |(key, Owner { instance, .. }): &(KeyId, Owner)| {
+        let path = key_path(part.tenant(), key);
+        printable(&format!(
+            "WARNING: {instance} has inherited its key {path}, and keeps it; to refuse it, too: keymesh revoke {instance}"
+        ))
+    };
+    all.iter().map(describe).collect()
 }
 
 /// Adds the revocation of agents and of their roles to other changes. Returns notes about the roles and about clients.
@@ -496,6 +530,7 @@ pub(crate) mod tests {
             subject,
             reason,
             is_enrolled,
+            member: None,
             notes,
             clients,
             effect: Effect::NotAsked,

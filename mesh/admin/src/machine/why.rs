@@ -133,7 +133,7 @@ fn report(
         let alarm = alarm(&refusals, &machine.instance, last);
         match alarm.filter(|_| key.is_none() && obstacle.because == "enrolment-refused") {
             Some(alarm) => {
-                if let Some(last) = last.filter(|_| alarm == Reason::OtherKey) {
+                if let Some(last) = last.filter(|_| matches!(alarm, Reason::OtherKey | Reason::Reinstalled)) {
                     obstacle.add_original(last.time);
                 }
             }
@@ -164,7 +164,9 @@ fn alarm(refusals: &[AuditRecord], instance: &str, last: Option<&AuditRecord>) -
         last.is_none_or(|last| record.time > last.time) && record.instance.as_deref() == Some(instance)
     };
     let mut causes = refusals.iter().rev().filter(is_newer).filter_map(AuditRecord::cause);
-    causes.find(|cause| matches!(cause, Reason::FactsChanged | Reason::OtherKey | Reason::OtherInstance))
+    causes.find(|cause| {
+        matches!(cause, Reason::FactsChanged | Reason::OtherKey | Reason::Reinstalled | Reason::OtherInstance)
+    })
 }
 
 /// Explains the request of an enrolled machine for a key, or else its `last` one.

@@ -301,6 +301,7 @@ pub(super) fn made_up_key(keyring: KeyringId, name: &str) -> Key {
         erase_after: None,
         attributes: None,
         earlier_attributes: None,
+        tenure: None,
         owner: None,
     }
 }

@@ -215,6 +215,7 @@ fn kind(kind: AuditKind) -> &'static str {
         AuditKind::ApprovalUse => "approval-use",
         AuditKind::ConsoleQuery => "console-query",
         AuditKind::KeyVote => "key-vote",
+        AuditKind::Transfer => "transfer",
     }
 }
 

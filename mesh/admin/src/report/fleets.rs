@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::fleets::{FleetStatus, Obstacle, account_of, who_can_enrol};
+use keymesh_advisor::fleets::{FleetStatus, Obstacle, account_of, rule_in_words, who_can_enrol};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::NewFleet;
 use keymesh_wire::ids::KeyringId;
@@ -35,6 +35,8 @@ pub struct FleetReport {
     /// The members that should have renewed, including terminated machines.
     overdue: usize,
     obstacles: Vec<Obstacle>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inherits_after_ms: Option<Millis>,
     /// Concurrent definitions that differ.
     conflicts: Vec<DefinitionReport>,
     /// Everything that needs attention, each with its remedy.
@@ -113,6 +115,7 @@ impl FleetReport {
             conflicts: status.fleet.conflicts.iter().map(|other| DefinitionReport::of(tenant, other)).collect(),
             problems: status.obstacles.iter().map(closed).chain(full).chain(stopped).collect(),
             obstacles: status.obstacles,
+            inherits_after_ms: status.inherits_after,
         }
     }
 }
@@ -124,6 +127,7 @@ impl Render for FleetReport {
             format!("fleet {} is {state}, with {}", definition.fleet, count(*members, "member")),
             definition.describe(),
         ];
+        lines.extend(self.inherits_after_ms.map(|after| indent(&rule_in_words(Some(after)))));
         lines.extend(
             (*overdue > 0).then(|| format!("  {overdue} did not renew in time, as is normal for terminated machines")),
         );

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{Authority, Rule};
 use keymesh_mesh::state::document::Pending;
-use keymesh_wire::body::{Body, Forgetting, Issuer, KeyState};
+use keymesh_wire::body::{Body, Forgetting, Issuer, KeyState, ReplacedAgents};
 use keymesh_wire::ids::{BlobHash, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
@@ -84,6 +84,8 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         (Body::Resume(_), Some(mesh), _) => mesh.halt.is_none(),
         (Body::SetEndorsements(number), _, Some(tenant)) => tenant.endorsements == *number,
         (Body::RequireBackup(required), _, Some(tenant)) => tenant.required_backup == *required,
+        (Body::SetInheritance(rule), _, Some(tenant)) => tenant.inheritance.get(&rule.fleet).copied() == rule.after,
+        (Body::LendKey(_), _, Some(_)) => !is_outdated(document, statement),
         (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
         (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
         (Body::DeclareLost(nodes), _, Some(tenant)) => nodes.iter().all(|node| tenant.lost.contains(node)),
@@ -121,6 +123,10 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         }
         // Of several reshares for one epoch, custodians carry out the newest.
         (Body::ReshareRoot(_), _, Some(_)) => !is_corrected(document, statement),
+        // A machine can return to its earlier system disk, and leave it again.
+        (Body::ReplaceAgents(ReplacedAgents { instance, successor: Some(agent), .. }), _, Some(tenant)) => {
+            tenant.enrolment(instance).is_some_and(|enrolment| enrolment.is_held_by(agent))
+        }
         // It names what it changes, which happens only once.
         (Body::Lift(_) | Body::ReplaceAgents(_) | Body::UndoDeactivations(_), _, Some(_)) => true,
         (_, _, Some(tenant)) => tenant.shows(body) == Some(true),
@@ -235,6 +241,8 @@ fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
         (Body::SetPolicy(policy), Body::SetPolicy(other)) => policy.scope == other.scope,
         (Body::SetName(new), Body::SetName(other) | Body::Rename(other)) => new.object == other.object,
         (Body::SetOwner(new), Body::SetOwner(other)) => new.key == other.key,
+        (Body::LendKey(new), Body::LendKey(other)) => (new.key, &new.machine) == (other.key, &other.machine),
+        (Body::SetInheritance(rule), Body::SetInheritance(other)) => rule.fleet == other.fleet,
         (Body::SetFleet(fleet), Body::SetFleet(other)) => fleet.name == other.name,
         (Body::SetQuota(quota), Body::SetQuota(other)) => quota.scope == other.scope,
         (Body::SetMaxAge(limit), Body::SetMaxAge(other)) => limit.scope == other.scope,

@@ -20,7 +20,7 @@ pub struct Waiting(Vec<InPlace>);
 struct InPlace {
     /// The name of the tenant; absent for the mesh.
     tenant: Option<String>,
-    /// Machines that lack approvals, or may have been copied.
+    /// Machines that lack approvals or the key of a disk, or may have been copied.
     machines: usize,
     proposals: usize,
     /// Proposals that only wait for a block.
@@ -45,8 +45,8 @@ impl Waiting {
         let proposals = pending().filter(|one| one.persons.len() < one.required).count();
         let agreed = pending().count() - proposals;
         let mut all = vec![InPlace { tenant: None, machines: 0, proposals, agreed, needs_flag: false }];
-        all.extend(tenants.iter().map(|CheckedTenant { state, summary, .. }| {
-            in_tenant(&**state, summary.machines, summary.proposals, summary.agreed)
+        all.extend(tenants.iter().map(|CheckedTenant { state, summary, disks, .. }| {
+            in_tenant(&**state, summary.machines + disks, summary.proposals, summary.agreed)
         }));
         if tenants.is_empty() && env.context.tenant.is_some() && env.key_file().is_ok() {
             all.extend(partial_tenant::with(env, NodeSelection::First, |part| {

@@ -260,6 +260,17 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         Body::AddVersion(new) => format!("add version {} to key {}", short(&new.version.version), key(&new.key)),
         Body::SetOwner(new) => format!("assign key {} to {}", key(&new.key), crate::words::owner(new.owner.as_ref())),
         Body::ReplaceAgents(old) => format!("let a new agent get all keys of {}", exact(&old.instance)),
+        Body::LendKey(loan) => format!("lend key {} to {} until {}", key(&loan.key), loan.machine, moment(loan.until)),
+        Body::SetInheritance(rule) => match rule.after {
+            Some(after) => {
+                format!(
+                    "let members of fleet {} inherit a disk's key once its owner is silent for {}",
+                    rule.fleet,
+                    exact_span(after)
+                )
+            }
+            None => format!("let only admins move the keys of fleet {}", rule.fleet),
+        },
         Body::UndoDeactivations(undone) => {
             let deactivations = count(undone.statements.len(), "deactivation");
             format!("turn {deactivations} by {} into suspensions", names.with_id(&undone.author))
@@ -291,6 +302,11 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         | Body::Block(_)
         | Body::ReportFork(_)
         | Body::CopyHeader(_)
+        | Body::MarkDisk(_)
+        | Body::VoteTransfer(_)
+        | Body::DeclareUnused(_)
+        | Body::ReportNeed(_)
+        | Body::ReportUse(_)
         | Body::ConfirmErasure(_)
         | Body::VerifyBackup(_)
         | Body::Resubmitted(_)
@@ -365,6 +381,8 @@ pub fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Opti
         Body::SetPolicy(policy) if policy.scope == Scope::Tenant => tenant?.name.clone(),
         Body::SetPolicy(policy) => scope_path(tenant?, &policy.scope),
         Body::SetOwner(change) => key_path(tenant?, &change.key),
+        Body::LendKey(loan) => key_path(tenant?, &loan.key),
+        Body::SetInheritance(rule) => rule.fleet.clone(),
         Body::SetKeyState(change) => key_path(tenant?, &change.key),
         _ => return None,
     })

@@ -7,7 +7,7 @@
 //! agent. The key that asked in time may then wait for as long as it takes.
 //!
 //! A machine never changes its launcher or its agent's key here. It would otherwise escape the revocation of its fleet, or
-//! give its keys to another program.
+//! give its keys to another program. A new agent waits until admins or the fleet's rule let it replace the old one.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use keymesh_wire::ids::{BlobHash, NodeId, Nonce, PrincipalId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::rfc3339;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::{Millis, Now, WallTime};
 
 use super::{EnrolmentDecision, check_single_instance, decode_evidence, invalid_evidence, other_key, other_launcher};
 use crate::custody::memory::CustodianMemory;
@@ -33,6 +33,7 @@ use crate::evidence::EvidenceExpectation;
 use crate::evidence::fleet::{FleetEvidence, MAX_AGE};
 use crate::mutant::{self, Mutant};
 use crate::policy::facts::further_of;
+use crate::state::authority::Rule;
 use crate::state::tenant::{BindingStatus, Claim, TenantState, is_same_instance};
 use crate::view::{TenantView, View};
 
@@ -44,7 +45,7 @@ pub(super) fn enrol(
     (view, tenant): (&View, &TenantView),
     request: &EnrolmentRequest,
     application: &Application,
-    now: WallTime,
+    now: Now,
     record: &mut AuditRecord,
 ) -> Result<EnrolmentDecision, Refused> {
     let state = tenant.tenant();
@@ -55,8 +56,9 @@ pub(super) fn enrol(
     let challenge = Challenge::of_fleet(&request.tenant, application, &request.agent);
     let bound =
         state.claim_of(&request.agent).cloned().or_else(|| state.former_claim_of(&request.agent).as_deref().cloned());
-    let expected = tenant.expectation(challenge, now, view.clock_tolerance);
-    let expected = EvidenceExpectation { is_enrolled: bound.is_some(), ..expected };
+    let expected = tenant.expectation(challenge, now.wall, view.clock_tolerance);
+    let expected =
+        EvidenceExpectation { is_enrolled: bound.as_ref().is_some_and(|claim| !claim.is_inherited()), ..expected };
     // The agent has proved its key, so a failed renewal is recorded for its machine.
     bound.iter().for_each(|claim| note_facts(record, &claim.facts));
     let shown = verify_evidence((view, tenant), &request.evidence, fleet, &expected)?;
@@ -75,7 +77,20 @@ pub(super) fn enrol(
         launcher: PrincipalId::from_bytes([0; 32]),
         term: Some(VoteTerm { until: request.issued.plus(fleet.term), admitted: None }),
     };
-    complete_vote(state, &view.me, Some(memory), vote, now)
+    if let Some(old) = replaced_agent(state, &vote).filter(|_| bound.is_none()) {
+        memory.lock().sightings.note_applicant(state.tenant, vote.agent, vote.facts, now);
+        return Err(Refused { cause: Reason::Reinstalled, ..other_key(&old) });
+    }
+    complete_vote(state, &view.me, Some(memory), vote, now.wall)
+}
+
+/// Returns the present agent of a member whose evidence another one shows, if a decision could replace it.
+fn replaced_agent(state: &TenantState, vote: &EnrolmentVote) -> Option<PrincipalId> {
+    let enrolment = state.enrolment(&vote.facts.instance).filter(|_| state.has(Rule::DISKS_HAVE_SUCCESSORS))?;
+    let is_open =
+        state.denial_of(&vote.agent, &vote.facts.instance).is_none() && state.open_fleet(vote.facts.fleet()?).is_ok();
+    let holder = enrolment.holder().filter(|holder| is_open && holder.facts.launched_by == vote.facts.launched_by)?;
+    Some(holder.agent)
 }
 
 /// Decides about the vote for a machine whose evidence is valid, and completes it as a first one or a renewal. The core repeats
@@ -103,7 +118,7 @@ pub(crate) fn complete_vote(
     let guarded = state.live_roots().filter(|root| root.has_custodian(me));
     let guarded: Vec<Option<&Claim>> =
         guarded.map(|root| Some(&**enrolment.as_ref()?.holders.get(&root.id)?)).collect();
-    if let Some(first) = guarded.iter().flatten().next() {
+    if let Some(first) = guarded.iter().flatten().find(|claim| !claim.is_inherited()) {
         vote.facts = first.facts.clone();
     }
     let until = vote.term.map_or(now, |term| term.until);

@@ -24,11 +24,11 @@ impl TestFleet {
         (fleet, key)
     }
 
-    fn owner(&self, agent: &str) -> Owner {
+    pub(in crate::custody) fn owner(&self, agent: &str) -> Owner {
         Owner::of(&self.state().claim_of(&who(agent)).expect("bound").facts)
     }
 
-    fn key_of(&self, agent: &str, number: u8) -> KeyId {
+    pub(in crate::custody) fn key_of(&self, agent: &str, number: u8) -> KeyId {
         OwnKey { owner: self.owner(agent), number }.id(&self.mesh.tenant_id(), &self.fleet.keyring)
     }
 
@@ -74,7 +74,7 @@ impl TestFleet {
     }
 
     /// Adds a version, and returns the number of new votes.
-    fn add(&mut self, agent: &str, key: KeyId) -> Result<usize, Reason> {
+    pub(in crate::custody) fn add(&mut self, agent: &str, key: KeyId) -> Result<usize, Reason> {
         let request = self.generate(agent, key);
         self.submit(&request)
     }

@@ -182,6 +182,18 @@ impl LocalNode {
         self.count_for_machine(item, now)
     }
 
+    /// Does the same for another statement that this node signs for an agent.
+    pub(in crate::local_node) fn count_statement_for(
+        &mut self,
+        tenant: TenantId,
+        payer: PrincipalId,
+        now: WallTime,
+    ) -> Result<(), WireError> {
+        let mut cost = Used::default();
+        cost[Limit::Daily] = OBJECT;
+        self.count_for_machine(Item { document: tenant.into(), payer, cost, may_use_reserve: false }, now)
+    }
+
     fn count_for_machine(&mut self, item: Item, now: WallTime) -> Result<(), WireError> {
         let (mut request, document, payer, daily) =
             (self.request(now), item.document, item.payer, item.cost[Limit::Daily]);

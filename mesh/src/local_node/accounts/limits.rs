@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_wire::body::{Body, KeyState, Verdict};
+use keymesh_wire::body::{Body, Inheritance, KeyState, Verdict};
 use keymesh_wire::ids::{DocumentId, PrincipalId, TenantId};
 use keymesh_wire::kinds::Object;
 
@@ -228,6 +228,9 @@ pub(super) fn may_use_reserve(body: &Body) -> bool {
             // A new policy or owner can refuse keys.
             Body::SetPolicy(_)
             | Body::SetOwner(_)
+            | Body::ReplaceAgents(_)
+            | Body::SetInheritance(Inheritance { after: None, .. })
+            | Body::DeclareUnused(_)
             | Body::Withdraw(_)
             | Body::Witness(_)
             | Body::Lift(_)

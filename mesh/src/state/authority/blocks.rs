@@ -14,12 +14,13 @@
 //! statement, the first block is the one that the voters agreed on.
 //!
 //! When proposals take effect is in [`effect`], and what the admins can decide without voters that are lost is in
-//! [`lost`].
+//! [`lost`]. [`transfers`] counts the votes for the successors of machines.
 
 mod chain;
 mod effect;
 mod lost;
 mod outcomes;
+pub(in crate::state) mod transfers;
 mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,7 @@ use crate::state::tenant::Root;
 use chain::Chain;
 pub(super) use effect::FRESH;
 use outcomes::{Outcome, Outcomes};
+use transfers::Transfers;
 use votes::Votes;
 
 /// The block number of statements that are in no block.
@@ -99,7 +101,7 @@ pub struct Blocks {
     /// The members and voters of the mesh.
     rosters: Rosters,
     /// Restrictions in no block. They are made final soon, so that no denial of their author can undo them. So are withdrawals
-    /// from changes, because a block counts only final ones.
+    /// from changes, votes for transfers and reports of need, because a block counts only final ones.
     urgent: BTreeSet<Index>,
     /// The admins after the last block. The value is true for suspended ones.
     admins: BTreeMap<PrincipalId, bool>,
@@ -112,6 +114,7 @@ pub struct Blocks {
     is_awaited: bool,
     /// Custodians that were declared lost. The others can agree on the next block without them.
     lost: BTreeSet<NodeId>,
+    transfers: Transfers,
     pub(super) restores: Restores,
     pub(super) remembered: RememberedChain,
 }
@@ -119,7 +122,7 @@ pub struct Blocks {
 // Only tenants have checkpoints, and they have no rosters.
 record!(Blocks {
     level, chain, settling, outcomes, waiting, voters, substitutes, enrollers, joins, joined_level, urgent, admins, votes, open,
-    ends, is_awaited, lost, restores, remembered,
+    ends, is_awaited, lost, transfers, restores, remembered,
 } without { trust, rosters });
 
 impl Blocks {
@@ -321,7 +324,7 @@ impl Blocks {
     pub(super) fn record(&mut self, graph: &Graph, new: Range<Index>) {
         for index in new {
             let statement = &graph.entries()[index].statement;
-            if statement.signed_body().is_some_and(Body::restricts) || withdrawn_change(graph, index).is_some() {
+            if statement.signed_body().is_some_and(Body::is_urgent) || withdrawn_change(graph, index).is_some() {
                 self.urgent.insert(index);
             }
             match statement.body() {
@@ -429,6 +432,7 @@ impl Authority<'_> {
         self.held.to_mut().index.note_final(self.graph, number, &new);
         self.evaluate_open(&new, &new);
         self.take_effect(number, &new);
+        self.confirm_transfers(number, &new);
         // The block's statements were evaluated by the rules of its time. Only later ones follow those of a new level.
         let body = |index: Index| self.graph.entries()[index].statement.body();
         let raised = match body(proposal) {

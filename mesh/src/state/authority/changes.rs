@@ -138,6 +138,7 @@ impl Authority<'_> {
         };
         let singles: Vec<Index> = new.iter().copied().filter(is_restriction).chain(agreed.iter().copied()).collect();
         self.index.changes.note_changed(graph, &singles, (number, now));
+        self.note_replacements(agreed, now);
         let mut waiting: Vec<Index> =
             self.blocks.waiting.iter().copied().filter(|index| self.is_part_of_change(*index)).collect();
         waiting.sort_by_key(|index| graph.entries()[*index].statement.id());

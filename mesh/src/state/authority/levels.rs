@@ -131,6 +131,8 @@ impl Rule {
     pub const CHANGES_APPLY_TOGETHER: Self = Self(Level(6));
     /// The signatures under a restore keep counting once more than half of the admins have confirmed it.
     pub const COMPLETED_RESTORES_STAY: Self = Self(Level(6));
+    /// Machines mark their disks, and successors ask for the keys. Nodes report who needs or uses a key.
+    pub const DISKS_HAVE_SUCCESSORS: Self = Self(Level(6));
     /// Statements without effect are set aside, and authors have accounts.
     pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 

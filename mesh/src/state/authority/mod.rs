@@ -94,6 +94,8 @@ use kinds::{Kinds, decides_over_others};
 use remembered_chain::ChainStep;
 use role_assignment::What;
 
+pub(crate) use self::blocks::transfers::id_of as transfer_id;
+pub use self::blocks::transfers::is_transfer_quorum;
 pub use blocks::{Block, Blocks, FirstBlockTrust};
 pub use levels::{EVERY_DOCUMENT, Rule};
 pub use remembered_chain::ChainLink;
@@ -236,6 +238,15 @@ impl<'g> Authority<'g> {
             }
             authority.evaluate_pending(0);
             changed.extend(authority.differing(&known, &before));
+            let counts_when_final = |index: &Index| {
+                let body = graph.entries()[*index].statement.body();
+                matches!(
+                    body,
+                    Some(Body::MarkDisk(_) | Body::VoteTransfer(_) | Body::DeclareUnused(_) | Body::ReportNeed(_))
+                )
+            };
+            changed
+                .extend(known.into_iter().filter(|index| authority.blocks.is_final(*index)).filter(counts_when_final));
         }
         let is_about_rights =
             |index: &Index| !graph.entries()[*index].statement.signed_body().is_some_and(Body::is_about_one_object);

@@ -12,7 +12,6 @@ use keymesh_wire::time::WallTime;
 use super::Document;
 use crate::state::TenantState;
 use crate::state::authority::{ChainLink, Rule};
-use crate::state::tenant::is_interrupted;
 
 /// The rules under which a tenant below level 5 continues after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,14 +78,14 @@ impl Document {
         }
     }
 
-    /// Returns true if a statement destroys a key, but only suspends it, because a restore came before the erasure.
+    /// Returns true if a statement destroys a key, but only suspends it, because a restore or a machine came before the erasure.
     pub fn is_interrupted_destruction(&self, id: &StatementId) -> bool {
         let destroys = |index: &usize| {
             let body = self.graph.entries()[*index].statement.body();
             matches!(body, Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed)
         };
         let index = self.graph.index(id).filter(destroys).filter(|_| self.is_in_effect(id));
-        index.is_some_and(|index| is_interrupted(&self.graph, &self.authority(), index))
+        index.is_some_and(|index| self.fold_cache.is_interrupted(&self.graph, &self.authority(), index))
     }
 }
 

@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use keymesh_wire::body::{Body, FleetCloud, NewFleet, Subject};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::reason::Reason;
+use keymesh_wire::time::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::{Denial, TenantState};
@@ -52,6 +53,21 @@ impl TenantState {
     /// Returns a revocation of a fleet, whether effective or not.
     pub fn denial_of_fleet(&self, name: &str) -> Option<Arc<Denial>> {
         self.denial(&self.denials_of(&Subject::Fleet(name.to_owned())).min()?)
+    }
+
+    /// Folds the rules of inheritance. Of concurrent ones, the most cautious counts (I4).
+    pub(super) fn fold_inheritance(&mut self, graph: &Graph, valid: &[Index]) {
+        let mut named: BTreeMap<&str, Vec<(Index, Option<Millis>)>> = BTreeMap::new();
+        for index in valid {
+            if let Some(Body::SetInheritance(rule)) = graph.entries()[*index].statement.body() {
+                named.entry(&rule.fleet).or_default().push((*index, rule.after));
+            }
+        }
+        let rules = named.into_iter().filter_map(|(fleet, all)| {
+            let newest = graph.newest(all, |(index, _)| *index).into_iter().map(|(_, after)| after);
+            Some((fleet.to_owned(), newest.collect::<Option<Vec<Millis>>>()?.into_iter().max()?))
+        });
+        self.inheritance = rules.collect();
     }
 
     pub(super) fn fold_fleets(&mut self, graph: &Graph, valid: &[Index]) {

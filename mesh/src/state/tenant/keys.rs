@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::attributes::{EarlierAttributes, fold_attributes};
 use super::owners;
 use super::serialise::is_default;
+use super::tenures::{self, Tenure};
 use crate::archive::record;
 use crate::state::authority::{Authority, Rule};
 use crate::state::graph::{Graph, Index};
@@ -40,6 +41,9 @@ pub struct Key {
     /// The machine for which `context.owns` is true.
     #[serde(skip_serializing_if = "is_default")]
     pub owner: Option<Box<Owner>>,
+    /// Absent if there is nothing to say.
+    #[serde(skip_serializing_if = "tenures::is_plain")]
+    pub tenure: Option<Box<Tenure>>,
 }
 
 /// A version of a key.
@@ -76,22 +80,45 @@ pub(super) struct KeyRow {
     attributes: Option<BlobHash>,
     earlier_attributes: Option<Box<EarlierAttributes>>,
     owner: Option<Box<Owner>>,
+    tenure: Option<Box<Tenure>>,
 }
 
-record!(KeyRow { keyring, names, versions, state, erase_after, attributes, earlier_attributes, owner });
+record!(KeyRow { keyring, names, versions, state, erase_after, attributes, earlier_attributes, owner, tenure });
 
 impl From<&Key> for KeyRow {
     fn from(key: &Key) -> Self {
-        let Key { keyring, names, versions, state, erase_after, attributes, earlier_attributes, owner } = key.clone();
-        Self { keyring, names: names.into(), versions, state, erase_after, attributes, earlier_attributes, owner }
+        let Key { keyring, names, versions, state, erase_after, attributes, earlier_attributes, owner, tenure } =
+            key.clone();
+        Self {
+            keyring,
+            names: names.into(),
+            versions,
+            state,
+            erase_after,
+            attributes,
+            earlier_attributes,
+            owner,
+            tenure,
+        }
     }
 }
 
 impl From<KeyRow> for Key {
     fn from(row: KeyRow) -> Self {
-        let KeyRow { keyring, names, mut versions, state, erase_after, attributes, earlier_attributes, owner } = row;
+        let KeyRow { keyring, names, mut versions, state, erase_after, attributes, earlier_attributes, owner, tenure } =
+            row;
         versions.shrink_to_fit();
-        Self { keyring, names: names.into(), versions, state, erase_after, attributes, earlier_attributes, owner }
+        Self {
+            keyring,
+            names: names.into(),
+            versions,
+            state,
+            erase_after,
+            attributes,
+            earlier_attributes,
+            owner,
+            tenure,
+        }
     }
 }
 
@@ -130,14 +157,14 @@ impl Key {
     }
 
     /// Folds the statements about a key, which must be in effect and in the order of their ids. Returns `None` if none
-    /// of them creates it. The result has its first owner. `voted` are the versions that have enough votes. `is_undone` selects the
-    /// deactivations that only suspend it.
+    /// of them creates it. The result has its first owner. `voted` are the versions that have enough votes. `only_suspends` selects the
+    /// deactivations and destructions that have no further effect.
     pub(super) fn fold(
         graph: &Graph,
         authority: &Authority<'_>,
         statements: &[Index],
         voted: Vec<(&KeyVote, KeyVersion)>,
-        is_undone: impl Fn(Index) -> bool,
+        only_suspends: impl Fn(Index, KeyState) -> bool,
     ) -> Option<Self> {
         let statement = |index: Index| &graph.entries()[index].statement;
         let makes = |index: &Index| match statement(*index).body() {
@@ -187,6 +214,7 @@ impl Key {
             attributes: None,
             earlier_attributes: None,
             owner,
+            tenure: None,
         };
         let mut attributes = Vec::new();
         for index in statements {
@@ -196,12 +224,7 @@ impl Key {
                 }
                 Some(Body::SetAttributes(new)) if new.keyring == key.keyring => attributes.push((*index, new.record)),
                 Some(Body::SetKeyState(change)) if counts(change) => {
-                    let is_held = match change.state {
-                        KeyState::Destroyed => is_interrupted(graph, authority, *index),
-                        KeyState::Deactivated | KeyState::Compromised => is_undone(*index),
-                        KeyState::Active | KeyState::Suspended => false,
-                    };
-                    let state = if is_held { KeyState::Suspended } else { change.state };
+                    let state = if only_suspends(*index, change.state) { KeyState::Suspended } else { change.state };
                     key.state = key.state.max(state);
                     if state == KeyState::Destroyed {
                         let after = Some(erased_after(graph, authority, *index));
@@ -259,11 +282,6 @@ pub(super) fn erased_after(graph: &Graph, authority: &Authority<'_>, destruction
     let signed = behind.map(|index| graph.entries()[index].statement.time());
     let confirmed = authority.confirmed(destruction);
     signed.chain(confirmed).max().unwrap_or_default().plus(DESTROY_DELAY)
-}
-
-/// Returns true if a destruction only suspends its key, because a restore came before its erasure.
-pub(in crate::state) fn is_interrupted(graph: &Graph, authority: &Authority<'_>, destruction: Index) -> bool {
-    authority.is_interrupted(destruction, || erased_after(graph, authority, destruction))
 }
 
 fn version_of(graph: &Graph, authority: &Authority<'_>, made: Index, wrapped: &WrappedVersion) -> KeyVersion {

@@ -7,8 +7,9 @@
 use keymesh_wire::body::{Body, KeyState};
 
 use super::CANCEL_BEFORE;
-use super::keys::{erased_after, is_interrupted};
+use super::keys::erased_after;
 use super::statement_index::StatementIndex;
+use super::unused::has_stopped;
 use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
 
@@ -35,7 +36,8 @@ pub(super) fn is_lifted(
         Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
             let erased = erased_after(graph, authority, index);
             let is_in_time = |lift| authority.took_effect(lift).is_some_and(|at| at.plus(CANCEL_BEFORE) <= erased);
-            lifts().any(|lift| is_in_time(lift) || is_interrupted(graph, authority, index))
+            lifts()
+                .any(|lift| is_in_time(lift) || only_suspends(graph, authority, statement_index, index, change.state))
         }
         Some(Body::SetKeyState(_)) => {
             let undone = undoings(graph, authority, statement_index, index);
@@ -45,8 +47,29 @@ pub(super) fn is_lifted(
     }
 }
 
+/// Returns true if a change of a key to this state only suspends it: admins undid the deactivation, or a restore or a machine has
+/// interrupted the destruction.
+pub(super) fn only_suspends(
+    graph: &Graph,
+    authority: &Authority<'_>,
+    statement_index: &StatementIndex,
+    change: Index,
+    state: KeyState,
+) -> bool {
+    match state {
+        KeyState::Destroyed => {
+            authority.is_interrupted(change, || erased_after(graph, authority, change))
+                || has_stopped(graph, authority, statement_index, change)
+        }
+        KeyState::Deactivated | KeyState::Compromised => {
+            !undoings(graph, authority, statement_index, change).is_empty()
+        }
+        KeyState::Active | KeyState::Suspended => false,
+    }
+}
+
 /// Returns the statements in effect that turn a deactivation into a suspension.
-pub(super) fn undoings(
+fn undoings(
     graph: &Graph,
     authority: &Authority<'_>,
     statement_index: &StatementIndex,

@@ -1,10 +1,10 @@
-//! The owner of a key: the machine that its creation names, until admins assign another one.
+//! The owner of a key: the machine that its creation names, until admins assign another one, or a successor inherits it.
 //!
 //! An assignment takes the key from its owner as soon as enough admins support it, and gives it to the next one only in
 //! its block (I4). If statements disagree, no machine owns the key until an assignment replaces them.
 
 use itertools::Itertools;
-use keymesh_wire::body::{Body, InstanceFacts, KeyState, NewKey, Owner, OwnerChange};
+use keymesh_wire::body::{Body, InstanceFacts, KeyState, NewKey, Owner, OwnerChange, Transfer};
 use keymesh_wire::ids::KeyId;
 
 use super::{Key, TenantState};
@@ -34,18 +34,20 @@ pub(super) fn named_at_creation(creations: &[(Index, &NewKey)]) -> Option<Box<Ow
     creations.iter().map(|(_, new)| &new.owner).all_equal_value().ok()?.clone()
 }
 
-/// Returns the owner of a key that was created for `first`. `statements` are all those about the key, in effect or not.
+/// Returns the owner of a key that was created for `first`. `transfer` is one that no assignment has followed.
+/// `statements` are all those about the key, in effect or not.
 pub(super) fn after_assignments(
     graph: &Graph,
     authority: &Authority<'_>,
-    first: Option<Box<Owner>>,
+    (first, transfer): (Option<Box<Owner>>, Option<&Transfer>),
     statements: &[Index],
 ) -> Option<Box<Owner>> {
     let all = || statements.iter().filter_map(|index| Some((*index, assignment(graph, *index)?.owner.as_ref())));
     let newest = graph.newest(all().filter(|(index, _)| authority.is_effective(*index)), |(index, _)| *index);
-    let owner = match newest.is_empty() {
-        true => first?,
-        false => Box::new(newest.iter().map(|(_, owner)| *owner).all_equal_value().ok()??.clone()),
+    let owner = match transfer {
+        Some(transfer) => Box::new(transfer.to.machine.clone()),
+        None if newest.is_empty() => first?,
+        None => Box::new(newest.iter().map(|(_, owner)| *owner).all_equal_value().ok()??.clone()),
     };
     let is_replaced = |index: Index| newest.iter().any(|(later, _)| graph.precedes(index, *later));
     let mut waiting = all().filter(|(index, _)| authority.is_agreed(*index) && !is_replaced(*index));

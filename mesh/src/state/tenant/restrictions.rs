@@ -115,6 +115,7 @@ impl TenantState {
             Body::SetPolicy(policy) => Some(policy.scope),
             Body::SetOwner(change) => self.key(&change.key).map(|key| Scope::Keyring(key.keyring)),
             Body::ProposeChange(_) => Some(Scope::Tenant),
+            Body::VoteTransfer(_) | Body::DeclareUnused(_) | Body::ReportNeed(_) => None,
             Body::RevokeGrant(gone) => Some(gone.scope),
             Body::Halt(halt) => Some(halt.scope),
             Body::RevokeClient(gone) => Some(Scope::Keyring(gone.keyring)),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_wire::body::Scope;
 use serde::Serialize;
 
 /// Returns true for default values. They are not serialised, so that states of tenants without blocks keep their
@@ -12,6 +11,9 @@ pub(in crate::state) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Serialises a map as a list of pairs, because JSON has no other keys than strings.
-pub(super) fn as_pairs<T: Serialize, S: serde::Serializer>(map: &BTreeMap<Scope, T>, s: S) -> Result<S::Ok, S::Error> {
+pub(super) fn as_pairs<S: serde::Serializer>(
+    map: &BTreeMap<impl Serialize, impl Serialize>,
+    s: S,
+) -> Result<S::Ok, S::Error> {
     s.collect_seq(map.iter())
 }

@@ -26,7 +26,7 @@ pub(super) enum ObjectId {
     /// A revocation or halt, with the custodians' confirmations that they stored it. They can arrive before it.
     #[n(1)]
     Denial(#[n(0)] StatementId),
-    /// The lifts of a statement.
+    /// The lifts of a statement, and what else can end its effect.
     #[n(2)]
     Lifts(#[n(0)] StatementId),
     #[n(3)]
@@ -94,6 +94,7 @@ fn object(statement: &CheckedStatement) -> Option<IndexedObject<'_>> {
         Object::Enrolment(vote) => {
             IndexedObject::Vote(&vote.facts.instance, vote.term.is_none().then_some(vote.ticket))
         }
+        Object::Machine(instance) => IndexedObject::Vote(instance, None),
         Object::Revocation => IndexedObject::Revocation(statement.id()),
         Object::Witnessed(targets) => IndexedObject::Witnessed(targets),
         Object::Lifted(targets) => IndexedObject::Lifted(targets),

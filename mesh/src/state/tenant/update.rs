@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use keymesh_wire::body::{Body, EpochRef, Subject, TenantGenesis};
+use keymesh_wire::body::{Body, EpochRef, KeyState, Subject, TenantGenesis};
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, Nonce, StatementId, TenantId};
 use keymesh_wire::masks::Masks;
 use keymesh_wire::time::WallTime;
@@ -19,13 +19,14 @@ use super::enrolments::{CastVote, EnrolmentVoters};
 use super::forgotten::Forgotten;
 use super::indexes::Indexes;
 use super::key_votes::{KeyVotes, KeyringRoots};
-use super::lifts::{is_lifted, undoings};
+use super::lifts::{is_lifted, only_suspends};
 use super::members::FormerMembers;
-use super::owners;
 use super::restrictions::SlowRestrictions;
 use super::retired::Retired;
 use super::statement_index::{AffectedObjects, StatementIndex};
-use super::{Denial, Enrolment, Key, Root, RootCommittee, TenantState, TicketUsers};
+use super::unused::Destructions;
+use super::{Denial, Enrolment, Key, Root, RootCommittee, TenantState, Tenure, TicketUsers};
+use super::{owners, replaced_agents};
 use crate::accusation::{AccusationRejected, VerdictCache};
 use crate::mutant::{self, Mutant};
 use crate::state::admins::admins;
@@ -75,6 +76,16 @@ impl FoldCache {
         self.statement_index.lifts_of(statement).into_iter()
     }
 
+    /// Returns true if a destruction only suspends its key.
+    pub(in crate::state) fn is_interrupted(
+        &self,
+        graph: &Graph,
+        authority: &Authority<'_>,
+        destruction: Index,
+    ) -> bool {
+        only_suspends(graph, authority, &self.statement_index, destruction, KeyState::Destroyed)
+    }
+
     /// Returns the reason why an accusation was rejected.
     pub(in crate::state) fn doubt(&self, id: &StatementId) -> Option<&AccusationRejected> {
         self.rejected_accusations.get(id)
@@ -122,6 +133,7 @@ impl TenantState {
             evidence_roots: BTreeMap::new(),
             unendorsed_roots: BTreeSet::new(),
             fleets: OrdMap::new(),
+            inheritance: BTreeMap::new(),
             enrolments: OrdMap::new(),
             tickets: OrdMap::new(),
             denials: OrdMap::new(),
@@ -146,6 +158,7 @@ impl TenantState {
             replaced_agents: OrdSet::new(),
             backup: None,
             restored: None,
+            last_restore: None,
             indexes: Indexes::default(),
             restrictions: None,
             retired: Retired::default(),
@@ -295,22 +308,9 @@ impl TenantState {
         let statement_index = &fold_cache.statement_index;
         for id in touched.keys {
             self.recall_key(id);
-            let all = statement_index.of_key(&id);
-            let mut statements = in_effect(graph, authority, &all);
-            statements.retain(|index| !is_lifted(graph, authority, statement_index, *index));
             let state_of = |tenant: &Self| tenant.keys.get(&id).map(|key| key.state);
             let before = state_of(self);
-            let assigned =
-                |key: Key| Key { owner: owners::after_assignments(graph, authority, key.owner, &all), ..key };
-            let Custody { voters, keyring_roots, .. } = &fold_cache.custody;
-            let votes = KeyVotes::count((graph, authority), &statements, (voters, keyring_roots));
-            let is_contested = super::keys::is_contested(graph, &statements);
-            match votes.has_undecided || is_contested {
-                true => self.indexes.undecided.insert(id, is_contested),
-                false => self.indexes.undecided.remove(&id),
-            };
-            let is_undone = |index| !undoings(graph, authority, statement_index, index).is_empty();
-            self.put_key(id, Key::fold(graph, authority, &statements, votes.decided, is_undone).map(assigned));
+            self.update_key(graph, authority, fold_cache, id);
             if state_of(self) != before {
                 touched.headers.extend(self.header_copies_of(id, None).map(|change| (id, change.volume)));
             }
@@ -348,6 +348,28 @@ impl TenantState {
         }
     }
 
+    fn update_key(&mut self, graph: &Graph, authority: &Authority<'_>, fold_cache: &FoldCache, id: KeyId) {
+        let (statement_index, Custody { voters, keyring_roots, .. }) =
+            (&fold_cache.statement_index, &fold_cache.custody);
+        let mut all = statement_index.of_key(&id);
+        all.retain(|index| !is_lifted(graph, authority, statement_index, *index));
+        let statements = in_effect(graph, authority, &all);
+        let votes = KeyVotes::count((graph, authority), &statements, (voters, keyring_roots));
+        let is_contested = super::keys::is_contested(graph, &statements);
+        match votes.has_undecided || is_contested {
+            true => self.indexes.undecided.insert(id, is_contested),
+            false => self.indexes.undecided.remove(&id),
+        };
+        let only_suspends = |index, state| only_suspends(graph, authority, statement_index, index, state);
+        let key = Key::fold(graph, authority, &statements, votes.decided, only_suspends).map(|key| {
+            let (mut tenure, transfer) = Tenure::fold(graph, authority, &statements);
+            tenure.destructions = Destructions::fold(graph, authority, statement_index, all.iter().copied());
+            let owner = owners::after_assignments(graph, authority, (key.owner, transfer), &all);
+            Key { owner, tenure: tenure.boxed(), ..key }
+        });
+        self.put_key(id, key);
+    }
+
     fn update_ticket(&mut self, graph: &Graph, authority: &Authority<'_>, fold_cache: &FoldCache, ticket: Nonce) {
         self.recall_ticket(ticket);
         let mut users = TicketUsers::new();
@@ -370,13 +392,9 @@ impl TenantState {
         if is_forgotten && self.fleets.is_empty() {
             return self.put_enrolment(instance, None);
         }
-        let votes = in_effect(graph, authority, &fold_cache.statement_index.of_instance(instance));
-        let votes = votes.into_iter().filter_map(|index| {
-            let statement = &graph.entries()[index].statement;
-            let Some(Body::VoteEnrolment(vote)) = statement.body() else { return None };
-            Some((index, statement.author(), vote))
-        });
-        let votes: Vec<CastVote<'_>> = votes.collect();
+        let statements = in_effect(graph, authority, &fold_cache.statement_index.of_instance(instance));
+        let votes = replaced_agents::votes_after_replacements(graph, authority, &statements);
+        let votes: Vec<CastVote<'_>> = votes.iter().map(|(index, author, vote)| (*index, *author, &**vote)).collect();
         let enrolment = Enrolment::fold(&votes, &fold_cache.custody.voters, |agent| self.revocation_status(agent));
         let has_left =
             enrolment.as_ref().and_then(Enrolment::leaves).is_some_and(|time| is_forgotten || time <= self.last_block);
@@ -457,7 +475,7 @@ impl TenantState {
         self.endorsements = u8::try_from(authority.endorsements()).unwrap_or(u8::MAX);
         self.pending = pending(graph, authority);
         self.backup = last_verified(graph, authority);
-        self.restored = Restored::of(graph, authority);
+        (self.restored, self.last_restore) = (Restored::of(graph, authority), authority.last_restore());
         self.recoveries = authority.recoveries();
         let accused = accusations(graph, &valid, &mut fold_cache.accusations);
         let dealt = valid.iter().filter_map(|index| match graph.entries()[*index].statement.body() {
@@ -475,6 +493,7 @@ impl TenantState {
         self.fold_trust(graph, authority, &valid);
         self.fold_clients(graph, &valid);
         self.fold_fleets(graph, &valid);
+        self.fold_inheritance(graph, &valid);
         self.fold_replaced_agents(graph, &valid);
         self.fold_revoked_rights(graph, &valid);
         self.fold_quotas(graph, authority);

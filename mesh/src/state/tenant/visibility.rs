@@ -149,6 +149,7 @@ impl TenantState {
         seen.policies = policies.map(|(scope, heads)| (*scope, heads.clone())).collect();
         seen.clients = self.clients_visible_to(who);
         seen.fleets = self.fleets_in(&own);
+        seen.inheritance.retain(|fleet, _| seen.fleets.contains_key(fleet));
         seen.grants.retain(|grant| is_inside(&grant.scope) || grant.principal == *who);
         seen.revoked.retain(|right| is_inside(&right.scope) || own.iter().any(|own| self.covers(&right.scope, own)));
         seen.quotas.retain(|scope, _| is_inside(scope));

@@ -325,7 +325,7 @@ fn a_restored_tenant_waits_for_newer_denials() {
 }
 
 /// Lets a tenant continue on `r1` after its last block. Returns that block.
-pub(super) fn restore_tenant(builder: &mut DocumentBuilder) -> StatementId {
+pub(crate) fn restore_tenant(builder: &mut DocumentBuilder) -> StatementId {
     let blocks = document(builder).blocks().clone();
     let block = blocks.last().expect("a block").proposal;
     builder.sign("ann", &Body::PlaceNode(placement("r1")));

@@ -5,7 +5,7 @@
 mod accepted_providers;
 pub(crate) mod approvals;
 mod attributes;
-mod backups;
+pub(crate) mod backups;
 pub(crate) mod blocks;
 mod cases;
 mod changes;

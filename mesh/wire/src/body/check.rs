@@ -1,5 +1,6 @@
 //! Checks of statements that need no state: sizes, ranges, names, distinct entries.
 
+use super::Inheritance;
 use super::{
     AccusationError, Body, CommitteeSpec, Credential, CustodyClass, EditOp, EpochMessage, EpochRef, EpochStatement,
     Forgetting, Generation, HardwareTerm, HolderSet, HybridGeneration, NewClient, NewFleet, OwnKey, Owner, Person,
@@ -207,6 +208,18 @@ impl Body {
             Self::SetMaxAge(limit) if limit.age.is_some_and(|age| age.0 == 0) => {
                 Err(BodyError::Range { field: "maximum age", range: "above 0" })
             }
+            Self::SetInheritance(rule) => match rule.after {
+                Some(after) if !(Inheritance::SHORTEST..=Inheritance::LONGEST).contains(&after) => {
+                    Err(BodyError::Range { field: "silence", range: "5 minutes to 7 days" })
+                }
+                _ => name(&rule.fleet),
+            },
+            Self::MarkDisk(signed) if signed.is_authentic() => Ok(()),
+            Self::MarkDisk(_) => Err(BodyError::Range { field: "signature", range: "the agent's signature" }),
+            Self::VoteTransfer(transfer) => owner(&transfer.from.machine).and(owner(&transfer.to.machine)),
+            Self::LendKey(loan) => owner(&loan.machine),
+            Self::DeclareUnused(destructions) => list("destructions", destructions, limits::LIFT_TARGETS),
+            Self::ReportNeed(_) | Self::ReportUse(_) => Ok(()),
             Self::RequireBackup(Some(required)) if usize::from(required.committee) >= limits::COMMITTEES => {
                 Err(BodyError::Range { field: "committee", range: "one that a root can have" })
             }

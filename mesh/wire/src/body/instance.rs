@@ -182,7 +182,7 @@ pub struct Revocation {
     pub reason: String,
 }
 
-/// Revoked agents whose instance another agent may take.
+/// Agents whose instance another agent may take.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[non_exhaustive]
 pub struct ReplacedAgents {
@@ -190,10 +190,18 @@ pub struct ReplacedAgents {
     pub instance: InstanceName,
     #[n(1)]
     pub agents: Vec<PrincipalId>,
+    /// In a fleet, the agent that takes their place at once. Without one, any agent with a ticket can, once they are revoked.
+    #[n(2)]
+    pub successor: Option<PrincipalId>,
 }
 
 impl ReplacedAgents {
+    /// Returns the replacement of a member's agent.
+    pub fn by(instance: &str, agent: PrincipalId, successor: PrincipalId) -> Self {
+        Self { successor: Some(successor), ..Self::new(instance, [agent]) }
+    }
+
     pub fn new(instance: &str, agents: impl IntoIterator<Item = PrincipalId>) -> Self {
-        Self { instance: instance.to_owned(), agents: agents.into_iter().collect() }
+        Self { instance: instance.to_owned(), agents: agents.into_iter().collect(), successor: None }
     }
 }

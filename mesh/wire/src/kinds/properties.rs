@@ -95,6 +95,8 @@ pub enum Object<'b> {
     Approval(&'b Approval),
     /// An instance and its launch ticket.
     Enrolment(&'b EnrolmentVote),
+    /// The agent of this instance.
+    Machine(&'b str),
     /// The revocation that the statement is.
     Revocation,
     /// The list of instances.
@@ -107,7 +109,7 @@ pub enum Object<'b> {
     Client,
     /// Revocations that a custodian has stored.
     Witnessed(&'b [StatementId]),
-    /// Revocations and changes of key states to reverse.
+    /// Revocations and changes of key states to reverse or stop.
     Lifted(&'b [StatementId]),
     /// The receipt history of an agent.
     History(PrincipalId),
@@ -129,6 +131,7 @@ impl Object<'_> {
             | Self::Erased(_)
             | Self::Approval(_)
             | Self::Enrolment(_)
+            | Self::Machine(_)
             | Self::Revocation
             | Self::Witnessed(_)
             | Self::Lifted(_)

@@ -320,7 +320,24 @@ pub fn bodies() -> Vec<Body> {
             .expect("valid"),
         )),
     ]);
+    bodies.extend(succession_bodies());
     bodies
+}
+
+/// Returns one body of every kind that concerns the successors of machines.
+fn succession_bodies() -> [Body; 7] {
+    let machine = |id: &str| Owner { instance: format!("aws:1:{id}"), launcher: "fleet:web".into() };
+    let tenure = TenureId::new(Some(BlobHash::of(b"assignment")), Some(statement_id(8)));
+    let parties = [Party::new(machine("i-1"), who(12)), Party::new(machine("i-2"), who(13))];
+    [
+        Body::SetInheritance(Inheritance::new("web", Some(Inheritance::SHORTEST))),
+        Body::MarkDisk(SignedMark::sign(key(), tenure, WallTime(7), Some(who(14)), &identity(12)).into()),
+        Body::VoteTransfer(Transfer::new(key(), (tenure, who(14)), parties, WallTime(9)).into()),
+        Body::LendKey(Loan::new(key(), machine("i-3"), WallTime(11))),
+        Body::DeclareUnused(vec![statement_id(8)]),
+        Body::ReportNeed(statement_id(8)),
+        Body::ReportUse(key()),
+    ]
 }
 
 /// Does not compile if a kind is added, as a reminder to add it to [`bodies`] and to the golden files.
@@ -358,6 +375,13 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::Rename(_)
         | Body::SetName(_)
         | Body::RequireBackup(_)
+        | Body::SetInheritance(_)
+        | Body::MarkDisk(_)
+        | Body::VoteTransfer(_)
+        | Body::LendKey(_)
+        | Body::DeclareUnused(_)
+        | Body::ReportNeed(_)
+        | Body::ReportUse(_)
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)
@@ -433,7 +457,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 99;
+pub const KINDS: usize = 106;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::fleet::{self, Account, FleetOptions};
+use keymesh_admin::fleet::{self, Account, FleetOptions, InheritAfter};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::time::parse_age;
 use keymesh_wire::time::Millis;
@@ -69,6 +69,7 @@ Examples:
   keymesh fleet add db --account gcp:my-project --issuer google --claim sub=107517467455664443765
   keymesh fleet add batch --account azure:8d10da13-8125-4ba9-a717-bf7490507b3d --whole-subscription
   keymesh fleet add web --disk /dev/sdf --new-disk --mount /srv/data --service app    # also writes user data
+  keymesh fleet add db --inherit-after 10m    # disks move without admins; this shows the price first
   keymesh fleet add web --hourly 500    # the other options keep their values
 
 Every machine that matches can enrol with the same file, and create keys of its own. So can every person who may launch such a
@@ -107,6 +108,9 @@ pub struct Add {
     /// Let each member get every key of the keyring, for disks that move between machines
     #[arg(long)]
     shared: bool,
+    /// Let a member that has a disk inherit its key once the owner has been silent for this long, from 5m; or `never` [default: never]
+    #[arg(long, value_name = "TIME")]
+    inherit_after: Option<InheritAfter>,
     /// Write the join file here, and the user data next to it [default: FLEET.join and FLEET.user-data]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -131,6 +135,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
             term,
             permit,
             shared,
+            inherit_after,
             out,
             consent,
             template,
@@ -147,7 +152,11 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
                 permit,
                 shared,
             };
-            consent.apply(env, fleet::add_with(env, &fleet, &options, out.as_deref(), template.template()?.as_ref())?)
+            let template = template.template()?;
+            consent.apply(
+                env,
+                fleet::add_with_rule(env, &fleet, &options, (out.as_deref(), template.as_ref()), inherit_after)?,
+            )
         }
         Command::File { fleet, out, template } => {
             Ok(Output::summary(&fleet::write_files(env, &fleet, out.as_deref(), template.template()?.as_ref())?))

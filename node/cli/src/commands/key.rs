@@ -1,6 +1,7 @@
 //! `keymesh key`: creates keys and new versions, changes their states, and lists them.
 
 mod assign;
+mod lend;
 mod max_age;
 
 use std::path::PathBuf;
@@ -19,8 +20,7 @@ use keymesh_wire::body::KeyState;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::{Millis, WallTime};
 
-use crate::input::confirm::Consent;
-use crate::input::confirm::apply;
+use crate::input::confirm::{Consent, apply};
 use crate::input::key_bytes;
 use crate::input::key_material::{self, Encoding};
 use crate::input::paging::PageArgs;
@@ -95,6 +95,8 @@ keymesh key rotate --due --as ann.key")]
     MaxAge(max_age::Limit),
     /// Propose another machine as the owner of a key
     Assign(assign::Assignment),
+    /// Propose that another machine gets a key for a limited time, as in a drill
+    Lend(lend::Lending),
     /// Stop releasing a key from a given time on
     #[command(after_help = "\
 Examples:
@@ -300,6 +302,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
             }
         }
         Command::Assign(assignment) => assign::run(env, assignment),
+        Command::Lend(lending) => lend::run(env, lending),
         Command::MaxAge(limit) => max_age::run(env, &limit),
         Command::Expire { key, end } => apply(env, key::expire::key(env, &key, end.time(env)?)?),
         Command::Show(Target { key }) | Command::Destroy { key: Some(key), status: true, .. } => {

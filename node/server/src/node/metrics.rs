@@ -139,6 +139,7 @@ pub struct Gauges {
     pub tenants_proposals: usize,
     /// Number of requests for keys that wait for approvers.
     pub waiting_approvals: usize,
+    pub waiting_disks: usize,
     /// Number of trusted certificates that expire soon and have no successor.
     pub ending_certificates: usize,
     /// Number of gateway clients that stop working soon, or have stopped.
@@ -229,6 +230,9 @@ impl Metrics {
         one("keymesh_pending_proposals", "gauge", "Proposals that wait for endorsements.", proposals);
         let help = "Requests for keys that wait for approvers: keymesh inbox.";
         one("keymesh_pending_approvals", "gauge", help, gauges.waiting_approvals as u64);
+        let help =
+            "Machines that ask for another one's disk or as a new agent, and keys whose destruction has stopped.";
+        one("keymesh_pending_disks", "gauge", help, gauges.waiting_disks as u64);
         let help = "Trusted certificates that ended or end within 30 days, without a successor.";
         one("keymesh_evidence_certificates_ending", "gauge", help, gauges.ending_certificates as u64);
         let help = "Gateway clients whose certificate or registration ended or ends within 30 days.";

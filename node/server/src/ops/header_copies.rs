@@ -15,6 +15,7 @@ use keymesh_wire::header_copy::{
 };
 use keymesh_wire::ids::{KeyId, RequestId, TenantId};
 use keymesh_wire::limits;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::right::AccessStatus;
 
 use super::{Allowance, Caller, Node, served};
@@ -53,6 +54,9 @@ impl Node {
             {
                 return Ok(Submitted { statements: Vec::new() });
             }
+        }
+        if is_only_lent(&view, caller, change.key) {
+            return Err(WireError::because(Code::Refused, Reason::NotOwner));
         }
         if asked.signed.change.agent != caller.principal {
             return Err(WireError::new(Code::Malformed, "the change names another agent than the session"));
@@ -100,4 +104,11 @@ fn ensure_access(view: &View, caller: &Caller, tenant: TenantId, key: KeyId) -> 
         AccessStatus::Holds(_) => Ok(()),
         AccessStatus::Ended(_) => Err(WireError::refused()),
     }
+}
+
+/// Returns true if the caller has only borrowed a key. Its copy of the disk has the original's volume key, which signs changes.
+fn is_only_lent(view: &View, caller: &Caller, key: KeyId) -> bool {
+    let state = view.tenant(&caller.tenant).map(|tenant| tenant.tenant());
+    let both = state.and_then(|state| Some((state.keys.get(&key)?, &state.claim_of(&caller.principal)?.facts)));
+    both.is_some_and(|(key, facts)| key.loan_to(facts).is_some() && !key.is_owned_by(facts))
 }

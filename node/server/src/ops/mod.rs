@@ -9,6 +9,7 @@ mod accuse;
 mod approvals;
 mod audit;
 pub mod console;
+mod disks;
 mod enrol;
 mod entries;
 mod excerpts;

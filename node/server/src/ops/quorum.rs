@@ -98,6 +98,7 @@ impl Node {
             Intake::Collect { contributes } => contributes.then_some(decided),
             Intake::Fail(error) => return Err(error),
             Intake::Refuse => {
+                self.observe_use(&record).await;
                 self.may_refuse(allowance)?;
                 let refusal = self.refusal_of(&view, &asked, &mut record);
                 self.audit.record(&record).await?;

@@ -59,6 +59,7 @@ impl Node {
             self.count_opening(&view, request, Source::Lessee).await?;
             let (decision, mut record) = decide(&view, request, clock::now());
             record.receipt = receipt.map(|shown| shown.envelope.clone());
+            self.observe_use(&record).await;
             match decision {
                 Decision::Release(grant) => {
                     if let Some(Err(doubt)) = receipt.map(|shown| self.follow(shown)) {

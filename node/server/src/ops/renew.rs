@@ -45,6 +45,7 @@ impl Node {
         for key in keys {
             let now = clock::now();
             let (status, record) = access_status(&view, &caller.request_for(*key, request), now);
+            self.observe_use(&record).await;
             let (status, end) = match status {
                 AccessStatus::Holds(_) => (status, None),
                 AccessStatus::Ended(terms) if record.cause() == Some(Reason::MembershipEnded) => {

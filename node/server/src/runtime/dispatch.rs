@@ -114,6 +114,7 @@ pub async fn custody(node: &Arc<Node>, from: NodeId, message: CustodyMessage) {
         | CustodyMessage::SeedAsk(_)
         | CustodyMessage::CountAsk(_)
         | CustodyMessage::VersionAsk(..)
+        | CustodyMessage::DiskAsk(..)
         | CustodyMessage::EnrolAsk(_) => custodian::serve(node, from, message),
         CustodyMessage::ReceiptSeen(envelope) => custodian::serve_receipt(node, from, envelope),
         CustodyMessage::Copies(copies) => drop(tokio::spawn(keeper::keep(node.clone(), from, copies))),

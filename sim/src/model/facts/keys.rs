@@ -7,7 +7,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, RootId, Version
 use keymesh_wire::time::WallTime;
 
 use super::fleets::OwnVersion;
-use super::{Key, Keyring, Reading, Root};
+use super::{Facts, Key, Keyring, Reading, Root};
 use crate::model::generations::{self, Generation, KeyringCreation};
 
 /// An hour in milliseconds.
@@ -90,8 +90,8 @@ impl Reading<'_, '_> {
         (senior, first)
     }
 
-    pub(super) fn keys(&self, voted: &BTreeMap<KeyId, Vec<OwnVersion>>) -> BTreeMap<KeyId, Key> {
-        let mut keys = BTreeMap::new();
+    pub(super) fn keys(&self, facts: &Facts) -> BTreeMap<KeyId, Key> {
+        let (mut keys, voted) = (BTreeMap::new(), &facts.own_versions);
         let changes = self.counting("set-key-state").into_iter().filter(|place| !self.was_undone(*place));
         let changes: Vec<usize> = changes.collect();
         let versions = self.counting("add-version");
@@ -160,6 +160,7 @@ impl Reading<'_, '_> {
             let attributes = self.last_attributes(&set.collect::<Vec<_>>());
             let named = senior.iter().filter_map(|place| Some(new(*place)?.owner.as_deref()));
             let owner = self.owner(id, named.chain(own.map(|own| Some(&own.owner))).collect());
+            let owner = owner.map(|first| self.heir(id, first, facts));
             keys.insert(id, Key { keyring, versions, newest, sealed_to, author, state, attributes, owner });
         }
         keys

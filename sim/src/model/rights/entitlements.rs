@@ -183,9 +183,12 @@ impl<'s> Rights<'s> {
                 let needs_others = self.needed_endorsements(from).min(self.admins_from(from).len()) > 1;
                 tenant && self.is_admin(from, &who) && !(self.is_at_level_6() && needs_others)
             }
-            Body::SetName(_) | Body::ReplaceAgents(_) | Body::RequireBackup(_) => {
-                tenant && self.is_at_level_6() && self.is_admin(from, &who)
-            }
+            Body::SetName(_)
+            | Body::ReplaceAgents(_)
+            | Body::RequireBackup(_)
+            | Body::SetInheritance(_)
+            | Body::LendKey(_)
+            | Body::DeclareUnused(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
             Body::UndoDeactivations(undone) => {
                 let has_rights = self.admins_from(from).contains(&undone.author)
                     || self.placed(from).contains_key(&undone.author)
@@ -288,16 +291,24 @@ impl<'s> Rights<'s> {
             Body::AddVersion(new) => tenant && may_in(&new.keyring, Role::KeyMaker),
             Body::SetKeyState(change) if needs(body) == Needs::One => tenant && may_in(&change.keyring, Role::KeyMaker),
             Body::SetKeyState(_) => tenant && self.is_admin(from, &who),
+            Body::MarkDisk(_) | Body::ReportNeed(_) | Body::ReportUse(_) => {
+                tenant && self.is_at_level_6() && self.placed(from).contains_key(&who)
+            }
             Body::VoteKey(_) if !self.is_at_level_5() => false,
+            Body::VoteTransfer(_) if !self.is_at_level_6() => false,
             // At level 3, the last block determines who votes for machines, so that a replaced custodian does not.
-            Body::VoteEnrolment(_) | Body::VoteKey(_) if self.is_at_level_3() && !self.claimed.get() => {
+            Body::VoteEnrolment(_) | Body::VoteKey(_) | Body::VoteTransfer(_)
+                if self.is_at_level_3() && !self.claimed.get() =>
+            {
                 tenant
                     && self.placed(from).contains_key(&who)
                     && self.settled.as_ref().is_some_and(|settled| settled.enrollers.contains(&who))
             }
-            Body::AttestRoot(_) | Body::VoteEnrolment(_) | Body::VoteKey(_) | Body::Witness(_) => {
-                tenant && self.is_custodian(from, &who)
-            }
+            Body::AttestRoot(_)
+            | Body::VoteEnrolment(_)
+            | Body::VoteKey(_)
+            | Body::VoteTransfer(_)
+            | Body::Witness(_) => tenant && self.is_custodian(from, &who),
             Body::AccuseCustodian(_) | Body::ReportFork(_) => tenant && self.placed(from).contains_key(&who),
             // Displaced and removed nodes still vote, unless more than half of the admins took their seats.
             Body::Block(_) => {

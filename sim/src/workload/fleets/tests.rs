@@ -76,7 +76,7 @@ fn each_impostor_is_refused_for_its_own_flaw() {
             (Flaw::EarlierKey, Reason::TokenKey),
             (Flaw::OldToken, Reason::TokenTime),
             (Flaw::OldLaunch, Reason::FleetTooLate),
-            (Flaw::SecondKey, Reason::OtherKey),
+            (Flaw::SecondKey, Reason::Reinstalled),
             (Flaw::OtherFleet, Reason::OtherLauncher),
         ] {
             is_refused(run, reason, |run| run.apply_with(0, 0, flaw));
@@ -143,6 +143,28 @@ fn the_custodians_of_a_replaced_root_cannot_add_the_newest_version() {
         let known = &run.tenant_at(0).expect("the tenant").keys[&key];
         assert_eq!((known.versions.len(), known.newest().map(|newest| &newest.wrapped)), (2, Some(&real.version)));
     });
+}
+
+/// Runs the story of a moving disk with other random faults for each seed.
+fn move_disk(seed: u64) -> Vec<String> {
+    violations_of(|run| {
+        (0..seed).for_each(|_| _ = run.place(2));
+        run.move_disk().unwrap_or_else(|violation| run.world.violation(violation));
+    })
+}
+
+#[test]
+fn one_machine_with_the_disk_inherits_the_key_despite_copies_and_partitions() {
+    (0..2).for_each(|seed| assert_eq!(move_disk(seed), [] as [String; 0], "seed {seed}"));
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_transfer_from_a_running_owner_is_detected() {
+    use keymesh_mesh::mutant::{Mutant, with};
+
+    let violations = with(Some(Mutant::NewsIgnored), || move_disk(0));
+    assert!(violations.first().is_some_and(|first| first.contains("I5")), "{violations:#?}");
 }
 
 #[cfg(feature = "mutants")]

@@ -6,6 +6,7 @@ use std::fs;
 use keymesh_wire::time::Millis;
 
 use super::Step;
+use crate::error::TestnetError;
 use crate::fleet::{Account, FleetMachine};
 use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
@@ -40,6 +41,11 @@ pub const STEPS: &[Step] = &[
             life.model.members.entry(number).or_default().is_revoked = true;
             Ok(())
         },
+    },
+    Step {
+        name: "replace-fleet-machine",
+        weight: |model| model.weight(!numbers(model, |_| true).is_empty(), 3),
+        run: replace,
     },
     Step {
         name: "write-user-data",
@@ -125,6 +131,44 @@ fn launch(life: &mut Life) -> Result<(), Fault> {
         life.model.has_fleet = true;
     }
     join(life, life.dice.below(1 << 30, "instance") as u32)
+}
+
+/// Gives a member a new system disk, or attaches its data disk to a successor, or a copy to a machine that borrows the key.
+fn replace(life: &mut Life) -> Result<(), Fault> {
+    let (old, event) =
+        (pick(life, &numbers(&life.model, |_| true)), life.dice.pick(["reinstall", "succeed", "borrow"]));
+    let new = if event == "reinstall" { old } else { life.dice.below(1 << 30, "successor") as u32 };
+    // The owner's membership may have ended.
+    join(life, old)?;
+    let (from, FleetMachine { agent, instance, dir, .. }) = (start(life, old)?.dir, &start(life, new)?);
+    let disk = fs::read(from.join("data.img")).map_err(TestnetError::io("read the disk in", &from))?;
+    // Under the rules of earlier releases, machines mark no disks and ask for none.
+    if memchr::memmem::find(&disk, b"keymesh-disk").is_none() {
+        return Ok(());
+    }
+    let moved =
+        fs::remove_dir_all(dir).and_then(|()| fs::create_dir(dir)).and_then(|()| fs::write(dir.join("data.img"), disk));
+    moved.map_err(TestnetError::io("move the disk to", dir))?;
+    let line =
+        format!("{} --disk data.img{}", Account::Gcp.join(FLEET), if event == "borrow" { " --loan" } else { "" });
+    life.say(format!("{instance}$ keymesh-agent {line}"));
+    life.soon(|| {
+        Check::Refusal.require(!agent.run(words(&line))?.succeeded(), format!("{instance} needs no decision"))?;
+        let inbox = life.look("inbox")?.value;
+        Check::Effect
+            .require(inbox["disks"].to_string().contains(instance), format!("the inbox lacks {instance}: {inbox}"))
+    })?;
+    life.must_endorse(&format!("approve {instance}"))?;
+    if event == "borrow" {
+        let key = life.soon(|| Ok(agent.json(words(&line))?))?.text("/key")?;
+        life.must_endorse(&format!("key lend {key} {instance} --end"))?;
+        return life.soon(|| {
+            Check::Refusal.require(!agent.run(words(TEST))?.succeeded(), format!("{instance} keeps the borrowed key"))
+        });
+    }
+    let member = life.model.members.remove(&old).unwrap_or_default();
+    life.model.members.insert(new, member);
+    join(life, new)
 }
 
 fn join(life: &mut Life, number: u32) -> Result<(), Fault> {

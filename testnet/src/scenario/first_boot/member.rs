@@ -1,5 +1,6 @@
 //! A member of a fleet with a service that needs its data disk, and the checks that all cases share.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -62,12 +63,12 @@ pub(super) struct Member {
     /// The line that the service printed at its first start.
     written: Option<String>,
     /// Its metadata service.
-    _identity: FleetMachine,
+    pub identity: Arc<FleetMachine>,
 }
 
 impl Member {
-    pub fn new(machine: CloudMachine, identity: FleetMachine) -> Self {
-        Self { machine, running: None, booted: Instant::now(), written: None, _identity: identity }
+    pub fn new(machine: CloudMachine, identity: Arc<FleetMachine>) -> Self {
+        Self { machine, running: None, booted: Instant::now(), written: None, identity }
     }
 
     /// Switches the machine on, with further kernel arguments.
@@ -92,6 +93,23 @@ impl Member {
         report.say(format!("the shutdown took {} s", started.elapsed().as_secs()));
         self.running = None;
         Ok(())
+    }
+
+    /// Waits until the machine restarts itself, and lets it boot again.
+    pub fn follow_restart(&mut self) -> Result<(), TestnetError> {
+        self.running()?.guest.wait_for_end(TIMEOUT)?;
+        self.boot("")
+    }
+
+    /// Takes the data disk of a machine that is switched off, and expects its file there.
+    pub fn take_disk(&mut self, of: &Self) -> Result<(), TestnetError> {
+        self.written.clone_from(&of.written);
+        self.machine.disks.add_data_of(Some(&of.machine.disks))
+    }
+
+    /// Returns the console's output in this boot.
+    pub fn shown(&mut self) -> Result<String, TestnetError> {
+        Ok(self.running()?.guest.shown())
     }
 
     /// Cuts the power, and returns the console's output.

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
 use super::member::{APP, APP_UNIT, MOUNT, Member};
 use crate::error::{TestnetError, promised};
-use crate::fleet::Account;
+use crate::fleet::{Account, FleetMachine};
 use crate::guest;
 use crate::guest::cloud::{CloudImage, Template, create_network};
 use crate::guest::cloud_disks::Provider;
@@ -53,6 +54,15 @@ impl Image {
     pub fn complete(provider: Provider, service: Service) -> Self {
         Self { provider, service, has_programs: true }
     }
+}
+
+/// What differs from the first machine of an ordinary fleet.
+#[derive(Debug, Default)]
+pub(super) struct Launch<'a> {
+    /// Further options of `fleet add`.
+    pub options: &'a str,
+    /// The instance, if it only gets a new system disk.
+    pub instance: Option<Arc<FleetMachine>>,
 }
 
 #[derive(Debug)]
@@ -107,14 +117,21 @@ impl Site {
     }
 
     /// Adds a fleet, and creates a machine with its user data.
-    pub fn launch(&mut self, mesh: &ScenarioMesh, fleet: &str, image: Image) -> Result<Member, TestnetError> {
+    pub fn launch(
+        &mut self,
+        mesh: &ScenarioMesh,
+        fleet: &str,
+        image: Image,
+        launch: Launch<'_>,
+    ) -> Result<Member, TestnetError> {
         let account = match image.provider {
             Provider::Aws => &self.aws,
             Provider::Gcp => &Account::Gcp,
             Provider::Azure => &Account::Azure,
         };
         self.launched += 1;
-        let identity = account.start_at(&mesh.net, self.launched, wall_now(), SERVICES)?;
+        let new = || account.start_at(&mesh.net, self.launched, wall_now(), SERVICES).map(Arc::new);
+        let identity = launch.instance.map_or_else(new, Ok)?;
         let [trust, add] = account.commands(&mesh.net, fleet)?;
         if self.trusted.insert(trust.clone()) {
             admin(mesh, &trust)?;
@@ -127,9 +144,10 @@ impl Site {
             ("usr/local/bin/app", APP.as_bytes()),
         ];
         let mut add = format!(
-            "{add} --disk {} --mount {MOUNT} --service app.service --new-disk {} --agent-option=--metadata={}",
+            "{add} --disk {} --mount {MOUNT} --service app.service --new-disk {} {} --agent-option=--metadata={}",
             image.provider.data_disk(),
             self.package_options,
+            launch.options,
             identity.metadata_address(),
         );
         let mut relayed = identity.metadata_address();
@@ -151,8 +169,18 @@ impl Site {
         if !image.has_programs {
             commands.push_str("dpkg --purge cryptsetup-bin systemd-cryptsetup curl\n");
         }
-        let template = Template { provider: image.provider, user_data: &user_data, files: &files, commands: &commands };
-        let (dir, log) = (mesh.net.dir.join("machines").join(fleet), mesh.net.dir.join("commands.log"));
+        let has_initramfs = launch.options.contains("--encrypt-root");
+        let template = Template {
+            has_initramfs,
+            provider: image.provider,
+            user_data: &user_data,
+            files: &files,
+            commands: &commands,
+        };
+        let (dir, log) = (
+            mesh.net.dir.join("machines").join(format!("{fleet}-{}", self.launched)),
+            mesh.net.dir.join("commands.log"),
+        );
         Ok(Member::new(self.image.launch(&template, &dir, &log)?, identity))
     }
 

@@ -6,6 +6,7 @@ mod new_disks;
 mod observed;
 mod promises;
 mod renewals;
+mod successors;
 mod templates;
 mod tenant_file;
 
@@ -111,7 +112,7 @@ fn in_each_cloud_a_machine_gets_only_its_own_key() {
             fs::rename(first.dir.join(file), copy.dir.join(file)).expect("moved");
         }
         fails(&copy, &scene.join("data.img"), "copy");
-        fails(&first, &scene.join("data.img"), "other-key");
+        fails(&first, &scene.join("data.img"), "reinstalled");
     }
 }
 
@@ -148,7 +149,7 @@ fn disks_get_separate_keys_and_are_never_overwritten() {
     fs::copy(first.dir.join("data.img"), heir.dir.join("data.img")).expect("a snapshot");
     let known_to_first = ok(first, ROTATE)["key_version"].clone();
     let assign = format!("key assign {} {}", text(&data), heir.instance);
-    fails(&heir, &scene.join("data.img"), &assign);
+    fails(&heir, &scene.join("data.img"), &format!("keymesh approve {}", heir.instance));
     scene.admin(&assign);
     assert_eq!(ok(&heir, &scene.join("data.img"))["key"], data);
     fails(first, TEST, "refused");

@@ -20,7 +20,7 @@ use keymesh_agent::volume::root::plan::Plan;
 use keymesh_agent::volume::root::{dracut, fstab};
 use serde_json::json;
 
-use super::saved_plan::{delete, folder, key_of, unseal, withdraw};
+use super::saved_plan::{delete, folder, keeps_recovery, key_of, unseal, withdraw};
 use crate::commands::boot::images;
 use crate::commands::failure::{Failure, Status};
 use crate::commands::finding::{self, Finding};
@@ -74,7 +74,12 @@ pub(super) fn resume(common: &Common) -> CommandResult {
         root_public: token.root_public,
     };
     key_use::install_planned(&change, &plan, &got, fields)?;
-    change.record_recovery(&(got.key()).into(), cryptsetup.slot_of(&device, &(&passphrase).into(), None)?)?;
+    let has_recovery = keeps_recovery();
+    if has_recovery {
+        change.record_recovery(&(got.key()).into(), cryptsetup.slot_of(&device, &(&passphrase).into(), None)?)?;
+    } else {
+        change.remove(&(&passphrase).into(), got.key())?;
+    }
     let mut settings = Settings::read(common)?;
     configure(&mut settings, &device, &plan.token)?;
     let has_copy = keep_copy(&mut settings, &device, plan.token.key, &got);
@@ -93,7 +98,8 @@ pub(super) fn resume(common: &Common) -> CommandResult {
         // With this status, the service stays failed. Another attempt would build the same image.
         return Ok(Report::new(text, json, settings.warnings).failed(Status::Refused));
     }
-    let text = format!("{} is encrypted; the mesh and the recovery passphrase open it", device.display());
+    let openers = if has_recovery { "the mesh and the recovery passphrase open" } else { "only the mesh opens" };
+    let text = format!("{} is encrypted; {openers} it", device.display());
     Ok(Report::new(text, json, settings.warnings))
 }
 

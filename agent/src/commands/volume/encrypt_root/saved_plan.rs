@@ -10,9 +10,13 @@ use keymesh_client::data_key::DataKey;
 use keymesh_wire::secret::SecretBytes;
 
 use crate::commands::failure::Failure;
+use crate::commands::files;
 use crate::commands::key::get_opening;
 use crate::commands::settings::Settings;
 use crate::commands::volume::opener::wanted;
+
+/// The file next to the plan of a root that keeps no recovery passphrase. Released agents refuse further fields in the plan.
+const WITHOUT_RECOVERY: &str = "without-recovery";
 
 pub fn folder() -> &'static Path {
     Path::new(plan::FOLDER)
@@ -20,6 +24,15 @@ pub fn folder() -> &'static Path {
 
 pub fn write(plan: &Plan) -> Result<(), Failure> {
     plan.write(folder()).map_err(unwritten)
+}
+
+/// Records that no person has the plan's passphrase, so that its key slot is removed in the end.
+pub fn renounce_recovery() -> Result<(), Failure> {
+    files::update(&folder().join(WITHOUT_RECOVERY), "\n").map(drop)
+}
+
+pub fn keeps_recovery() -> bool {
+    !folder().join(WITHOUT_RECOVERY).exists()
 }
 
 /// Excludes the plan from every initramfs built from now on. The file stays, because the machine may still boot an

@@ -48,6 +48,7 @@ impl Area {
             | Object::Halts
             | Object::Client
             | Object::Lifted(_)
+            | Object::Machine(_)
             | Object::Instances => Some(Self::Policy),
             Object::Placement | Object::Root => Some(Self::Custody),
             // Nodes report copied machines, and admins decide about them.

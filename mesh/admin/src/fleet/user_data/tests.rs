@@ -136,3 +136,26 @@ fn disks_that_a_machine_would_refuse_are_refused_at_once() {
     let escaping = Template { agent_options: vec!["\nEND\nreboot".to_owned()], ..template(&[("sdf", "/srv/a")]) };
     assert!(escaping.user_data(&aws(), JOIN_FILE).is_err());
 }
+
+#[test]
+fn services_and_disks_follow_the_encryption_of_the_root() {
+    for (disks, last) in
+        [(&[][..], "systemctl start --no-block -- app.service"), (&[("sdf", "/srv/data")], "--mount /srv/data")]
+    {
+        let (root, template) =
+            (tempfile::tempdir().expect("a folder"), Template { encrypts_root: true, ..template(disks) });
+        hook(root.path(), &template);
+        let held = fs::read_to_string(root.path().join("etc/systemd/system/app.service.d/keymesh.root.conf"));
+        assert!(held.expect("a drop-in").contains("ConditionPathExists="));
+        let script = fs::read_to_string(root.path().join("etc/keymesh/setup")).expect("a script");
+        let boot = |status: u8| {
+            let agent =
+                format!("keymesh-agent() {{ echo \"$* --encrypt-root\"; [ $2 = --help ] || return {status}; }}\n");
+            let (is_done, calls) = run(root.path(), &(agent + &script));
+            (is_done, calls.contains(last), root.path().join("etc/keymesh/root-encrypted").exists())
+        };
+        assert_eq!([boot(5), boot(0)], [(false, false, false), (true, true, true)], "{script}");
+    }
+    let agent_options = vec!["--evidence=nitro-tpm".to_owned()];
+    assert!(Template { encrypts_root: true, agent_options, ..template(&[]) }.user_data(&aws(), JOIN_FILE).is_err());
+}

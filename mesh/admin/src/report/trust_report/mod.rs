@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::TenantId;
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 use super::accused::Accused;
@@ -29,6 +29,7 @@ use crate::text::names::Names;
 use crate::text::table::Table;
 use crate::text::view::View;
 use accepted_providers::AcceptedProvider;
+use keymesh_advisor::fleets::{PRICE_OF_INHERITANCE, rule_in_words};
 use keyrings::KeyringReaders;
 use layout::providers_together;
 use own_hardware::OwnNode;
@@ -64,6 +65,9 @@ pub struct TrustReport {
     /// Active emergency stops of key releases.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub halts: Vec<KnownHalt>,
+    /// The fleets whose members inherit keys, each with the silence that this needs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub inherits_after_ms: BTreeMap<String, Millis>,
 }
 
 impl TrustReport {
@@ -84,6 +88,7 @@ impl TrustReport {
             keyrings: keyrings::readers(tenant, names),
             post_quantum: QuantumReport::of(document, tenant, names),
             halts: active.map(|(scope, halt)| KnownHalt::of_tenant(tenant, scope, halt, names)).collect(),
+            inherits_after_ms: tenant.inheritance.clone(),
         }
     }
 }
@@ -97,7 +102,7 @@ impl Render for TrustReport {
 impl TrustReport {
     fn full(&self, view: &View) -> String {
         let mut sections = vec![format!("Tenant {} ({})\n\n{}", self.name, self.tenant, indent(&self.people.text()))];
-        sections.extend(self.halt_warnings());
+        sections.extend(self.halt_warnings().chain(self.inheritance_warnings()));
         sections.extend(self.own_words());
         sections.extend(self.exceptions());
         for root in &self.roots {
@@ -116,7 +121,7 @@ impl TrustReport {
     /// Returns the warnings of the full text.
     fn warnings(&self) -> Vec<String> {
         let mut warnings = self.people.warnings();
-        warnings.extend(self.halt_warnings());
+        warnings.extend(self.halt_warnings().chain(self.inheritance_warnings()));
         warnings.extend(self.roots.iter().flat_map(RootTrust::warnings));
         warnings.extend(self.keyrings.iter().filter_map(keyrings::warning));
         warnings.extend(self.post_quantum.warnings());
@@ -125,6 +130,13 @@ impl TrustReport {
 
     fn halt_warnings(&self) -> impl Iterator<Item = String> {
         self.halts.iter().map(|halt| format!("WARNING: {}", halt.describe()))
+    }
+
+    fn inheritance_warnings(&self) -> impl Iterator<Item = String> {
+        self.inherits_after_ms.iter().map(|(fleet, after)| {
+            let price: String = PRICE_OF_INHERITANCE.iter().map(|price| format!("\n  - {price}")).collect();
+            format!("WARNING: in fleet {}, {}:{price}", printable(fleet), rule_in_words(Some(*after)))
+        })
     }
 
     /// Names the accepted providers, and what they could do.
@@ -230,6 +242,7 @@ mod tests {
         };
         let root = (RootId::from_bytes([2; 32]), true);
         let report = TrustReport {
+            inherits_after_ms: BTreeMap::new(),
             tenant: TenantId::from_bytes([9; 32]),
             name: "acme".into(),
             admins: words(&["ann", "bob", "cal"]),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{Body, Target};
-use keymesh_wire::ids::{PrincipalId, StatementId};
+use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use keymesh_wire::{codec, limits};
 use sha2::{Digest, Sha256};
@@ -160,7 +160,15 @@ impl ChangeIndex {
     /// Records that these statements took effect in the block with this number and time.
     pub(super) fn note_changed(&mut self, graph: &Graph, statements: &[Index], (number, now): (u32, WallTime)) {
         let bodies = statements.iter().filter_map(|index| graph.entries()[*index].statement.body());
-        let targets: Vec<Target> = bodies.flat_map(Body::targets).collect();
+        self.note_targets(graph, bodies.flat_map(Body::targets).collect(), (number, now));
+    }
+
+    /// Records that a block has confirmed the transfer of a key, so that earlier changes of its owner are outdated.
+    pub(in crate::state::authority) fn note_transfer(&mut self, graph: &Graph, key: KeyId, block: (u32, WallTime)) {
+        self.note_targets(graph, vec![Target::Owner(key)], block);
+    }
+
+    fn note_targets(&mut self, graph: &Graph, targets: Vec<Target>, (number, now): (u32, WallTime)) {
         let old = self.changed_in.extract_if(.., |_, (_, time)| time.plus(FRESH) < now);
         let forgotten = old.map(|(_, (block, _))| block).max();
         if forgotten.is_some() || !targets.is_empty() {

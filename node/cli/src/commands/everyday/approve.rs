@@ -11,7 +11,7 @@ use keymesh_admin::session::env::Env;
 use keymesh_admin::text::Render as _;
 use keymesh_admin::text::format::{harmless, printable};
 use keymesh_admin::text::view::Detail;
-use keymesh_admin::{approval, proposal};
+use keymesh_admin::{approval, disk, proposal};
 use keymesh_wire::ids::StatementId;
 
 use crate::input::confirm::{self, Consent, is_asked, spelling};
@@ -23,6 +23,7 @@ use crate::output::Output;
 Examples:
   keymesh approve            # lists what waits, and asks until nothing is left
   keymesh approve db-1       # the waiting requests of this machine
+  keymesh approve --disks    # after the cloud has replaced the machines of a group
   keymesh approve carol      # shows the change, and asks for the name again
 
 What one command proposed is one change. Scripts give a complete id, and agree to that proposal alone. To deny a request, or to approve for longer: keymesh approval --help")]
@@ -30,11 +31,17 @@ pub struct Approve {
     /// A machine, or a change by its name or id, as in `keymesh inbox`
     #[arg(value_name = "MACHINE|NAME|ID")]
     machine: Option<String>,
+    /// Propose to move all disks whose requests have a valid proof, a silent owner and no rival
+    #[arg(long, conflicts_with = "machine")]
+    disks: bool,
 }
 
 /// Runs the command.
 pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
     let mut inbox = Inbox::read(env)?;
+    if approve.disks {
+        return Consent::default().apply(env, disk::grant(env, &inbox.clear_disks())?);
+    }
     if let Some(text) = &approve.machine {
         return agree(env, &inbox, named(&inbox, text, spelling(env))?, Some(text));
     }
@@ -66,6 +73,7 @@ fn choose(env: &Env, inbox: &Inbox) -> Result<String, AdminError> {
 fn agree(env: &Env, inbox: &Inbox, choice: Choice<'_>, named: Option<&str>) -> Result<Output, AdminError> {
     match choice {
         Choice::Machine(requests) => machine(env, &Approvable::of(inbox, requests)?),
+        Choice::Disks(requests) => Consent::default().apply(env, disk::grant(env, &requests)?),
         Choice::Change(change) => endorse(env, &change, named),
     }
 }

@@ -1,6 +1,6 @@
 //! The options with which `fleet add` and `fleet file` write user data.
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::fleet::Template;
 use keymesh_client::disks::{FileSystem, MountPoint, ServiceName};
@@ -9,7 +9,7 @@ use crate::commands::plan::user_data::{checksum, package_url};
 
 /// The disks of a fleet's machines.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "User data")]
+#[command(next_help_heading = "User data", group = ArgGroup::new("volumes").args(["disks", "encrypt_root"]).multiple(true))]
 pub struct TemplateArgs {
     /// Also write user data that encrypts this disk, named as in the template: /dev/sdf on AWS, its device name on Google Cloud,
     /// lun0 on Azure; repeat it with --mount for more
@@ -18,8 +18,11 @@ pub struct TemplateArgs {
     /// Mount the disk at this directory
     #[arg(long = "mount", value_name = "DIRECTORY", requires = "disks")]
     mounts: Vec<MountPoint>,
-    /// Start this systemd service with the mounts, and let it run only while they last; repeat it for more
-    #[arg(long = "service", value_name = "NAME", requires = "disks")]
+    /// Also write user data with which each machine encrypts its root, and restarts once
+    #[arg(long)]
+    encrypt_root: bool,
+    /// Start this systemd service after the encryption, and let it run only while the mounts last; repeat it for more
+    #[arg(long = "service", value_name = "NAME", requires = "volumes")]
     services: Vec<ServiceName>,
     /// Declare that the template creates the disks empty, so that each is formatted once even if it reads as random bytes, as
     /// encrypted EBS volumes do
@@ -32,18 +35,18 @@ pub struct TemplateArgs {
     #[arg(long, value_name = "TYPE", default_value_t, requires = "disks")]
     file_system: FileSystem,
     /// Install the agent from this .deb or .rpm package [default: the image has it]
-    #[arg(long, value_name = "URL", requires_all = ["disks", "package_sha256"], value_parser = package_url)]
+    #[arg(long, value_name = "URL", requires_all = ["volumes", "package_sha256"], value_parser = package_url)]
     package_url: Option<String>,
     /// Install the package only if it has this checksum
     #[arg(long, value_name = "HEX", requires = "package_url", value_parser = checksum)]
     package_sha256: Option<String>,
     /// Pass this option to `keymesh-agent join`, as in --agent-option=--sts=HOST; repeat it for more
-    #[arg(long = "agent-option", value_name = "OPTION", requires = "disks", allow_hyphen_values = true, value_parser = agent_option)]
+    #[arg(long = "agent-option", value_name = "OPTION", requires = "volumes", allow_hyphen_values = true, value_parser = agent_option)]
     agent_options: Vec<String>,
 }
 
 impl TemplateArgs {
-    /// Returns the template, or `None` without a disk.
+    /// Returns the template, or `None` if nothing is to be encrypted.
     pub fn template(self) -> Result<Option<Template>, AdminError> {
         if self.disks.len() != self.mounts.len() {
             return Err(
@@ -55,7 +58,8 @@ impl TemplateArgs {
         (template.services, template.file_system) = (self.services, self.file_system);
         (template.new_disk, template.temporary_disk) = (self.new_disk, self.temporary_disk);
         (template.package, template.agent_options) = (self.package_url.zip(self.package_sha256), self.agent_options);
-        Ok(Some(template).filter(|template| !template.disks.is_empty()))
+        template.encrypts_root = self.encrypt_root;
+        Ok(Some(template).filter(|template| template.encrypts_root || !template.disks.is_empty()))
     }
 }
 

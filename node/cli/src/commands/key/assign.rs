@@ -12,7 +12,7 @@ use crate::output::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  keymesh key assign payments/disks/db-1 db-2                 # db-2 got the disk of db-1, or its snapshot
+  keymesh key assign payments/disks/db-1 db-2                 # db-2 got the disk of db-1; for a drill, see `key lend`
   keymesh key assign payments/disks/db-1 db-3 --launcher ci   # db-3 enrols later
   keymesh key assign payments/disks/db-1 --none
 

@@ -9,10 +9,11 @@ use super::icons::Icon;
 use super::parts::{Tone, command, name, problem};
 
 /// The pages in the navigation, with their ids.
-const PAGES: [(&str, &str, &str); 9] = [
+const PAGES: [(&str, &str, &str); 10] = [
     ("overview", "/", "Overview"),
     ("nodes", "/nodes", "Nodes"),
     ("machines", "/machines", "Machines"),
+    ("fleets", "/fleets", "Fleets"),
     ("releases", "/releases", "Key releases"),
     ("pending", "/pending", "Pending"),
     ("keys", "/keys", "Keys"),

@@ -21,6 +21,7 @@ use super::answer::{Json, Refused};
 use super::routes::Route;
 use super::session::Connection;
 use keymesh_entries::key_lengths::KeyLength;
+use keymesh_wire::disks::DiskRequests;
 
 pub(super) type Answer<T> = Result<Json<T>, Refused>;
 pub(super) type Node = State<Arc<Shared>>;
@@ -39,6 +40,7 @@ pub(super) fn routes() -> Vec<Route> {
         ("get", "/v1/documents/{document}/instances", get(instances)),
         ("get", "/v1/documents/{document}/revocations", get(revocations)),
         ("get", "/v1/documents/{document}/approvals", get(approvals)),
+        ("get", "/v1/documents/{document}/disks", get(disks)),
         ("get", "/v1/documents/{document}/parents", get(parents)),
         ("get", "/v1/documents/{document}/statements", get(statements)),
         ("get", "/v1/documents/{document}/statements/{statement}", get(progress)),
@@ -96,6 +98,15 @@ async fn revocations(
 ) -> Answer<Page<RevocationEntry, StatementId>> {
     let query: RevocationQuery = parsed(query)?;
     Ok(Json(shared.node.revocations(connection.caller(&shared.node).as_ref(), id(&name)?, query).await?))
+}
+
+async fn disks(
+    State(shared): Node,
+    Extension(connection): Conn,
+    Path(name): Name,
+    RawQuery(query): RawQuery,
+) -> Answer<DiskRequests> {
+    Ok(Json(shared.node.disk_requests(connection.caller(&shared.node).as_ref(), id(&name)?, parsed(query)?).await?))
 }
 
 async fn approvals(

@@ -20,6 +20,7 @@ use keymesh_wire::api::{
     OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, Renewed, SessionOpen, SessionOpened, Submit,
     Submitted,
 };
+use keymesh_wire::disks::DiskAnswer;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys};
 use keymesh_wire::gateway::GatewayUse;
@@ -177,6 +178,11 @@ pub(super) async fn renew(State(shared): Node, Extension(connection): Conn, body
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
     Ok(Json(shared.node.renew(&caller, &asked.keys, &connection.allowance).await?.into()))
+}
+
+pub(super) async fn report_disks(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<DiskAnswer> {
+    let sent = body::json(body, shared.body_bytes).await?;
+    Ok(Json(shared.node.report_disks(sent, &connection.allowance).await?))
 }
 
 pub(super) async fn store_header_copy(

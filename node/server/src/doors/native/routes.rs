@@ -30,6 +30,7 @@ fn routes() -> Vec<Route> {
         ("post", "/v1/check-evidence", post(handlers::check_evidence)),
         ("post", RELEASE, post(handlers::release)),
         ("post", "/v1/renew", post(handlers::renew)),
+        ("post", keymesh_wire::disks::PATH, post(handlers::report_disks)),
         ("get", "/v1/sealing-keys", get(handlers::sealing_keys)),
         ("post", "/v1/header-copies", post(handlers::store_header_copy)),
         ("post", "/v1/header-copies/find", post(handlers::find_header_copies)),

@@ -125,6 +125,7 @@ fn two_teams(namespaces: [NamespaceId; 2], keyrings: [KeyringId; 2], key: KeyId)
         erase_after: None,
         attributes: None,
         earlier_attributes: None,
+        tenure: None,
         owner: None,
     };
     state.put_key(key, Some(of_first));

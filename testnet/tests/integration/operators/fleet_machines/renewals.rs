@@ -1,4 +1,4 @@
-//! Memberships end and are renewed, and no boot depends on an initramfs for that.
+//! Memberships end and are renewed.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -71,7 +71,7 @@ fn an_ended_membership_is_renewed_by_commands_and_by_the_service() {
 }
 
 #[test]
-fn a_member_boots_without_its_issuer_and_keeps_keys_out_of_the_initramfs() {
+fn a_member_boots_without_its_issuer_and_its_initramfs_can_renew() {
     let scene = Scene::new(aws(), "");
     let Account::Aws(sts) = &scene.account else { unreachable!() };
     let machine = scene.start(1);
@@ -88,6 +88,14 @@ fn a_member_boots_without_its_issuer_and_keeps_keys_out_of_the_initramfs() {
     sts.set_enabled(false);
     run(&scene.join("data.img"), 0, "cannot renew");
 
+    let files =
+        String::from_utf8(isolated(&scene, &machine, "boot files").output().expect("it runs").stdout).expect("text");
+    assert!(["agent.joined", "agent.pins", "sts.pem"].iter().all(|file| files.contains(file)), "{files}");
+
+    // An initramfs could not show further evidence.
+    let record = machine.dir.join("etc/keymesh/agent.joined");
+    let joined = fs::read_to_string(&record).expect("a record");
+    fs::write(record, joined.replace(r#""evidence": []"#, r#""evidence": ["nitro-tpm"]"#)).expect("written");
     run("volume encrypt-root --dry-run --key data", 1, "fleet web");
     fs::write(
         machine.dir.join("etc/crypttab"),

@@ -1,6 +1,7 @@
 //! The pages: a file for each. A page gets its data from [`crate::ops`], with the rights of its visitor.
 
 mod clients;
+mod fleets;
 mod keys;
 mod machines;
 mod nodes;
@@ -121,6 +122,7 @@ pub(super) async fn open(path: &str, visit: &Visit) -> Result<Reply, WireError> 
         "/" => overview::open(visit).await,
         "/nodes" => nodes::open(visit).await,
         "/machines" => machines::open(visit).await,
+        "/fleets" => fleets::open(visit).await,
         "/releases" => releases::open(visit).await,
         "/pending" => pending::open(visit).await,
         "/keys" => keys::open(visit).await,

@@ -1,0 +1,69 @@
+//! Machines that wait for a decision about a disk: successors, borrowers, reinstalled members and owners that have returned.
+//!
+//! Nodes only list the requests. Each claim is signed, and is examined here on the tenant's document, so that one node cannot make
+//! a request look safe (I12).
+
+mod decide;
+mod request;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::authority::Rule;
+use keymesh_wire::body::Owner;
+use keymesh_wire::disks::DiskRequests;
+use keymesh_wire::ids::{DocumentId, KeyId, NodeId};
+
+pub use self::decide::{DEFAULT_LOAN, grant, lend};
+pub use self::request::DiskRequest;
+use self::request::Requests;
+use crate::error::AdminError;
+use crate::session::clock;
+use crate::session::connect::{self, NodeSelection};
+use crate::session::env::{Door, Env};
+use crate::session::partial_tenant::PartialTenant;
+
+/// Returns the requests. Only users who may read the whole tenant see any.
+pub(crate) fn waiting(env: &Env, part: &PartialTenant) -> Result<Requests, AdminError> {
+    let answers = ask(env, part.tenant(), part.doors(), "")?;
+    if answers.values().all(DiskRequests::is_empty) {
+        return Ok(Requests::default());
+    }
+    let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
+    Ok(request::all(&held.document, held.tenant(), &answers, clock::best(env)))
+}
+
+/// Returns the number of requests that the busiest node reports. Use it only to tell the user to look.
+pub(crate) fn reported(env: &Env, tenant: &PartialState, doors: &[Door]) -> usize {
+    let count = |answer: &DiskRequests| answer.applicants.len().max(answer.claims.len()) + answer.needed.len();
+    ask(env, tenant, doors, "").unwrap_or_default().values().map(count).max().unwrap_or(0)
+}
+
+/// Returns the keys that a machine has lost by its fleet's rule according to any node, with their present owners.
+/// Returns `None` if no node has answered.
+pub(crate) fn successors(env: &Env, part: &PartialTenant, instance: &str) -> Option<BTreeSet<(KeyId, Owner)>> {
+    let escaped: String = instance.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    let query = format!("?predecessor={escaped}");
+    let answers = ask(env, part.tenant(), part.doors(), &query).ok()?;
+    let is_known = !answers.is_empty() || !part.tenant().has(Rule::DISKS_HAVE_SUCCESSORS);
+    is_known.then(|| answers.into_values().flat_map(|answer| answer.successors).collect())
+}
+
+/// Returns the answers of the nodes that gave one.
+fn ask(
+    env: &Env,
+    tenant: &PartialState,
+    doors: &[Door],
+    query: &str,
+) -> Result<BTreeMap<NodeId, DiskRequests>, AdminError> {
+    if !tenant.has(Rule::DISKS_HAVE_SUCCESSORS) {
+        return Ok(BTreeMap::new());
+    }
+    let (mesh, signer, id) = (env.mesh()?, env.signer()?, tenant.id());
+    let path = format!("/v1/documents/{}/disks{query}", DocumentId::from(id));
+    let answers = connect::query_all(env, doors, |door| {
+        let mut session = connect::open_session(env, door, mesh, &*signer, id)?;
+        Ok((session.client_mut().node(), session.get_json::<DiskRequests>(&path)?))
+    });
+    Ok(answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect())
+}

@@ -1,0 +1,346 @@
+//! Combines the nodes' answers to one request for each decision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_mesh::custody::succession::{ExaminedClaim, ReportTally, examine, member};
+use keymesh_mesh::state::tenant::Claim;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, InstanceFacts, Owner, OwnerChange, fleet_of_launcher};
+use keymesh_wire::disks::{DiskReport, DiskRequests, SeenApplicant, Sighting, Wish};
+use keymesh_wire::envelope::Verified;
+use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, StatementId};
+use keymesh_wire::time::{Millis, WallTime};
+use serde::Serialize;
+
+use crate::text::format::{list_words, printable};
+use crate::text::names::key_path;
+use crate::text::time::moment;
+use crate::text::words::machine;
+
+/// The time after which a signed claim no longer counts, whatever a node says.
+const MAX_AGE: Millis = Millis::seconds(3600);
+
+/// A machine that waits for a decision.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct DiskRequest {
+    pub(super) wants: Want,
+    /// The facts of the machine that asks; for [`Want::Resumption`], those of the key's owner.
+    pub machine: InstanceFacts,
+    pub(super) agent: PrincipalId,
+    /// The paths of the keys.
+    pub(super) keys: BTreeMap<KeyId, String>,
+    since: Option<WallTime>,
+    /// The machine or agent that has the keys now.
+    pub(super) owner: Option<PresentOwner>,
+    /// The reasons why it has to be decided alone.
+    pub(super) doubts: Vec<String>,
+    /// The pending proposal that grants it.
+    #[serde(skip)]
+    proposal: Option<StatementId>,
+}
+
+/// The decision that a machine asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Want {
+    /// It has another machine's disk, and wants to own its key.
+    Key,
+    /// It has a copy, and wants to open it for a while.
+    Loan,
+    /// It has a new system disk, and so a new agent.
+    NewAgent,
+    /// It needs a key whose destruction has stopped.
+    Resumption,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct PresentOwner {
+    pub(super) facts: InstanceFacts,
+    pub(super) agent: PrincipalId,
+    /// The latest contact with any node since that node started.
+    last_seen: Option<WallTime>,
+}
+
+/// The requests in all nodes' answers.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    all: Vec<DiskRequest>,
+    unrequested: Vec<(StatementId, String)>,
+}
+
+impl Requests {
+    /// Returns the requests that no proposal grants yet, and what the endorsers of each proposal have to know.
+    pub(crate) fn split(self) -> (Vec<DiskRequest>, Vec<(StatementId, String)>) {
+        let (open, covered): (Vec<_>, Vec<_>) = self.all.into_iter().partition(|request| request.proposal.is_none());
+        let notes = covered.iter().filter_map(|request| Some((request.proposal?, request.describe())));
+        (open, notes.chain(self.unrequested).collect())
+    }
+}
+
+/// A verified claim, with the times of the first request and of the last one.
+struct Heard {
+    claim: ExaminedClaim,
+    agent: PrincipalId,
+    since: WallTime,
+    last: WallTime,
+}
+
+/// Returns the requests, and for each pending proposal the moves in fleets that no machine has asked for.
+pub(super) fn all(
+    document: &Document,
+    tenant: &TenantState,
+    answers: &BTreeMap<NodeId, DiskRequests>,
+    now: WallTime,
+) -> Requests {
+    let applicants = applicants(tenant, answers);
+    let known = Known { tenant, answers, claims: claims(tenant, answers, &applicants, now), applicants, now };
+    let of_members = known.claims.iter().filter(|heard| !known.applicants.contains_key(&heard.agent));
+    let mut all: Vec<DiskRequest> = of_members.map(|heard| known.of_claim(heard)).collect();
+    all.extend(known.applicants.values().filter_map(|seen| known.of_applicant(seen)));
+    all.extend(tenant.keys_needed_again().filter_map(|key| known.of_needed(key)));
+    let mut unrequested = Vec::new();
+    for proposal in tenant.pending.iter().map(|pending| pending.statement) {
+        let steps = document.steps_of(&proposal).into_iter().chain(document.graph().get(&proposal));
+        for body in steps.filter_map(|statement| statement.body()) {
+            let covered = all.iter_mut().filter(|request| request.is_covered_by(body, document));
+            if covered.map(|request| request.proposal = Some(proposal)).count() == 0
+                && let Body::SetOwner(OwnerChange { key, owner: Some(next) }) = body
+                && fleet_of_launcher(&next.launcher).is_some()
+            {
+                let check = format!("CHECK:   {} has not asked for {}", machine(&next.instance), key_path(tenant, key));
+                unrequested.push((proposal, printable(&check)));
+            }
+        }
+    }
+    all.sort_by_cached_key(|request| (request.machine.instance.clone(), request.wants));
+    Requests { all, unrequested }
+}
+
+/// Returns the new agents whose evidence an honest custodian has verified.
+fn applicants(tenant: &TenantState, answers: &BTreeMap<NodeId, DiskRequests>) -> BTreeMap<PrincipalId, SeenApplicant> {
+    let mut witnesses: BTreeMap<(PrincipalId, String), (&SeenApplicant, BTreeSet<&NodeId>)> = BTreeMap::new();
+    for (node, seen) in answers.iter().flat_map(|(node, answer)| answer.applicants.iter().map(move |seen| (node, seen)))
+    {
+        let facts = serde_json::to_string(&seen.facts).unwrap_or_default();
+        let (latest, nodes) = witnesses.entry((seen.agent, facts)).or_insert((seen, BTreeSet::new()));
+        *latest = std::cmp::max_by_key(*latest, seen, |seen| seen.last);
+        nodes.insert(node);
+    }
+    let is_vouched = |nodes: &BTreeSet<&NodeId>| {
+        let mut committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec);
+        committees
+            .any(|spec| spec.members.iter().filter(|node| nodes.contains(node)).count() >= spec.quorum().to_vouch())
+    };
+    let vouched =
+        witnesses.into_values().filter(|(seen, nodes)| is_vouched(nodes) && member(tenant, &seen.agent).is_none());
+    vouched.map(|(seen, _)| (seen.agent, seen.clone())).collect()
+}
+
+/// Returns the latest claim of each agent for each key, if it still needs a decision.
+fn claims(
+    tenant: &TenantState,
+    answers: &BTreeMap<NodeId, DiskRequests>,
+    applicants: &BTreeMap<PrincipalId, SeenApplicant>,
+    now: WallTime,
+) -> Vec<Heard> {
+    let mut latest: BTreeMap<(PrincipalId, KeyId), (DiskReport, WallTime)> = BTreeMap::new();
+    for seen in answers.values().flat_map(|answer| &answer.claims) {
+        let Ok(report) = Verified::<DiskReport>::from_bytes(&seen.report).map(Verified::into_payload) else { continue };
+        let is_current = report.tenant == tenant.tenant && report.issued.distance(now) <= MAX_AGE;
+        let Some(key) = report.claim().filter(|_| is_current).map(|claim| claim.key) else { continue };
+        let (known, since) = latest.entry((report.agent, key)).or_insert_with(|| (report.clone(), seen.since));
+        *since = seen.since.min(*since);
+        if report.issued > known.issued {
+            *known = report;
+        }
+    }
+    let examined = latest.into_values().filter_map(|(report, since)| {
+        let claim = examine(tenant, &report, applicants.get(&report.agent).map(|seen| &seen.facts), now)?;
+        Some(Heard { claim, agent: report.agent, since, last: report.issued })
+    });
+    examined.collect()
+}
+
+/// All that the nodes have reported.
+struct Known<'k> {
+    tenant: &'k TenantState,
+    answers: &'k BTreeMap<NodeId, DiskRequests>,
+    claims: Vec<Heard>,
+    applicants: BTreeMap<PrincipalId, SeenApplicant>,
+    now: WallTime,
+}
+
+impl Known<'_> {
+    fn of_claim(&self, heard: &Heard) -> DiskRequest {
+        let (claim, is_loan) = (&heard.claim, heard.claim.wish == Wish::Borrow);
+        let mut doubts = Vec::from_iter(claim.transfer.as_ref().err().map(ToString::to_string));
+        // The owner keeps a key that it lends.
+        if !is_loan {
+            doubts.extend(claim.owner.iter().filter_map(|owner| self.doubt_of_silence(owner.agent)));
+            doubts.extend(self.rivals(heard.agent, claim.id));
+        }
+        doubts.extend(self.doubt_of_age(heard.last));
+        DiskRequest {
+            wants: if is_loan { Want::Loan } else { Want::Key },
+            machine: claim.successor.clone(),
+            agent: heard.agent,
+            keys: self.paths([claim.id]),
+            since: Some(heard.since),
+            owner: claim.owner.as_deref().map(|owner| self.owner(owner)),
+            doubts,
+            proposal: None,
+        }
+    }
+
+    fn of_applicant(&self, seen: &SeenApplicant) -> Option<DiskRequest> {
+        let (instance, enrolment) = (&seen.facts.instance, self.tenant.enrolment(&seen.facts.instance)?);
+        let old = enrolment.holder().filter(|old| Owner::of(&old.facts).is(&seen.facts))?;
+        if self.tenant.denial_of(&seen.agent, instance).is_some() {
+            return None;
+        }
+        let keys = self.paths(self.tenant.owned_keys().filter(|(_, owner)| owner.is(&seen.facts)).map(|(key, _)| key));
+        let mut doubts =
+            Vec::from_iter(keys.is_empty().then(|| "the machine owns no key, so no disk proves anything".to_owned()));
+        for (key, path) in &keys {
+            let heard = self.claims.iter().find(|heard| (heard.agent, heard.claim.id) == (seen.agent, *key));
+            doubts.extend(match heard.map(|heard| &heard.claim.transfer) {
+                None => Some(format!("the new agent has not shown the disk of {path}")),
+                Some(transfer) => transfer.as_ref().err().map(ToString::to_string),
+            });
+            doubts.extend(self.rivals(seen.agent, *key));
+        }
+        let is_rival = |other: &SeenApplicant| other.agent != seen.agent && other.facts.instance == *instance;
+        doubts.extend(
+            self.applicants.values().any(is_rival).then(|| "another new agent asks on the same machine".to_owned()),
+        );
+        doubts.extend(self.doubt_of_silence(old.agent).into_iter().chain(self.doubt_of_age(seen.last)));
+        doubts.dedup();
+        let (machine, agent, since) = (seen.facts.clone(), seen.agent, Some(seen.since));
+        Some(DiskRequest {
+            wants: Want::NewAgent,
+            machine,
+            agent,
+            keys,
+            since,
+            owner: Some(self.owner(old)),
+            doubts,
+            proposal: None,
+        })
+    }
+
+    fn of_needed(&self, key: KeyId) -> Option<DiskRequest> {
+        let enrolment = self.tenant.enrolment(&self.tenant.keys.get(&key)?.owner.as_ref()?.instance)?;
+        let (holder, keys) = (enrolment.holder()?, self.paths([key]));
+        let (machine, agent) = (holder.facts.clone(), holder.agent);
+        Some(DiskRequest {
+            wants: Want::Resumption,
+            machine,
+            agent,
+            keys,
+            since: None,
+            owner: None,
+            doubts: Vec::new(),
+            proposal: None,
+        })
+    }
+
+    fn paths(&self, keys: impl IntoIterator<Item = KeyId>) -> BTreeMap<KeyId, String> {
+        keys.into_iter().map(|key| (key, key_path(self.tenant, &key))).collect()
+    }
+
+    fn sightings(&self, agent: PrincipalId) -> impl Iterator<Item = (NodeId, &Sighting)> {
+        self.answers.iter().filter_map(move |(node, answer)| Some((*node, answer.owners.get(&agent)?)))
+    }
+
+    fn owner(&self, owner: &Claim) -> PresentOwner {
+        let last_seen = self.sightings(owner.agent).filter_map(|(_, news)| news.last_seen).max();
+        PresentOwner { facts: owner.facts.clone(), agent: owner.agent, last_seen }
+    }
+
+    /// An owner is silent if enough custodians for a transfer confirm that, and no node has heard of it.
+    fn doubt_of_silence(&self, owner: PrincipalId) -> Option<String> {
+        let silent: BTreeSet<NodeId> =
+            self.sightings(owner).filter(|(_, news)| news.is_silent()).map(|(node, _)| node).collect();
+        if self.sightings(owner).any(|(_, news)| news.last_seen.is_some() && !news.is_silent()) {
+            return Some("the present owner was running within the last five minutes".to_owned());
+        }
+        let is_confirmed = ReportTally::new(self.tenant).is_quorum(&silent);
+        (!is_confirmed)
+            .then(|| "too few custodians have listened for five minutes to tell whether the owner is silent".to_owned())
+    }
+
+    fn doubt_of_age(&self, last: WallTime) -> Option<String> {
+        (last.plus(Sighting::SILENCE) < self.now).then(|| format!("the machine has not asked since {}", moment(last)))
+    }
+
+    /// Names the others that have proved the same disk. Any member can ask for any key, so a request without a proof is no rival.
+    fn rivals(&self, agent: PrincipalId, key: KeyId) -> Option<String> {
+        let others = self.claims.iter().filter(|other| other.agent != agent && other.claim.id == key);
+        let rivals = others.map(|other| &other.claim).filter(|claim| claim.has_proof && claim.wish == Wish::Own);
+        let rivals: Vec<String> = rivals.map(|claim| machine(&claim.successor.instance).to_string()).collect();
+        (!rivals.is_empty()).then(|| format!("the disk or a copy is also on {}", list_words(&rivals)))
+    }
+}
+
+impl DiskRequest {
+    /// Returns true if one decision can cover it with others: it has a valid proof, a silent owner and no rival.
+    pub fn is_clear(&self) -> bool {
+        matches!(self.wants, Want::Key | Want::NewAgent) && self.doubts.is_empty()
+    }
+
+    /// Returns true if a proposal grants this request.
+    fn is_covered_by(&self, body: &Body, document: &Document) -> bool {
+        let is_about = |key: &KeyId, machine: &Owner| self.keys.contains_key(key) && machine.is(&self.machine);
+        match (self.wants, body) {
+            (Want::Key, Body::SetOwner(change)) => {
+                change.owner.as_ref().is_some_and(|next| is_about(&change.key, next))
+            }
+            (Want::Loan, Body::LendKey(loan)) => is_about(&loan.key, &loan.machine),
+            (Want::NewAgent, Body::ReplaceAgents(old)) => old.successor == Some(self.agent),
+            (Want::Resumption, Body::Lift(targets)) => {
+                let mut lifted = targets.iter().filter_map(|target| document.graph().get(target)?.body());
+                lifted.any(|body| matches!(body, Body::SetKeyState(change) if self.keys.contains_key(&change.key)))
+            }
+            _ => false,
+        }
+    }
+
+    /// Describes it in a sentence, and both machines below that.
+    pub fn describe(&self) -> String {
+        let (name, paths) =
+            (machine(&self.machine.instance), list_words(&self.keys.values().cloned().collect::<Vec<_>>()));
+        let what = match self.wants {
+            Want::Key => format!("{name} wants to own {paths}, for a disk of another machine"),
+            Want::Loan => format!("{name} wants to borrow {paths}, for a copy of a disk"),
+            Want::NewAgent if self.keys.is_empty() => {
+                format!("{name} has a new agent, which wants to replace the present one")
+            }
+            Want::NewAgent => format!("{name} has a new agent, which wants to replace the present one and get {paths}"),
+            Want::Resumption => {
+                format!(
+                    "the destruction of {paths} has stopped, because a node reports that {name} or a member with its disk needs it"
+                )
+            }
+        };
+        let since = self.since.map(|since| format!("; asks since {}", moment(since))).unwrap_or_default();
+        let owner = self.owner.iter().map(|owner| {
+            let seen = owner.last_seen.map_or_else(
+                || "not seen since the nodes started".to_owned(),
+                |at| format!("last seen {}", moment(at)),
+            );
+            format!("owner:   {}; {seen}", facts(&owner.facts))
+        });
+        let doubts = self.doubts.iter().map(|doubt| format!("CHECK:   {doubt}"));
+        let lines = [what, format!("machine: {}{since}", facts(&self.machine))].into_iter().chain(owner).chain(doubts);
+        lines.map(|line| printable(&line)).collect::<Vec<_>>().join("\n       ")
+    }
+}
+
+/// Describes a machine. Azure's evidence has no zone, image or launch time.
+fn facts(facts: &InstanceFacts) -> String {
+    let named = [("zone", &facts.zone), ("image", &facts.image)].into_iter().filter(|(_, value)| !value.is_empty());
+    let launched = (facts.provider != "azure").then(|| format!("launched {}", moment(facts.pending)));
+    let all = [facts.instance.clone()].into_iter().chain(named.map(|(name, value)| format!("{name} {value}")));
+    all.chain(launched).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,34 @@
+//! Which machine has inherited a key. This covers keys that admins have neither assigned nor lent, and whose committees stay.
+
+use std::collections::BTreeSet;
+
+use keymesh_wire::body::{Body, Owner, Transfer};
+use keymesh_wire::codec;
+use keymesh_wire::ids::{BlobHash, KeyId, NodeId};
+
+use super::machines::have_quorum;
+use super::{Facts, Reading};
+
+impl Reading<'_, '_> {
+    /// Returns the owner of a key after its transfers. Of those that name the same tenure, the first one that a block completes counts.
+    pub(super) fn heir(&self, key: KeyId, first: Owner, facts: &Facts) -> Owner {
+        let votes = self.counting("vote-transfer").into_iter().filter_map(|place| match self.log.body(place) {
+            Some(Body::VoteTransfer(vote)) if vote.key == key => {
+                let is_in_time = self.rights.final_since(place)? <= vote.time.plus(Transfer::LIFE);
+                is_in_time.then_some((self.rights.block_of(place)?, self.log.author(place), &**vote))
+            }
+            _ => None,
+        });
+        let votes: Vec<(usize, NodeId, &Transfer)> = votes.collect();
+        let is_complete = |(block, _, transfer): &&(usize, NodeId, &Transfer)| {
+            let equal = votes.iter().filter(|(earlier, _, other)| earlier <= block && other == transfer);
+            let voters: BTreeSet<NodeId> = equal.map(|(_, voter, _)| *voter).collect();
+            facts.roots.values().filter(|root| root.live).all(|root| have_quorum(root, &voters, &[BTreeSet::new()]))
+        };
+        let mut complete: Vec<_> = votes.iter().filter(is_complete).collect();
+        complete.sort_by_key(|(block, _, transfer)| (*block, BlobHash::of(&codec::encode(*transfer))));
+        let mut ended = BTreeSet::new();
+        let winners = complete.into_iter().filter(|(.., transfer)| ended.insert(transfer.tenure));
+        winners.last().map_or(first, |(.., transfer)| transfer.to.machine.clone())
+    }
+}

@@ -1,0 +1,103 @@
+//! Disks outlive their machines. The scenario `first-boot` has the fleet's rule, which needs five minutes.
+
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use keymesh_testnet::fleet::{Account, FleetMachine};
+use keymesh_testnet::testnet::TIMEOUT;
+use serde_json::Value;
+
+use super::{ROTATE, Scene, TEST, fails, ok, text};
+
+impl Scene {
+    /// Returns a new machine with a copy of another one's disk.
+    fn with_copy(&self, number: u32, of: &FleetMachine) -> FleetMachine {
+        let machine = self.start(number);
+        fs::copy(of.dir.join("data.img"), machine.dir.join("data.img")).expect("a snapshot");
+        machine
+    }
+
+    /// Waits until the inbox has a request of a machine, and returns it.
+    fn request_of(&self, machine: &FleetMachine) -> Value {
+        let until = Instant::now() + TIMEOUT;
+        loop {
+            let inbox = self.admin("inbox");
+            let mut all = inbox["disks"].as_array().into_iter().flatten();
+            if let Some(found) = all.find(|request| request["machine"]["instance"] == machine.instance) {
+                return found.clone();
+            }
+            assert!(Instant::now() < until, "{inbox}");
+            thread::sleep(Duration::from_millis(300));
+        }
+    }
+
+    fn approve(&self, machine: &FleetMachine) {
+        self.admin(&format!("approve {}", machine.instance));
+    }
+}
+
+#[test]
+fn a_successor_waits_in_the_inbox_and_continues_after_one_decision() {
+    let scene = &Scene::new(Account::Gcp, "");
+    let (first, join) = (scene.start(1), scene.join("data.img"));
+    let key = ok(&first, &join)["key"].clone();
+    let (next, thief) = (&scene.with_copy(2, &first), scene.with_copy(3, &first));
+    let header =
+        scene.program(&thief, "cryptsetup").run(["luksDump", "--dump-json-metadata", "data.img"]).expect("a header");
+    let header: Value = serde_json::from_slice(&header.stdout).expect("JSON");
+    let mut tokens = header["tokens"].as_object().expect("tokens").iter();
+    let (secret, _) = tokens.find(|(_, token)| token["type"] == "keymesh-disk").expect("a secret");
+    scene.program(&thief, "cryptsetup").run(["token", "remove", "--token-id", secret, "data.img"]).expect("removed");
+    fails(&thief, &join, "keymesh approve");
+    assert!(scene.request_of(&thief)["doubts"].to_string().contains("has not proved"));
+
+    thread::scope(|scope| {
+        let joining = scope.spawn(|| ok(next, &format!("{join} --wait 3m")));
+        let request = scene.request_of(next);
+        assert_eq!(request["owner"]["facts"]["instance"], first.instance);
+        let doubts = request["doubts"].to_string();
+        assert!(doubts.contains("was running") && !doubts.contains("has not proved"), "{request}");
+        let cli = scene.mesh.net.cli_as("admin").with(["--tenant", "acme"]);
+        assert!(!cli.run(["approve", "--disks"]).expect("it runs").succeeded(), "the owner is not silent");
+        scene.approve(next);
+        assert_eq!(joining.join().expect("joined")["key"], key);
+    });
+    fails(&first, TEST, "refused");
+    fails(&thief, TEST, "refused");
+}
+
+#[test]
+fn a_reinstalled_member_needs_a_decision_even_after_a_revocation() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (machine, join) = (scene.start(1), scene.join("data.img"));
+    let key = ok(&machine, &join)["key"].clone();
+    for file in fs::read_dir(&machine.dir).expect("files").flatten().filter(|file| file.file_name() != "data.img") {
+        fs::remove_file(file.path()).or_else(|_| fs::remove_dir_all(file.path())).expect("removed");
+    }
+    fails(&machine, &join, "reinstalled");
+    let request = scene.request_of(&machine);
+    assert_eq!(request["wants"], "new-agent");
+    scene.admin(&format!("agent revoke {} --reason lost", text(&request["owner"]["agent"])));
+    fails(&machine, &join, "reinstalled");
+    scene.approve(&machine);
+    assert_eq!(ok(&machine, &format!("{join} --wait 2m"))["key"], key);
+    assert_eq!(scene.admin("inbox")["disks"], Value::Null);
+}
+
+#[test]
+fn a_drill_borrows_the_key_and_production_keeps_it() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (production, join) = (scene.start(1), scene.join("data.img"));
+    let key = ok(&production, &join)["key"].clone();
+    let drill = scene.with_copy(2, &production);
+    fails(&drill, &format!("{join} --loan"), "borrow");
+    assert_eq!(scene.request_of(&drill)["wants"], "loan");
+    scene.approve(&drill);
+    ok(&drill, &format!("{join} --loan --wait 2m"));
+    ok(&production, TEST);
+    drill.agent.run(ROTATE.split(' ')).expect("it runs");
+    assert_eq!(scene.versions(&key), 1);
+    scene.admin(&format!("key lend {} {} --end", text(&key), drill.instance));
+    fails(&drill, TEST, "refused");
+    ok(&production, TEST);
+}
