@@ -16,6 +16,7 @@ use keymesh_wire::ids::{DocumentId, KeyId, NodeId};
 
 pub use self::decide::{DEFAULT_LOAN, grant, lend};
 pub use self::request::DiskRequest;
+pub(crate) use self::request::Note;
 use self::request::Requests;
 use crate::error::AdminError;
 use crate::session::clock;

@@ -45,7 +45,7 @@ pub struct Inbox {
     pub(crate) disks: Vec<DiskRequest>,
     /// The requests for disks that each pending proposal grants, until [`Inbox::read`] has passed them to it.
     #[serde(skip)]
-    granted_disks: Vec<(StatementId, String)>,
+    granted_disks: Vec<disk::Note>,
     /// Proposals that the user can endorse.
     pub proposals: Vec<Proposal>,
     /// Proposals that only others can endorse.
@@ -200,9 +200,11 @@ impl Inbox {
             Err(error) if error.is_denied() => {}
             Err(error) => inbox.unread.push(Gap { what: "the proposals".to_owned(), reason: error.to_string() }),
         }
-        for (proposal, request) in std::mem::take(&mut inbox.granted_disks) {
-            let granting = inbox.proposals.iter_mut().find(|one| one.pending.statement == proposal);
-            granting.into_iter().for_each(|one| one.disks.push(request.clone()));
+        for disk::Note { proposal, instance, text } in std::mem::take(&mut inbox.granted_disks) {
+            if let Some(granting) = inbox.proposals.iter_mut().find(|one| one.pending.statement == proposal) {
+                granting.machines.push(instance);
+                granting.disks.push(text);
+            }
         }
         change::connect(&mut inbox.proposals);
         change::connect(&mut inbox.for_others);

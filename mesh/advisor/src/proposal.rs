@@ -378,8 +378,10 @@ impl Details {
             Body::LendKey(loan) => {
                 self.fact_as("key", loan.key, format!("{} ({})", key_path(tenant, &loan.key), loan.key));
                 self.fact_as("borrower", &loan.machine, loan.machine.to_string());
-                self.fact_as("until", loan.until, moment(loan.until));
-                self.lines.push(crate::fleets::PRICE_OF_LOANS.to_owned());
+                if loan.until.0 > 0 {
+                    self.fact_as("until", loan.until, moment(loan.until));
+                    self.lines.push(crate::fleets::PRICE_OF_LOANS.to_owned());
+                }
             }
             Body::SetInheritance(rule) => {
                 let words = |after: Option<Millis>| after.map_or_else(|| "never".to_owned(), exact_span);

@@ -3,7 +3,7 @@
 use keymesh_advisor::fleets::PRICE_OF_LOANS;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, KeyState, Loan, Owner, OwnerChange, ReplacedAgents};
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
 use super::request::{DiskRequest, Want};
@@ -115,11 +115,16 @@ pub fn lend(env: &Env, key: &str, borrower: &str, lasts: Millis) -> Result<Plan,
     if known.owner.as_deref() == Some(&borrower) {
         return Err(AdminError::usage(format!("{borrower} owns {path}, so it needs no loan")));
     }
-    let (loan, mut changes) = (Loan::new(key, borrower, clock::now(env)?.plus(lasts)), ChangeSet::on_part(env, part)?);
+    let until = if lasts == Millis(0) { WallTime::default() } else { clock::now(env)?.plus(lasts) };
+    let (loan, mut changes) = (Loan::new(key, borrower, until), ChangeSet::on_part(env, part)?);
     changes.add(env, &Body::LendKey(loan.clone()))?;
     let impact = Vec::from_iter((lasts > Millis(0)).then(|| format!("WARNING: {PRICE_OF_LOANS}.")));
     Ok(Draft::of(env, changes).warn(impact).send(NodeSelection::All, move |_, sent| {
-        let what = format!("key {path} {} lent to {} until {}", sent.report().verb(), loan.machine, moment(loan.until));
+        let (verb, Loan { machine, .. }) = (sent.report().verb(), &loan);
+        let what = match lasts {
+            Millis(0) => format!("the loan of key {path} to {machine} {verb} ended"),
+            _ => format!("key {path} {verb} lent to {machine} until {}", moment(until)),
+        };
         sent.outcome(what).facts(json!({ "loan": loan }))
     }))
 }

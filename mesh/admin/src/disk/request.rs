@@ -66,14 +66,23 @@ pub(super) struct PresentOwner {
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     all: Vec<DiskRequest>,
-    unrequested: Vec<(StatementId, String)>,
+    unrequested: Vec<Note>,
+}
+
+/// A text for the endorsers of a proposal.
+#[derive(Debug)]
+pub(crate) struct Note {
+    pub proposal: StatementId,
+    /// The machine that it is about.
+    pub instance: String,
+    pub text: String,
 }
 
 impl Requests {
     /// Returns the requests that no proposal grants yet, and what the endorsers of each proposal have to know.
-    pub(crate) fn split(self) -> (Vec<DiskRequest>, Vec<(StatementId, String)>) {
+    pub(crate) fn split(self) -> (Vec<DiskRequest>, Vec<Note>) {
         let (open, covered): (Vec<_>, Vec<_>) = self.all.into_iter().partition(|request| request.proposal.is_none());
-        let notes = covered.iter().filter_map(|request| Some((request.proposal?, request.describe())));
+        let notes = covered.iter().filter_map(|request| Some(Note { proposal: request.proposal?, instance: request.machine.instance.clone(), text: request.describe() }));
         (open, notes.chain(self.unrequested).collect())
     }
 }
@@ -98,6 +107,9 @@ pub(super) fn all(
     let of_members = known.claims.iter().filter(|heard| !known.applicants.contains_key(&heard.agent));
     let mut all: Vec<DiskRequest> = of_members.map(|heard| known.of_claim(heard)).collect();
     all.extend(known.applicants.values().filter_map(|seen| known.of_applicant(seen)));
+    for request in all.iter_mut().filter(|request| request.wants == Want::NewAgent && was_enrolled(document, request.agent)) {
+        request.doubts.push("this is an earlier agent of the machine, which the present one has replaced".to_owned());
+    }
     all.extend(tenant.keys_needed_again().filter_map(|key| known.of_needed(key)));
     let mut unrequested = Vec::new();
     for proposal in tenant.pending.iter().map(|pending| pending.statement) {
@@ -109,12 +121,17 @@ pub(super) fn all(
                 && fleet_of_launcher(&next.launcher).is_some()
             {
                 let check = format!("CHECK:   {} has not asked for {}", machine(&next.instance), key_path(tenant, key));
-                unrequested.push((proposal, printable(&check)));
+                unrequested.push(Note { proposal, instance: next.instance.clone(), text: printable(&check) });
             }
         }
     }
     all.sort_by_cached_key(|request| (request.machine.instance.clone(), request.wants));
     Requests { all, unrequested }
+}
+
+fn was_enrolled(document: &Document, agent: PrincipalId) -> bool {
+    let mut bodies = document.graph().entries().iter().filter_map(|entry| entry.statement.body());
+    bodies.any(|body| matches!(body, Body::VoteEnrolment(vote) if vote.agent == agent))
 }
 
 /// Returns the new agents whose evidence an honest custodian has verified.

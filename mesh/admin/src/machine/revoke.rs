@@ -65,7 +65,7 @@ pub struct Revoked {
     /// The clients that trust the certificate of this gateway.
     clients: Vec<String>,
     effect: Effect,
-    /// The instance, if it is in a fleet.
+    /// The instance, if it can have successors.
     member: Option<String>,
 }
 
@@ -86,12 +86,13 @@ impl Revoked {
 
     /// Waits up to ten seconds until enough custodians have the revocation. Returns true if they do.
     pub fn wait_until_effective(&mut self, env: &Env) -> bool {
+        if matches!(self.effect, Effect::Effective(_)) {
+            return true;
+        }
         let lease_if_effective = |mut part: PartialTenant| {
             let is_effective =
                 part.revocations()?.iter().any(|one| one.statement == self.revocation && one.effective_since.is_some());
-            let successors =
-                |part| self.member.as_ref().map(|member| successors(env, part, member)).unwrap_or_default();
-            Ok(is_effective.then(|| (longest_lease(part.tenant()), successors(&mut part))))
+            Ok(is_effective.then(|| longest_lease(part.tenant())))
         };
         let until = env.platform.instant() + CONFIRMATION;
         let lease = loop {
@@ -101,8 +102,6 @@ impl Revoked {
                 read => break read.ok().flatten(),
             }
         };
-        let (lease, successors) = lease.unzip();
-        self.notes.extend(successors.into_iter().flatten());
         self.effect = lease.map_or(Effect::Pending, Effect::Effective);
         lease.is_some()
     }
@@ -203,7 +202,7 @@ fn stored(sent: SentReport, what: &str, effect: Effect, notes: &[String]) -> Cha
 pub fn instance(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
         let Named { id, seen, similar } = subject::instance(&mut part, text)?;
-        revoke(env, part, Named { id: Subject::Instance(id), seen, similar }, reason)
+        revoke(env, part, Named { id: Subject::Instance(id), seen, similar }, reason).map(naming_successors)
     })
 }
 
@@ -233,7 +232,7 @@ pub fn agent(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, Admin
     partial_tenant::with(env, NodeSelection::First, |mut part| {
         let names = principal_names(env, part.tenant());
         let Named { id, seen, similar } = subject::agent(&mut part, &names, text)?;
-        revoke(env, part, Named { id: Subject::Agent(id), seen, similar }, reason)
+        revoke(env, part, Named { id: Subject::Agent(id), seen, similar }, reason).map(naming_successors)
     })
 }
 
@@ -267,7 +266,7 @@ fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -
     let member = seen
         .iter()
         .find(is_member)
-        .filter(|_| !matches!(subject, Subject::Fleet(_)))
+        .filter(|_| !matches!(subject, Subject::Fleet(_)) && changes.held.tenant().has(Rule::DISKS_HAVE_SUCCESSORS))
         .map(|entry| entry.instance.clone());
     if let (Subject::Agent(_), [InstanceEntry { instance, .. }], None) = (&subject, &seen[..], &member)
         && changes.held.tenant().needs_endorsements_under(Rule::NEW_AGENTS_NEED_ENDORSEMENTS)
@@ -294,14 +293,22 @@ fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -
     }))
 }
 
-/// Names the machines that inherited a member's keys before its revocation, and keep them.
-fn successors(env: &Env, part: &mut PartialTenant, member: &str) -> Vec<String> {
-    let Some(all) = disk::successors(env, part, member) else {
-        return vec![
-            "WARNING: no node has said whether others inherited its keys; see: keymesh audit --kind transfer"
-                .to_owned(),
-        ];
-    };
+/// Lets the revocation of a member name the machines that have inherited its keys, and keep them. That list can grow until the
+/// revocation is effective.
+fn naming_successors(plan: Plan<Revoked>) -> Plan<Revoked> {
+    plan.and_then(|env, mut revoked| {
+        if let Some(member) = revoked.member.take() {
+            revoked.wait_until_effective(env);
+            let found = partial_tenant::with(env, NodeSelection::All, |mut part| Ok(successors(env, &mut part, &member)));
+            let unknown = "WARNING: no node has said whether others inherited its keys; see: keymesh audit --kind transfer";
+            revoked.notes.extend(found.ok().flatten().unwrap_or_else(|| vec![unknown.to_owned()]));
+        }
+        Ok(revoked)
+    })
+}
+
+fn successors(env: &Env, part: &mut PartialTenant, member: &str) -> Option<Vec<String>> {
+    let all = disk::successors(env, part, member)?;
     // Without their paths, the keys are named by id.
     let _ = part.load_ids(&all.iter().map(|(key, _)| *key).collect());
     let describe = |(key, Owner { instance, .. }): &(KeyId, Owner)| {
@@ -310,7 +317,7 @@ fn successors(env: &Env, part: &mut PartialTenant, member: &str) -> Vec<String> 
             "WARNING: {instance} has inherited its key {path}, and keeps it; to refuse it, too: keymesh revoke {instance}"
         ))
     };
-    all.iter().map(describe).collect()
+    Some(all.iter().map(describe).collect())
 }
 
 /// Adds the revocation of agents and of their roles to other changes. Returns notes about the roles and about clients.

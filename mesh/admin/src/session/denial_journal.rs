@@ -3,7 +3,7 @@
 //!
 //! The file next to the context has one statement in each line. Before its own signature, a command adds the proposal that it
 //! endorses, the denials that it lifts, and those of an admin that it removes. Only its owner can read the file.
-//! The steps of a change come directly before its proposal, and only after the change has taken effect.
+//! The steps of a change come directly before its proposal, and only after the change has taken effect, unless all are assignments.
 
 pub mod replay;
 pub mod rules;

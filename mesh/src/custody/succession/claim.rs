@@ -39,7 +39,7 @@ pub enum Obstacle {
     OwnerRevoked,
     #[error("the owner is not in the same fleet")]
     OtherFleet,
-    #[error("the owner has marked no disk, so nothing can prove that this machine has it")]
+    #[error("the owner has marked no disk since the key was created, assigned, lent or restored, so no machine can prove that it has one")]
     NoMark,
     #[error("this machine has not proved that it has the disk; it may have an old copy, or none")]
     NoProof,

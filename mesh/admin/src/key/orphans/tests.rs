@@ -80,14 +80,24 @@ fn every_doubt_keeps_the_key() {
     for record in doubts {
         assert_eq!(found(&fleet, std::slice::from_ref(&record), None, 20), (0, 1), "{record:?}");
     }
-    assert_eq!(found(&fleet, &[own], Some(7), 20), (0, 1), "archived records");
     fleet.continue_on(30);
     fleet.decide(&Body::SetOwner(OwnerChange { key, owner: Some(Owner::of(&member("i-2"))) }));
     assert_eq!(found(&fleet, &[], None, 40), (0, 0), "its owner has not enrolled yet");
     fleet.decide(&Body::SetOwner(OwnerChange { key, owner: Some(Owner::of(&member("i-1"))) }));
     assert_eq!([20, 40].map(|cutoff| found(&fleet, &[], None, cutoff)), [(0, 1), (1, 0)]);
+    assert_eq!(found(&fleet, &[own], Some(7), 40), (0, 1), "archived records");
     fleet.decide(&Body::DisplaceNode(who("n5")));
     assert_eq!(found(&fleet, &[], None, 40), (0, 1), "the log of a former node");
+}
+
+#[test]
+fn the_document_shows_who_used_a_new_key_after_logs_are_gone() {
+    let mut fleet = TestFleet::new();
+    let key = fleet.join("i-1");
+    fleet.decide(&Body::DisplaceNode(who("n5")));
+    assert_eq!(found(&fleet, &[], Some(7), 20), (1, 0));
+    fleet.builder.sign("n1", &Body::ReportUse(key));
+    assert_eq!(found(&fleet, &[], Some(7), 20), (0, 1));
 }
 
 #[test]

@@ -131,7 +131,8 @@ impl<G: BaseState> ChangeSet<G> {
     }
 
     /// Saves the denials among the steps of a change once it has taken effect, because a restored mesh may lack them. Before that,
-    /// `keymesh backup resubmit` would sign them alone, although admins may never agree.
+    /// `keymesh backup resubmit` would sign them alone, although admins may never agree. Assignments return only as proposals, so
+    /// each supporter saves them at once.
     pub(super) fn record_applied_steps(&self, env: &Env) {
         let Some(document) = self.held.whole_document() else { return };
         for own in self.changes.iter().filter_map(|change| change.signed.as_ref()) {
@@ -141,7 +142,8 @@ impl<G: BaseState> ChangeSet<G> {
             };
             let mut steps = document.steps_of(&proposal.id());
             steps.retain(|step| step.body().is_some_and(denial_journal::is_denial));
-            if !steps.is_empty() && document.is_in_effect(&proposal.id()) {
+            let only_assigns = document.steps_of(&proposal.id()).iter().all(|step| matches!(step.body(), Some(Body::SetOwner(_))));
+            if !steps.is_empty() && (only_assigns || document.is_in_effect(&proposal.id())) {
                 record(env, &[steps, vec![proposal, own]].concat());
             }
         }

@@ -85,6 +85,29 @@ fn a_reinstalled_member_needs_a_decision_even_after_a_revocation() {
 }
 
 #[test]
+fn both_admins_see_the_checks_and_remember_the_move_for_a_restore() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (first, join, net) = (scene.start(1), scene.join("data.img"), &scene.mesh.net);
+    ok(&first, &join);
+    scene.admin(&format!("admin add bob={}", net.new_person("bob").expect("a key")));
+    scene.admin("tenant set --endorsements 2");
+    let bob = net.cli_as("bob").with(["--tenant", "acme"]);
+    bob.json(["tenant", "set", "--endorsements", "2"]).expect("agreed");
+    let next = scene.with_copy(2, &first);
+    fails(&next, &join, "keymesh approve");
+    let journaled = || {
+        let journals = fs::read_dir(&net.dir).expect("files").flatten().map(|file| file.path());
+        let journals = journals.filter(|file| file.extension().is_some_and(|ending| ending == "denials"));
+        journals.map(|file| fs::read(file).expect("a journal").len()).sum::<usize>()
+    };
+    let before = journaled();
+    scene.approve(&next);
+    assert!(journaled() > before, "the proposer would not sign the move again");
+    let inbox = bob.json(["inbox"]).expect("an inbox").value;
+    assert!(inbox["proposals"][0]["disks"].to_string().contains("was running"), "{inbox}");
+}
+
+#[test]
 fn a_drill_borrows_the_key_and_production_keeps_it() {
     let scene = Scene::new(Account::Gcp, "");
     let (production, join) = (scene.start(1), scene.join("data.img"));
