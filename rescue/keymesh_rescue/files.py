@@ -3,6 +3,7 @@
 import base64
 import io
 import os
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,6 +14,9 @@ from .holder import HolderKey, Recipient
 
 MAX_KEY_FILE = 16 << 10
 MAX_MESSAGE = 64 << 20
+MAX_WRAPPINGS = 16
+BLANKS = " \t\u00a0\u200b\ufeff"
+QUOTES = "\"'`\u2018\u2019\u201c\u201d"
 
 
 @contextmanager
@@ -29,11 +33,28 @@ def about(path: object, advice: str = "") -> Iterator[None]:
 
 
 def _read_text(path: Path, limit: int) -> str:
-    """Reads text, even if an editor has added a byte order mark."""
+    """Reads text, even if an editor or a mail program has changed its form."""
     with path.open("rb") as stream:
         data = stream.read(limit + 1)
     require(len(data) <= limit, f"the file has more than {limit} bytes, so it is the wrong one")
-    return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", errors="replace")
+    encoding = "utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
+    return unwrap(data.decode(encoding, errors="replace"))
+
+
+def unwrap(text: str) -> str:
+    """Removes what mail and chat add: margins, a code fence, quotation marks, and the encoding as a JSON string."""
+    for _ in range(MAX_WRAPPINGS):
+        before, text = text, "\n".join(line.lstrip(BLANKS + ">").rstrip(BLANKS) for line in text.splitlines()).strip()
+        if text.startswith(("```", "~~~")):
+            language, line_end, rest = text.strip(text[0]).partition("\n")
+            text = rest if re.fullmatch("[a-zA-Z0-9]{0,12}", language) else language + line_end + rest
+        elif text.startswith('"') and "\\n" in text:
+            text = text.rstrip(",").strip('"').replace("\\r", "").replace("\\n", "\n").replace("\\/", "/")
+        else:
+            text = text.strip(QUOTES)
+        if text == before:
+            break
+    return text
 
 
 def read_key(path: Path) -> HolderKey:

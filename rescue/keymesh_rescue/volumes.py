@@ -8,7 +8,7 @@ from typing import BinaryIO
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from .backup import Kind, Statement
-from .ciphers import hkdf, stored, verify_signature
+from .ciphers import hkdf, sha256, stored, verify_signature
 from .encoding import InvalidError, RescueError, cbor, printable, require
 from .keys import Key, Tenant
 
@@ -23,11 +23,23 @@ class Token:
     root_hash: bytes | None
 
 
+def _newest_metadata(data: bytes) -> bytes | None:
+    """Returns the JSON of a volume's newest header, preferring one whose checksum is right."""
+    found = []
+    for offset in [0] + [16 << 10 << power for power in range(9)]:
+        header = data[offset : offset + 4096]
+        if header[:8] == (b"SKUL" if offset else b"LUKS") + b"\xba\xbe\0\2":
+            size, sequence = int.from_bytes(header[8:16], "big"), int.from_bytes(header[16:24], "big")
+            area = data[offset + 4096 : offset + min(size, MAX_METADATA)]
+            is_intact = sha256(header[:448] + bytes(64) + header[512:] + area) == header[448:480]
+            found.append((is_intact, sequence, area.partition(b"\0")[0]))
+    return max(found)[2] if found else None
+
+
 def read_token(stream: BinaryIO) -> Token:
     """Reads a device, a header, or the output of `cryptsetup luksDump --dump-json-metadata`."""
-    data = stream.read(MAX_METADATA)
-    if data.startswith(b"LUKS\xba\xbe\0\2"):
-        data = data[4096:].partition(b"\0")[0]
+    data = stream.read(2 * MAX_METADATA)
+    data = _newest_metadata(data) or data
     try:
         tokens = [token for token in json.loads(data)["tokens"].values() if token["type"] == "keymesh"]
         found = {
