@@ -313,6 +313,17 @@ done"#;
 }
 
 #[test]
+fn the_fifth_release_is_compatible_and_its_backup_restores() {
+    let later = [("third", "expected-keys-third.json"), ("fourth", "expected-keys-fourth.json")];
+    let stored = opens_completely("ff7d16e", &[TENANTS, later].concat());
+    let of_owners = r#"
+for machine in fourth/db-1 fourth/db-2; do
+    keymesh-agent --config $machine/agent.toml --metadata 127.0.0.1:9 key get "$(cat $machine/disk.id)" --reveal | cmp - $machine/disk.value
+done"#;
+    restore(&stored, "fourth.backup", "acme fourth", of_owners);
+}
+
+#[test]
 fn machines_that_are_added_at_once_below_level_5_keep_their_permits() {
     let binaries = Binaries::build().expect("the programs");
     let stored = Stored(StoredMesh::start(&binaries, &archive("a10ec0a")).expect("the stored mesh starts"));
