@@ -78,7 +78,9 @@ pub(super) fn enrol(
         term: Some(VoteTerm { until: request.issued.plus(fleet.term), admitted: None }),
     };
     if let Some(old) = replaced_agent(state, &vote).filter(|_| bound.is_none()) {
-        memory.lock().sightings.note_applicant(state.tenant, vote.agent, vote.facts, now);
+        let sightings = &mut memory.lock().sightings;
+        sightings.end_application(state.tenant, old);
+        sightings.note_applicant(state.tenant, vote.agent, vote.facts, now);
         return Err(Refused { cause: Reason::Reinstalled, ..other_key(&old) });
     }
     complete_vote(state, &view.me, Some(memory), vote, now.wall)

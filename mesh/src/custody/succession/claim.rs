@@ -39,7 +39,9 @@ pub enum Obstacle {
     OwnerRevoked,
     #[error("the owner is not in the same fleet")]
     OtherFleet,
-    #[error("the owner has marked no disk since the key was created, assigned, lent or restored, so no machine can prove that it has one")]
+    #[error(
+        "the owner has marked no disk since the key was created, assigned, lent or restored, so no machine can prove that it has one"
+    )]
     NoMark,
     #[error("this machine has not proved that it has the disk; it may have an old copy, or none")]
     NoProof,

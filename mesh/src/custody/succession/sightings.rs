@@ -100,6 +100,14 @@ impl Sightings {
         }
     }
 
+    /// Ends the requests of an agent that has become a member, so that they do not return when it is replaced in turn.
+    pub(in crate::custody) fn end_application(&mut self, tenant: TenantId, agent: PrincipalId) {
+        let Some(requests) = self.requests.get_mut(&tenant) else { return };
+        if requests.applicants.remove(&agent).is_some() {
+            requests.claims.retain(|(claimant, _), _| *claimant != agent);
+        }
+    }
+
     /// Returns the facts that a new agent has just shown.
     pub(super) fn applicant(&self, tenant: TenantId, agent: &PrincipalId, now: BootTime) -> Option<&InstanceFacts> {
         let (seen, last) = self.requests.get(&tenant)?.applicants.get(agent)?;
