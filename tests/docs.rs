@@ -186,3 +186,11 @@ fn warnings_of_nodes_are_quoted() {
     assert!(outdated.is_empty(), "docs/troubleshooting.md quotes warnings that do not exist: {outdated:?}");
     assert!(unquoted.is_empty(), "add the warnings of these files to docs/troubleshooting.md: {unquoted:?}");
 }
+
+#[test]
+fn the_manifests_for_kubernetes_listen_on_both_versions_of_ip() {
+    let node = include_str!("../node/package/containers/kubernetes.yaml");
+    for manifest in [node, include_str!("../node/gateway/package/kubernetes-deployment.yaml")] {
+        assert!(manifest.contains("\"[::]:") && !manifest.contains("0.0.0.0:"));
+    }
+}

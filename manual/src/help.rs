@@ -17,16 +17,32 @@ pub fn by_use(program: Command, groups: &[Group]) -> Command {
     let visible = program.get_subcommands().filter(|command| !command.is_hide_set()).map(Command::get_name);
     let others: Vec<&str> = visible.filter(|name| groups.iter().all(|(_, listed)| !listed.contains(name))).collect();
     let groups: Vec<(&str, &[&str])> = groups.iter().copied().chain([("Other commands", &others[..])]).collect();
+    let list = list(&program, &groups);
+    program.before_help(list).help_template(TEMPLATE)
+}
+
+/// Replaces a program's help by a page for one screen, with only these groups.
+///
+/// # Panics
+/// As [`by_use`].
+pub fn shortened(program: Command, groups: &[Group]) -> Command {
+    let (list, name) = (list(&program, groups), program.get_name());
+    let about = program.get_about().map(ToString::to_string).unwrap_or_default();
+    let text = format!("{about}\n\n{list}\n\nAll commands and options: {name} --help\n");
+    program.override_help(text)
+}
+
+fn list(program: &Command, groups: &[(&str, &[&str])]) -> String {
     let width = groups.iter().flat_map(|(_, paths)| *paths).map(|path| path.len()).max().unwrap_or_default();
     let mut text = String::new();
     for (title, paths) in groups.iter().filter(|(_, paths)| !paths.is_empty()) {
         let _ = writeln!(text, "\n{title}:");
         for path in *paths {
-            let about = find(&program, path).expect("groups name commands").get_about();
+            let about = find(program, path).expect("groups name commands").get_about();
             let _ = writeln!(text, "  {path:width$}  {}", about.map(ToString::to_string).unwrap_or_default());
         }
     }
-    program.before_help(text.trim().to_owned()).help_template(TEMPLATE)
+    text.trim().to_owned()
 }
 
 /// Returns the command with a path such as `machine add`.

@@ -11,6 +11,7 @@ use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, Issuer};
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::printable::list_words;
+use keymesh_wire::printable::printable;
 use serde_json::json;
 
 pub use list::{IssuerList, list};
@@ -50,6 +51,17 @@ pub fn trust(env: &Env, new: &NewIssuer) -> Result<Plan, AdminError> {
     propose(env, new.read()?)
 }
 
+/// Warns unless an issuer of Amazon EKS has its public keys' address. The cluster itself names one that only its nodes reach.
+fn warning_for_eks(issuer: &Issuer) -> Option<String> {
+    let public = format!("{}/keys", issuer.iss);
+    let is_public = issuer.address().is_some_and(|address| address.url == public);
+    (issuer.iss.starts_with("https://oidc.eks.") && !is_public).then(|| {
+        printable(&format!(
+            "WARNING: EKS changes its keys every week, and publishes them at one address; use --keys {public}"
+        ))
+    })
+}
+
 pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
     let (name, body) = (issuer.name.clone(), Body::TrustEvidence(issuer.to_trusted()));
     let mut changes = ChangeSet::on_tenant(env)?;
@@ -63,8 +75,8 @@ pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
         return Ok(Plan::done(ChangeOutcome::new(SentReport::default(), text).facts(facts)));
     }
     let replaced = tenant.issuers().filter(|(_, known)| known.name == name);
-    let replaced =
-        replaced.map(|(_, known)| format!("This replaces {known}; its clients have to log in again")).collect();
+    let replaced = replaced.map(|(_, known)| format!("This replaces {known}; its clients have to log in again"));
+    let replaced = replaced.chain(warning_for_eks(&issuer)).collect();
     let next = match issuer.address() {
         Some(_) => {
             "The address was not tried. Once a rule names the issuer, failed fetches appear in `keymesh status` for fleets, \
@@ -137,5 +149,19 @@ mod tests {
             issuer.fingerprint()
         });
         assert_eq!(all_definitions(&tenant.document, "ci"), [old, new].into());
+    }
+
+    #[test]
+    fn an_issuer_of_eks_needs_its_public_address() {
+        let iss = "https://oidc.eks.eu-west-1.amazonaws.com/id/AB12";
+        let warning = |keys: &str| {
+            let new = NewIssuer { name: "prod".into(), iss: iss.into(), keys: keys.into(), authority: None };
+            warning_for_eks(&new.read().expect("an issuer"))
+        };
+        assert_eq!(warning(&format!("{iss}/keys")), None);
+        assert!(
+            warning("https://ip-10-0-1-5.ec2.internal:443/openid/v1/jwks")
+                .is_some_and(|text| text.ends_with("AB12/keys"))
+        );
     }
 }

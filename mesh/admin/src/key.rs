@@ -33,6 +33,7 @@ use crate::report::generations::Members;
 use crate::report::keys::{DuplicateKeys, KeyList, KeyReport};
 use crate::report::outcome::{ChangeOutcome, Outcome, SentReport};
 use crate::session::change_set::{BaseState, ChangeSet};
+use crate::session::clock;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::generation::{self, Caution, Recipient};
@@ -298,7 +299,7 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
         .impact(move |env, changes| impact::of_key(env, changes, &id, state, &impact::Releases::new()));
     // A restriction should reach all nodes at once.
     Ok(draft.send(NodeSelection::All, move |env, sent| {
-        let erased = (state == KeyState::Destroyed).then(|| env.now().plus(DESTROY_DELAY));
+        let erased = (state == KeyState::Destroyed).then(|| clock::best(env).plus(DESTROY_DELAY));
         changed(sent.report(), &text, id, state, erased)
     }))
 }

@@ -108,8 +108,13 @@ fn definition() -> clap::Command {
     keymesh_manual::help::by_use(help::with_whole_paragraphs(Cli::command()), help::GROUPS)
 }
 
+/// Returns the definition for `keymesh -h`, whose help has only the first commands.
+fn short_definition() -> clap::Command {
+    keymesh_manual::help::shortened(definition(), &help::GROUPS[..2])
+}
+
 fn parse_arguments() -> Result<Cli, clap::Error> {
-    let mut command = definition();
+    let mut command = if std::env::args_os().skip(1).eq(["-h"]) { short_definition() } else { definition() };
     let mut matches = command.try_get_matches_from_mut(std::env::args_os())?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }

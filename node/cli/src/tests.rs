@@ -103,6 +103,15 @@ fn the_help_begins_with_the_everyday_commands() {
 }
 
 #[test]
+fn the_short_help_fits_on_one_screen() {
+    let help = crate::short_definition().render_help().to_string();
+    assert!(
+        help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 80) && help.contains("--help"),
+        "{help}"
+    );
+}
+
+#[test]
 fn earlier_names_of_commands_and_flags_are_accepted() {
     for line in [
         "instance revoke --launched-by deploy --reason stolen",

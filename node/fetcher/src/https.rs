@@ -13,14 +13,15 @@ use axum::http::{Request, StatusCode};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use keymesh_client::https_url::HttpsUrl;
-use keymesh_client::web_tls::system_authorities;
+use keymesh_client::web_tls::{self, system_authorities};
 use keymesh_listener::pem::{self, PemFileError};
+use rustls::ClientConfig;
 use rustls::crypto::aws_lc_rs;
-use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 /// Time limit for a request, including the connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,15 +53,14 @@ impl HttpsClient {
 
     /// Creates a client that trusts these authorities, unless none is usable.
     pub(crate) fn trusting<'c>(certificates: impl IntoIterator<Item = CertificateDer<'c>>) -> Option<Self> {
-        let mut authorities = RootCertStore::empty();
-        // Systems also list authorities that the library cannot use.
-        let (usable, _) = authorities.add_parsable_certificates(certificates);
-        let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .ok()?
-            .with_root_certificates(authorities)
-            .with_no_client_auth();
-        (usable > 0).then(|| Self(TlsConnector::from(Arc::new(config))))
+        let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+        let config = web_tls::trusting(builder.with_safe_default_protocol_versions().ok()?, certificates)?;
+        Some(Self(TlsConnector::from(Arc::new(config))))
+    }
+
+    /// Verifies that the server at the other end is the host of this address.
+    pub async fn secure(&self, url: &HttpsUrl, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        self.0.connect(ServerName::try_from(url.host().to_owned()).map_err(io::Error::other)?, stream).await
     }
 
     /// Sends a request, with the value of the `Authorization` field if there is one. With a media type and a body it is
@@ -111,8 +111,7 @@ impl HttpsClient {
             .header(CONNECTION, "close")
             .body(body)
             .map_err(io::Error::other)?;
-        let name = ServerName::try_from(url.host().to_owned()).map_err(io::Error::other)?;
-        let stream = self.0.connect(name, stream).await?;
+        let stream = self.secure(url, stream).await?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         let answered = async {
             let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();

@@ -15,11 +15,11 @@ data:
     identity = "/run/secrets/keymesh/agent.key"
 
     [vault]
-    listen = "0.0.0.0:8200"
+    listen = "[::]:8200"
     names = ["keymesh-gateway"]
 
     [monitoring]
-    listen = "0.0.0.0:9464"
+    listen = "[::]:9464"
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

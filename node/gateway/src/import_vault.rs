@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use keymesh_gateway::vault::importer::{Address, Entry, Import, ImportError, PAUSES, Server};
+use keymesh_wire::carried::CarriedText;
 use keymesh_wire::printable::printable;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::text;
@@ -132,9 +133,11 @@ fn token(file: Option<&Path>, flag: &str, variable: &str) -> Result<SecretBytes,
         (None, None) => Err(format!("a token is missing; pass {flag}, or set {variable}")),
     };
     let content = SecretBytes::from_vec(content.map_err(ImportError::Unsupported)?);
-    let mut lines = content.expose_secret().split(|byte| *byte == b'\n');
-    let assigned = lines.find_map(|line| line.strip_prefix(b"VAULT_TOKEN="));
-    let token = assigned.unwrap_or(content.expose_secret()).trim_ascii();
+    let carried = CarriedText::decode(content.expose_secret())
+        .map_err(|error| ImportError::Unsupported(format!("{flag}: {error}")))?;
+    let assigned =
+        carried.expose_str().lines().find_map(|line| line.trim_start_matches("export ").strip_prefix("VAULT_TOKEN="));
+    let token = text::trim_copied(assigned.unwrap_or(carried.expose_str())).as_bytes();
     if token.is_empty() || !token.iter().all(u8::is_ascii_graphic) {
         let place = file.map_or_else(|| variable.to_owned(), |file| file.display().to_string());
         return Err(ImportError::Unsupported(format!(
@@ -142,4 +145,24 @@ fn token(file: Option<&Path>, flag: &str, variable: &str) -> Result<SecretBytes,
         )));
     }
     Ok(SecretBytes::copy_of(token))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_read_as_shells_and_editors_save_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("token");
+        for content in [
+            "hvs.a\n",
+            "\u{feff}hvs.a\r\n",
+            "VAULT_TOKEN=\"hvs.a\"\n",
+            "VAULT_ADDR=x\r\nexport VAULT_TOKEN='hvs.a'\r\n",
+        ] {
+            std::fs::write(&file, content).expect("written");
+            assert_eq!(token(Some(&file), "--from-token-file", "UNSET").expect(content).expose_secret(), b"hvs.a");
+        }
+    }
 }

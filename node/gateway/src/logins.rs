@@ -68,17 +68,37 @@ impl Logins {
         login: &ClientLogin,
         token: &[u8],
     ) -> Result<Arc<CallerSession>, TokenError> {
-        let (mut keys, deadline) = (self.keys.subscribe(), tokio::time::Instant::now() + KEYS_TIMEOUT);
-        let verified = loop {
-            let fetched = keys.borrow_and_update().clone();
-            let verified = login.verify(&fetched, token);
-            let may_change = verified.as_ref().is_err_and(TokenError::is_temporary);
-            if !may_change || tokio::time::timeout_at(deadline, keys.changed()).await.is_err() {
-                break verified;
-            }
-        };
+        let verified = self.verify(|fetched| login.verify(fetched, token)).await;
         self.record(&login.role, verified.as_ref().err());
         Ok(CallerSession::certify(self.tenant, client, &self.identity, wall().plus(LOGIN_DURATION), Some(verified?)))
+    }
+
+    /// Returns the first of several clients whose rule a token matches. Returns `None` for a single one, which needs no choice.
+    pub(crate) async fn choose<'l, C: Copy>(
+        &self,
+        all: &[(C, &'l ClientLogin)],
+        token: &[u8],
+    ) -> Option<(C, &'l ClientLogin)> {
+        let [_, _, ..] = all else { return None };
+        let find = |fetched: &KeysByAddress| {
+            let results = all.iter().map(|one| one.1.verify(fetched, token).map(|_| *one));
+            let best = results.min_by_key(|result| result.as_ref().err().map(|error| !error.is_temporary()));
+            best.expect("there are several")
+        };
+        self.verify(find).await.ok()
+    }
+
+    /// Repeats a verification for a short time while newer keys could change its result.
+    async fn verify<T>(&self, verify: impl Fn(&KeysByAddress) -> Result<T, TokenError>) -> Result<T, TokenError> {
+        let (mut keys, deadline) = (self.keys.subscribe(), tokio::time::Instant::now() + KEYS_TIMEOUT);
+        loop {
+            let fetched = keys.borrow_and_update().clone();
+            let verified = verify(&fetched);
+            let may_change = verified.as_ref().is_err_and(TokenError::is_temporary);
+            if !may_change || tokio::time::timeout_at(deadline, keys.changed()).await.is_err() {
+                return verified;
+            }
+        }
     }
 
     pub fn report(&self) -> LoginReport {

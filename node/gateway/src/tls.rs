@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use keymesh_client::system::wall;
@@ -51,6 +51,8 @@ pub enum CertificateError {
 pub struct ListenerCertificate {
     source: CertificateSource,
     loaded: RwLock<Loaded>,
+    /// The error of the last attempt, which is logged once.
+    failure: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Clone)]
@@ -100,7 +102,7 @@ impl ListenerCertificate {
     /// [`CertificateError`].
     pub fn open(source: CertificateSource) -> Result<Arc<Self>, CertificateError> {
         let loaded = RwLock::new(source.load()?);
-        Ok(Arc::new(Self { source, loaded }))
+        Ok(Arc::new(Self { source, loaded, failure: Mutex::default() }))
     }
 
     fn loaded(&self) -> Loaded {
@@ -123,15 +125,18 @@ impl ListenerCertificate {
         if !is_due {
             return;
         }
-        match self.source.load() {
+        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.source.load().map_err(|error| error.to_string()) {
             Ok(loaded) => {
                 tracing::info!("using a new certificate");
                 *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
+                *failure = None;
             }
+            // The next check tries again, because a repair of the permissions leaves the files' times unchanged.
+            Err(error) if failure.as_ref() == Some(&error) => {}
             Err(error) => {
                 tracing::warn!("there is no usable new certificate, so the previous one stays: {error}");
-                // Try again after the next change.
-                self.loaded.write().unwrap_or_else(PoisonError::into_inner).changed = self.source.changed();
+                *failure = Some(error);
             }
         }
     }
@@ -265,6 +270,22 @@ mod tests {
         set_time(&path, 3);
         certificate.refresh();
         assert_eq!(certificate.loaded().key.cert, second);
+    }
+
+    #[test]
+    fn a_repair_that_keeps_the_times_of_the_files_is_noticed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let certificate = ListenerCertificate::open(files(folder.path(), "one.example")).expect("a certificate");
+        let first = certificate.loaded().key.cert.clone();
+        for is_readable in [false, true] {
+            files(folder.path(), "two.example");
+            if !is_readable {
+                fs::write(folder.path().join("key.pem"), "nothing").expect("written");
+            }
+            ["cert.pem", "key.pem"].iter().for_each(|file| set_time(&folder.path().join(file), 1));
+            certificate.refresh();
+            assert_eq!(certificate.loaded().key.cert != first, is_readable);
+        }
     }
 
     #[test]

@@ -81,7 +81,7 @@ spec:
       initContainers:
         - name: files
           image: localhost/keymesh:0.3.0
-          args: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /etc/keymesh/mesh.genesis, --name, $(NAME), --zone, aws/eu-west-1a, --mesh-listen, "0.0.0.0:7400", --door-listen, "0.0.0.0:7401", --hint, "keymesh-0.keymesh:7400", --hint, "keymesh-1.keymesh:7400", --hint, "keymesh-2.keymesh:7400"]
+          args: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /etc/keymesh/mesh.genesis, --name, $(NAME), --zone, aws/eu-west-1a, --mesh-listen, "[::]:7400", --door-listen, "[::]:7401", --hint, "keymesh-0.keymesh:7400", --hint, "keymesh-1.keymesh:7400", --hint, "keymesh-2.keymesh:7400"]
           env: &environment
             - name: NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

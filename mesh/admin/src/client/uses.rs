@@ -12,6 +12,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use crate::error::AdminError;
 use crate::report::clients::ClientUse;
 use crate::session::audit_log::{gather, placed_doors};
+use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::partial_tenant::PartialTenant;
 use crate::text::names::key_path;
@@ -38,7 +39,7 @@ pub fn latest(
         ..AuditQuery::default()
     };
     for period in PERIODS {
-        asked.since = Some(WallTime(env.now().0.saturating_sub(period.0)));
+        asked.since = Some(WallTime(clock::best(env).0.saturating_sub(period.0)));
         let records: Vec<AuditRecord> = gather(env, &doors, &asked)?.into_records().collect();
         if !records.is_empty() {
             // If their names cannot be loaded, keys are listed by id.

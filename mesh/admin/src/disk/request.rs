@@ -82,7 +82,13 @@ impl Requests {
     /// Returns the requests that no proposal grants yet, and what the endorsers of each proposal have to know.
     pub(crate) fn split(self) -> (Vec<DiskRequest>, Vec<Note>) {
         let (open, covered): (Vec<_>, Vec<_>) = self.all.into_iter().partition(|request| request.proposal.is_none());
-        let notes = covered.iter().filter_map(|request| Some(Note { proposal: request.proposal?, instance: request.machine.instance.clone(), text: request.describe() }));
+        let notes = covered.iter().filter_map(|request| {
+            Some(Note {
+                proposal: request.proposal?,
+                instance: request.machine.instance.clone(),
+                text: request.describe(),
+            })
+        });
         (open, notes.chain(self.unrequested).collect())
     }
 }
@@ -107,7 +113,9 @@ pub(super) fn all(
     let of_members = known.claims.iter().filter(|heard| !known.applicants.contains_key(&heard.agent));
     let mut all: Vec<DiskRequest> = of_members.map(|heard| known.of_claim(heard)).collect();
     all.extend(known.applicants.values().filter_map(|seen| known.of_applicant(seen)));
-    for request in all.iter_mut().filter(|request| request.wants == Want::NewAgent && was_enrolled(document, request.agent)) {
+    for request in
+        all.iter_mut().filter(|request| request.wants == Want::NewAgent && was_enrolled(document, request.agent))
+    {
         request.doubts.push("this is an earlier agent of the machine, which the present one has replaced".to_owned());
     }
     all.extend(tenant.keys_needed_again().filter_map(|key| known.of_needed(key)));

@@ -15,6 +15,7 @@ use crate::error::AdminError;
 use crate::machine::why::{PERIOD, remedy};
 use crate::report::fleets::FleetReport;
 use crate::session::audit_log::{gather, placed_doors};
+use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::excerpts;
@@ -56,7 +57,7 @@ pub fn read(env: &Env, name: &str) -> Result<FleetExplanation, AdminError> {
         let (status, tenant) = (super::find(env, &mut part, name)?, part.tenant());
         let query = AuditQuery {
             tenant: Some(tenant.id()),
-            since: Some(WallTime(env.now().0.saturating_sub(PERIOD.0))),
+            since: Some(WallTime(clock::best(env).0.saturating_sub(PERIOD.0))),
             launcher: Some(launcher_of_fleet(&status.fleet.definition.name)),
             ..AuditQuery::default()
         };

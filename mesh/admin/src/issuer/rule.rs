@@ -39,7 +39,9 @@ pub(crate) fn read(issuer: &str, claims: &[String]) -> Result<TokenRule, AdminEr
             return Err(invalid("this claim is always checked; omit it"));
         }
         if rule.claims.insert(name.to_owned(), value.to_owned()).is_some_and(|earlier| earlier != value) {
-            return Err(invalid("a rule has one value for each claim; omit the other"));
+            return Err(invalid(
+                "a rule has one value for each claim; register another client for the other one, and use their keyring's path as the role",
+            ));
         }
     }
     rule.check().map_err(|error| AdminError::usage(format!("--issuer and --claim: {error}")))?;

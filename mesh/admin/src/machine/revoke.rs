@@ -299,8 +299,10 @@ fn naming_successors(plan: Plan<Revoked>) -> Plan<Revoked> {
     plan.and_then(|env, mut revoked| {
         if let Some(member) = revoked.member.take() {
             revoked.wait_until_effective(env);
-            let found = partial_tenant::with(env, NodeSelection::All, |mut part| Ok(successors(env, &mut part, &member)));
-            let unknown = "WARNING: no node has said whether others inherited its keys; see: keymesh audit --kind transfer";
+            let found =
+                partial_tenant::with(env, NodeSelection::All, |mut part| Ok(successors(env, &mut part, &member)));
+            let unknown =
+                "WARNING: no node has said whether others inherited its keys; see: keymesh audit --kind transfer";
             revoked.notes.extend(found.ok().flatten().unwrap_or_else(|| vec![unknown.to_owned()]));
         }
         Ok(revoked)

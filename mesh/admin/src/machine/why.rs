@@ -24,6 +24,7 @@ use crate::fleet::why::{Refusal, is_for_revocation, unresolved};
 use crate::policy::explain::{self, AccessExplanation, NoRefusal};
 use crate::policy::requests::Requests;
 use crate::session::audit_log::{gather, placed_doors};
+use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
 use crate::session::node_reports::query_nodes;
@@ -88,7 +89,7 @@ fn report(
     let (tenant, names) = (part.tenant().id(), undecided.with_former(principal_names(env, part.tenant())));
     let query = AuditQuery {
         tenant: Some(tenant),
-        since: Some(WallTime(env.now().0.saturating_sub(PERIOD.0))),
+        since: Some(WallTime(clock::best(env).0.saturating_sub(PERIOD.0))),
         outcome: Some(Outcome::Refused),
         kind: named.is_some().then_some(AuditKind::Enrolment),
         ..AuditQuery::default()
@@ -143,7 +144,7 @@ fn report(
             }
             None if obstacle.because == "revoked" => {}
             None => {
-                obstacle = match machine.holders[0].end(env.now()) {
+                obstacle = match machine.holders[0].end(clock::best(env)) {
                     Some(end) => Obstacle::after_end(&machine.instance, &end),
                     None => Obstacle::without_request(&machine.instance),
                 }

@@ -2,7 +2,7 @@
 //!
 //! Nodes compare signed end times, for example those of approvals, roles and tickets, with their own clocks. A laptop's
 //! clock can be wrong by hours, for example after another operating system set it to local time. Commands that sign an
-//! end time therefore take the current time from here.
+//! end time, or report on a period, therefore take the current time from here.
 //!
 //! A single node must not be able to change the time, or it could make an approval last for years. A large difference
 //! is corrected only if more than half of the known nodes answer, and then to their median. At least f + 1 nodes

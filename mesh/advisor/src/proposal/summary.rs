@@ -260,7 +260,9 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         Body::AddVersion(new) => format!("add version {} to key {}", short(&new.version.version), key(&new.key)),
         Body::SetOwner(new) => format!("assign key {} to {}", key(&new.key), crate::words::owner(new.owner.as_ref())),
         Body::ReplaceAgents(old) => format!("let a new agent get all keys of {}", exact(&old.instance)),
-        Body::LendKey(loan) if loan.until.0 == 0 => format!("end the loan of key {} to {}", key(&loan.key), loan.machine),
+        Body::LendKey(loan) if loan.until.0 == 0 => {
+            format!("end the loan of key {} to {}", key(&loan.key), loan.machine)
+        }
         Body::LendKey(loan) => format!("lend key {} to {} until {}", key(&loan.key), loan.machine, moment(loan.until)),
         Body::SetInheritance(rule) => match rule.after {
             Some(after) => {

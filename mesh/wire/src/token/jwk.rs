@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::jws::Token;
 use crate::limits;
+use crate::text;
 
 /// The relevant fields of a JSON Web Key. Statements contain them in this order.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -55,6 +56,18 @@ impl JsonWebKey {
         is_named && self.verifier().is_some_and(|key| key.has_signed(token))
     }
 
+    /// Writes the numbers as RFC 7518 demands. Some issuers pad their base64, or add a zero byte for the sign.
+    fn normalised(mut self) -> Self {
+        let size = if self.crv == "P-384" { 48 } else { 32 };
+        for (text, size) in [(&mut self.n, 0), (&mut self.e, 0), (&mut self.x, size), (&mut self.y, size)] {
+            if let Some(bytes) = text::from_base64(text).filter(|bytes| !bytes.is_empty()) {
+                let digits = without_zeros(&bytes);
+                *text = BASE64URL_NOPAD.encode(&[&vec![0; usize::saturating_sub(size, digits.len())], digits].concat());
+            }
+        }
+        self
+    }
+
     fn verifier(&self) -> Option<Verifier> {
         let bytes = |text: &str| BASE64URL_NOPAD.decode(text.as_bytes()).ok();
         // An uncompressed point (SEC 1).
@@ -68,11 +81,17 @@ impl JsonWebKey {
             ("RSA", _) => {
                 let (n, e) = (bytes(&self.n)?, bytes(&self.e)?);
                 let fits = (256..=1024).contains(&n.len()) && e.len() >= 3;
+                // Earlier versions endorsed keys with leading zeros.
+                let [n, e] = [n, e].map(|number| without_zeros(&number).to_vec());
                 fits.then_some(Verifier::Rsa(RsaPublicKeyComponents { n, e }))
             }
             _ => None,
         }
     }
+}
+
+fn without_zeros(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
 
 impl Verifier {
@@ -109,7 +128,10 @@ pub fn read_key_set(json: &[u8]) -> Result<Vec<JsonWebKey>, KeySetError> {
     let other = if set["jwks_uri"].is_string() { KeySetError::Discovery } else { KeySetError::Malformed };
     let signing = set["keys"].as_array().ok_or(other)?.iter().filter(|key| key["use"].is_null() || key["use"] == "sig");
     // Keys of other types may have other fields.
-    let keys: Vec<_> =
-        signing.filter_map(|key| JsonWebKey::deserialize(key).ok()).filter(JsonWebKey::is_usable).collect();
+    let keys: Vec<_> = signing
+        .filter_map(|key| JsonWebKey::deserialize(key).ok())
+        .map(JsonWebKey::normalised)
+        .filter(JsonWebKey::is_usable)
+        .collect();
     if keys.len() > limits::ISSUER_KEYS { Err(KeySetError::TooMany) } else { Ok(keys) }
 }

@@ -39,6 +39,24 @@ fn only_the_issuers_key_with_its_own_algorithm_counts() {
 }
 
 #[test]
+fn numbers_with_a_leading_zero_or_padding_mean_the_same() {
+    for (kind, field) in [(KeyType::Rsa, "n"), (KeyType::Rsa, "e"), (KeyType::P256, "x")] {
+        let signer = Signer::root("one", kind);
+        let plain = oidc::key_set(&[&signer]);
+        for encoding in [BASE64URL_NOPAD, data_encoding::BASE64URL, data_encoding::BASE64] {
+            let mut set: serde_json::Value = serde_json::from_str(&plain).expect("JSON");
+            let number = &mut set["keys"][0][field];
+            let bytes = BASE64URL_NOPAD.decode(number.as_str().expect("a text").as_bytes()).expect("base64");
+            *number = encoding.encode(&[&[0], &bytes[..]].concat()).into();
+            assert_eq!(read_key_set(set.to_string().as_bytes()), read_key_set(plain.as_bytes()), "{set}");
+            let endorsed: JsonWebKey = serde_json::from_value(set["keys"][0].clone()).expect("a key");
+            let token = oidc::token(&signer, &claims());
+            assert_eq!(endorsed.has_signed(&Token::parse(token.as_bytes()).expect("a token")), endorsed.is_usable());
+        }
+    }
+}
+
+#[test]
 fn each_claim_has_its_refusal() {
     for (claim, value, expected) in [
         ("iss", json!("https://ci.example/"), Some(TokenClaim)),

@@ -66,7 +66,7 @@ Example:
 
 It shows the proposals of the mesh and of all your tenants, and the machines of the selected tenant.")]
     Inbox,
-    /// Approve a machine that waits for a key, or a change by another admin
+    /// Approve a machine that waits for a key, or another admin's change
     Approve(everyday::approve::Approve),
     /// Explain why a machine gets no key
     Why(everyday::why::Why),
@@ -184,7 +184,7 @@ Examples:
     /// Report access, unused keys, unusual releases and changes
     #[command(subcommand)]
     Report(report::Command),
-    /// Back up the mesh and your tenants and check the backup; or restore one
+    /// Make and check a backup of the mesh and your tenants, or restore
     Backup(backup::Backup),
     /// Create and use the offline keys that open backups and roots
     #[command(subcommand)]

@@ -51,9 +51,7 @@ enum MaterialError {
     Length(usize),
     #[error("it is not valid {0}")]
     Encoding(Encoding),
-    #[error(
-        "it looks like hex or base64 with a part missing; copy it again, or pass `--encoding raw` if it is the key itself"
-    )]
+    #[error("it looks like hex or base64 with a part missing; copy it again")]
     Incomplete,
 }
 
@@ -82,13 +80,15 @@ fn parse(content: &SecretBytes, encoding: Option<Encoding>) -> Result<SecretByte
             let decoded =
                 [Encoding::Hex, Encoding::Base64].map(|encoding| Some((encoding, decode(content, encoding)?)));
             match decoded.into_iter().flatten().next() {
-                // Files of text end with a line end. Without one, it could also be a key that consists of such letters.
-                Some((encoding, key)) if LENGTHS.contains(&content.len()) => {
-                    return Err(MaterialError::Ambiguous { encoding, decoded: key.len(), raw: content.len() });
-                }
                 // An odd number of hex digits can be valid base64.
                 Some((Encoding::Base64, _)) if consists_of(content, |letter| letter.is_ascii_hexdigit()) => {
                     return Err(MaterialError::Incomplete);
+                }
+                // Files of text end with a line end. Without one, it could also be a key that consists of such letters.
+                Some((encoding, key))
+                    if LENGTHS.contains(&content.len()) && !content.expose_secret().ends_with(b"\n") =>
+                {
+                    return Err(MaterialError::Ambiguous { encoding, decoded: key.len(), raw: content.len() });
                 }
                 Some((_, key)) => key,
                 None if ["+/", "-_"].iter().any(|marks| {
@@ -219,6 +219,10 @@ mod tests {
         let hex = "c3".repeat(32);
         for content in [format!("{}\n", &hex[..43]), format!("{}…", &hex[..61]), format!("{}...\n", &hex[..29])] {
             assert_eq!(parsed(content.as_bytes(), None), Err(MaterialError::Incomplete), "{content}");
+        }
+        for content in [format!("{}\n", &hex[..63]), format!("{}\r\n", &hex[..62]), format!("{}...", &hex[..61])] {
+            let refusal = parsed(content.as_bytes(), None).expect_err(&content).to_string();
+            assert!(refusal.contains("missing") && !refusal.contains("--encoding"), "{refusal}");
         }
         let raw = b"> \"a raw key, with `marks` in\"  ";
         assert_eq!(parsed(raw, None).as_deref(), Ok(&raw[..]));

@@ -35,8 +35,6 @@ const MAX_CONNECTIONS: usize = 8192;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// Time that calls of Kubernetes get to finish when the gateway stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of tasks that serve no protocol.
-const OTHER_TASKS: usize = 2;
 
 /// A protocol with TLS.
 #[derive(Debug)]
@@ -251,8 +249,9 @@ impl Listeners {
         stop.send_replace(true);
         let mut closing: JoinSet<()> = open.into_iter().map(OpenListener::stop).collect();
         while closing.join_next().await.is_some() {}
-        // The other tasks never end.
-        let finished = async { while tasks.len() > OTHER_TASKS && tasks.join_next().await.is_some() {} };
+        // Only the task of each socket ends.
+        let others = tasks.len().saturating_sub(sockets.len());
+        let finished = async { while tasks.len() > others && tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, finished).await.is_err() {
             tracing::warn!("stopping took too long; unfinished requests were dropped");
         }
@@ -298,5 +297,12 @@ mod tests {
         for name in ["10.0.0.5", "localhost"] {
             assert!(names.contains(&name.to_owned()), "{names:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_idle_gateway_waits_for_no_task_when_it_stops() {
+        let tasks = (0..3).map(|_| std::future::pending()).collect();
+        let listeners = Listeners { open: Vec::new(), tasks, stop: watch::Sender::new(false), sockets: Vec::new() };
+        assert!(tokio::time::timeout(STOP_TIMEOUT / 2, listeners.stop()).await.is_ok());
     }
 }

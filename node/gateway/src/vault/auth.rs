@@ -38,7 +38,7 @@ pub(super) fn login(
 }
 
 /// Answers a login with an issuer's token, as in Vault's methods `kubernetes` and `jwt`. The role is the client's full path,
-/// because another team could register a client with the same name and rule.
+/// because another team could register a client with the same name and rule. A keyring's path stands for all its clients.
 pub(super) async fn login_with_token(
     service: &dyn KeyService,
     fields: &Fields,
@@ -49,18 +49,23 @@ pub(super) async fn login_with_token(
     }
     let (token, role) = (SecretBytes::from_string(required(fields, "jwt")?), required(fields, "role")?);
     let clients = service.clients(ClientProtocol::Vault);
-    let named = clients.iter().filter_map(|client| Some((client, client.login.as_ref()?)));
-    let named: Vec<_> = named.filter(|(_, login)| login.role == role).collect();
-    let (client, login) = match named[..] {
-        [one] => one,
-        [] => return Err(unknown_client(service).unwrap_or_else(|| Failure::invalid(UNKNOWN_ROLE))),
-        _ => {
-            return Err(Failure::invalid(
-                "several keyrings have this path; have an admin rename one with `keymesh rename`",
-            ));
-        }
+    let all = || clients.iter().filter_map(|client| Some((client, client.login.as_ref()?)));
+    let mut named: Vec<_> = all().filter(|(_, login)| login.role == role).collect();
+    if named.is_empty() {
+        named
+            .extend(all().filter(|(_, login)| login.role.rsplit_once('/').is_some_and(|(keyring, _)| keyring == role)));
+    }
+    let Some(first) = named.first().copied() else {
+        return Err(unknown_client(service).unwrap_or_else(|| Failure::invalid(UNKNOWN_ROLE)));
     };
-    let session = service.logins().log_in(client, login, token.expose_secret()).await.map_err(|error| {
+    if named.iter().any(|(client, _)| client.keyring != first.0.keyring) {
+        return Err(Failure::invalid(
+            "several keyrings have this path; have an admin rename one with `keymesh rename`",
+        ));
+    }
+    let (logins, token) = (service.logins(), token.expose_secret());
+    let (client, login) = logins.choose(&named, token).await.unwrap_or(first);
+    let session = logins.log_in(client, login, token).await.map_err(|error| {
         let is_outage = matches!(error, TokenError::NoKeys { .. });
         let status = if is_outage { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::FORBIDDEN };
         Failure::new(status, format!("{}: {error}; {}", error.reason().code(), error.reason().remedy()))

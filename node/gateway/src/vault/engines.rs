@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 
 use super::answer::{Failure, Outcome};
 use super::call::Call;
-use super::mounts::{self, Engine};
+use super::mounts::{self, Engine, Mount};
 use super::request::Verb;
 use super::{declarations, kv1, kv2, transit};
 
@@ -13,6 +13,9 @@ pub(super) async fn answer(call: &Call<'_>, path: &[&str]) -> Outcome {
     let (usual, mount, below) = mounts::split(path).ok_or_else(Failure::absent)?;
     let first = path[0];
     if usual == Engine::Transit {
+        if is_directory_of_secrets(call, first, &mount, below).await? {
+            return answer_as(call, Engine::Kv1, path).await;
+        }
         // Clients of version 1 would take success in these areas for a stored secret. The others need no declaration, so
         // that encryption continues during an outage.
         let is_ambiguous = call.verb == Verb::Write && matches!(below, ["keys" | "random" | "hash", ..]);
@@ -48,6 +51,18 @@ pub(super) async fn answer(call: &Call<'_>, path: &[&str]) -> Outcome {
         }
         None | Some(Engine::Transit) => answer_as(call, usual, path).await,
         Some(engine) => answer_as(call, engine, path).await,
+    }
+}
+
+/// Returns true for a path such as `ssh/keys/web` in a mount that is declared with version 1, unless a transit key has this name.
+async fn is_directory_of_secrets(call: &Call<'_>, first: &str, mount: &Mount, below: &[&str]) -> Result<bool, Failure> {
+    let ["keys", rest @ ..] = below else { return Ok(false) };
+    if declarations::find(call, first).await? != Some(Engine::Kv1) {
+        return Ok(false);
+    }
+    match rest.first().map(|name| format!("transit/{}/{name}", mount.as_str())) {
+        Some(key) if call.caller.client.may_use(&key) => Ok(call.find(&key).await?.is_none()),
+        _ => Ok(true),
     }
 }
 

@@ -73,8 +73,8 @@ struct Findings {
 struct Run<'i> {
     import: &'i Import,
     engine: Engine,
-    /// The settings of a mount of version 2, which apply to all its secrets.
-    defaults: secrets::Settings,
+    /// The settings of a mount of version 2, which apply to all its secrets. Absent if the token may not read them.
+    defaults: Option<secrets::Settings>,
     /// True if a dry run left out the mount's declaration. The gateway then has no secrets there.
     is_undeclared: bool,
 }
@@ -134,8 +134,8 @@ impl Import {
         check_path(&self.to_mount)?;
         let engine = self.engine().await?;
         let defaults = match engine {
-            Engine::Kv2 => self.vault.read_existing(&format!("{}/config", self.from_mount)).await?,
-            Engine::Kv1 | Engine::Transit => secrets::Settings::default(),
+            Engine::Kv2 => self.vault.read_if_permitted(&format!("{}/config", self.from_mount)).await?,
+            Engine::Kv1 | Engine::Transit => None,
         };
         let is_undeclared = self.prepare_gateway(engine).await?;
         Ok(Run { import: self, engine, defaults, is_undeclared })
@@ -278,11 +278,11 @@ impl Run<'_> {
         }
         check_path(&path)?;
         let segments: Vec<&str> = path.split('/').collect();
-        let is_misread = matches!(mounts::split(&segments), Some((Engine::Transit, ..)))
+        let is_misread = matches!(mounts::split(&segments), Some((Engine::Transit, _, [area, ..])) if *area != "keys")
             || mounts::split_as(&segments, Engine::Kv1).is_some_and(|(_, mount, _)| mount.as_str() != segments[0]);
         if self.engine == Engine::Kv1 && is_misread {
             return Err(ImportError::Unsupported(
-                "a part of the path is a word of the gateway's API, such as `keys`; rename the secret in Vault, or \
+                "a part of the path is a word of the gateway's API, such as `encrypt`; rename the secret in Vault, or \
                  choose a mount whose name starts with `kv1-`"
                     .to_owned(),
             ));

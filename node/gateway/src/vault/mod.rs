@@ -56,7 +56,7 @@ use crate::locks::Locks;
 use crate::service::{Caller, KeyService, RegisteredClient};
 
 /// The largest body of a request. A value of 64 KiB can take twice that in Base64 and JSON.
-const BODY_BYTES: usize = 256 * 1024;
+const BODY_BYTES: usize = crate::http::BODY_BYTES;
 /// The largest body of a request without a valid token, such as a login. It limits the memory that unknown clients can
 /// use.
 const LOGIN_BYTES: usize = 12 * 1024;

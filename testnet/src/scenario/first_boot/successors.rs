@@ -26,11 +26,17 @@ pub(super) const INHERITANCE: Step<FirstBoot> = Step {
         replace_twice(scenario, ("inheritance", "--inherit-after 5m"), report, |_, _, _| Ok(()))?;
         let records = admin(&scenario.mesh, "audit --kind transfer")?.value.to_string();
         promised!(records.contains("takes over from"), "the audit log names no previous owner: {records}");
-        let previous = records.split("takes over from ").last().and_then(|rest| rest.split(',').next()).unwrap_or_default();
+        let previous =
+            records.split("takes over from ").last().and_then(|rest| rest.split(',').next()).unwrap_or_default();
         let net = &scenario.mesh.net;
-        let revoked = net.cli_as("admin").run(["--tenant", "acme", "machine", "revoke", previous, "--reason", "replaced"])?;
+        let revoked =
+            net.cli_as("admin").run(["--tenant", "acme", "machine", "revoke", previous, "--reason", "replaced"])?;
         let said = String::from_utf8_lossy(&revoked.stdout);
-        promised!(said.contains("has inherited its key"), "the revocation names no successor: {said}{}", revoked.stderr);
+        promised!(
+            said.contains("has inherited its key"),
+            "the revocation names no successor: {said}{}",
+            revoked.stderr
+        );
         Ok(())
     },
 };

@@ -241,6 +241,10 @@ fn a_machine_waits_and_every_approver_sees_the_decisions(fixture: &Fixture) {
     let slow = slow.with([RESPONSE_TIME]);
     let approved = text_of(&slow.run(["approval", "approve", fixture.machine(), "--uses", "1"]).expect("it runs"), 0);
     has(&approved, &["clock"]);
+    let clock = keymesh_testnet::clock::ahead(std::time::Duration::from_secs(9 * 3600)).expect("faketime");
+    let fast = fixture.0.net.cli_as("admin").with(["--tenant", "acme"]).settings(&clock);
+    let recent = fast.json(["audit", "--since", "1h"]).expect("the audit log");
+    assert!(!recent.list("/records").expect("records").is_empty(), "a fast clock hides the last hour");
     fixture.settle();
 
     fixture.awaits(&["1 of 2"]);

@@ -1,5 +1,7 @@
 //! Report on who could open a volume, now or in a past period, according to the nodes' decision ([`outlook`]).
 
+mod key_groups;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -7,6 +9,7 @@ use keymesh_advisor::history::{History, have_same_rules};
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::cold_store::Ciphertexts;
+use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::tenant::ByRoot;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_mesh::view::{BoundAgent, TenantView};
@@ -15,6 +18,7 @@ use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
+use self::key_groups::KeyGroups;
 use super::{Entries, Report, Section, Sources};
 use crate::error::AdminError;
 use crate::session::names;
@@ -23,8 +27,10 @@ use crate::text::names::{key_path, scope_path};
 use crate::text::table::cell;
 use crate::text::time::moment;
 
-/// Maximum number of decisions about an instance and a key, which take a few seconds.
-const MAX_DECISIONS: usize = 200_000;
+/// Maximum number of decisions about an instance and a key, which take about a minute.
+const MAX_DECISIONS: usize = 4_000_000;
+/// Maximum number of pairs in the result.
+const MAX_ENTRIES: usize = 200_000;
 
 /// In the past, changes are evaluated together if they were signed within this time. The audit log still shows a key that was
 /// released in between.
@@ -116,7 +122,7 @@ pub fn choose(tenant: &TenantState, texts: &[String]) -> Result<Option<Vec<KeyId
     Ok(Some(keys?).filter(|keys| !keys.is_empty()))
 }
 
-/// The machines that would get keys, found by asking for each machine and key.
+/// The machines that would get keys, found by asking for each machine and key, unless [`KeyGroups`] knows the answer.
 struct Search<'s> {
     keys: &'s [KeyId],
     found: BTreeMap<(KeyId, PrincipalId), AccessEntry>,
@@ -135,44 +141,68 @@ impl Search<'_> {
         now: WallTime,
         logs: &ApprovalLogs,
     ) -> Result<(), AdminError> {
+        let groups = KeyGroups::of(view.tenant(), self.keys);
         for agent in agents {
-            for key in self.keys {
-                if self.found.contains_key(&(*key, *agent)) {
-                    continue;
+            let instances = view.agents.get(agent).into_iter().flat_map(|bound| bound.values());
+            let own = groups.own(agent, instances.map(|bound| bound.claim.facts.instance.as_str()));
+            for key in own.iter().chain(&groups.named) {
+                self.decide(view, (*key, *agent), now, logs)?;
+            }
+            for alike in groups.by_keyring.values() {
+                for key in alike.iter().filter(|key| !own.contains(key)) {
+                    if self
+                        .decide(view, (*key, *agent), now, logs)?
+                        .is_some_and(|refusal| groups.applies_to_all(&refusal))
+                    {
+                        break;
+                    }
                 }
-                self.decisions += 1;
-                if self.decisions > MAX_DECISIONS {
-                    let what = format!(
-                        "{} instances and {} keys are too many to evaluate",
-                        view.agents.len(),
-                        self.keys.len()
-                    );
-                    return Err(
-                        AdminError::usage(what).hint("name some keys, or a shorter period: keymesh report access PATH")
-                    );
-                }
-                let outlook = outlook(view, *agent, *key, now, logs);
-                self.has_gaps |= !outlook.unknown.is_empty();
-                let bound = view.agents.get(agent).and_then(|bound| bound.values().next());
-                let Some(facts) = bound.map(|bound| &bound.claim.facts).filter(|_| outlook.refused.is_none()) else {
-                    continue;
-                };
-                let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
-                let entry = AccessEntry {
-                    key: *key,
-                    key_path: key_path(view.tenant(), key),
-                    instance: facts.instance.clone(),
-                    agent: *agent,
-                    zone: facts.zone.clone(),
-                    image: facts.image.clone(),
-                    launched_by: facts.launched_by.clone(),
-                    last_release: None,
-                    purpose: if is_for_volumes { "volumes" } else { "any" },
-                };
-                self.found.insert((*key, *agent), entry);
             }
         }
         Ok(())
+    }
+
+    /// Adds a machine if it would get a key. Otherwise, returns the reason.
+    fn decide(
+        &mut self,
+        view: &Arc<TenantView>,
+        (key, agent): (KeyId, PrincipalId),
+        now: WallTime,
+        logs: &ApprovalLogs,
+    ) -> Result<Option<RefusalReason>, AdminError> {
+        if self.found.contains_key(&(key, agent)) {
+            return Ok(None);
+        }
+        self.decisions += 1;
+        if self.decisions > MAX_DECISIONS || self.found.len() > MAX_ENTRIES {
+            let what = format!(
+                "too many of {} instances may get too many of {} keys for one list",
+                view.agents.len(),
+                self.keys.len()
+            );
+            return Err(AdminError::usage(what)
+                .hint("create the reports one by one, and name some keys: keymesh report access PATH"));
+        }
+        let outlook = outlook(view, agent, key, now, logs);
+        self.has_gaps |= !outlook.unknown.is_empty();
+        let bound = view.agents.get(&agent).and_then(|bound| bound.values().next());
+        let Some(facts) = bound.map(|bound| &bound.claim.facts).filter(|_| outlook.refused.is_none()) else {
+            return Ok(outlook.refused);
+        };
+        let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
+        let entry = AccessEntry {
+            key,
+            key_path: key_path(view.tenant(), &key),
+            instance: facts.instance.clone(),
+            agent,
+            zone: facts.zone.clone(),
+            image: facts.image.clone(),
+            launched_by: facts.launched_by.clone(),
+            last_release: None,
+            purpose: if is_for_volumes { "volumes" } else { "any" },
+        };
+        self.found.insert((key, agent), entry);
+        Ok(None)
     }
 
     /// Adds the machines that would have got a key at any time in a period.
@@ -220,7 +250,8 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
     }
     let mut last: BTreeMap<(KeyId, &str), WallTime> = BTreeMap::new();
     let mut last_release = last.clone();
-    for request in sources.ledger.allowed().filter(|request| request.key.is_some_and(|key| keys.contains(&key))) {
+    let chosen = BTreeSet::from_iter(&keys);
+    for request in sources.ledger.allowed().filter(|request| request.key.is_some_and(|key| chosen.contains(&key))) {
         if let (Some(key), Some(instance)) = (request.key, request.instance.as_deref()) {
             last.insert((key, instance), request.time);
             if request.delivery != Delivery::Failed {

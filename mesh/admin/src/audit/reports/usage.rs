@@ -20,6 +20,7 @@ use super::request_log::{Request, RequestFilter, RequestLog};
 use crate::backup::snapshot::{DocumentReader, Snapshot, Source};
 use crate::error::{AdminError, ErrorKind};
 use crate::session::audit_log::{gather_as, placed_doors_in};
+use crate::session::clock;
 use crate::session::env::{Door, Env};
 use crate::session::tenant_lookup;
 use crate::text::Render;
@@ -98,7 +99,7 @@ pub fn count(
     until: Option<Bound>,
     own_node: Option<Source<'_>>,
 ) -> Result<UsageReport, AdminError> {
-    let now = env.now();
+    let now = clock::best(env);
     let until = until.map(|until| until.before(now)).filter(|until| *until <= now);
     // The end is the first time that is not included.
     let last = until.map_or(now, |until| WallTime(until.0.saturating_sub(1)));

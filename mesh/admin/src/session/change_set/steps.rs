@@ -142,7 +142,8 @@ impl<G: BaseState> ChangeSet<G> {
             };
             let mut steps = document.steps_of(&proposal.id());
             steps.retain(|step| step.body().is_some_and(denial_journal::is_denial));
-            let only_assigns = document.steps_of(&proposal.id()).iter().all(|step| matches!(step.body(), Some(Body::SetOwner(_))));
+            let only_assigns =
+                document.steps_of(&proposal.id()).iter().all(|step| matches!(step.body(), Some(Body::SetOwner(_))));
             if !steps.is_empty() && (only_assigns || document.is_in_effect(&proposal.id())) {
                 record(env, &[steps, vec![proposal, own]].concat());
             }

@@ -9,6 +9,7 @@ use keymesh_admin::audit::filter::{Filter, Resolved};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::audit::RecordReport;
 use keymesh_admin::session::audit_log::{Pages, placed_doors, read};
+use keymesh_admin::session::clock;
 use keymesh_admin::session::connect;
 use keymesh_admin::session::env::{Door, Env};
 use keymesh_admin::session::names::principal_names;
@@ -48,7 +49,7 @@ pub fn run(env: &Env, filter: &Filter, format: Format) -> Result<Output, AdminEr
 }
 
 fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, AdminError> {
-    let Resolved { query, .. } = filter.resolve(&mut part, env.now())?;
+    let Resolved { query, .. } = filter.resolve(&mut part, clock::best(env))?;
     let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, part.tenant().id());
     let names = principal_names(env, part.tenant());
     let follow = |door: &Door| Followed { door: door.clone(), session: None, asked: query.clone(), is_silent: false };
@@ -91,7 +92,7 @@ fn follow(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -
                     log.session = None;
                     if log.asked.after.is_none() && log.asked.since.is_none() {
                         // When the node answers, all records from now on are new.
-                        log.asked.since = Some(env.now());
+                        log.asked.since = Some(clock::best(env));
                     }
                     if !std::mem::replace(&mut log.is_silent, true) {
                         env.progress(format!("{}: does not answer; its records will follow: {error}", log.door.name));

@@ -201,7 +201,15 @@ impl Run<'_> {
 
     /// Combines the settings of a secret with those of its mount as Vault does, because the gateway's mounts have none.
     fn effective(&self, own: record::Settings, findings: &mut Findings) -> Result<record::Settings, ImportError> {
-        let mount = self.defaults.parse()?;
+        let Some(mount) = &self.defaults else {
+            let unread = format!(
+                "the token may not read `{}/config`, so the mount's settings are not copied",
+                self.import.from_mount
+            );
+            findings.notes.insert(unread);
+            return Ok(record::Settings { max_versions: own.max_versions.min(MAX_VERSIONS), ..own });
+        };
+        let mount = mount.parse()?;
         let max_versions = own.max_versions.max(mount.max_versions);
         if max_versions > MAX_VERSIONS {
             findings.notes.insert(format!("the gateway keeps {MAX_VERSIONS} versions, and Vault {max_versions}"));

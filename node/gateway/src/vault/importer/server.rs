@@ -5,7 +5,6 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -13,19 +12,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use keymesh_client::https_url::HttpsUrl;
-use keymesh_client::web_tls::system_authorities;
-use keymesh_listener::pem;
+use keymesh_fetcher::https::HttpsClient;
 use keymesh_wire::printable::printable;
 use keymesh_wire::secret::SecretBytes;
-use rustls::crypto::aws_lc_rs;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
-use tokio_rustls::TlsConnector;
 
 use super::ImportError;
 use crate::service::ServiceError;
@@ -64,7 +57,7 @@ impl FromStr for Address {
 pub struct Server {
     role: Role,
     url: HttpsUrl,
-    tls: Option<TlsConnector>,
+    tls: Option<HttpsClient>,
     headers: HeaderMap,
     idle: Mutex<Option<SendRequest<Body>>>,
 }
@@ -112,7 +105,8 @@ impl Server {
         headers.insert(header::USER_AGENT, HeaderValue::from_static("keymesh"));
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
         headers.insert("x-vault-token", header_value("a token", token.expose_secret())?);
-        let tls = address.has_tls.then(|| connector(ca)).transpose().map_err(ImportError::Unsupported)?;
+        let tls = address.has_tls.then(|| HttpsClient::new(ca.map(Path::to_owned).as_ref())).transpose();
+        let tls = tls.map_err(|error| ImportError::Unsupported(error.to_string()))?;
         Ok(Self { role, url: address.url, tls, headers, idle: Mutex::default() })
     }
 
@@ -123,6 +117,15 @@ impl Server {
 
     pub(super) async fn read_existing<T: DeserializeOwned>(&self, path: &str) -> Result<T, ImportError> {
         self.read(path).await?.ok_or_else(|| ImportError::Failed(format!("{} has no `{path}`", self.name())))
+    }
+
+    /// Like [`Server::read_existing`], but returns `None` if the token may not read the path.
+    pub(super) async fn read_if_permitted<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ImportError> {
+        match self.send(Method::GET, path, "", Vec::new()).await? {
+            (StatusCode::OK, body) => self.data(path, &body).map(Some),
+            (StatusCode::FORBIDDEN, _) => Ok(None),
+            (status, body) => Err(self.refusal(path, status, &body)),
+        }
     }
 
     /// Like [`Server::read`], with parameters that start with `?`.
@@ -254,8 +257,7 @@ impl Server {
         let stream = keymesh_fetcher::dial::name((self.url.host(), self.url.port())).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return start(stream).await };
-        let name = ServerName::try_from(self.url.host().to_owned()).map_err(io::Error::other)?;
-        start(tls.connect(name, stream).await?).await
+        start(tls.secure(&self.url, stream).await?).await
     }
 }
 
@@ -264,20 +266,6 @@ async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> 
     // The task ends when the sender is dropped.
     tokio::spawn(connection);
     Ok(sender)
-}
-
-fn connector(ca: Option<&Path>) -> Result<TlsConnector, String> {
-    let path =
-        ca.or(system_authorities()).ok_or("this system has no certificate authorities; name a file with them")?;
-    let content = pem::content(path).map_err(|error| error.to_string())?;
-    let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(CertificateDer::pem_slice_iter(content.expose_secret()).flatten());
-    if authorities.is_empty() {
-        return Err(format!("{} contains no complete certificate in PEM", path.display()));
-    }
-    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(Arc::new(config.with_root_certificates(authorities).with_no_client_auth()).into())
 }
 
 fn header_value(what: impl Display, bytes: &[u8]) -> Result<HeaderValue, ImportError> {

@@ -48,7 +48,10 @@ async fn a_declared_mount_has_its_engine_on_every_gateway() {
             ("POST /v1/rook/data/osd", first("one"), 204, NONE),
             ("GET /v1/rook/data/osd", NONE, 200, found.clone()),
             ("GET /v1/rook/config", NONE, 404, absent()),
-            ("POST /v1/rook/keys/osd", first("one"), 403, json!({})),
+            ("POST /v1/rook/keys/osd", first("one"), 204, NONE),
+            ("GET /v1/rook/keys/osd", NONE, 200, found.clone()),
+            ("LIST /v1/rook/keys", NONE, 200, json!({ "data": { "keys": ["osd"] } })),
+            ("POST /v1/rook/random/osd", first("one"), 403, json!({})),
             ("POST /v1/sops/data/a", first("one"), 403, json!({})),
         ])
         .await;

@@ -271,3 +271,13 @@ async fn a_secret_starts_at_any_number_and_gets_only_the_next_one() {
     ];
     Scene::new().talk(&steps).await;
 }
+
+#[tokio::test]
+async fn a_ciphertext_of_300_kb_can_be_decrypted() {
+    let (scene, plaintext) = (Scene::new(), data_encoding::BASE64.encode(&vec![7; 300_000]));
+    let (_, sealed) = scene.send("POST /v1/transit/encrypt/app", &json!({ "plaintext": plaintext })).await;
+    let ciphertext = json!({ "ciphertext": super::text(&sealed, "/data/ciphertext") });
+    scene
+        .talk(&[("POST /v1/transit/decrypt/app", ciphertext, 200, json!({ "data": { "plaintext": plaintext } }))])
+        .await;
+}

@@ -78,3 +78,20 @@ async fn a_refusal_names_its_reason_and_not_the_token() {
     scene.service.register(RegisteredClient { keyring: KeyringId::from_bytes([1; 32]), ..deploy(&key) });
     expect(ROLE, &valid, 400, "several keyrings").await;
 }
+
+#[tokio::test]
+async fn a_keyring_as_the_role_admits_each_of_its_clients() {
+    let (scene, key) = begin();
+    let (keyring, _) = ROLE.rsplit_once('/').expect("a path");
+    let mut second = RegisteredClient { name: "nodes".into(), ..deploy(&key) };
+    let login = second.login.as_mut().expect("a login");
+    login.role = format!("{keyring}/nodes");
+    login.rule.tokens.claims.insert("project_id".into(), "8".into());
+    second.credentials = vec![Credential::Login(login.rule.clone())];
+    scene.service.register(second);
+    for (project, role) in [(7, json!(ROLE)), (8, json!(format!("{keyring}/nodes"))), (9, Value::Null)] {
+        let (_, answer) =
+            scene.send("POST /v1/auth/jwt/login", &json!({ "role": keyring, "jwt": token(&key, project) })).await;
+        assert_eq!(answer["auth"]["metadata"]["role"], role, "{answer}");
+    }
+}

@@ -251,7 +251,7 @@ async fn bodies_and_values_have_limits() {
             ("POST /v1/secret/data/app", data(fits), 200, json!({ "data": { "version": 1 } })),
             ("GET /v1/secret/data/app", NONE, 200, json!({ "data": data(fits) })),
             ("POST /v1/secret/data/app", data(exceeds), 403, errors("the value is longer than 65536 bytes")),
-            ("POST /v1/secret/data/app", data(256 * 1024), 403, json!({})),
+            ("POST /v1/secret/data/app", data(1024 * 1024), 403, json!({})),
             ("POST /v1/transit/encrypt/app", json!({ "plaintext": plaintext }), 200, json!({})),
         ])
         .await;

@@ -1,0 +1,108 @@
+//! Groups the keys about which nodes decide alike, so that a report on 10,000 owners does not need 100 million decisions.
+//!
+//! Within a keyring, a permit can distinguish a key only by its id, its holder and its approvals. A forbid can also read its name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_mesh::release::RefusalReason;
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
+use keymesh_wire::reason::Reason;
+
+pub(super) struct KeyGroups<'t> {
+    /// The keys that a policy may name.
+    pub named: Vec<KeyId>,
+    /// All others.
+    pub by_keyring: BTreeMap<KeyringId, Vec<KeyId>>,
+    /// The keys that each instance owns or has borrowed.
+    held: BTreeMap<&'t str, Vec<KeyId>>,
+    approved: BTreeMap<PrincipalId, Vec<KeyId>>,
+    reads_names: bool,
+}
+
+impl<'t> KeyGroups<'t> {
+    pub fn of(tenant: &'t TenantState, keys: &[KeyId]) -> Self {
+        let texts = || tenant.policies.values().flatten().map(|head| head.text.as_str());
+        // An escape can hide an id or an attribute.
+        let is_obscure = texts().any(|text| text.contains("\\u") || text.contains("\\x"));
+        let is_in_word = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+        let words: BTreeSet<&str> = texts().flat_map(|text| text.split(|letter| !is_in_word(letter))).collect();
+        let (named, by_keyring, held, approved) = Default::default();
+        let mut groups = Self { named, by_keyring, held, approved, reads_names: words.contains("claimed") };
+        for (id, key) in keys.iter().filter_map(|id| Some((*id, tenant.keys.get(id)?))) {
+            match is_obscure || words.contains(id.to_string().as_str()) {
+                true => groups.named.push(id),
+                false => groups.by_keyring.entry(key.keyring).or_default().push(id),
+            }
+            let borrowers = key.tenure.iter().flat_map(|tenure| tenure.loans.keys());
+            for holder in key.owner.as_deref().into_iter().chain(borrowers) {
+                groups.held.entry(&holder.instance).or_default().push(id);
+            }
+        }
+        let chosen = BTreeSet::from_iter(keys);
+        for (agent, key) in tenant.approvals.keys().filter(|(_, key)| chosen.contains(key)) {
+            groups.approved.entry(*agent).or_default().push(*key);
+        }
+        groups
+    }
+
+    /// Returns the keys that are special for an agent on these instances.
+    pub fn own<'i>(&self, agent: &PrincipalId, instances: impl Iterator<Item = &'i str>) -> BTreeSet<KeyId> {
+        let held = instances.filter_map(|instance| self.held.get(instance));
+        held.chain(self.approved.get(agent)).flatten().copied().collect()
+    }
+
+    /// Returns true if a machine that is refused a key of a group for this reason gets none of the group, except its own.
+    pub fn applies_to_all(&self, refusal: &RefusalReason) -> bool {
+        match refusal.cause() {
+            Reason::Revoked
+            | Reason::FleetRevoked
+            | Reason::MembershipEnded
+            | Reason::OtherRoot
+            | Reason::OtherScope => true,
+            Reason::OnlyForClients | Reason::NoPermit => true,
+            _ => matches!(refusal, RefusalReason::Policy(_)) && !self.reads_names,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use keymesh_advisor::outlook::{ApprovalLogs, outlook};
+    use keymesh_mesh::cold_store::Ciphertexts;
+    use keymesh_mesh::view::TenantView;
+    use keymesh_wire::body::{Body, NewPolicy, Scope};
+
+    use super::super::Search;
+    use super::*;
+    use crate::fleet::test_fleet::{TestFleet, day};
+
+    #[test]
+    fn the_groups_save_decisions_and_change_no_result() {
+        let mut fleet = TestFleet::new();
+        let keys: Vec<KeyId> = (0..12).map(|number| fleet.join(&format!("i-{number}"))).collect();
+        let name = fleet.state().keys[&keys[0]].names.iter().next().cloned().expect("a name");
+        let owners = "permit (principal, action, resource) when { context.owns };";
+        let all_but_one = format!(
+            "permit (principal, action, resource); forbid (principal, action, resource) when {{ context.claimed.key == {name:?} }};"
+        );
+        let one_for_all = format!("{owners} permit (principal, action, resource == Key::\"{}\");", keys[5]);
+        for (text, pairs, most) in [(owners.to_owned(), 12, 24), (one_for_all, 23, 36), (all_but_one, 132, 144)] {
+            fleet.decide(&Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text }));
+            let view = TenantView::build(fleet.document().state(), None, Ciphertexts::default(), &mut BTreeMap::new());
+            let mut view = view.expect("a tenant");
+            // The test's root has no real shares, so let it need none.
+            view.sharings.extend(fleet.state().live_roots().map(|root| (root.id, Vec::new())));
+            let (view, logs) = (Arc::new(view), ApprovalLogs::new([], []));
+            let mut search = Search { keys: &keys, found: BTreeMap::new(), decisions: 0, has_gaps: false };
+            search.evaluate(&view, view.agents.keys(), day(1), &logs).expect("few enough");
+            let every = keys.iter().flat_map(|key| view.agents.keys().map(|agent| (*key, *agent)));
+            let expected: BTreeSet<_> =
+                every.filter(|(key, agent)| outlook(&view, *agent, *key, day(1), &logs).refused.is_none()).collect();
+            assert_eq!((search.found.into_keys().collect::<BTreeSet<_>>(), pairs), (expected.clone(), expected.len()));
+            assert!(search.decisions <= most, "{}", search.decisions);
+        }
+    }
+}
