@@ -114,7 +114,7 @@ fuzz CASES="100000":
 decade *ARGS:
     cargo run --release -p keymesh-sim -- decade {{ARGS}}
 
-# Measure how the cost of a simulated mesh grows with its size; writes docs/simulation
+# Measure how the cost of a simulated mesh grows with its size; writes docs/internals/simulation
 scale *ARGS:
     cargo run --release -p keymesh-sim -- scale {{ARGS}}
 

@@ -1,7 +1,7 @@
 # Alerts for Prometheus 2.42 or newer; prometheus.yml has the jobs.
 #
-# Each runbook_url leads to the copy of docs/troubleshooting.md in the package keymesh. For links that open in a browser,
-# replace file:///usr/share/doc/keymesh with the address at which you can read docs/.
+# Each runbook_url leads to the copy of docs/reference/troubleshooting.md in the package keymesh. For links that open in a browser,
+# replace file:///usr/share/doc/keymesh with the address at which you can read docs/reference/.
 #
 # A node that is down has no metrics, which would end its alerts. So alerts about tenants and the mesh use the highest value
 # of all nodes, and those about one node continue until KeymeshNodeDown begins.

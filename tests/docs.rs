@@ -87,9 +87,9 @@ fn links_and_paths_in_the_manual_exist() {
 
 #[test]
 fn each_decision_is_one_paragraph_that_says_when_to_reconsider_it() {
-    let page = read(&root().join("docs/decisions.md"));
+    let page = read(&root().join("docs/internals/decisions.md"));
     let decisions: Vec<&str> = page.split("\n#").filter_map(|section| section.strip_prefix("## ")).collect();
-    assert!(decisions.len() > 20, "docs/decisions.md has only {} headings with `###`", decisions.len());
+    assert!(decisions.len() > 20, "docs/internals/decisions.md has only {} headings with `###`", decisions.len());
     for decision in decisions {
         let (title, text) = decision.split_once('\n').unwrap_or((decision, ""));
         assert!(!text.trim().contains("\n\n"), "the decision `{title}` has more than one paragraph");
@@ -115,7 +115,7 @@ fn pages_in_comments_exist() {
 }
 
 fn troubleshooting() -> PathBuf {
-    root().join("docs/troubleshooting.md")
+    root().join("docs/reference/troubleshooting.md")
 }
 
 /// Returns the texts in backticks in the first column of the table below a heading of the page for troubleshooting.
@@ -132,7 +132,7 @@ fn every_error_code_has_a_remedy() {
     let (_, rest) = source.split_once("pub enum Code {\n").expect("the codes");
     let variants = rest.lines().take_while(|line| *line != "}").map(str::trim).filter(|line| !line.starts_with("//"));
     let codes: BTreeSet<String> = variants.filter_map(|line| line.strip_suffix(',')).map(str::to_owned).collect();
-    assert_eq!(first_column("Error codes"), codes, "update the table in docs/troubleshooting.md");
+    assert_eq!(first_column("Error codes"), codes, "update the table in docs/reference/troubleshooting.md");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn every_alert_links_to_the_section_that_names_it() {
     for rule in alerts {
         let alert = rule.lines().next().expect("a name");
         let section = page.split("\n## ").find(|section| section.contains(&format!("`{alert}`")));
-        let section = section.unwrap_or_else(|| panic!("docs/troubleshooting.md does not name {alert}"));
+        let section = section.unwrap_or_else(|| panic!("docs/reference/troubleshooting.md does not name {alert}"));
         let heading = section.lines().next().expect("a heading");
         let link = format!("{RUNBOOK}{}\n", heading.to_lowercase().replace(' ', "-"));
         assert!(rule.contains(&link), "{alert} needs the annotation {link}");
@@ -183,8 +183,8 @@ fn warnings_of_nodes_are_quoted() {
             unquoted.push(name);
         }
     }
-    assert!(outdated.is_empty(), "docs/troubleshooting.md quotes warnings that do not exist: {outdated:?}");
-    assert!(unquoted.is_empty(), "add the warnings of these files to docs/troubleshooting.md: {unquoted:?}");
+    assert!(outdated.is_empty(), "docs/reference/troubleshooting.md quotes warnings that do not exist: {outdated:?}");
+    assert!(unquoted.is_empty(), "add the warnings of these files to docs/reference/troubleshooting.md: {unquoted:?}");
 }
 
 #[test]

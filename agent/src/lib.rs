@@ -1,8 +1,9 @@
 //! The keymesh agent: gets an instance's volume keys from the nearest node.
 //!
-//! The agent is small and blocking and has no async runtime (`docs/architecture.md`). [`keymesh_access`] chooses nodes, gets
-//! keys and verifies them, and enrols the instance with evidence from [`metadata`]. [`key_use`] lets only verified keys protect
-//! volumes or reach services. [`volume`] passes keys to `cryptsetup`, and [`prompts`] answers passphrase prompts at boot.
+//! The agent is small and blocking and has no async runtime (`docs/internals/architecture.md`). [`keymesh_access`]
+//! chooses nodes, gets keys and verifies them, and enrols the instance with evidence from [`metadata`]. [`key_use`]
+//! lets only verified keys protect volumes or reach services. [`volume`] passes keys to `cryptsetup`, and [`prompts`]
+//! answers passphrase prompts at boot.
 //!
 //! [`access`] acts on open volumes when their access ends, and [`keyring`] gives keys to services. [`device`] and
 //! [`space`] check a disk before it is formatted, and [`machine_key`] whether this machine may use the agent's key.

@@ -1,6 +1,6 @@
 //! `keymesh-benches`: measures a real mesh on this machine.
 //!
-//! A new measurement needs a file next to this one, a command here, and its result in `docs/measurements.md`.
+//! A new measurement needs a file next to this one, a command here, and its result in `docs/internals/measurements.md`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -215,7 +215,7 @@ enum Command {
         #[arg(required = true, value_name = "FILE")]
         figures: Vec<PathBuf>,
         /// Write the chart to this file
-        #[arg(long, default_value = "docs/measurements/size.svg", value_name = "FILE")]
+        #[arg(long, default_value = "docs/internals/measurements/size.svg", value_name = "FILE")]
         svg: PathBuf,
     },
     /// Measure everything that does not need root, and show it in one table

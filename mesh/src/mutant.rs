@@ -1,6 +1,6 @@
-//! Mutants: deliberate bugs in the core, one for each invariant (`docs/architecture.md`) and for the main rules of blocks
-//! and roles, with which the simulator proves that it detects violations. Unit tests and `just cargo-mutants` cover the
-//! rules of single functions.
+//! Mutants: deliberate bugs in the core, one for each invariant (`docs/internals/architecture.md`) and for the main
+//! rules of blocks and roles, with which the simulator proves that it detects violations. Unit tests and `just
+//! cargo-mutants` cover the rules of single functions.
 //!
 //! Mutants need the feature `mutants`, which no release has: a node does not compile with it. Without the feature, [`is`]
 //! is a constant. The active mutant is set per thread, because many simulated runs are in progress at once and each uses

@@ -1,4 +1,4 @@
-"""Gets keys from a keymesh backup without a node, as docs/backup-format.md specifies.
+"""Gets keys from a keymesh backup without a node, as docs/internals/backup-format.md specifies.
 
 Each module uses only those above it:
 

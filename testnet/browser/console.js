@@ -1,4 +1,4 @@
-// Opens all pages of the web console in Chromium, checks them, and takes the pictures for docs/console.md.
+// Opens all pages of the web console in Chromium, checks them, and takes the pictures for docs/reference/console.md.
 //
 // run.sh starts it. Arguments: the program of Chromium, the directory for the pictures, and the id of the process
 // that started the nodes.

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Checks the web console of a real node in Chromium, and takes the pictures for docs/console.md.
+# Checks the web console of a real node in Chromium, and takes the pictures for docs/reference/console.md.
 #
-#   testnet/browser/run.sh [DIRECTORY]     # for the pictures; docs/console by default
+#   testnet/browser/run.sh [DIRECTORY]     # for the pictures; docs/reference/console by default
 #
 # Set CHROMIUM to the browser if it is not on PATH, and KEYMESH_PROGRAMS to a directory with programs to use instead of
 # new ones.
 set -euo pipefail
 
 here=$(realpath "$(dirname "$0")")
-pictures=$(realpath -m "${1:-$here/../../docs/console}")
+pictures=$(realpath -m "${1:-$here/../../docs/reference/console}")
 cd "$here/../.."
 chromium=${CHROMIUM:-$(command -v chromium || command -v chromium-browser || command -v google-chrome)} ||
     { echo "Chromium is missing; install the package chromium, or set CHROMIUM to its path" >&2; exit 3; }

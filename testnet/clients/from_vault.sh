@@ -35,7 +35,7 @@ for _ in $(seq 150); do old GET secret/config > /dev/null 2>&1 && break; sleep 0
 old POST "sys/mounts/$kv1" '{"type": "kv"}'
 old POST "sys/mounts/$kv2" '{"type": "kv", "options": {"version": "2"}}'
 old POST "sys/mounts/$transit" '{"type": "transit"}'
-# The policy in docs/clients/from-vault.md.
+# The policy in docs/reference/clients/from-vault.md.
 VAULT_ADDR=$source VAULT_CACERT=vault-ca.pem VAULT_TOKEN=root vault policy write import - <<END
 path "$kv1/*" { capabilities = ["read", "list"] }
 path "$kv2/*" { capabilities = ["read", "list"] }

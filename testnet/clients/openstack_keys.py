@@ -49,7 +49,7 @@ max_allowed_request_size_in_bytes = 200000
 [database]
 connection = sqlite:///barbican.sqlite
 """
-# The settings in docs/clients/openstack.md.
+# The settings in docs/reference/clients/openstack.md.
 PLUGINS = {
     "vault": """\
 [secretstore]

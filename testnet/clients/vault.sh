@@ -38,7 +38,7 @@ VAULT_NAMESPACE=staging vault kv put "$secret" password=other 2> refused && exit
 grep VAULT_NAMESPACE refused
 [ "$(vault kv get -field=password "$secret")" = one ]
 
-# The settings in docs/clients/vault.md.
+# The settings in docs/reference/clients/vault.md.
 printf %s "$VAULT_ROLE" > role-id
 printf %s "$VAULT_SECRET" > secret-id
 cat > agent.hcl <<END

@@ -4,12 +4,14 @@ use std::fs;
 
 use crate::binaries;
 
-/// Returns a page of the manual.
+/// Returns a page of the manual, from whichever part has it.
 ///
 /// # Panics
 /// If it cannot be read.
 pub fn read(page: &str) -> String {
-    let path = binaries::workspace().join("docs").join(page);
+    let paths =
+        ["guide", "reference", "internals"].map(|part| binaries::workspace().join("docs").join(part).join(page));
+    let path = paths.into_iter().find(|path| path.exists()).unwrap_or_else(|| panic!("the manual has no page {page}"));
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
 }
 

@@ -1,4 +1,5 @@
-//! The `keymesh-disk` token: a secret that lets another machine prove that it has this disk (`docs/succession.md`).
+//! The `keymesh-disk` token: a secret that lets another machine prove that it has this disk
+//! (`docs/reference/succession.md`).
 //!
 //! A successor reads it before it has the key, so it is not encrypted, and opens nothing. Copies of the header in the mesh omit it.
 //! Each owner adds a secret of its own, and removes the others once the mesh has made that one final.

@@ -6,7 +6,7 @@
 //!   cannot be used.
 //! - If a custodian's partial is invalid, the agent names that custodian and opens the capsule with the others.
 //!
-//! This is the recipient's side of `docs/custody.md`, based on [`keymesh_custody`].
+//! This is the recipient's side of `docs/internals/custody.md`, based on [`keymesh_custody`].
 //!
 //! The responding node supplies the root, so the proofs count only under a root that the agent knows ([`RootPin`]): from a
 //! volume's token, from the user, or as [`crate::Agent::key`] determines it.

@@ -18,7 +18,7 @@
 //!
 //! If a function needs another fact, add a field to [`NodeFacts`], [`Surroundings`] or [`Survey`]. The compiler then
 //! names the places that have to fill it. Afterwards, `KEYMESH_UPDATE=1 cargo test -p keymesh-advisor conditions`
-//! writes the new row to the table in `docs/troubleshooting.md`.
+//! writes the new row to the table in `docs/reference/troubleshooting.md`.
 //!
 //! **Names.** Every client can read `/healthz`, `/metrics` and a node's status ([`public`]). They show a tenant's
 //! conditions with the row's sentence, which has no names. Only readers of the tenant see the details that the

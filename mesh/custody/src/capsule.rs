@@ -15,8 +15,8 @@
 //! - The randomness is hedged: r and the proof's nonce are hashed from random bytes and all sealed input. A generator
 //!   that repeats itself (a cloned machine) produces equal capsules for equal input, and does no other harm.
 //!
-//! The caller authenticates the public keys and defines the label (see `docs/wire-format.md`). The capsule does not
-//! contain the label, because the party that opens it knows the purpose.
+//! The caller authenticates the public keys and defines the label (see `docs/internals/wire-format.md`). The capsule
+//! does not contain the label, because the party that opens it knows the purpose.
 
 use std::fmt;
 

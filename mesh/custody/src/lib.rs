@@ -29,7 +29,7 @@
 //! security under chosen ciphertexts is proved in the algebraic group model with random oracles (Fuchsbauer, Plouviez
 //! and Seurin 2020), and is not expected to be provable in the random oracle model alone (Bernhard, Fischlin and
 //! Warinschi 2016). Here one nonce serves several recipients and complaints reveal Diffie–Hellman values; for this,
-//! `docs/custody.md` gives an argument but no published proof.
+//! `docs/internals/custody.md` gives an argument but no published proof.
 //!
 //! **Limits**:
 //! - There is no proof for adaptive corruption.

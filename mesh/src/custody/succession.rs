@@ -1,4 +1,4 @@
-//! Succession: what a custodian does with the reports of a fleet's machines (`docs/succession.md`).
+//! Succession: what a custodian does with the reports of a fleet's machines (`docs/reference/succession.md`).
 //!
 //! A member that has another machine's disk repeats a *claim*. Each custodian examines it on its own replica (I5), and counts
 //! for how long it has heard nothing of the owner. Once enough custodians are ready, they vote, and a block transfers the key.

@@ -1,4 +1,4 @@
-//! The life of set secrets, with which custodians compute the masks of capsules (`docs/custody.md`).
+//! The life of set secrets, with which custodians compute the masks of capsules (`docs/internals/custody.md`).
 //!
 //! Each committee of a root creates its own *edition* of secrets. New custodians take over the secrets of earlier editions,
 //! and a custodian that lost some requests them again (`transfer`). Recovery holders have shares of all ([`backups`]),

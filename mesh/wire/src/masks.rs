@@ -1,4 +1,4 @@
-//! The state of a tenant's masks, which protect keys against later quantum computers (`docs/custody.md`).
+//! The state of a tenant's masks, which protect keys against later quantum computers (`docs/internals/custody.md`).
 //!
 //! Nodes derive it from statements (`keymesh_mesh::state`). Command lines and gateways read it in the tenant's overview.
 //! Numbers of the type `u64` have one bit for each set of custodians.

@@ -2,7 +2,7 @@
 //!
 //! Guarantees:
 //!
-//! - Admins' keys are used here only; nodes never see them (`docs/threat-model.md`).
+//! - Admins' keys are used here only; nodes never see them (`docs/reference/threat-model.md`).
 //! - No single node is trusted: the documents that nodes show are folded here from signed statements (I2).
 //! - Every command has `--help` with an example, prints text or with `--json` one value with stable keys, and exits
 //!   with a documented status.

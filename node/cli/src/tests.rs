@@ -292,7 +292,9 @@ pub(crate) fn manual_command(line: &str) -> Option<Vec<&str>> {
 #[test]
 fn commands_in_the_manual_are_accepted() {
     let mut count = 0;
-    for page in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")).expect("the manual") {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let parts = ["guide", "reference", "reference/clients", "internals"];
+    for page in parts.into_iter().flat_map(|part| fs::read_dir(docs.join(part)).expect("the manual")) {
         let page = page.expect("the manual").path();
         if page.extension().is_none_or(|ending| ending != "md") {
             continue;

@@ -1,4 +1,4 @@
-# A gateway in a Kubernetes cluster. docs/install.md has the commands. Change `image` and gateway.toml first.
+# A gateway in a Kubernetes cluster. docs/guide/install.md has the commands. Change `image` and gateway.toml first.
 #
 # A gateway is an enrolled machine. So each one needs its own key and its own copy of this file with another name.
 apiVersion: v1

@@ -1,5 +1,5 @@
 # The gateway as a static pod, for control-plane nodes without packages. Copy this file to /etc/kubernetes/manifests.
-# The machine must be enrolled, and /etc/keymesh/gateway.toml must exist: see docs/clients/kubernetes.md.
+# The machine must be enrolled, and /etc/keymesh/gateway.toml must exist: see docs/reference/clients/kubernetes.md.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -4,7 +4,7 @@
 //! never starts with half a configuration. Relative paths are relative to the file.
 //!
 //! The gateway is an enrolled machine, so what the agent's configuration contains need not be repeated: `mesh`, `tenant`,
-//! `nodes` and `zone`. `docs/gateways.md` lists all fields.
+//! `nodes` and `zone`. `docs/reference/gateways.md` lists all fields.
 
 use std::collections::BTreeSet;
 use std::fmt;

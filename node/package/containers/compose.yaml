@@ -1,4 +1,4 @@
-# Three nodes on one Linux machine, for evaluation. docs/install.md has the commands.
+# Three nodes on one Linux machine, for evaluation. docs/guide/install.md has the commands.
 #
 # They use the network of the machine, so the command line there reaches them at the addresses that they advertise.
 x-node: &node

@@ -1,4 +1,4 @@
-# Three nodes in one zone of a Kubernetes cluster. docs/install.md has the commands. Change `image` and `--zone` first.
+# Three nodes in one zone of a Kubernetes cluster. docs/guide/install.md has the commands. Change `image` and `--zone` first.
 apiVersion: v1
 kind: Service
 metadata:

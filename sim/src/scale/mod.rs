@@ -3,8 +3,8 @@
 //! `keymesh-sim scale --nodes 10,30,100` runs the real gossip protocol between this many nodes ([`swarm`]). It measures
 //! the traffic of an idle node, the time until a statement reaches 99 % of the nodes and its cost for each of them, the
 //! recovery from a partition, and the memory of a real node ([`memory`]). It writes a CSV file and a plot to
-//! `docs/simulation`. The figures that serve as targets are verified ([`Figures::missed`]), for small meshes also in
-//! `cargo test`.
+//! `docs/internals/simulation`. The figures that serve as targets are verified ([`Figures::missed`]), for small meshes
+//! also in `cargo test`.
 //!
 //! Not covered: lost frames and hostile nodes, which the other simulations cover, computing time, and the overhead of a
 //! transport.
@@ -43,7 +43,7 @@ pub struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "10,100")]
     pub cuts: Vec<usize>,
     /// Write `scale.csv` and `scale.svg` to this directory
-    #[arg(long, default_value = "docs/simulation")]
+    #[arg(long, default_value = "docs/internals/simulation")]
     pub out: PathBuf,
     /// Also write the figures to this file as JSON
     #[arg(long)]

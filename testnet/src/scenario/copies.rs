@@ -1,5 +1,5 @@
-//! Clones: the events on a machine's disks from the table in `docs/instances.md`, row by row, and the machines that
-//! then get the key.
+//! Clones: the events on a machine's disks from the table in `docs/reference/instances.md`, row by row, and the
+//! machines that then get the key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -546,7 +546,7 @@ mod tests {
 
     #[test]
     fn cases_match_the_rows_of_the_manual() {
-        let manual = include_str!("../../../docs/instances.md");
+        let manual = include_str!("../../../docs/reference/instances.md");
         let rows = manual.lines().filter_map(|line| line.strip_suffix("` |")?.rsplit_once('`').map(|(_, case)| case));
         let mut rows: Vec<&str> = rows.collect();
         let mut cases: Vec<&str> = Copies::STEPS[1..].iter().map(|step| step.name).collect();

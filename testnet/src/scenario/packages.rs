@@ -16,7 +16,7 @@ use crate::report::{Observed, Step};
 use crate::testnet::Testnet;
 use crate::topology::Place;
 
-/// The section of `docs/planning.md` with the commands.
+/// The section of `docs/reference/planning.md` with the commands.
 const SECTION: &str = "A first mesh";
 
 /// Writes what `keymesh plan` saves after its questions.

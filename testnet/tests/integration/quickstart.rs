@@ -1,4 +1,4 @@
-//! Runs the manual quickstart (`docs/quickstart.md`) exactly as written.
+//! Runs the manual quickstart (`docs/guide/quickstart.md`) exactly as written.
 
 use crate::manual;
 

@@ -1,5 +1,5 @@
-//! Runs the commands for each case in `docs/recovery.md` exactly as written, on a mesh that has lost what the case says.
-//! The commands that replace a node are in `docs/operations.md`.
+//! Runs the commands for each case in `docs/reference/recovery.md` exactly as written, on a mesh that has lost what the
+//! case says. The commands that replace a node are in `docs/reference/operations.md`.
 
 use crate::manual;
 
@@ -18,7 +18,7 @@ crash() {
 }
 "#;
 
-/// The section of `docs/operations.md` for the loss of one node.
+/// The section of `docs/reference/operations.md` for the loss of one node.
 const REPLACE_A_NODE: &str = "Replace a node";
 
 /// Returns the blocks of commands for a case.

@@ -1,4 +1,4 @@
-//! Declared disks: the machine encrypts and mounts them at every boot, without a person (`docs/disks.md`).
+//! Declared disks: the machine encrypts and mounts them at every boot, without a person (`docs/guide/disks.md`).
 //!
 //! | file | job |
 //! |---|---|

@@ -76,7 +76,7 @@ struct World {
 }
 
 fn secret() -> HolderSecret {
-    // The test key in docs/backup-format.md.
+    // The test key in docs/internals/backup-format.md.
     let text = "btrxg upxbh ffkfh rrhrf npuhd dnhgh tcbnr regsu ppxdj hkpkd tpjsg dndxs jrudr rkbpk fsspp kjcrk";
     HolderSecret::parse(text).expect("a key")
 }

@@ -1,4 +1,4 @@
-//! The user data with which a fleet's machines encrypt and mount their disks (`docs/disks.md`).
+//! The user data with which a fleet's machines encrypt and mount their disks (`docs/guide/disks.md`).
 //!
 //! It is a boot hook of cloud-init, which runs at every boot and before the image's services. Waiting there could deadlock the
 //! boot. So it only protects the mount points, and starts a service that installs the agent and declares the disks. Without

@@ -53,7 +53,7 @@ fn every_row_is_complete_and_the_most_urgent_come_first() {
 /// The table of the manual follows from the list. With `KEYMESH_UPDATE=1`, the test writes it.
 #[test]
 fn the_manual_has_the_same_list() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/troubleshooting.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/troubleshooting.md");
     let text = fs::read_to_string(&page).expect("the manual");
     let title = "| condition | severity | meaning | what to do | nodes report it after |\n|---|---|---|---|---|\n";
     let row = |condition: &Condition| {

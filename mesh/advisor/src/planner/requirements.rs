@@ -4,12 +4,12 @@ use serde::Serialize;
 
 use super::{Plan, PlannedNode};
 
-/// The memory of a node without keys, in MB, as in `docs/measurements.md`.
+/// The memory of a node without keys, in MB, as in `docs/internals/measurements.md`.
 const NODE_MB: u64 = 80;
 /// The memory for each key, in bytes.
 const KEY_BYTES: u64 = 2_400;
 /// The number of quorum keys that a node with two processors releases per second on new connections, as in
-/// `docs/measurements.md`.
+/// `docs/internals/measurements.md`.
 const SERVED_PER_S: u32 = 700;
 
 /// The machine that a node needs.

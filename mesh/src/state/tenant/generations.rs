@@ -1,5 +1,5 @@
 //! Generations of leased keyrings: who could read each one, which one new versions are sealed to, and which keys are
-//! due for rotation (`docs/keys.md`).
+//! due for rotation (`docs/reference/keys.md`).
 //!
 //! Guarantees, all derived only from the set of statements and without a clock (I3):
 //!

@@ -383,7 +383,8 @@ fn check_restrictions(
     Ok(narrowed)
 }
 
-/// `docs/authority.md` lists the exceptions. These sets contain only one: a removal ends the admin's suspensions of others.
+/// `docs/reference/authority.md` lists the exceptions. These sets contain only one: a removal ends the admin's
+/// suspensions of others.
 #[test]
 fn no_restriction_widens_access() {
     let narrowed = Cell::new(0);

@@ -1,4 +1,4 @@
-//! The statements that let disks outlive their machines (`docs/succession.md`).
+//! The statements that let disks outlive their machines (`docs/reference/succession.md`).
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
 //! Kubernetes' KMS plug-in API, version 2: gRPC on a Unix socket, for one kube-apiserver. See
-//! `docs/clients/kubernetes.md`.
+//! `docs/reference/clients/kubernetes.md`.
 //!
 //! Guarantees: every call ends before kube-apiserver gives up, and the size of messages and the number of calls are
 //! limited. The socket's permissions decide who may connect, because this API has no credentials.

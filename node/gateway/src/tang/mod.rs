@@ -1,4 +1,4 @@
-//! Tang, the protocol with which clevis opens encrypted disks. See `docs/clients/tang.md`.
+//! Tang, the protocol with which clevis opens encrypted disks. See `docs/reference/clients/tang.md`.
 //!
 //! Each machine has the URL `http://GATEWAY:PORT/TOKEN/MACHINE` and its own exchange key. Custodians compute their shares of
 //! it when it is needed, so no process ever has the whole key. A machine blinds the point that it exchanges, so neither

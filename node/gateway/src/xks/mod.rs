@@ -1,4 +1,4 @@
-//! The proxy API of AWS KMS for external key stores, version 1.0.3. See `docs/clients/aws-xks.md`.
+//! The proxy API of AWS KMS for external key stores, version 1.0.3. See `docs/reference/clients/aws-xks.md`.
 //!
 //! Guarantees: only signed requests use keys. AWS KMS waits at most 250 ms, and connecting takes a part of that, so
 //! every request is answered within 100 ms, if necessary with `DependencyTimeoutException`.

@@ -1,4 +1,4 @@
-//! Backups are made and tested, and restored after the loss of all nodes, as in `docs/recovery.md`.
+//! Backups are made and tested, and restored after the loss of all nodes, as in `docs/reference/recovery.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The commands that build a planned mesh, in order. `docs/planning.md` explains them.
+//! The commands that build a planned mesh, in order. `docs/reference/planning.md` explains them.
 
 use std::collections::BTreeSet;
 

@@ -226,7 +226,8 @@ fn a_day_counts_each_request_once_and_forgets_earlier_hours() {
     assert_eq!(count(24), [(1, 96, 4)]);
 }
 
-/// Prints figures for `docs/measurements.md`: run it with `--nocapture` and RECORDS=10000000 in a release build.
+/// Prints figures for `docs/internals/measurements.md`: run it with `--nocapture` and RECORDS=10000000 in a release
+/// build.
 #[test]
 fn how_long_queries_take() {
     let records: u64 = std::env::var("RECORDS").ok().and_then(|text| text.parse().ok()).unwrap_or(2_000);

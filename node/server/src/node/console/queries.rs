@@ -1,4 +1,5 @@
-//! The queries with which a console reads what other nodes decided (`docs/protocol.md`), and their state on both sides.
+//! The queries with which a console reads what other nodes decided (`docs/internals/protocol.md`), and their state on
+//! both sides.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -52,7 +52,7 @@ impl Scene {
 
 #[test]
 fn the_file_of_the_manual_needs_one_approval() {
-    let (scene, page) = (Scene::without_fleet(), include_str!("../../../../../docs/tenant-file.md"));
+    let (scene, page) = (Scene::without_fleet(), include_str!("../../../../../docs/reference/tenant-file.md"));
     let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
     scene.admin("evidence trust --join-tokens");
     scene.admin("machine add gw-1 --no-key --out gw.join");

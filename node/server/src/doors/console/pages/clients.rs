@@ -69,7 +69,7 @@ pub(super) fn content(state: &TenantState, rows: &Rows<6>, now: WallTime) -> Mar
         // `--gateway` takes several machines, so another option has to follow it.
         let add = ShellCommand::new("client add").option("gateway", "MACHINE").option("protocol", protocol);
         let add = add.option("tenant", &state.name).argument("NAMESPACE/KEYRING").argument("NAME");
-        [html! { (programs) }, command(&add), html! { "docs/" (page) }]
+        [html! { (programs) }, command(&add), html! { "docs/reference/" (page) }]
     };
     let guides: Vec<[Markup; 3]> = PROTOCOLS.iter().map(guide).collect();
     html! {
