@@ -13,6 +13,9 @@
 //!   queue for each recipient by the transport.
 //!
 //! A node learns its relays by asking its peers ([`Relays::find`]). It does so only while it lacks a connection.
+//!
+//! As statements, these messages would be stored forever. With libp2p's circuit relays, all gossip would pass through
+//! one peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 // Lets a program that is built with a newer glibc start with 2.34. `.ci/common` links this file, and `.ci/check-glibc`
 // names the functions that are missing here.
 //
+// A node cannot be linked statically instead, because the drivers of HSMs are dynamic libraries.
+//
 // It includes neither stdlib.h nor stdio.h, because they could rename the calls below.
 
 #include <errno.h>

@@ -3,6 +3,9 @@
 //! The unwritten blocks of an encrypted cloud disk read as random bytes, and so does a volume without its header. No test
 //! can distinguish these two. Headers and superblocks are never random, because most of their fields are small numbers. A
 //! signature in a random sector is therefore chance: one random disk in 65,536 has the magic number of ext4.
+//!
+//! No cloud's API shows all earlier attachments of a disk either. So the agent formats random bytes only if the user
+//! declares the disk new with `--new-disk`, and only until it has first completed that disk.
 
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom};

@@ -2,6 +2,8 @@
 //!
 //! The token is written before the one that names the key, and removed before the volume is first used. A file system is made
 //! only while it exists, because a damaged file system can look like none (I11). Copies of the header in the mesh omit it.
+//!
+//! For the same reason, the agent does not use `x-systemd.makefs`.
 
 use std::fs::File;
 use std::path::Path;

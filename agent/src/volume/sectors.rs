@@ -3,6 +3,9 @@
 //! The kernel opens and resizes a volume only if its data is a whole number of sectors. `cryptsetup` prefers sectors of
 //! 4,096 bytes, but `growpart` and `parted` end a partition at any multiple of 512. The incomplete sector at the end never
 //! contains data of the volume, because the kernel could not map it.
+//!
+//! systemd opens volumes without a size, so the agent shortens the kernel's view of a partition at every boot. It
+//! leaves the partition table alone: a power cut could damage it, and the next `growpart` would undo the change.
 
 use std::fs::{self, File};
 use std::io;

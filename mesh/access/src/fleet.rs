@@ -2,6 +2,8 @@
 //!
 //! A dishonest node could report success without asking the custodians, or name a late time for the next renewal. So several
 //! nodes have to confirm the machine and its times.
+//!
+//! The agent does not verify the custodians' votes instead, because it does not follow the changes of committees.
 
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;

@@ -8,6 +8,9 @@
 //!
 //! If nodes name another root or keyring than the join file, only the agent knows that it fails. It tells the custodians, so that
 //! their audit logs show admins which machines need a new file.
+//!
+//! Each attempt generates a new version. An interruption can therefore leave an unused version, but no secret on a disk
+//! and no state to resume. The set keys are not in the join file, so that a launch template survives a reshare.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};

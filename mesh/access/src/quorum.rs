@@ -15,6 +15,9 @@
 //!
 //! The serving node names the custodian of each partial, and sealing does not authenticate the sender. A warning
 //! therefore blames a custodian only for a partial that it signed.
+//!
+//! The node cannot read the partials, so it returns the first t of them, and the agent asks again if one is invalid.
+//! Waiting for more would slow down every release, and not only those with a dishonest custodian.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

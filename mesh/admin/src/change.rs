@@ -2,6 +2,9 @@
 //!
 //! Commands and files build the same values. [`ChangeSet::add_change`](crate::session::change_set::ChangeSet::add_change) signs
 //! one as a chain of steps. The rules for its effect are in `mesh/src/state/authority/changes.rs`.
+//!
+//! A command signs a chain only for a proposer, and endorses one only if it is equal. A chain needs the last block and
+//! the whole document, while most commands read only excerpts. Scripts also read the kinds of a command's statements.
 
 mod operation;
 

@@ -1,4 +1,7 @@
 //! Errors of operations: what is wrong, what to do, and the exit status.
+//!
+//! Programs branch on [`ErrorKind`]. Advice is text next to the check that produces it, and no enum: the released
+//! [`AdminError`] has only public fields, so it cannot gain one, and its `hints` need words anyway.
 
 use std::fmt::{self, Display};
 use std::io;

@@ -1,4 +1,7 @@
 //! Manage namespaces, their quotas, and the names of objects.
+//!
+//! In a tenant that needs several endorsements, every renaming needs them. Policies, tenant files and clients refer to
+//! names, and the fold cannot see the last two, so no rule can tell which new name changes access.
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{Body, Named, NewNamespace, Quota, Renaming, Scope};

@@ -3,6 +3,10 @@
 //! Every operation returns a [`Plan`]. The caller reads its [`Consequences`], and then applies or drops it. Nodes evaluate
 //! the statements again, so a plan that has become outdated cannot do more than its signer may. After an error, plan the
 //! operation again: it then leaves out what is done.
+//!
+//! Planning needs the signer's key, because only the fold can tell whether a statement would be void or lacks
+//! endorsements, and it reads signed statements. Changes that build on a node's answer are signed when the plan is
+//! applied.
 
 mod procedure;
 

@@ -1,6 +1,9 @@
 //! Decides which node to ask next, and when a node counts as failed. A node that hangs must cost no more than one that is down.
 //!
 //! This module is pure: callers pass the time, send the requests and report the results.
+//!
+//! Agents and gateways need only a few answers, so they ask the next node when one is late. Commands report on every
+//! node, and must not show a slow one as failed, so they wait for its timeout once and then skip it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};

@@ -4,6 +4,9 @@
 //! machine cannot submit another's ciphertext and then have it opened as its own.
 //!
 //! A vote gives no access. The machine requests the key like any other, and policies decide.
+//!
+//! A machine has eight fixed ids, so its limit needs no counter, even across partitions. An interrupted machine has to
+//! generate another version, so the daily limit is four versions instead of one.
 
 use std::sync::Arc;
 

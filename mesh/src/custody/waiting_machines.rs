@@ -2,6 +2,9 @@
 //!
 //! A place is for one agent's key on one instance. So a program that first asks after the machine's first hour gains nothing,
 //! and many keys on one instance take only one place. After a restart, the audit log shows which machines wait for a limit.
+//!
+//! A statement for each waiting machine would defeat the hourly limit. An outage or a late approval does not prolong
+//! the first hour, because no custodian could tell who asked meanwhile.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,13 @@
 //!
 //! The machine chooses which registers it quotes. It must include all registers that become facts, so that it cannot
 //! omit one that a policy forbids.
+//!
+//! The launcher seals the ticket to the TPM, because each custodian would otherwise need its own challenge.
+//! Certificates of TPM makers do not help, because many cloud machines have none.
+//!
+//! Unlike confidential machines, these machines send no quote with later requests. It would add little, because the
+//! cloud runs the TPM and can read the memory. Enrolments would also have to store the attestation key, and each
+//! initramfs would need tpm2-tools.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use data_encoding::HEXLOWER;

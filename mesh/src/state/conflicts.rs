@@ -4,6 +4,9 @@
 //! after a partition, but parallel commands can simply be repeated. Statements that can take something away never count as
 //! a conflict, and neither do those that are submitted with them (I4). The exception is a list of destructions, some of which
 //! another admin has just proposed, because the repeated command endorses these.
+//!
+//! One dishonest node can therefore hold back such a list, but no single destruction. A policy counts as a grant only
+//! if it appends permits, because any other may be a denial.
 
 use cedar_policy::Effect;
 use keymesh_wire::body::{Body, KeyState, NewKey, NewPolicy, Role};

@@ -8,6 +8,9 @@
 //!
 //! The second halt is a statement of its own and no endorsement, so that it counts at once on both sides of a
 //! partition.
+//!
+//! A lasting halt needs a second admin, because the thief of one admin's key can halt releases, too. One admin can
+//! repeat the short halt until the others suspend that admin.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,9 @@
 //!
 //! [`layout`] checks that no provider could open a root alone, and [`halts`] has the emergency stops. [`departures`]
 //! says how long a removed node is needed, and `restored` when a restored tenant releases keys again.
+//!
+//! The state uses the standard library's B-trees, although their many instances are much of the core's unoptimised
+//! code. A map that shares one tree among all types would save only a few percent of a build.
 
 mod admins;
 pub mod assembly;

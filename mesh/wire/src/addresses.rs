@@ -6,6 +6,12 @@
 //! A record grants no right and proves no identity: a client that connects to an address checks that the peer has the
 //! node's key. A false record can only make others try the few addresses in it. The addresses in the card remain the
 //! fallback.
+//!
+//! So one correct address is enough to find all nodes again. New invites would need endorsements, which need
+//! connections, and a directory would be another service to which others can write.
+//!
+//! A node's second address is only in this record, and not on its card. Private addresses repeat between networks, and
+//! commands need every address on a card to work.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -9,6 +9,8 @@
 //!
 //! Passphrases, raw keys, policies and configurations must stay exact, so their readers do not use this type.
 //! [`explain_wrapping`] names the cause when a parser rejects such a text.
+//!
+//! Text around JSON is an error, because a mail can contain two files.
 
 use std::path::Path;
 

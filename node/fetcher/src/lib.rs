@@ -4,6 +4,9 @@
 //!
 //! Guarantees: tenants choose the addresses, so direct connections go only to public ones and to those that the operator lists.
 //! Each fetch is limited in size and time, sends no credentials, and follows no redirects.
+//!
+//! Each node and gateway fetches the keys itself, because a node that published them could invent machines. Admins
+//! endorse the address of the keys, so no discovery document can redirect a fetch.
 
 pub mod dial;
 mod fetch;

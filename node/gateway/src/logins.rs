@@ -1,6 +1,8 @@
 //! Logins with an issuer's tokens: fetches the issuers' keys, verifies tokens, and certifies sessions.
 //!
 //! Guarantees: a token never leaves this process, and is not logged.
+//!
+//! A refused login says why. Only the gateway sees the token, so its answer is the only explanation that a team gets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

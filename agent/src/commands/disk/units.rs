@@ -2,6 +2,9 @@
 //!
 //! With `_netdev` and `nofail`, the machine boots and accepts logins while the mesh is down. The mount would then fail
 //! permanently after 90 seconds, so the device's time-out starts only once the volume is open (`keymesh-opened@.service`).
+//!
+//! systemd opens the volume instead of the agent, so that `fsck`, the order at shutdown and the prompt for a recovery
+//! passphrase work as for any other volume.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -17,6 +17,9 @@
 //! - for reading, a known lessee of a key that is known to be leased. It could read the real key anyway.
 //!
 //! No rule depends on the version of a node, or on what it says about others.
+//!
+//! A leased key has no commitment that an agent could check instead. Adding one would need a new level and a sealed
+//! salt, because readers could test guesses of imported keys. Existing versions would still lack it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,4 +1,8 @@
 //! Merges continuous backups, backup files, directories of nodes and running nodes into one backup file.
+//!
+//! Statements are signed and only accumulate, so the union is at least as good as each source. Merging first leaves one
+//! path for verifying, testing and restoring, and gives all new nodes the same data. The file cannot say which branch
+//! of a fork counts, so it may have to omit the other one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -130,6 +130,8 @@ pub(crate) fn entries_in(path: &Path) -> Result<(EvidenceKind, Vec<Vec<u8>>), Ad
 
 /// Like [`file`], but fails if the file lowers Intel's ratings while the current edition lasts, so that admins have time
 /// to react. It never postpones a revocation.
+///
+/// Lower ratings would lock running machines out without notice. The price is that flawed hosts get keys meanwhile.
 pub fn file_unless_stricter(env: &Env, path: &Path, asked: Option<EvidenceKind>) -> Result<TrustPlan, AdminError> {
     let file = CertificateFile::read(path, asked, None)?;
     partial_tenant::with(env, NodeSelection::First, |part| {

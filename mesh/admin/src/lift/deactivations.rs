@@ -1,6 +1,8 @@
 //! Undoes the deactivations and marks of compromise by a key that was stolen and has lost its rights.
 //!
 //! The keys return suspended, because some of these statements may have been right.
+//!
+//! This works before and after a restore, so a restore needs no list of a thief's deactivations.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! Takes the steps of a file one by one, each as its own command would. This is for tenants below level 6, for signers whose roles
 //! let them act alone, for files that only revoke, and for new namespaces and keyrings.
+//!
+//! So every check exists once, and a delegated key gets as far as its roles go. Such a run is not atomic: it stops at
+//! the first failure, and the next run continues.
 
 use std::time::Duration;
 

@@ -6,6 +6,9 @@
 //! The backup also has statements that no block contains, such as the votes for a machine that enrolled minutes before. A
 //! restore names their *heads*. Exactly these statements keep counting, whatever thieves sign with the old keys later.
 //!
+//! Making them final with each backup instead would need working voters, and would not help earlier backups. A restore
+//! of the mesh names no heads, because released agents read it.
+//!
 //! Old nodes can return with blocks that the backup lacks. A replica with such blocks follows a restore only if more than
 //! half of the admins after the last of them support it, too. Otherwise, former admins could use an old backup to undo their
 //! removal.

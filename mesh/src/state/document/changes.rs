@@ -1,4 +1,7 @@
 //! The steps of a tenant's changes, and the state that a change would lead to.
+//!
+//! That state comes from folding a copy with the steps. Editing the state directly would repeat the rules, and miss
+//! effects such as a role that ends with its delegator's. So a preview needs the whole document.
 
 use std::sync::Arc;
 

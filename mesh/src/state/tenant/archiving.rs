@@ -1,4 +1,8 @@
 //! Decides which objects of a tenant leave memory, and lists the others in the archive, so that a start finds them.
+//!
+//! Ended machines keep their votes in the archive and are folded when read, so a change of custodians costs nothing for
+//! them. A machine leaves memory only when all its votes have ended. A dishonest custodian can therefore keep it there,
+//! but cannot give it access.
 
 use std::collections::BTreeSet;
 

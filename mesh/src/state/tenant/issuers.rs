@@ -2,6 +2,8 @@
 //!
 //! An issuer replaces the earlier ones with its name, so that keys can change without an outage. Those stay replaced if it is
 //! distrusted. Concurrent issuers with one name that differ count as none.
+//!
+//! Sessions are bound to the issuer's fingerprint, so distrusting a stolen key ends its sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

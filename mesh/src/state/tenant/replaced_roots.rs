@@ -7,6 +7,9 @@
 //!
 //! Nothing replaces a false copy once the original can no longer be opened. Custodians therefore keep their shares until every
 //! lessee that read the original has opened the copy, too. These lessees know the key already, and accuse a false copy.
+//!
+//! No version is encrypted again: that would protect nothing, because thieves of the old root may know these keys
+//! already.
 
 use std::collections::BTreeSet;
 

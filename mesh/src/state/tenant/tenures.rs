@@ -4,6 +4,9 @@
 //! and carries out each confirmed transfer for which both still apply. That starts a new tenure, so no rival wins after it.
 //!
 //! The successor keeps the mark until it has made its own, so that a disk still moves if the successor fails early.
+//!
+//! A loan starts a new tenure, too, and a borrower never inherits. Otherwise, the snapshot in a drill could prove that
+//! it is the production disk.
 
 use std::collections::BTreeMap;
 

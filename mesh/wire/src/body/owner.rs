@@ -1,4 +1,8 @@
 //! The machine that owns a key.
+//!
+//! The statement that creates a key also names its owner, so no key is half assigned. An admin may name any launcher's
+//! machine, because the creator knows the key anyway. Owners name their launcher as policies do, so that a CI can
+//! replace its signing key.
 
 use std::fmt;
 

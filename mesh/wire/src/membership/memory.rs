@@ -2,6 +2,8 @@
 //!
 //! Such a backup has nothing that the remembered voters confirmed. So the client keeps the newest list of operators itself, and follows
 //! a restore that more than half of them signed. The numbers of blocks cannot order restores, so the times of these signatures do.
+//!
+//! The time at which a majority had signed counts, so one operator's wrong clock cannot advance it.
 
 use minicbor::{Decode, Encode};
 

@@ -5,6 +5,9 @@
 //!
 //! There are two exceptions. One is a version whose author lost the right to create it: a thief could have dated it far ahead,
 //! and no later version would then replace it. The other is a version that no custodian has any more, as after a restore.
+//!
+//! A quorum without the version proves nothing, because a node that was rolled back and one that is behind could form
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

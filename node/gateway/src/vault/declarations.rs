@@ -2,6 +2,9 @@
 //!
 //! A declaration is the object `mount/NAME` in the client's keyring, and its attributes name the engine. It never changes, and
 //! the mesh lets only one creation of a name succeed. Gateways keep no copy, so they all see it at once.
+//!
+//! As an object, a declaration needs no new statement, and backups contain it. The price is one more query for each
+//! change of a secret, because an outdated copy would choose the wrong engine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! Earlier releases ignored the header. Their clients can still use their data, because an upgrade must not stop a server
 //! that needs its key. But they cannot change it, because it may belong to another namespace.
+//!
+//! One token could use all namespaces, so they would promise a separation that only keyrings give. Making them part of
+//! a secret's name would hide the data of existing clients.
 
 use axum::http::HeaderMap;
 

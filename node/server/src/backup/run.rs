@@ -1,5 +1,8 @@
 //! Chooses the content of a run's segments: first what the node has just stored, then the rest of the *base*. The base is
 //! everything that the node had when the run began. All functions block.
+//!
+//! A node stores no position, because it would be wrong after a rolled-back disk, a lost queue or a clone. So each
+//! start writes a whole base, and nodes need no right to read their bucket.
 
 use std::ops::Bound;
 use std::sync::Arc;

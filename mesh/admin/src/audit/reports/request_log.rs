@@ -1,5 +1,8 @@
 //! The log of requests for keys, merged from the audit logs of all nodes. All custodians that were queried record a
 //! request for a key in a quorum keyring, but it counts once, and as a release only if enough of them answered.
+//!
+//! No node records that a machine got enough parts: the forwarding node could lie, and earlier nodes keep no copy of a
+//! new kind of record. So some requests stay uncertain if logs are missing, and around a reshare.
 
 use std::collections::{BTreeMap, BTreeSet};
 

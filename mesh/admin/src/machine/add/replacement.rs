@@ -3,6 +3,9 @@
 //! This adds no right. It signs the statements of `keymesh agent revoke` and `keymesh agent replace`, and a ticket for the
 //! instance. Owners and permits name a launcher, so the ticket of another launcher needs new ones. Nodes keep receipts for each
 //! agent, so the old headers of the disks raise no alarm.
+//!
+//! The revocation does not wait for endorsements, because the ticket has to be newer than it. A second admin's
+//! revocation does not count as consent, because admins also revoke stolen machines together.
 
 use std::collections::BTreeSet;
 

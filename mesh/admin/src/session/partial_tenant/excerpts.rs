@@ -3,6 +3,8 @@
 //! They use [excerpts](keymesh_entries::excerpts) on which a quorum of custodians and all other nodes that answer agree. If
 //! a node differs, or too few answer or know excerpts, the command runs again on the whole document. It then computes the
 //! same excerpts itself.
+//!
+//! So one node can force a command to read the whole document, but cannot change its result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,6 +6,8 @@
 //! A later loss must not undo what the others decided after an earlier one. So votes count if they were enough after any
 //! declaration. The sets of remaining members only shrink, so any two of them still have an honest member in common.
 //!
+//! Accepting any set whose absent members are lost today would be simpler, but after a restore, every set would pass.
+//!
 //! Because such statements act before the voters have agreed, signatures under them count only for a short time
 //! ([`RECENT`]). The voters make a block when that time is over, because an idle document has no other clock that an
 //! old signature could not evade.

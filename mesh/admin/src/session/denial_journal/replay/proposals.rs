@@ -4,6 +4,10 @@
 //!
 //! - Admins who proposed the same at once have originals with different times, whose signatures added up. They share one twin.
 //! - Admins who sign again at once each sign their own twins. When they repeat that, they agree on one and withdraw the others.
+//!
+//! A lift returns as a proposal, because no journal shows whether it got all its endorsements. Originals share a twin
+//! only if they are at most 30 seconds apart, because a longer time could join two changes with another one between
+//! them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
