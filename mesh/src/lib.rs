@@ -17,7 +17,7 @@
 //! - [`archive`] keeps the past out of memory, [`relay`] connects custodians through common peers, and
 //!   [`record_copies`] stores audit records on other nodes.
 //!
-//! Comments call the invariants of keymesh I1 to I10. `docs/internals/architecture.md` lists them.
+//! Comments call the invariants of keymesh I1 to I12. `docs/internals/architecture.md` lists them.
 
 pub mod accusation;
 pub mod agreement;

@@ -1,9 +1,6 @@
 //! What a decision about a key shows: that its machine runs, that the key is still needed, or that others than its owner use it.
 //!
 //! Audit logs show the same, but they leave with their nodes. Statements stay, so `key destroy --orphaned` can rely on them.
-//!
-//! One node is enough to report that a key is needed, because a returning owner may reach only that one, and a false
-//! report opens nothing.
 
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::fleet_of_launcher;
