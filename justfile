@@ -29,6 +29,10 @@ rescue *ARGS:
     cargo build --bins
     rescue/check.sh {{ARGS}}
 
+# Build the manual as a book in target/manual, and check its links
+manual:
+    .ci/manual
+
 # Show the main features on real nodes
 demo *ARGS:
     cargo run -p keymesh-testnet -- demo {{ARGS}}
