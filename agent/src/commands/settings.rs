@@ -41,6 +41,8 @@ pub(super) struct Settings {
     pub(super) config: Config,
     pub(super) wait: Option<Duration>,
     pub(super) warnings: Vec<String>,
+    /// The nodes that only a volume's header names, although the configuration has others. They may have left the mesh.
+    pub(super) fallbacks: Vec<SocketAddr>,
     /// True if the command line names nodes. Then others are only queried to confirm a key.
     names_nodes: bool,
     /// The file with the admin's pins, which need not exist.
@@ -65,7 +67,16 @@ impl Settings {
         let wait = common.wait.map(|span| Duration::from_millis(span.0));
         let pins = Pins::path(common.config_path());
         let (names_nodes, is_json) = (!common.nodes.is_empty(), common.json);
-        Self { config, wait, warnings: Vec::new(), names_nodes, pins, is_json, first_agent: OnceLock::new() }
+        Self {
+            config,
+            wait,
+            warnings: Vec::new(),
+            fallbacks: Vec::new(),
+            names_nodes,
+            pins,
+            is_json,
+            first_agent: OnceLock::new(),
+        }
     }
 
     pub(super) fn mesh(&self) -> Result<MeshId, Failure> {
@@ -208,6 +219,7 @@ impl Settings {
     pub(super) fn agent_of(&self, pool: NodePool, identity: Arc<Identity>) -> Agent {
         let agent = Agent::new(pool, identity).with_progress((!self.is_json).then_some(show_delay as OnDelay));
         let agent = agent.with_backup_wait(self.wait.is_none().then_some(show_backup_wait));
+        let agent = agent.with_fallbacks(self.fallbacks.clone());
         let first = self.first_agent.get_or_init(|| agent.clone());
         agent.with_contacts_of(first)
     }

@@ -1,5 +1,6 @@
 //! One process of a machine, with all that its requests need.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use keymesh_client::client::Client;
@@ -24,6 +25,8 @@ pub struct Agent {
     pub(crate) identity: Arc<Identity>,
     pub(crate) process: ProcessKey,
     pub(crate) contacts: Contacts,
+    /// Addresses that may be outdated, so that a failure there is no reason for a warning.
+    pub(crate) fallbacks: Vec<SocketAddr>,
     progress: Progress,
 }
 
@@ -31,13 +34,21 @@ impl Agent {
     /// Returns this process as an agent.
     pub fn new(pool: NodePool, identity: Arc<Identity>) -> Self {
         let (process, contacts) = (ProcessKey::current().clone(), Contacts::default());
-        Self { platform: System::shared(), pool, identity, process, contacts, progress: Progress::default() }
+        Self {
+            platform: System::shared(),
+            pool,
+            identity,
+            process,
+            contacts,
+            fallbacks: Vec::new(),
+            progress: Progress::default(),
+        }
     }
 
     /// Starts a process on another platform. Nodes distinguish it from all other processes with this identity.
     pub fn on(platform: Arc<dyn Platform>, pool: NodePool, identity: Arc<Identity>) -> Self {
         let (process, contacts) = (ProcessKey::random(&*platform), Contacts::default());
-        Self { platform, pool, identity, process, contacts, progress: Progress::default() }
+        Self { platform, pool, identity, process, contacts, fallbacks: Vec::new(), progress: Progress::default() }
     }
 
     /// Lets this agent use the connections of another one, and what that has learned about the nodes.
@@ -45,6 +56,13 @@ impl Agent {
     #[must_use]
     pub fn with_contacts_of(self, other: &Self) -> Self {
         Self { contacts: other.contacts.clone(), ..self }
+    }
+
+    /// Names the candidates whose failure causes no warning if another node releases the key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fallbacks(self, fallbacks: Vec<SocketAddr>) -> Self {
+        Self { fallbacks, ..self }
     }
 
     /// Sets the function that tells a user about requests that take long.

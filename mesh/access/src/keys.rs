@@ -230,14 +230,18 @@ fn ask(
         Class::Leased => agent.ask_until(leased(agent.clone(), wanted), tally),
         Class::Quorum => agent.ask_until(quorum(agent.clone(), wanted.clone()), tally),
     };
-    answered.map(with_failures)
+    answered.map(|answered| with_failures(agent, answered))
 }
 
 /// Returns a key with a warning for each node that failed before.
-pub(crate) fn with_failures(Answered { value: mut got, failures, .. }: Answered<ReleasedKey>) -> ReleasedKey {
+pub(crate) fn with_failures(
+    agent: &Agent,
+    Answered { value: mut got, failures, .. }: Answered<ReleasedKey>,
+) -> ReleasedKey {
     let has_waited =
         |failure: &ClientError| matches!(failure.cause(), Some(Reason::AwaitsApproval | Reason::AwaitsBackup));
-    let failures = failures.iter().filter(|failure| !has_waited(failure));
+    let is_gone = |failure: &ClientError| failure.code().is_none() && agent.fallbacks.contains(&failure.address());
+    let failures = failures.iter().filter(|failure| !has_waited(failure) && !is_gone(failure));
     got.warnings.splice(..0, failures.map(ToString::to_string));
     got
 }

@@ -238,7 +238,7 @@ impl Agent {
             }
             Ok(got)
         };
-        self.for_votes().ask(exchange).map(keys::with_failures)
+        self.for_votes().ask(exchange).map(|answered| keys::with_failures(self, answered))
     }
 }
 

@@ -20,6 +20,7 @@ use keymesh_wire::text::trim_copied;
 
 use crate::error::AdminError;
 use crate::report::clients::{ClientDetails, ClientList, ClientReport};
+use crate::session::clock;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::names;
@@ -53,7 +54,8 @@ fn list_in(env: &Env, mut part: PartialTenant, place: Option<&str>) -> Result<Cl
     let instances = gateways::instances(&mut part, agents)?;
     part.load_ids(&keys)?;
     part.warn_hidden(env, "clients");
-    let report = |client: &Client| ClientReport::of(part.tenant(), client, &instances, env.now());
+    let now = clock::now(env)?;
+    let report = |client: &Client| ClientReport::of(part.tenant(), client, &instances, now);
     Ok(ClientList { clients: clients.iter().map(report).collect() })
 }
 
@@ -65,7 +67,7 @@ fn show_in(env: &Env, mut part: PartialTenant, keyring: &str, name: &str) -> Res
         Ok(uses) => (Some(uses), None),
         Err(error) => (None, Some(error.to_string())),
     };
-    let client = ClientReport::of(part.tenant(), &client, &instances, env.now());
+    let client = ClientReport::of(part.tenant(), &client, &instances, clock::now(env)?);
     Ok(ClientDetails { client, latest_uses, unread, is_partial: !part.shows_everything() })
 }
 

@@ -23,6 +23,7 @@ use crate::error::AdminError;
 use crate::fleet;
 use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
+use crate::session::clock;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::final_rights::ensure_final_rights;
@@ -77,7 +78,7 @@ pub fn list(env: &Env) -> Result<EvidenceList, AdminError> {
         if !part.tenant().holds(&me, Role::CertificateRenewer, Scope::Tenant) {
             part.ensure_reader("your roles do not show evidence")?;
         }
-        Ok(EvidenceList::of(env.now(), part.tenant()))
+        Ok(EvidenceList::of(clock::now(env)?, part.tenant()))
     })
 }
 

@@ -123,7 +123,7 @@ pub fn mesh(env: &Env, reason: String) -> Result<Plan, AdminError> {
 /// Shows the halts of the tenant, and that of all tenants.
 pub fn status(env: &Env) -> Result<HaltList, AdminError> {
     partial_tenant::with(env, NodeSelection::All, |part| {
-        let (tenant, now) = (part.tenant(), env.now());
+        let (tenant, now) = (part.tenant(), clock::now(env)?);
         let names = principal_names(env, tenant);
         let answers = connect::statuses(env, &every_door(env), tenant.mesh());
         let known = |(scope, halt): (&Scope, &HaltState)| {
@@ -145,7 +145,7 @@ pub fn status(env: &Env) -> Result<HaltList, AdminError> {
 /// Shows the halt of all tenants.
 pub fn status_of_mesh(env: &Env) -> Result<HaltList, AdminError> {
     let held = env.mesh_document()?;
-    let (mesh, now) = (held.mesh(), env.now());
+    let (mesh, now) = (held.mesh(), clock::now(env)?);
     let answers = connect::statuses(env, &connect::every_door(env, &held.document), mesh.mesh);
     let halts = halt_of_mesh(mesh, &answers, now).into_iter().collect();
     Ok(HaltList { halts, now })

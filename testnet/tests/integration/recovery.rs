@@ -149,7 +149,8 @@ fn a_lost_mesh_is_restored_as_written() {
             format!("(cd db-1\n{inform_machines})"),
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),
             ["data.img", "logs.img", "late.img"].map(unlock).join("\n"),
-            // The lost nodes had ports from 7510 on.
+            // The lost nodes had ports from 7510 on. The header's addresses alone cause no warnings.
+            format!("{} 2> warnings; if grep :7511 warnings; then exit 1; fi", unlock("data.img")),
             "cryptsetup luksDump --dump-json-metadata db-1/data.img > header; grep :7511 header".to_owned(),
             update_header
                 .replace("volume rotate --file DISK", "--config db-1/agent.toml volume rotate --file db-1/data.img"),

@@ -123,8 +123,10 @@ pub(in crate::commands) fn configure(settings: &mut Settings, file: &Path, token
     settings.config.mesh = Some(token.mesh);
     settings.config.tenant = Some(token.tenant);
     // Configured addresses come first, because the token's may be outdated.
+    let has_nodes = !settings.config.nodes.is_empty() || !settings.config.names.is_empty();
     for address in &token.addresses {
         if !settings.config.nodes.iter().any(|node| node.address == *address) {
+            settings.fallbacks.extend(has_nodes.then_some(address));
             settings.config.nodes.push(Candidate { address: *address, zone: None });
         }
     }

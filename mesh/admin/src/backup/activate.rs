@@ -180,7 +180,7 @@ fn prospects(
             if rules == RestoreRules::Newest {
                 let effects = upgrade::effects(&held.document, &principal_names(env, held.tenant())).join(". ");
                 let name = name_of(&held.document);
-                let why = "gets the rules of this version, because its earlier ones would lose a part of the backup";
+                let why = "gets newer rules, because its earlier ones would lose a part of the backup";
                 prospects.upgraded.insert(*tenant, format!("{name} {why}. {effects}"));
             }
             prospects.planned.extend(planned_restore(&held.document, cards, rules, &env.signer()?.principal()));

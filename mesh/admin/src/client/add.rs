@@ -70,11 +70,23 @@ struct Checked {
     /// The names of keys to create: for the client, and for the attributes of all keys in the keyring.
     missing_keys: Vec<String>,
     gateways: Vec<Gateway>,
+    /// The gateways' host name, or a placeholder for it.
+    host: String,
 }
 
 /// Registers a client or changes its registration. The value of the outcome is a configuration with a new secret, unless that
 /// goes to a file.
 pub fn plan(env: &Env, add: &Registration) -> Result<Plan<Outcome<Option<SecretBytes>>>, AdminError> {
+    plan_for_host(env, add, None)
+}
+
+/// Like [`plan`], with the gateways' host name for the configuration.
+#[doc(hidden)]
+pub fn plan_for_host(
+    env: &Env,
+    add: &Registration,
+    host: Option<&str>,
+) -> Result<Plan<Outcome<Option<SecretBytes>>>, AdminError> {
     let name = names::new_name(&add.name)?;
     if name == INDEX_KEY {
         return Err(
@@ -110,7 +122,8 @@ pub fn plan(env: &Env, add: &Registration) -> Result<Plan<Outcome<Option<SecretB
     let mut instances = gateways::instances(&mut changes.held, client.gateways.iter().copied())?;
     let gateways = client.gateways.iter().map(|agent| Gateway { agent: *agent, instance: instances.remove(agent) });
     let gateways = gateways.collect();
-    register(env, add, changes, Checked { place, client, known, certificates, missing_keys, gateways })
+    let host = host.unwrap_or("GATEWAY").to_owned();
+    register(env, add, changes, Checked { place, client, known, certificates, missing_keys, gateways, host })
 }
 
 /// Returns true if registrations in this tenant can name the key for attributes. Nodes of earlier releases cannot read such
@@ -127,7 +140,7 @@ fn register(
     mut changes: ChangeSet<PartialTenant>,
     checked: Checked,
 ) -> Result<Plan<Outcome<Option<SecretBytes>>>, AdminError> {
-    let Checked { place, mut client, known, certificates, missing_keys, gateways } = checked;
+    let Checked { place, mut client, known, certificates, missing_keys, gateways, host } = checked;
     let mut issued = Issued::new(certificates);
     let mut created: Vec<String> = place.create(env, &mut changes)?.into_iter().collect();
     let mut create_key = |changes: &mut ChangeSet<PartialTenant>, name: String, material: &Material| {
@@ -184,10 +197,10 @@ fn register(
     let role = client.login().map(|_| format!("{}/{}", place.path, client.name));
     let warnings = client.login().map(|rule| login_warnings(tenant, rule)).unwrap_or_default();
     let (configuration, instructions) = if let Some(role) = &role {
-        login::configuration(role)
+        login::configuration(role, &host)
     } else {
         let settings = issued.settings(&client, &key);
-        (settings.configuration(), settings.instructions())
+        (settings.configuration_at(&host), settings.instructions())
     };
     let out = add.out.clone();
     Ok(Draft::of(env, changes).warn([place.impact(), warnings.clone()].concat()).then(move |env, changes| {
@@ -251,6 +264,9 @@ impl Registration {
             }
             (new, known) => new.or(known).ok_or_else(|| missing("--protocol PROTOCOL"))?,
         };
+        if protocol == ClientProtocol::Tang && self.keys.iter().any(|key| *key != self.keys[0]) {
+            return Err(AdminError::usage("a client of Tang has exactly one key").hint("name only one with --keys"));
+        }
         let names = principal_names(env, part.tenant());
         let mut gateways = Vec::new();
         for text in &self.gateway {

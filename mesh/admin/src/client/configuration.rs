@@ -1,6 +1,6 @@
 //! The secrets that keymesh generates for clients, and the configuration to paste into a client.
 //!
-//! Secrets are only in memory that is wiped, and in the configuration. `GATEWAY` stands for the address of a gateway.
+//! Secrets are only in memory that is wiped, and in the configuration.
 
 use std::path::PathBuf;
 
@@ -67,7 +67,7 @@ impl Configuration {
 impl ClientSettings<'_> {
     /// Returns the configuration. Without a new secret, that of Vault, Tang and AWS is absent, because it would lack the
     /// present one.
-    pub fn configuration(&self) -> Option<Configuration> {
+    pub fn configuration_at(&self, host: &str) -> Option<Configuration> {
         let name = self.name;
         match self.protocol {
             ClientProtocol::KmsV2 => Some(Configuration::Public(kubernetes(name))),
@@ -79,7 +79,7 @@ impl ClientSettings<'_> {
                 let certificate = file(files.map(|(certificate, _)| certificate), "crt");
                 let key = file(files.map(|(_, key)| key), "key");
                 let text =
-                    format!("host = GATEWAY\nport = 5696\nca = ca.pem\ncertificate = {certificate}\nkey = {key}\n");
+                    format!("host = {host}\nport = 5696\nca = ca.pem\ncertificate = {certificate}\nkey = {key}\n");
                 Some(match self.secret {
                     Some(password) => {
                         let user = format!("{text}username = {name}\npassword = ");
@@ -90,7 +90,7 @@ impl ClientSettings<'_> {
             }
             ClientProtocol::Vault => {
                 let start = format!(
-                    "VAULT_ADDR=https://GATEWAY:8200\nVAULT_CACERT=ca.pem\nVAULT_ROLE_ID={name}\nVAULT_SECRET_ID="
+                    "VAULT_ADDR=https://{host}:8200\nVAULT_CACERT=ca.pem\nVAULT_ROLE_ID={name}\nVAULT_SECRET_ID="
                 );
                 let mut parts = vec![start.as_bytes(), self.secret?.expose_secret(), b"\n"];
                 if let Some(token) = self.token {
@@ -99,10 +99,10 @@ impl ClientSettings<'_> {
                 Some(Configuration::Secret(joined(&parts)))
             }
             ClientProtocol::Tang => {
-                let start = br#"clevis luks bind -d DEVICE tang '{"url":"http://GATEWAY:PORT/"#;
+                let start = format!(r#"clevis luks bind -d DEVICE tang '{{"url":"http://{host}:PORT/"#);
                 // The shell inserts the name of the machine.
                 let end = b"/'\"$(hostname)\"'\"}'\n";
-                Some(Configuration::Secret(joined(&[start, self.secret?.expose_secret(), end])))
+                Some(Configuration::Secret(joined(&[start.as_bytes(), self.secret?.expose_secret(), end])))
             }
             ClientProtocol::Xks => {
                 let start = format!(
@@ -110,7 +110,7 @@ impl ClientSettings<'_> {
   "CustomKeyStoreName": "{name}",
   "CustomKeyStoreType": "EXTERNAL_KEY_STORE",
   "XksProxyConnectivity": "PUBLIC_ENDPOINT",
-  "XksProxyUriEndpoint": "https://GATEWAY",
+  "XksProxyUriEndpoint": "https://{host}",
   "XksProxyUriPath": "/kms/xks/v1",
   "XksProxyAuthenticationCredential": {{
     "AccessKeyId": "{}",
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     fn text(settings: &ClientSettings<'_>) -> String {
-        let configuration = settings.configuration().expect("a configuration");
+        let configuration = settings.configuration_at("GATEWAY").expect("a configuration");
         String::from_utf8(configuration.as_bytes().to_vec()).expect("a text")
     }
 
@@ -218,9 +218,13 @@ mod tests {
         for protocol in ClientProtocol::KNOWN {
             let with = settings(*protocol, Some(&secret));
             let shows_it = text(&with).contains("s3cret");
-            assert_eq!(matches!(with.configuration(), Some(Configuration::Secret(_))), shows_it, "{protocol}");
+            assert_eq!(
+                matches!(with.configuration_at("GATEWAY"), Some(Configuration::Secret(_))),
+                shows_it,
+                "{protocol}"
+            );
             assert_eq!(shows_it, *protocol != ClientProtocol::KmsV2, "{protocol}");
-            let without = settings(*protocol, None).configuration();
+            let without = settings(*protocol, None).configuration_at("GATEWAY");
             assert!(!matches!(without, Some(Configuration::Secret(_))), "{protocol}");
         }
         let tang = text(&settings(ClientProtocol::Tang, Some(&secret)));

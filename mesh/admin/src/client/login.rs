@@ -72,8 +72,8 @@ impl LoginOptions {
 }
 
 /// Returns the configuration of the client with this role, and what to do with it.
-pub(super) fn configuration(role: &str) -> (Option<Configuration>, String) {
-    let text = format!("VAULT_ADDR=https://GATEWAY:8200\nVAULT_CACERT=ca.pem\nVAULT_ROLE={role}\n");
+pub(super) fn configuration(role: &str, host: &str) -> (Option<Configuration>, String) {
+    let text = format!("VAULT_ADDR=https://{host}:8200\nVAULT_CACERT=ca.pem\nVAULT_ROLE={role}\n");
     let instructions = format!(
         "The client has no secret. It logs in with the role {role} and its token, at auth/kubernetes or auth/jwt; ca.pem is \
          the gateway's certificate authority"

@@ -54,8 +54,7 @@ impl AfterRestore {
         let (machines, roots) = (count(*machines, "machine"), count(*roots, "root"));
         let mut lines = vec![format!("after a restore, tenant {tenant} has {machines}, and {roots} to recover")];
         if self.is_upgraded {
-            lines
-                .push("  it gets the rules of this version, so restore it with this version or a later one".to_owned());
+            lines.push("  it gets newer rules, so restore it with this version or a later one".to_owned());
         }
         for (objects, what) in [
             (&self.suspended_keys, "these keys were waiting for their destruction, and return as suspended"),

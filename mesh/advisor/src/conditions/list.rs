@@ -127,7 +127,7 @@ pub static CONDITIONS: &[Condition] = &[
         .stops(Stops::Part),
     Condition::new(LOCKED_OUT, Critical, Check::Tenant(tenant::locked_out))
         .says("its policies refuse machines that got the same keys before")
-        .remedy("`keymesh why --tenant TENANT` names the policy; if the refusals are intended, revoke or stop these machines")
+        .remedy("`keymesh why --tenant TENANT` names the policy; if it is meant to refuse them, revoke or stop these machines")
         .after(10)
         .stops(Stops::Part)
         .without_limit(),
@@ -358,7 +358,7 @@ pub static CONDITIONS: &[Condition] = &[
         .after(10),
     Condition::new("expiring-console-certificate", Warning, Check::Node(node::console_certificate))
         .says("the certificate of its web console ends within 14 days")
-        .remedy("replace the file, then restart the node")
+        .remedy("replace the file, which the node reads automatically")
         .without_limit(),
     Condition::new("old-mesh-backup", Warning, Check::Mesh(mesh::backup))
         .says("no backup of the mesh was verified within a week")

@@ -54,7 +54,7 @@ pub enum ConsoleCertificate {
 pub struct Console {
     /// The address at which browsers reach it, without a path.
     pub url: String,
-    certificate: ConsoleCertificate,
+    certificate: Mutex<ConsoleCertificate>,
     links: Tickets,
     sessions: Tickets,
     /// The last refused sign-in of each reader without a role. The configuration limits the readers.
@@ -64,7 +64,7 @@ pub struct Console {
 impl Console {
     pub fn new(url: String, certificate: ConsoleCertificate) -> Self {
         let (links, sessions) = (Tickets::new(LINK_LIFETIME), Tickets::new(SESSION_LIFETIME));
-        Self { url, certificate, links, sessions, turned_away: Mutex::default() }
+        Self { url, certificate: Mutex::new(certificate), links, sessions, turned_away: Mutex::default() }
     }
 
     /// Remembers that a person could not sign in, because the reader has no role.
@@ -81,7 +81,7 @@ impl Console {
 
     /// Returns the SHA-256 of the certificate as hex, if the node created that itself.
     pub fn fingerprint(&self) -> Option<String> {
-        match &self.certificate {
+        match &*self.certificate() {
             ConsoleCertificate::Created(fingerprint) => Some(fingerprint.clone()),
             ConsoleCertificate::FromFile(_) => None,
         }
@@ -89,10 +89,19 @@ impl Console {
 
     /// Returns the end of the certificate, if an operator has to replace it and the node can read its end.
     pub fn certificate_end(&self) -> Option<WallTime> {
-        match self.certificate {
+        match *self.certificate() {
             ConsoleCertificate::Created(_) => None,
             ConsoleCertificate::FromFile(end) => end,
         }
+    }
+
+    /// Notes the end of a renewed certificate.
+    pub(crate) fn set_certificate_end(&self, end: Option<WallTime>) {
+        *self.certificate() = ConsoleCertificate::FromFile(end);
+    }
+
+    fn certificate(&self) -> MutexGuard<'_, ConsoleCertificate> {
+        self.certificate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the address that a link with this secret opens.

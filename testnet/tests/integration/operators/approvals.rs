@@ -245,6 +245,10 @@ fn a_machine_waits_and_every_approver_sees_the_decisions(fixture: &Fixture) {
     let fast = fixture.0.net.cli_as("admin").with(["--tenant", "acme"]).settings(&clock);
     let recent = fast.json(["audit", "--since", "1h"]).expect("the audit log");
     assert!(!recent.list("/records").expect("records").is_empty(), "a fast clock hides the last hour");
+    for list in ["machine list", "client list", "evidence list", "halt status"] {
+        let listed = fast.run(list.split(' ')).expect("it runs");
+        assert!(format!("{listed:?}").contains("this machine's clock"), "`{list}` used the wrong clock: {listed:?}");
+    }
     fixture.settle();
 
     fixture.awaits(&["1 of 2"]);

@@ -99,6 +99,7 @@ fn keyrings_whose_readers_were_expelled_accept_new_keys(mesh: &ReadyMesh, admin:
 fn keys_move_to_another_root_during_a_halt_except_those_of_tang(mesh: &ReadyMesh, admin: &Tool) {
     run(admin, &["client", "add", "payments/tang", "clevis", "--protocol", "tang", "--gateway", WEB.id], 0);
     mesh.net.wait_equal(&mesh.net.all(), TIMEOUT).expect("all nodes know");
+    run(admin, &["client", "add", "payments/tang", "clevis", "--keys", "clevis", "second"], 2);
     run(admin, &["key", "rotate", TANG], 0);
     run(admin, &["halt", "--reason", "theft"], 0);
     run(admin, &REPLACE, 0);

@@ -1,6 +1,7 @@
 //! `keymesh client add`: registers a client of gateways, and prints its configuration.
 
 use std::io::{self, Write as _};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -8,6 +9,7 @@ use keymesh_admin::client::add::{self, Registration};
 use keymesh_admin::client::login::LoginOptions;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
+use keymesh_server::config::AdvertisedHost;
 use keymesh_wire::body::{ClientOperation, ClientProtocol};
 use keymesh_wire::limits::CLIENT_HOURLY;
 use keymesh_wire::moment::TimeInput;
@@ -76,6 +78,9 @@ pub struct Add {
     /// Write the configuration to this new file, readable only by you, instead of showing it
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Put this name or address of the gateways into the configuration [default: the word GATEWAY]
+    #[arg(long)]
+    host: Option<AdvertisedHost>,
     /// Select the root of a new keyring, by id, as in `keymesh keyring create`
     #[arg(long, value_name = "ID")]
     root: Option<String>,
@@ -160,7 +165,11 @@ pub fn run(env: &Env, add: Add) -> Result<Output, AdminError> {
         out: add.out,
         root: add.root,
     };
-    let plan = add::plan(env, &registration)?.and_then(|_, added| {
+    let host = add.host.map(|host| match host {
+        AdvertisedHost::Address(IpAddr::V6(address)) => format!("[{address}]"),
+        other => other.to_string(),
+    });
+    let plan = add::plan_for_host(env, &registration, host.as_deref())?.and_then(|_, added| {
         added.value.as_ref().map_or(Ok(()), show)?;
         Ok(added.change)
     });

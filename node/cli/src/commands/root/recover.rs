@@ -1,7 +1,7 @@
 //! `keymesh root recover`: gives a root new custodians with the shares of recovery holders, after the former ones are
 //! lost. The root is never in one place.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
@@ -26,9 +26,9 @@ pub struct Recover {
     /// Recover only this committee, counted from 1 [default: all]
     #[arg(long = "of-committee", value_name = "NUMBER", requires = "to")]
     committee: Option<u8>,
-    /// The file with the request for the holders
-    #[arg(long, value_name = "FILE", default_value = "recover.request")]
-    request: PathBuf,
+    /// The file with the request for the holders [default: the one after which the answers are named, or recover.request]
+    #[arg(long, value_name = "FILE")]
+    request: Option<PathBuf>,
     /// Use these holders, by the id in `keymesh root status` [default: the newest ones]
     #[arg(long, value_name = "ID", requires = "to")]
     set: Option<String>,
@@ -41,6 +41,7 @@ pub struct Recover {
 
 pub fn run(env: &mut Env, command: Recover) -> Result<Output, AdminError> {
     let Recover { answers, to, committee, request, set, wait, consent } = command;
+    let request = request.or_else(|| request_of(answers.first()?)).unwrap_or_else(|| "recover.request".into());
     match (to.as_slice(), answers.as_slice()) {
         ([], []) => Err(AdminError::usage(
             "begin with the new custodians, as in `keymesh root recover --to \"3 of m1 m2 m3 m4 m5\"`. \
@@ -52,5 +53,26 @@ pub fn run(env: &mut Env, command: Recover) -> Result<Output, AdminError> {
             consent.follow(env, procedure)
         }
         _ => consent.apply(env, recover::submit(env, &request, &answers, wait)?),
+    }
+}
+
+/// Returns the request in the working directory after which `keymesh holder open` has named an answer.
+fn request_of(answer: &Path) -> Option<PathBuf> {
+    request_names(answer.file_stem()?.to_str()?).find(|request| request.exists())
+}
+
+/// Returns the possible requests, the longest name first, because the names of both the request and the holder can have hyphens.
+fn request_names(answer: &str) -> impl Iterator<Item = PathBuf> {
+    answer.rmatch_indices('-').map(|(end, _)| format!("{}.request", &answer[..end]).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_names_its_request() {
+        let names: Vec<PathBuf> = request_names("second-root-ann").collect();
+        assert_eq!(names, ["second-root.request", "second.request"].map(PathBuf::from));
     }
 }

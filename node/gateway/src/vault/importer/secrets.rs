@@ -203,11 +203,13 @@ impl Run<'_> {
     fn effective(&self, own: record::Settings, findings: &mut Findings) -> Result<record::Settings, ImportError> {
         let Some(mount) = &self.defaults else {
             let unread = format!(
-                "the token may not read `{}/config`, so the mount's settings are not copied",
+                "the token may not read `{}/config`, so the mount's settings are not copied, and the gateway keeps up to \
+                 {MAX_VERSIONS} versions",
                 self.import.from_mount
             );
             findings.notes.insert(unread);
-            return Ok(record::Settings { max_versions: own.max_versions.min(MAX_VERSIONS), ..own });
+            // With a lower limit than the mount's, the next write would delete versions that Vault keeps.
+            return Ok(record::Settings { max_versions: MAX_VERSIONS, ..own });
         };
         let mount = mount.parse()?;
         let max_versions = own.max_versions.max(mount.max_versions);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use data_encoding::BASE64;
@@ -102,6 +103,23 @@ async fn secrets_keep_their_numbers_and_settings() {
     to.talk(&steps).await;
     import.only = vec!["a/".to_owned(), "b/".to_owned(), "c".to_owned()];
     assert_eq!(statuses(&import).await, [Equal, Failed, Failed]);
+}
+
+#[tokio::test]
+async fn without_the_settings_of_the_mount_the_next_write_deletes_no_version() {
+    let (from, to) = (Scene::new(), Scene::new());
+    from.put("secret/metadata/team/db", json!({ "max_versions": 0 })).await;
+    from.put_versions("team/db", 1..=10).await;
+    // The mount might keep more than the default of ten.
+    let forbidden = get(async || (StatusCode::FORBIDDEN, Json(json!({ "errors": ["permission denied"] }))));
+    let vault = Router::new().route("/v1/secret/config", forbidden).fallback_service(from.router.clone());
+    let token = SecretBytes::copy_of(from.token.as_bytes());
+    let vault = Server::vault(serve(&vault).await, None, &token, None).expect("a client");
+    let import = Import { vault, only: vec!["team/".to_owned()], ..import(&from, &to, "secret").await };
+    assert_eq!((statuses(&import).await, statuses(&import).await), (vec![Copied], vec![Equal]));
+    to.put_versions("team/db", 11..=11).await;
+    let first = json!({ "data": { "data": { "value": 1 } } });
+    to.talk(&[("GET /v1/secret/data/team/db?version=1", Value::Null, 200, first)]).await;
 }
 
 #[tokio::test]

@@ -88,13 +88,16 @@ type Person = (PrincipalId, Option<String>);
 /// # Errors
 /// [`ConsoleError`].
 pub fn bind(config: &config::Console) -> Result<Door, ConsoleError> {
-    let (tls, certificate) = certificate::config(config)?;
+    let (tls, certificate, files) = certificate::config(config)?;
     let oidc = config.oidc.as_ref().map(|oidc| SignIn::new(oidc, &config.url)).transpose()?;
     let listener = Listener::bind(config.listen, "console.listen", tls)?;
     let (url, proxies) = (config.url.clone(), config.proxies.clone());
     Ok(Door::new(listener, move |node| {
         // A door is opened only once.
         let _ = node.console.set(Console::new(url, certificate));
+        if let Some(files) = files {
+            tokio::spawn(files.watch(Arc::downgrade(&node)));
+        }
         let cookie = format!("__Host-keymesh-{}", node.me.short());
         WebConsole(Arc::new(Shared {
             node,

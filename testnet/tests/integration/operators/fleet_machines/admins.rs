@@ -411,7 +411,9 @@ fn a_client_can_name_an_issuer_that_waits_for_endorsements() {
     scene.add_bob();
     scene.admin("issuer trust ci --iss https://ci.example --keys https://127.0.0.1:1/keys");
     let rule = "--issuer ci --audience keys --claim sub=job";
-    scene.admin(&format!("client add default/app job --protocol vault --gateway {} {rule}", gateway.instance));
+    let add = format!("client add default/app job --protocol vault --gateway {} --host ::1 {rule}", gateway.instance);
+    let configuration = scene.admin(&add)["configuration"].to_string();
+    assert!(configuration.contains("VAULT_ADDR=https://[::1]:8200"), "{configuration}");
 }
 
 #[test]
