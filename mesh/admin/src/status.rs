@@ -2,6 +2,7 @@
 //!
 //! The list of expected nodes and documents comes from the mesh's signed document.
 
+mod next_step;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +19,12 @@ use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 use keymesh_wire::rfc3339;
 use serde::Serialize;
 
+use self::next_step::{Progress, TenantProgress, next_step};
 use self::waiting::Waiting;
 use crate::approval;
 use crate::backup::previous_nodes;
 use crate::disk;
-use crate::error::AdminError;
+use crate::error::{AdminError, ErrorKind};
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
 use crate::report::removed_nodes::{needed_by_tenants, removed_nodes};
@@ -36,7 +38,7 @@ use crate::session::names::principal_names;
 use crate::session::node_reports::query_nodes;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::Render;
-use crate::text::format::list_words;
+use crate::text::format::{list_words, printable};
 use crate::text::names::scope_path;
 use crate::text::natural_order::natural_key;
 use crate::text::view::View;
@@ -48,6 +50,8 @@ pub struct StatusReport {
     #[serde(flatten)]
     pub mesh: MeshStatus,
     waiting: Waiting,
+    /// The most urgent thing to do, if there is any.
+    next: Option<String>,
     /// True if the user asked for a check, and the mesh fails it.
     #[serde(skip)]
     has_failed: bool,
@@ -74,7 +78,11 @@ impl Render for StatusReport {
     fn text(&self, view: &View) -> String {
         let text = self.mesh.text(view);
         let (first, others) = text.split_at(text.find('\n').unwrap_or(text.len()));
-        format!("{first}{}{others}", self.waiting.lines().map(|line| format!("\n{line}")).collect::<String>())
+        let next = self.next.iter().map(|next| printable(&format!("next: {next}")));
+        format!(
+            "{first}{}{others}",
+            self.waiting.lines().chain(next).map(|line| format!("\n{line}")).collect::<String>()
+        )
     }
 
     fn is_bad(&self) -> bool {
@@ -85,6 +93,11 @@ impl Render for StatusReport {
 /// Queries all nodes, and checks the mesh and every tenant that the user may read. The report is bad only if the mesh
 /// does not meet a requirement.
 pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, AdminError> {
+    if env.mesh().is_ok() && env.doors().is_empty() {
+        return Err(AdminError::new(ErrorKind::NoNode, "the context names no node")
+            .hint("for a new mesh, run `keymesh node join` on each node, and then `keymesh node add`")
+            .hint("otherwise, name one with --node IP:PORT"));
+    }
     let (held, nodes) = query_nodes(env)?;
     let documents = status::compare(&nodes);
     let around = surroundings(env, held, &nodes);
@@ -110,6 +123,19 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let releases = reports::releases(&nodes, &places, &read, &found);
     let waiting = Waiting::read(env, held, &tenants.read);
+    let selected = selected_tenant(env).map(|(tenant, _)| tenant);
+    let is_meant = |read: &&CheckedTenant| selected.map_or(tenants.read.len() == 1, |tenant| read.state.id() == tenant);
+    let progress = Progress {
+        awaits_admission: held.is_some_and(|held| held.mesh().nodes.is_empty()) && !survey.awaited.is_empty(),
+        has_tenants: !places.tenants.is_empty(),
+        approval: waiting.command(),
+        tenant: tenants
+            .read
+            .iter()
+            .find(is_meant)
+            .map(|read| TenantProgress::of(read, env.context.tenant == Some(read.state.id()))),
+    };
+    let next = next_step(&progress, &conditions);
     let has_failed = required.is_some_and(|required| !required.is_met(&releases, &conditions));
     let report = MeshStatus {
         mesh: env.mesh()?,
@@ -126,7 +152,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok(StatusReport { mesh: report, waiting, has_failed })
+    Ok(StatusReport { mesh: report, waiting, next, has_failed })
 }
 
 /// Returns what the mesh's document and the nodes' reports say about the nodes.
@@ -271,7 +297,7 @@ impl CheckedTenant {
         // Other lines name the nodes that do not answer.
         let waiting = approval::is_required(&*state).then(|| approval::reported(env, &part).ok()).flatten();
         let around = reports::in_tenant(around, nodes, state.id());
-        let summary = part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()))?;
+        let summary = part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets())?;
         let mut findings = summary.findings(state.id()).ok_or_else(excerpts::insufficient)?;
         if reports::has_locked_out_machines(nodes, &state.id()) {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();

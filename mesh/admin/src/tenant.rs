@@ -195,6 +195,19 @@ fn placements(mesh: &MeshState, create: &NewTenant) -> Result<Vec<(NodeCard, Pla
     Ok(cards.iter().map(placed).collect())
 }
 
+/// Parses the admins of a new tenant. An operator's name needs no id.
+fn admins(env: &Env, texts: &[String]) -> Result<Vec<Person>, AdminError> {
+    let with_id = |text: &String| -> Result<String, AdminError> {
+        if text.contains('=') {
+            return Ok(text.clone());
+        }
+        let operators = env.mesh_document()?.mesh().admins.values().filter(|operator| !operator.suspended);
+        let named: Vec<_> = operators.filter(|operator| operator.person.name == *text).collect();
+        Ok(if let [only] = named[..] { format!("{text}={}", only.person.principal) } else { text.clone() })
+    };
+    names::people(&texts.iter().map(with_id).collect::<Result<Vec<_>, _>>()?)
+}
+
 /// Returns the user under the name that the mesh knows.
 fn own_person(env: &Env) -> Result<Person, AdminError> {
     let operator = env.mesh_document()?.mesh().admins.get(&env.signer()?.principal());
@@ -207,7 +220,7 @@ fn own_person(env: &Env) -> Result<Person, AdminError> {
 /// Creates a tenant. Its step saves the tenant to the context.
 pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, AdminError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
-    let admins = if create.admins.is_empty() { vec![own_person(env)?] } else { names::people(&create.admins)? };
+    let admins = if create.admins.is_empty() { vec![own_person(env)?] } else { admins(env, &create.admins)? };
     let endorsements = create.endorsements.unwrap_or(1);
     if !admins.iter().any(|admin| admin.principal == signer.principal()) {
         return Err(AdminError::usage(format!(

@@ -286,7 +286,12 @@ pub(crate) fn manual_command(line: &str) -> Option<Vec<&str>> {
     if !line.starts_with("keymesh ") || line.contains('$') {
         return None;
     }
-    Some(words(line).take_while(|word| !["<", ">", "|", "||", "&"].contains(word)).collect())
+    Some(
+        words(line)
+            .take_while(|word| !["<", ">", "|", "||", "&"].contains(word))
+            .map(|word| word.trim_matches('\''))
+            .collect(),
+    )
 }
 
 #[test]

@@ -67,17 +67,26 @@ fn script_of(step: &Value, number: usize) -> String {
     let place = step["place"].as_str().expect("a place");
     let line = |command: &Value| {
         let command = command.as_str().expect("a command");
-        let person = command.split(' ').find_map(|word| word.strip_suffix(".key")).unwrap_or_default();
         let command = command
             .replace(" --passphrase", "")
             .replace("=who_…", "=admin-2.key")
             .replace("keymesh approve", "keymesh endorse $(proposals)")
-            .replace("--wait=5m", "--wait")
-            .replace("--service", &format!("--listen 10.0.0.{number} 2> {place}.log &"))
+            .replace(
+                "join mesh.invitation --as admin-2.key",
+                "join mesh.invitation --as admin-2.key; keymesh endorse $(proposals)",
+            )
+            .replace("keymesh root holders", "keymesh root status --wait; keymesh root holders")
+            .replace("keymesh apply tenant.toml", "keymesh machine add first")
+            .replace(
+                "keymesh fleet file web --disk /dev/sdf --new-disk --mount /srv/data",
+                "keymesh-agent join first.join --disk data.img",
+            );
+        // The other options name buckets in clouds, and the test `production` has a fleet.
+        let in_background = |(start, _)| format!("{start} --listen 10.0.0.{number} 2> {place}.log &");
+        let command = (command.split_once(" --service").map(in_background).unwrap_or_else(|| command.clone()))
             .replace(&format!("{place}.keymesh.example"), &format!("10.0.0.{number}"))
-            .replace("systemctl start keymesh", "true")
             .replace("keymesh-agent ", "keymesh-agent --config agent.toml ");
-        format!("as {}\n{command}\n", if place == "the invited people" { person } else { place }.replace(' ', "-"))
+        format!("as {}\n{command}\n", place.replace(' ', "-"))
     };
     step["commands"].as_array().expect("commands").iter().map(line).collect()
 }
@@ -90,8 +99,7 @@ fn the_steps_of_a_plan_for_one_cloud_work_in_order() {
         .expect("written");
     let keymesh = Tool::new(&programs().keymesh, &folder.path().join("log")).with(["--json", "plan", "--answers"]);
     let plan = keymesh.json([answers]).expect("a plan");
-    // That step names buckets in clouds.
-    let steps = plan.list("/steps").expect("steps").iter().filter(|step| step["place"] != "each node").zip(1..);
+    let steps = plan.list("/steps").expect("steps").iter().zip(1..);
     let steps: String = steps.map(|(step, number)| script_of(step, number)).collect();
     let checks = "keymesh --json status; keymesh --json tenant trust-report";
     let said = manual::run(42, &format!("{PEOPLE}{steps}{checks}"));

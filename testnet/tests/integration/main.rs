@@ -9,6 +9,7 @@ mod manual;
 mod monitoring;
 mod operators;
 mod packaging;
+mod production;
 mod quickstart;
 mod recovery;
 mod scenarios;

@@ -111,6 +111,8 @@ pub struct Env {
     proposed: Mutex<Option<WallTime>>,
     /// Whom to ask for the rest, if this command saw only a part of the tenant.
     pub(super) readers: OnceLock<String>,
+    /// The default tenant that this command found for a context without one.
+    found_tenant: OnceLock<TenantId>,
 }
 
 /// The document that a command changes.
@@ -173,6 +175,7 @@ impl Env {
             unconfirmed: OnceLock::new(),
             proposed: Mutex::default(),
             readers: OnceLock::new(),
+            found_tenant: OnceLock::new(),
         }
     }
 
@@ -231,7 +234,8 @@ impl Env {
     }
 
     pub fn mesh(&self) -> Result<MeshId, AdminError> {
-        self.context.mesh.ok_or_else(|| AdminError::unset("mesh", "--context FILE", "--invitation FILE"))
+        let unset = || AdminError::unset("mesh", "--context FILE", "--invitation FILE");
+        self.context.mesh.ok_or_else(|| unset().hint("for a new mesh, start with `keymesh plan`"))
     }
 
     /// Returns the key file for signing.
@@ -269,10 +273,23 @@ impl Env {
                 text.parse().map(Some).map_err(|error| AdminError::usage(format!("--tenant: {error}")))
             }
             Some(name) => Ok(self.context.tenants.get(name).copied()),
-            None => match self.context.tenant {
+            None => match self.context.tenant.or(self.found_tenant.get().copied()) {
                 Some(tenant) => Ok(Some(tenant)),
                 None => Err(AdminError::no_tenant()),
             },
+        }
+    }
+
+    /// Uses a tenant as the default, and saves it in the context if that can be written.
+    pub(super) fn choose_default_tenant(&self, tenant: TenantId, name: &str) {
+        self.found_tenant.get_or_init(|| tenant);
+        // The context's key may belong to another person.
+        let Some(path) = self.context_file.as_ref().filter(|_| self.key_flag().is_none()) else { return };
+        let mut context = self.loaded.clone();
+        context.tenant = Some(tenant);
+        context.tenants.entry(name.to_owned()).or_insert(tenant);
+        if context.update(&self.loaded, path).is_ok() {
+            self.progress(format_args!("NOTE: {name} ({tenant}) is now your default tenant"));
         }
     }
 

@@ -23,7 +23,7 @@ use crate::text::format::{count, list_words};
 use crate::text::names::Names;
 use crate::text::time::moment;
 
-/// Returns the id of the given tenant, or of that in the flag or context.
+/// Returns the id of the given tenant, or of the one in the flag or context, or else of the user's only tenant.
 ///
 /// # Errors
 /// [`ErrorKind::Unset`], [`ErrorKind::NotFound`], and [`ErrorKind::Ambiguous`] for a name with several tenants.
@@ -38,7 +38,10 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
         }
     }
     let Some(name) = named.or(env.tenant_flag()).filter(|text| !text.starts_with("ten_")) else {
-        return env.tenant_offline(named)?.ok_or_else(AdminError::no_tenant);
+        return match env.tenant_offline(named) {
+            Err(error) if error.kind == ErrorKind::Unset => only_tenant(env).ok_or(error),
+            known => known?.ok_or_else(AdminError::no_tenant),
+        };
     };
     if mutant::is(Mutant::FirstNamesakeChosen)
         && let Some(first) = documents(env)?.iter().find(|held| held.name == name)
@@ -76,6 +79,24 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
                 .hint(format!("select one by its id (--tenant ID):\n  {}", each.join("\n  "))))
         }
     }
+}
+
+/// Returns the mesh's only tenant, if an operator created it and the user is one of its admins, and makes it the default.
+///
+/// Founders join a mesh before it has a tenant, so their invitations cannot name it. A node cannot plant a tenant here,
+/// because it lacks an operator's signature.
+fn only_tenant(env: &Env) -> Option<TenantId> {
+    let mesh = env.mesh().ok()?;
+    let stored = documents(env).ok()?.into_iter().map(|held| held.document).filter(|id| *id != mesh.into());
+    let mut stored: BTreeSet<TenantId> = stored.map(TenantId::from).collect();
+    let id = stored.pop_first().filter(|_| stored.is_empty())?;
+    let user = env.signer().ok()?.principal();
+    let FetchedTenant { held, .. } = connect::tenant_document(env, Some(&id.to_string()), NodeSelection::First).ok()?;
+    let creator = held.document.graph().entries().first()?.statement.author();
+    let is_own =
+        held.tenant().admins.contains_key(&user) && env.mesh_document().ok()?.mesh().admins.contains_key(&creator);
+    is_own.then(|| env.choose_default_tenant(id, &held.tenant().name))?;
+    Some(id)
 }
 
 /// Returns true for the start of a tenant's id, as tables print it.

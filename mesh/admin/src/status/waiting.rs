@@ -59,6 +59,12 @@ impl Waiting {
         Self(all)
     }
 
+    /// Returns the command that shows the first of the decisions that wait.
+    pub(super) fn command(&self) -> Option<String> {
+        let place = self.0.iter().find(|place| place.machines + place.proposals > 0)?;
+        Some(format!("keymesh approve{}", place.flag()))
+    }
+
     /// Describes what waits for people and for nodes in each place.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         self.0.iter().flat_map(InPlace::describe).map(|line| printable(&line))
@@ -66,14 +72,17 @@ impl Waiting {
 }
 
 impl InPlace {
+    fn flag(&self) -> String {
+        self.tenant.iter().filter(|_| self.needs_flag).map(|name| format!(" --tenant {name}")).collect()
+    }
+
     fn describe(&self) -> impl Iterator<Item = String> {
         let numbers = [(self.machines, "machine"), (self.proposals, "proposal")];
         let what: Vec<String> =
             numbers.iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(*number, noun)).collect();
         let verb = if self.machines + self.proposals == 1 { "waits" } else { "wait" };
         let place = self.tenant.as_ref().map_or_else(|| "the mesh".to_owned(), |name| format!("tenant {name}"));
-        let flag: String =
-            self.tenant.iter().filter(|_| self.needs_flag).map(|name| format!(" --tenant {name}")).collect();
+        let flag = self.flag();
         let for_people = format!("{} {verb} for a decision in {place}: keymesh approve{flag}", list_words(&what));
         let agreed = count(self.agreed, "agreed change");
         let for_nodes = format!("too few nodes have confirmed {agreed} in {place}: keymesh inbox{flag}");

@@ -74,7 +74,20 @@ pub(super) fn file(path: &Path) -> Result<TenantFile, AdminError> {
     file.value(&file.content.version, "version", |version| {
         (*version == VERSION).then_some(()).ok_or(format!("this program reads only version {VERSION}"))
     })?;
+    if let Some((line, placeholder)) = first_placeholder(&file.text) {
+        let what = format!("{}, line {line}: {placeholder} is a placeholder", path.display());
+        return Err(AdminError::new(ErrorKind::Content, what).hint("replace it by your value"));
+    }
     Ok(file)
+}
+
+/// Finds a value that `keymesh plan` left open, with its line. A fleet's claim would accept it, and then match no machine.
+fn first_placeholder(text: &str) -> Option<(usize, &'static str)> {
+    const PLACEHOLDERS: [&str; 5] = ["<ACCOUNT>", "<ID>", "<PROJECT>", "<ROLE>", "<SUBSCRIPTION>"];
+    let is_field =
+        |line: &str| ["account", "claims", "iss", "keys"].contains(&line.split('=').next().unwrap_or_default().trim());
+    let mut fields = (1..).zip(text.lines()).filter(|(_, line)| is_field(line));
+    fields.find_map(|(number, line)| Some((number, PLACEHOLDERS.into_iter().find(|word| line.contains(word))?)))
 }
 
 impl TenantFile {

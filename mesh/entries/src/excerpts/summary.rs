@@ -100,6 +100,12 @@ impl SummaryQuery {
         Self { now, up, names, without_share, without_token, levels, hindered, backed_up, waiting, fleets: false }
     }
 
+    /// Also asks for the list of fleets.
+    #[must_use]
+    pub fn with_fleets(self) -> Self {
+        Self { fleets: true, ..self }
+    }
+
     pub fn for_fleets(now: WallTime) -> Self {
         Self { now, fleets: true, ..Self::default() }
     }

@@ -1,6 +1,7 @@
 //! `keymesh node`: sets up a node's directory, and admits and removes nodes.
 
 mod add;
+mod backups;
 pub mod can_restart;
 pub mod directory;
 pub mod hardware;
@@ -184,6 +185,8 @@ pub struct InitArgs {
     /// Look for another node at this address or name if all addresses change; repeatable
     #[arg(long = "hint", value_name = "HOST:PORT", value_parser = hint)]
     hints: Vec<String>,
+    #[command(flatten)]
+    backups: backups::BackupArgs,
     /// Encrypt the node's key from the beginning, as `keymesh node protect --with` does later
     #[arg(long, value_name = "METHOD")]
     protect_with: Option<Method>,
@@ -206,6 +209,7 @@ impl InitArgs {
             also_advertise: None,
             unreachable: false,
             hints: Vec::new(),
+            backups: backups::BackupArgs::default(),
             protect_with: None,
             secret: SecretArgs::default(),
         }

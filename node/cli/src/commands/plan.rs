@@ -5,6 +5,7 @@ mod continuous_backups;
 mod node_step;
 mod questions;
 mod steps;
+mod tenant_file;
 pub(super) mod user_data;
 
 use std::fs;
@@ -20,6 +21,7 @@ use keymesh_admin::text::view::Detail;
 use keymesh_wire::printable::shell_word;
 use serde_json::json;
 
+use self::tenant_file::Cloud;
 use self::user_data::UserData;
 use crate::output::Output;
 
@@ -42,7 +44,7 @@ pub struct Wanted {
     /// Read the answers from this file instead of asking
     #[arg(long, value_name = "FILE")]
     answers: Option<PathBuf>,
-    /// Write plan.md, plan.json and answers.toml to this directory [default: none, or keymesh-plan after questions]
+    /// Write plan.md, plan.json, answers.toml and tenant.toml to this directory [default: none, or keymesh-plan after questions]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Print a file of answers with explanations
@@ -75,7 +77,7 @@ pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
         (None, None) => PathBuf::from("plan.json"),
     };
     let simulation = format!("keymesh-testnet up --plan {} --test-failures", shell_word(&path_text(&saved)));
-    let steps = steps::steps(&plan);
+    let steps = steps::steps(&plan, out.as_deref(), wanted.user_data.is_wanted());
     let user_data = wanted.user_data.files(&plan)?;
     let mut report = PlanReport::of(plan, steps, simulation);
     if let Some(out) = &out {
@@ -101,6 +103,12 @@ fn write(report: &PlanReport, user_data: &[(String, String)], out: &Path) -> Res
         let path = out.join(name);
         let kept = generated::write(&path, &text).map_err(failed(&path, "write"))?;
         files.extend([Some(path), kept].iter().flatten().map(|path| path_text(path)));
+    }
+    // The user fills this file in, and it then describes the real tenant.
+    let path = out.join(tenant_file::FILE);
+    if let Some(cloud) = Cloud::of(&report.plan).filter(|_| !path.exists()) {
+        generated::write(&path, &cloud.file(&report.plan.answers.name)).map_err(failed(&path, "write"))?;
+        files.push(path_text(&path));
     }
     Ok(files)
 }
@@ -140,9 +148,11 @@ mod tests {
         assert_eq!(saved["committees"], output.json["committees"]);
         assert_eq!(saved["answers"]["name"], "acme");
         assert!(read("plan.md").contains("```mermaid\n"));
+        assert!(read("tenant.toml").contains("[fleets.web]\naccount = \"aws:"));
+        fs::write(out.join("tenant.toml"), "edited").expect("written");
         // The saved answers give the same plan.
         let again = run(&wanted(out.join("answers.toml"))).expect("a plan");
-        assert_eq!(again.json["nodes"], output.json["nodes"]);
+        assert_eq!((&again.json["nodes"], &*read("tenant.toml")), (&output.json["nodes"], "edited"));
         assert_eq!(again.json["files"].as_array().map(Vec::len), Some(3), "equal files are not kept twice");
     }
 }

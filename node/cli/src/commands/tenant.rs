@@ -142,7 +142,7 @@ pub struct Create {
     /// Name of the tenant
     #[arg(value_parser = new_name)]
     name: String,
-    /// Add an admin, as NAME=ID or NAME=KEYFILE; repeatable; the signer must be one of them [default: you, if you are an operator]
+    /// Add an admin, as NAME=ID, NAME=KEYFILE or an operator's name; repeatable; the signer must be one of them [default: you, if you are an operator]
     #[arg(long = "admin", value_name = "NAME=ID", requires_all = ["endorsements", "place"])]
     admins: Vec<String>,
     /// Require this many admins for a guarded change, including the proposer

@@ -8,7 +8,7 @@
 //! ```
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use url::{Host, Url};
@@ -67,6 +67,14 @@ impl Location {
     /// Returns the location without its options.
     pub fn place(&self) -> &str {
         self.text.split_once('?').filter(|_| self.bucket.is_some()).map_or(&self.text, |(place, _)| place)
+    }
+
+    /// Returns the file with the credentials for the bucket, if it needs one.
+    pub fn credentials_file(&self) -> Option<&Path> {
+        match &self.bucket.as_ref()?.credentials {
+            CredentialSource::File(file) => Some(file),
+            CredentialSource::Machine => None,
+        }
     }
 
     /// Returns true if both are the same place, even with other credentials.

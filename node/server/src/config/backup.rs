@@ -24,20 +24,33 @@ pub struct Backup {
 
 impl Backup {
     pub(super) fn read(source: &Source<'_>, section: BackupSection, folder: &Path) -> Result<Self, ConfigError> {
-        let (written, mut destinations) = (section.destinations, Vec::<Location>::new());
+        let written = section.destinations;
         if !(1..=MAX_DESTINATIONS).contains(&written.get_ref().len()) {
             return Err(source.invalid(&written.span()));
         }
+        let mut backup = Self { to: section.to.0, destinations: Vec::new(), folder: folder.to_owned() };
         for (number, text) in (1..).zip(written.get_ref()) {
             let wrong =
                 |expected: &str| source.invalid_as(&written.span(), &format!("for destination {number} {expected}"));
             let location = text.parse::<Location>().map_err(|expected| wrong(&expected.to_string()))?;
-            if destinations.iter().any(|other| other.is_same_place(&location)) {
-                return Err(wrong("a place that is not in the list yet"));
-            }
-            destinations.push(location);
+            backup.add(location).map_err(|expected| wrong(&expected))?;
         }
-        Ok(Self { to: section.to.0, destinations, folder: folder.to_owned() })
+        Ok(backup)
+    }
+
+    /// Adds a destination.
+    ///
+    /// # Errors
+    /// A noun phrase that can follow "expected".
+    pub fn add(&mut self, location: Location) -> Result<(), String> {
+        if self.destinations.iter().any(|other| other.is_same_place(&location)) {
+            return Err("a place that is not in the list yet".to_owned());
+        }
+        if self.destinations.len() == MAX_DESTINATIONS {
+            return Err(format!("at most {MAX_DESTINATIONS} destinations"));
+        }
+        self.destinations.push(location);
+        Ok(())
     }
 
     /// Returns the section as text for a new file.

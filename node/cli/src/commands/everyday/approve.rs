@@ -18,7 +18,7 @@ use crate::input::confirm::{self, Consent, is_asked, spelling};
 use crate::output::Output;
 
 /// Arguments of `keymesh approve`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "\
 Examples:
   keymesh approve            # lists what waits, and asks until nothing is left

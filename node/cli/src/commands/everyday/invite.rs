@@ -2,7 +2,7 @@
 //!
 //! The invitation grants nothing. The colleague creates a key and answers with its id, and only then does the inviter sign.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum as _};
@@ -10,18 +10,18 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::lockout::Role;
 use keymesh_admin::session::env::{ChangedDocument, Env};
 use keymesh_admin::session::{names, signer, tenant_lookup};
-use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::format::{harmless, list_words};
 use keymesh_admin::{admins, role};
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{MeshId, TenantId};
 use keymesh_wire::name::new_name;
 
 use super::Steps;
+use super::approve::{self, Approve};
 use super::init::OwnKey;
 use crate::commands::context;
 use crate::commands::context::invitation::{self, Invitee};
 use crate::commands::role::RoleWord;
-use crate::input::confirm::Consent;
-use crate::input::confirm::apply;
+use crate::input::confirm::{Consent, apply, is_asked};
 use crate::output::Output;
 
 const ADMIN: &str = "admin";
@@ -55,13 +55,14 @@ pub struct Invite {
 /// Arguments of `keymesh join`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example:
+Examples:
   keymesh join carol.invitation
+  keymesh join mesh.invitation --as bob.key    # a founder; at a terminal, continues like `keymesh approve`
 
 If you have a key for this mesh, you keep it. Otherwise, one is created on this computer and never leaves it. For a machine, see
 `keymesh-agent join`; for a node, `keymesh node join`.")]
 pub struct Join {
-    /// Read this invitation, which `keymesh invite` wrote
+    /// Read this invitation, which `keymesh invite` or `keymesh node add` wrote
     #[arg(value_name = "FILE")]
     invitation: PathBuf,
     #[command(flatten)]
@@ -125,10 +126,7 @@ pub fn join(env: &mut Env, join: &Join) -> Result<Output, AdminError> {
     let file = &join.invitation;
     let invitation = invitation::read(file)?;
     let Some(Invitee { name, tenant, roles }) = invitation.invitee else {
-        return Err(AdminError::usage(format!("{} invites no one by name", file.display())).hint(format!(
-            "ask for one from `keymesh invite NAME`, or use your key: keymesh context set --invitation {} --key-file KEYFILE",
-            file.display()
-        )));
+        return join_as_operator(env, file, invitation.mesh);
     };
     // The name becomes part of a path, and the inviter runs a command with all of these words.
     if new_name(&name).as_ref() != Ok(&name)
@@ -138,13 +136,56 @@ pub fn join(env: &mut Env, join: &Join) -> Result<Output, AdminError> {
     }
     let mut steps = Steps::default();
     let key = join.key.find_or_create(env, Some(invitation.mesh), &name, &mut steps)?;
-    let (warnings, context) = context::join(env, file, key.clone(), tenant)?;
-    steps.say(format!("Compare the mesh's id with the one that the inviter tells you: {}", invitation.mesh));
-    warnings.into_iter().for_each(|note| steps.say(note));
-    steps.record("context", context);
+    save_context(env, (file, invitation.mesh), &key, tenant, &mut steps)?;
     let options: String = roles.iter().filter(|_| roles != [ADMIN]).map(|role| format!(" --role {role}")).collect();
     let answer = format!("keymesh invite {name}={}{options}", signer::whose(&key)?.1);
-    steps.say(format!("To get your rights, send this line back to the inviter, who runs it:\n  {answer}"));
+    steps.say(match roles == [OPERATOR] && operator_name(env, &key).is_some() {
+        true => "You are an operator already, so you need not answer. Next: keymesh approve".to_owned(),
+        false => format!("To get your rights, send this line back to the inviter, who runs it:\n  {answer}"),
+    });
     steps.record("answer", answer);
     Ok(steps.output())
+}
+
+/// Accepts an invitation that names no person, as the founders get it from `keymesh node add`, and shows what waits.
+fn join_as_operator(env: &mut Env, file: &Path, mesh: MeshId) -> Result<Output, AdminError> {
+    let Some(key) = env.key_flag().cloned() else {
+        return Err(AdminError::usage(format!("{} invites no one by name", file.display())).hint(
+            "if you have a key already, pass it with --as KEYFILE; otherwise, ask for one from `keymesh invite NAME`",
+        ));
+    };
+    let mut steps = Steps::default();
+    save_context(env, (file, mesh), &key, None, &mut steps)?;
+    let Some(name) = operator_name(env, &key) else {
+        steps.say("No node has confirmed that this key is an operator's. To see what it may read: keymesh status");
+        return Ok(steps.output());
+    };
+    steps.say(format!("You are the operator {name}."));
+    if !is_asked(env) {
+        steps.say("Next: keymesh approve");
+        return Ok(steps.output());
+    }
+    env.progress(harmless(&format!("{}\n", steps.output().text)));
+    approve::run(env, &Approve::default())
+        .map_err(|error| error.hint("you have joined; continue with `keymesh approve`"))
+}
+
+fn save_context(
+    env: &mut Env,
+    (invitation, mesh): (&Path, MeshId),
+    key: &Path,
+    tenant: Option<TenantId>,
+    steps: &mut Steps,
+) -> Result<(), AdminError> {
+    let (warnings, context) = context::join(env, invitation, key.to_owned(), tenant)?;
+    steps.say(format!("Compare the mesh's id with the one that the inviter tells you: {mesh}"));
+    warnings.into_iter().for_each(|note| steps.say(note));
+    steps.record("context", context);
+    Ok(())
+}
+
+/// Returns the name of the operator with this key.
+fn operator_name(env: &Env, key: &Path) -> Option<String> {
+    let (_, principal) = signer::whose(key).ok()?;
+    Some(env.mesh_document().ok()?.mesh().admins.get(&principal)?.person.name.clone())
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use clap::Args;
-use keymesh_admin::error::AdminError;
+use keymesh_admin::error::{AdminError, ErrorKind};
 use keymesh_admin::mesh::read_genesis;
 use keymesh_admin::node::admit::admit;
 use keymesh_admin::node::invite::{START_TIMEOUT, read_invite};
@@ -18,6 +18,7 @@ use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
 
+use super::backups::BackupArgs;
 use super::protect::{Method, SecretArgs};
 use super::{InitArgs, directory};
 use crate::commands::context::invitation;
@@ -32,6 +33,9 @@ const PORT: u16 = 7400;
 /// The directory of the node that the package's service runs.
 const OF_SERVICE: &str = "/var/lib/keymesh/node";
 
+/// The file that tells new nodes and founders where the mesh is.
+const INVITATION: &str = "mesh.invitation";
+
 /// The heading of the options that most nodes do not need.
 const PROTECTION: &str = "Protection of the node's key";
 
@@ -40,7 +44,8 @@ const PROTECTION: &str = "Protection of the node's key";
 #[command(after_help = "\
 Examples:
   keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --listen 10.0.0.4
-  keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --listen 10.0.0.4 --service
+  keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --listen 10.0.0.4 --service --start \\
+      --backup 's3://bank-backups?region=eu-west-1&credentials=aws.env' --backup-to safe.holder
   keymesh node join mesh.genesis --name n4 --zone azure/westeurope-1 --advertise n4.example.com --service    # behind NAT
 
 Then give the file invite.json in its directory to an operator, who runs `keymesh node add`. The same command starts the node
@@ -70,6 +75,11 @@ pub struct Join {
     /// Only set it up, in /var/lib/keymesh/node, for the package's service
     #[arg(long, conflicts_with = "dir")]
     service: bool,
+    /// Also start that service
+    #[arg(long, requires = "service")]
+    start: bool,
+    #[command(flatten)]
+    backups: BackupArgs,
     /// Encrypt the node's key from the beginning, as `keymesh node protect --with` does later; needs --service
     #[arg(long, value_name = "METHOD", requires = "service", help_heading = PROTECTION)]
     protect_with: Option<Method>,
@@ -116,7 +126,20 @@ fn with_port(host: &AdvertisedHost, port: u16) -> String {
 
 /// Sets up the node unless it exists, and becomes `keymesh run`.
 pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
-    let Join { mesh, name, zone, listen, advertise, also_advertise, dir, service, protect_with, secret } = join;
+    let Join {
+        mesh,
+        name,
+        zone,
+        listen,
+        advertise,
+        also_advertise,
+        dir,
+        service,
+        start,
+        backups,
+        protect_with,
+        secret,
+    } = join;
     let is_invitation = invitation::resembles(&mesh);
     let genesis = if is_invitation { invitation::read(&mesh)?.statement } else { read_genesis(&mesh)? };
     let dir = dir.unwrap_or_else(|| if service { OF_SERVICE } else { &name }.into());
@@ -136,9 +159,9 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
             ))
             .hint("start that one with `keymesh run --config FILE`, or name another directory with --dir"));
         }
-        if advertise.is_some() || also_advertise.is_some() || protect_with.is_some() {
+        if advertise.is_some() || also_advertise.is_some() || protect_with.is_some() || backups.is_given() {
             env.progress(format_args!(
-                "NOTE: {} exists, so its advertised addresses and the protection of its key stay as they are",
+                "NOTE: {} exists, so its advertised addresses, its backups and the protection of its key stay as they are",
                 config.display()
             ));
         }
@@ -147,6 +170,7 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
             mesh_advertise: advertise.as_ref().map(|host| with_port(host, listen.mesh.port())),
             door_advertise: advertise.as_ref().map(|host| with_port(host, listen.door.port())),
             also_advertise,
+            backups,
             protect_with,
             secret,
             ..InitArgs::plain(dir, name, zone, listen)
@@ -154,6 +178,11 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
         output = Output::of(&directory::create(env, &init, &genesis)?, Detail::Summary);
     }
     let next = format!("If it is new, an operator adds it: keymesh node add {}", invite.display());
+    if start {
+        start_service()?;
+        output.text = format!("The node is set up, and its service has been started.\n{next}");
+        return Ok(output);
+    }
     if service {
         output.text = format!("The node is set up. Start it: systemctl start keymesh\n{next}");
         return Ok(output);
@@ -166,10 +195,20 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
     Err(AdminError::file(&config, "start the node of", failed))
 }
 
+fn start_service() -> Result<(), AdminError> {
+    let failure = match process::Command::new("systemctl").args(["start", "keymesh"]).status() {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(status) => format!("systemctl ended with {status}"),
+        Err(error) => format!("cannot run systemctl: {error}"),
+    };
+    Err(AdminError::new(ErrorKind::File, format!("the node is set up, but its service did not start: {failure}"))
+        .hint("correct the cause, then run `systemctl start keymesh`"))
+}
+
 /// Runs `keymesh node add`.
 pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     if add.invites.is_empty() {
-        let mut output = invitation::write(env, Path::new("mesh.invitation"), None)?;
+        let mut output = invitation::write(env, Path::new(INVITATION), None)?;
         output.text = "Copy mesh.invitation, which contains no secret, to the new node's machine, and run there:\n  keymesh node \
                        join mesh.invitation --name NAME --zone PROVIDER/ZONE --listen IP\nThen copy its invite.json here, and \
                        run:\n  keymesh node add invite.json"
@@ -183,6 +222,9 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     let (admitted, consequences) = add.consent.finish(env, admission)?;
     let is_admitted = admitted.sent.is_effective();
     steps.add("admission", planned_output(&admitted, &consequences));
+    if !is_admitted && env.mesh_document().is_ok_and(|held| held.mesh().nodes.is_empty()) {
+        steps.say(invite_founders(env, mesh));
+    }
     if env.context.tenant.is_none() && env.tenant_flag().is_none() {
         let when = if is_admitted { "To" } else { "Once the nodes are admitted," };
         steps.say(format!("{when} create a tenant on the nodes: keymesh tenant create NAME"));
@@ -196,6 +238,20 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
         steps.say("When the admission is in effect, repeat this command to place the tenant there");
     }
     Ok(steps.output())
+}
+
+/// Writes the invitation with which the other founders find the first nodes, and returns what they have to do.
+fn invite_founders(env: &mut Env, mesh: MeshId) -> String {
+    env.forget_mesh_document();
+    match invitation::write(env, Path::new(INVITATION), None) {
+        Ok(_) => format!(
+            "Send {INVITATION}, which contains no secret, to the other founders. Each runs: keymesh join {INVITATION} --as KEYFILE\n\
+             Tell them the mesh's id separately: {mesh}"
+        ),
+        Err(error) => {
+            format!("NOTE: the other founders need an invitation from `keymesh invite NAME --role operator`: {error}")
+        }
+    }
 }
 
 /// Returns the path of an invite. Waits for it, because its node may have been started in the background just now.

@@ -32,6 +32,8 @@ const KEY: &str = "node.key";
 const GENESIS: &str = "mesh.genesis";
 const INVITE: &str = "invite.json";
 const STORE: &str = "data/store.redb";
+/// The names in the directory that no copied file may have.
+pub(super) const OWN_FILES: [&str; 6] = [CONFIG, UNFINISHED, KEY, GENESIS, INVITE, "data"];
 
 /// Runs `keymesh node init`.
 pub fn init(env: &Env, init: &InitArgs, if_new: bool) -> Result<Output, AdminError> {
@@ -96,13 +98,15 @@ pub fn set_up(
     genesis: &CheckedStatement,
     protection: impl FnOnce() -> Result<Option<NewProtection>, AdminError>,
 ) -> Result<NewNode, AdminError> {
-    let (dir, config) = (&init.dir, configuration(init, MeshId::from(genesis.id()))?);
+    let (dir, mut config) = (&init.dir, configuration(init, MeshId::from(genesis.id()))?);
+    let copies = init.backups.configure(&mut config.backup, dir)?;
     ensure_free(dir, genesis)?;
     let protection = protection()?;
     fs::create_dir_all(dir).map_err(|source| AdminError::file(dir, "create", source))?;
     let _lock = lock(dir);
     // Another command may have been faster.
     ensure_free(dir, genesis)?;
+    copies.write()?;
     let has_genesis = dir.join(GENESIS).exists();
     let written = write(dir, &config, (!has_genesis).then_some(genesis), protection);
     if written.is_err() && !dir.join(KEY).exists() {

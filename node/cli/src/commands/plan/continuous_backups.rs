@@ -4,6 +4,7 @@ use keymesh_admin::report::plan::Step;
 use keymesh_advisor::planner::Plan;
 
 use super::node_step::DIR;
+use super::steps::step;
 
 /// A bucket to create.
 struct Bucket {
@@ -16,29 +17,56 @@ struct Bucket {
     instructions: String,
 }
 
-/// Returns the steps for the person who prepares the buckets, and for the nodes.
-pub fn steps(plan: &Plan, person: &str) -> [Step; 2] {
-    let [one, other] = buckets(plan);
-    let prepare = format!(
-        "Creates the key that opens continuous backups; keep it away from the nodes. Then create two buckets, in other accounts than \
-         the nodes and without any expiry. {} {}",
-        one.instructions, other.instructions
-    );
-    let files = format!("safe.holder {} {}", one.credentials, other.credentials);
-    let section =
-        format!(r#"[backup]\nto = ["safe.holder"]\ndestinations = ["{}", "{}"]"#, one.destination, other.destination);
-    let commands = vec![
-        format!("install -o keymesh -m 600 {files} {DIR}"),
-        format!(r"printf '\n{section}\n' >> {DIR}/node.toml"),
-        "systemctl restart keymesh".to_owned(),
-    ];
-    let configure = "Copy the card and the credentials to one node after the other, and run the commands as root. `keymesh status` then \
-                     shows up to when each backup is complete.";
-    [
-        (person, prepare, vec!["keymesh holder new safe --out safe.holder-key".to_owned()]),
-        ("each node", configure.to_owned(), commands),
-    ]
-    .map(|(place, purpose, commands)| Step { place: place.to_owned(), purpose, commands, node_toml: None })
+/// The two buckets of a plan.
+pub struct Buckets([Bucket; 2]);
+
+impl Buckets {
+    pub fn of(plan: &Plan) -> Self {
+        Self(buckets(plan))
+    }
+
+    /// Returns the step of the person who prepares them.
+    pub fn prepare(&self, person: &str) -> Step {
+        let [one, other] = &self.0;
+        let purpose = format!(
+            "Creates the key that opens backups; keep it away from the nodes. Then create two buckets, in other accounts than the \
+             nodes and without any expiry. {} {}",
+            one.instructions, other.instructions
+        );
+        step(person, purpose, vec!["keymesh holder new safe --out safe.holder-key".to_owned()])
+    }
+
+    /// Returns the files that each node needs.
+    pub fn files(&self) -> [&str; 3] {
+        ["safe.holder", self.0[0].credentials, self.0[1].credentials]
+    }
+
+    /// Returns the options of `keymesh node join`.
+    pub fn options(&self) -> String {
+        let [one, other] = &self.0;
+        format!(" --backup-to safe.holder --backup '{}' --backup '{}'", one.destination, other.destination)
+    }
+
+    /// Returns their section in `node.toml`.
+    pub fn section(&self) -> String {
+        let [one, other] = &self.0;
+        format!(
+            "\n[backup]\nto = [\"safe.holder\"]\ndestinations = [\"{}\", \"{}\"]\n",
+            one.destination, other.destination
+        )
+    }
+
+    /// Returns the step that adds them to nodes that run already.
+    pub fn add_later(&self) -> Step {
+        let commands = vec![
+            format!("install -o keymesh -m 600 {} {DIR}", self.files().join(" ")),
+            format!("printf '{}' >> {DIR}/node.toml", self.section().replace('\n', r"\n")),
+            "systemctl restart keymesh".to_owned(),
+        ];
+        let purpose = "User data contains no credentials, so the nodes do not back up yet. Copy the card and the credentials to one \
+                       node at a time, and run the commands as root.";
+        step("each node", purpose, commands)
+    }
 }
 
 /// Chooses two providers, preferably the nodes' own.

@@ -3,11 +3,13 @@
 use keymesh_admin::report::plan::Step;
 use keymesh_advisor::planner::{Hardware, Plan, PlannedNode};
 
+use super::continuous_backups::Buckets;
+
 /// The directory in which the package's service expects the node.
 pub const DIR: &str = "/var/lib/keymesh/node";
 
-/// Returns the commands for a node's machine.
-pub fn start(plan: &Plan, node: &PlannedNode) -> Step {
+/// Returns the commands for a node's machine. They leave out the `backups` for user data, which must not contain credentials.
+pub fn start(plan: &Plan, node: &PlannedNode, backups: Option<&Buckets>) -> Step {
     let PlannedNode { name, zone, .. } = node;
     let host = format!("{name}.{}", plan.answers.domain);
     let join = format!("keymesh node join mesh.genesis --name {name} --zone {zone} --advertise {host} --service");
@@ -45,12 +47,21 @@ pub fn start(plan: &Plan, node: &PlannedNode) -> Step {
         Hardware::Tpm => format!(" Then move /run/{name}.unlock to a safe place outside of this machine."),
         Hardware::Hsm => " Insert the module, the token and the PIN file of your HSM.".to_owned(),
     };
-    let commands = [before, vec![join + &protection], after, vec!["systemctl start keymesh".to_owned()]].concat();
+    let options = backups.map(Buckets::options).unwrap_or_default();
+    let commands = match after.is_empty() && backups.is_some() {
+        true => vec![format!("{join} --start{options}{protection}")],
+        false => {
+            [before, vec![format!("{join}{options}{protection}")], after, vec!["systemctl start keymesh".to_owned()]]
+                .concat()
+        }
+    };
+    let files = backups.map(|backups| format!(", {}", backups.files().join(", "))).unwrap_or_default();
     let purpose = format!(
-        "Install the package, copy mesh.genesis, open ports 7400 and 7401, and let {host} resolve to this machine. Run the \
-         commands as root, and send {DIR}/invite.json to the person who admits the nodes.{hint}"
+        "Install the package, open ports 7400 and 7401, and let {host} resolve to this machine. Copy these files here: \
+         mesh.genesis{files}. Run this as root, and send {DIR}/invite.json to the person who admits the nodes.{hint}"
     );
-    Step { place: name.clone(), purpose, commands, node_toml: Some(node_toml(node, &host)) }
+    let section = backups.map(Buckets::section).unwrap_or_default();
+    Step { place: name.clone(), purpose, commands, node_toml: Some(node_toml(node, &host) + &section) }
 }
 
 /// Returns the configuration that `keymesh node join` writes, without the id of the mesh and the comments.

@@ -1,14 +1,18 @@
-//! The commands that build a planned mesh, in order. `docs/reference/planning.md` explains them.
+//! The commands that build a planned mesh, in order. `docs/guide/production.md` explains them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use keymesh_admin::report::layout::provider_power;
 use keymesh_admin::report::plan::Step;
-use keymesh_admin::text::format::list_words;
+use keymesh_admin::text::format::{list_words, path_text};
 use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode};
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::quorum::majority;
 
-use super::{continuous_backups, node_step};
+use super::continuous_backups::Buckets;
+use super::node_step;
+use super::tenant_file::{self, Cloud};
 
 /// The operators of a service provider, and how many of them have to agree.
 const OPERATORS: (u32, u32) = (3, 2);
@@ -36,14 +40,9 @@ impl Group {
         self.names[1..].iter().map(|name| format!(" {flag} {name}=who_…")).collect()
     }
 
-    /// Returns the step in which others endorse a guarded change of the first person, if that is needed.
+    /// Returns the step in which others endorse a change that needs more than half of them, if the first one is not enough.
     fn endorse(&self, what: &str) -> Option<Step> {
-        endorsement(&self.names[1..self.approvals], what)
-    }
-
-    /// Like [`Group::endorse`], for a change that needs more than half of them.
-    fn endorse_by_majority(&self, what: &str) -> Option<Step> {
-        endorsement(&self.names[1..majority(self.names.len())], what)
+        endorsement(&self.names[1..majority(self.names.len()).max(self.approvals)], what)
     }
 }
 
@@ -55,51 +54,58 @@ fn endorsement(people: &[String], what: &str) -> Option<Step> {
     (!people.is_empty()).then(|| step(list_words(people), purpose, commands))
 }
 
-/// Returns the steps from the first person's key to a backup and the first encrypted volume.
-pub fn steps(plan: &Plan) -> Vec<Step> {
+/// Returns the steps from the first person's key to a backup and the first encrypted disk. `out` is the directory with the
+/// plan's files.
+pub fn steps(plan: &Plan, out: Option<&Path>, has_user_data: bool) -> Vec<Step> {
     let (answers, name) = (&plan.answers, &plan.answers.name);
     let admins = Group::of("admin", (answers.admins, answers.approvals));
     let is_hosted = !answers.service_provider.is_empty();
     // Without a service provider, the admins also operate the mesh.
     let operators = is_hosted.then(|| Group::of("operator", OPERATORS));
     let founders = operators.as_ref().unwrap_or(&admins);
-    let mut steps = vec![keys(&admins, operators.as_ref()), found(name, founders)];
-    steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node)));
+    let buckets = Buckets::of(plan);
+    let mut steps = Vec::from_iter(keys(founders, is_hosted.then_some(&admins)));
+    steps.extend([holder_keys(), buckets.prepare(founders.first()), found(name, founders)]);
+    steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node, (!has_user_data).then_some(&buckets))));
+    steps.extend(has_user_data.then(|| buckets.add_later()));
     steps.push(admit(plan, founders));
-    steps.extend(invite(founders.first(), &founders.names[1..], " --role operator").into_iter().flatten());
-    steps.extend(founders.endorse("the admission of the nodes"));
+    steps.extend(join_as_founders(founders));
     steps.push(tenant(plan, &admins, operators.as_ref()));
     if is_hosted {
-        steps.extend(invite(founders.first(), &admins.names, "").into_iter().flatten());
+        steps.extend(invite(founders.first(), &admins.names));
         // The operator is one of the admins until then, and has agreed.
         let needed = majority(admins.names.len() + 1) - 1;
         steps.extend(endorsement(&admins.names[..needed], "the removal of the operator"));
     }
     if let Some(provider) = &plan.accepted_provider {
         steps.push(accept(provider, &admins));
-        steps.extend(admins.endorse_by_majority(&format!("the acceptance of {provider}")));
+        steps.extend(admins.endorse(&format!("the acceptance of {provider}")));
     }
     steps.push(root(plan, &admins));
-    steps.extend(admins.endorse_by_majority("the root"));
-    steps.extend([check_root(&admins), holder_keys(), holders(&admins)]);
-    steps.extend(admins.endorse_by_majority("the recovery holders"));
-    steps.extend(continuous_backups::steps(plan, founders.first()));
-    steps.push(add_machine(&admins));
-    steps.extend(admins.endorse("the changes for the first machine"));
-    steps.extend([join_machine(), backup(&admins)]);
+    steps.extend(admins.endorse("the root"));
+    let cloud = Cloud::of(plan);
+    steps.extend([holders(&admins), cloud.map_or_else(|| add_machine(&admins), |_| apply_file(&admins, out))]);
+    steps.extend(admins.endorse("the recovery holders, and to the rules for machines"));
+    steps.extend(drill(&admins));
+    steps.push(backup(&admins));
+    steps.push(cloud.map_or_else(join_machine, |cloud| launch(&admins, cloud)));
     steps
 }
 
-fn step(place: impl Into<String>, purpose: impl Into<String>, commands: Vec<String>) -> Step {
+pub(super) fn step(place: impl Into<String>, purpose: impl Into<String>, commands: Vec<String>) -> Step {
     Step { place: place.into(), purpose: purpose.into(), commands, node_toml: None }
 }
 
-fn keys(admins: &Group, operators: Option<&Group>) -> Step {
-    let people = operators.into_iter().chain([admins]).flat_map(|group| &group.names);
+/// Returns the step for everyone but the first founder, whose key `keymesh init` creates.
+fn keys(founders: &Group, customers: Option<&Group>) -> Option<Step> {
+    let people: Vec<String> =
+        founders.names[1..].iter().chain(customers.into_iter().flat_map(|group| &group.names)).cloned().collect();
     let new = |name: &String| format!("keymesh person new {name} --passphrase --out {name}.key");
-    let purpose = "Everyone creates a key on their own machine, keeps it there, and sends the printed id to the person who \
-                   runs the next step.";
-    step("everyone", purpose, people.map(new).collect())
+    let purpose = format!(
+        "Each creates a key on their own computer, keeps it there, and sends the printed id to {}.",
+        founders.first()
+    );
+    (!people.is_empty()).then(|| step(list_words(&people), purpose, people.iter().map(new).collect()))
 }
 
 fn found(mesh: &str, founders: &Group) -> Step {
@@ -107,31 +113,41 @@ fn found(mesh: &str, founders: &Group) -> Step {
     if !others.is_empty() {
         others = format!("{others} --endorsements {}", founders.approvals);
     }
-    let purpose = "Founds the mesh, and writes mesh.genesis. Replace each `who_…` by the id of that person, here and below. To \
+    let purpose = "Creates your key, founds the mesh, and writes mesh.genesis. Replace each `who_…` by the id of that person. To \
                    start the nodes with cloud-init instead of the next steps, then run `keymesh plan` with --genesis \
                    mesh.genesis.";
-    step(first, purpose, vec![format!("keymesh init {first} --as {first}.key --mesh {mesh}{others}")])
+    step(first, purpose, vec![format!("keymesh init {first} --passphrase --mesh {mesh}{others}")])
 }
 
 fn admit(plan: &Plan, founders: &Group) -> Step {
     let invites: String = plan.nodes.iter().map(|node| format!(" {}/invite.json", node.name)).collect();
-    step(founders.first(), "Admits the nodes, once all of them run.", vec![format!("keymesh node add{invites}")])
+    let purpose = "Admits the nodes, once all of them run. From here on, `keymesh status` names the next step.";
+    step(founders.first(), purpose, vec![format!("keymesh node add{invites}")])
 }
 
-/// Returns the steps in which `inviter` tells other people where the mesh is. They have their rights already.
-fn invite(inviter: &str, people: &[String], options: &str) -> Option<[Step; 2]> {
-    let write = people.iter().map(|name| format!("keymesh invite {name}{options}")).collect();
+/// Returns the step in which other founders find the mesh and agree to its nodes, if the admission needs them.
+fn join_as_founders(founders: &Group) -> Option<Step> {
+    let (first, people) = (founders.first(), &founders.names[1..founders.approvals]);
+    let join = |name: &String| format!("keymesh join mesh.invitation --as {name}.key");
+    let purpose = format!(
+        "Gets mesh.invitation from {first}, compares the mesh's id with {first}, and agrees to the admission of the nodes. The other \
+         founders join in the same way when they are first needed."
+    );
+    (!people.is_empty()).then(|| step(list_words(people), purpose, people.iter().map(join).collect()))
+}
+
+/// Returns the steps in which `inviter` tells the admins of a hosted tenant where the mesh is. They have their rights already.
+fn invite(inviter: &str, people: &[String]) -> [Step; 2] {
+    let write = people.iter().map(|name| format!("keymesh invite {name}")).collect();
     let join = people.iter().map(|name| format!("keymesh join {name}.invitation --as {name}.key")).collect();
     let purpose = format!(
         "Each of them runs one of these lines, and compares the mesh's id with {inviter}. They have their rights already, so \
          they need not send the printed answer back."
     );
-    (!people.is_empty()).then(|| {
-        [
-            step(inviter, format!("Writes invitations for {}. Send these to them.", list_words(people)), write),
-            step("the invited people", purpose, join),
-        ]
-    })
+    [
+        step(inviter, format!("Writes invitations for {}. Send these to them.", list_words(people)), write),
+        step("the invited people", purpose, join),
+    ]
 }
 
 fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
@@ -149,12 +165,12 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
     let create = |signer: &str, others: &str| {
         let approvals = admins.approvals;
         format!(
-            "keymesh tenant create {name} --admin {signer}={signer}.key{others} --endorsements {approvals} --nodes{nodes}{own}{lessees}"
+            "keymesh tenant create {name} --admin {signer}{others} --endorsements {approvals} --nodes{nodes}{own}{lessees}"
         )
     };
     let Some(operators) = operators else {
-        let commands = vec![create(admins.first(), &admins.others("--admin")), "keymesh status".to_owned()];
-        return step(admins.first(), "Creates the tenant on all nodes.", commands);
+        let others: String = admins.names[1..].iter().map(|name| format!(" --admin {name}")).collect();
+        return step(admins.first(), "Creates the tenant on all nodes.", vec![create(admins.first(), &others)]);
     };
     let operator = operators.first();
     let customers: String = admins.names.iter().map(|name| format!(" --admin {name}=who_…")).collect();
@@ -179,12 +195,11 @@ fn root(plan: &Plan, admins: &Group) -> Step {
         format!(" --committee \"{prefix}{committee}\"")
     };
     let create = format!("keymesh root create{}", plan.committees.iter().map(committee).collect::<String>());
-    step(admins.first(), "Lets the custodians create the root key together.", vec![create])
-}
-
-fn check_root(admins: &Group) -> Step {
-    let commands = vec!["keymesh root status --wait=5m".to_owned(), "keymesh tenant trust-report".to_owned()];
-    step(admins.first(), "Waits for the root, and shows who could open it and how many nodes can fail.", commands)
+    step(
+        admins.first(),
+        "Lets the custodians create the root key together, and shows how many of them can fail.",
+        vec![create],
+    )
 }
 
 fn holder_keys() -> Step {
@@ -213,15 +228,46 @@ fn join_machine() -> Step {
     step("the first machine", purpose, vec!["keymesh-agent join first.join --disk data.img".to_owned()])
 }
 
+fn apply_file(admins: &Group, out: Option<&Path>) -> Step {
+    let file = path_text(&out.unwrap_or(Path::new("")).join(tenant_file::FILE));
+    let source = if out.is_some() { "" } else { " `keymesh plan` writes the file with --out DIR." };
+    let purpose = format!(
+        "First replace the values in angle brackets in {file}. The command then proposes its fleet and its policy.{source}"
+    );
+    step(admins.first(), purpose, vec![format!("keymesh apply {}", shell_word(&file))])
+}
+
+fn drill(admins: &Group) -> [Step; 3] {
+    let open = |number| format!("keymesh holder open drill.request --holder holder-{number}.holder-key");
+    let evaluate = "keymesh root drill drill-holder-1.answer drill-holder-2.answer".to_owned();
+    [
+        step(
+            admins.first(),
+            "Writes drill.request, which tests the holders' shares.",
+            vec!["keymesh root drill".to_owned()],
+        ),
+        step("two recovery holders", "Each answers the request offline.", (1..=2).map(open).collect()),
+        step(admins.first(), "Checks the answers.", vec![evaluate]),
+    ]
+}
+
 fn backup(admins: &Group) -> Step {
-    let purpose = "Creates and checks the first backup, and a key that opens it. Keep both away from the nodes.";
-    step(admins.first(), purpose, vec!["keymesh backup".to_owned()])
+    let purpose = "Creates and verifies the first backup file. Keep it and its key away from the nodes.";
+    step(admins.first(), purpose, vec!["keymesh backup --to safe.holder --holder safe.holder-key".to_owned()])
+}
+
+fn launch(admins: &Group, cloud: &Cloud) -> Step {
+    let purpose = "Writes web.user-data for the launch template, whose image needs the package keymesh-agent and whose disk has to be \
+                   new and empty. Each machine then encrypts that disk and mounts it.";
+    step(
+        admins.first(),
+        purpose,
+        vec![format!("keymesh fleet file web --disk {} --new-disk --mount /srv/data", cloud.disk)],
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use clap::Parser as _;
     use keymesh_advisor::planner::{Answers, Hardware};
     use keymesh_server::config::Config;
@@ -230,6 +276,10 @@ mod tests {
     use super::*;
     use crate::Cli;
     use crate::tests::manual_command;
+
+    fn steps(plan: &Plan) -> Vec<Step> {
+        super::steps(plan, None, false)
+    }
 
     fn plans() -> Vec<Plan> {
         let zones = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
@@ -257,7 +307,7 @@ mod tests {
                     panic!("{command}: {error}");
                 }
             }
-            for needed in ["init", "node join", "node add", "tenant create", "root create", "machine add"] {
+            for needed in ["init", "node join", "node add", "tenant create", "root create", "root drill", "backup"] {
                 assert!(commands.iter().any(|command| command.starts_with(&format!("keymesh {needed}"))), "{needed}");
             }
         }
@@ -284,11 +334,15 @@ mod tests {
     #[test]
     fn the_nodes_back_up_to_two_providers() {
         for plan in plans() {
-            let steps = steps(&plan);
+            let steps = super::steps(&plan, None, true);
             let appended = steps.iter().flat_map(|step| &step.commands).find(|command| command.contains("[backup]"));
             let section =
                 appended.and_then(|command| command.split('\'').nth(1)).expect("a section").replace("\\n", "\n");
             let node = steps.iter().find_map(|step| step.node_toml.as_ref()).expect("a configuration");
+            assert!(
+                self::steps(&plan).iter().any(|step| step.node_toml == Some(format!("{node}{section}"))),
+                "without user data"
+            );
             let text = format!("mesh = \"{}\"\n{node}{section}", MeshId::from_bytes([0; 32]));
             let config = Config::parse(Path::new("node.toml"), &text).expect("valid");
             assert_eq!(config.backup.destinations.len(), 2, "{text}");
@@ -303,14 +357,30 @@ mod tests {
         let endorsers = |command: &str| {
             let proposes = steps.iter().position(|step| step.commands.iter().any(|line| line.contains(command)));
             let later = &steps[proposes.expect(command)..];
-            later.iter().take(4).find(|step| step.commands == ["keymesh approve"]).map(|step| &*step.place)
+            let agrees = |step: &&Step| {
+                ["keymesh approve", "keymesh join"].iter().any(|start| step.commands[0].starts_with(start))
+            };
+            later.iter().take(3).find(agrees).map(|step| &*step.place)
         };
-        for command in ["node add", "machine add"] {
-            assert_eq!(endorsers(command), Some("admin-2"), "{command}");
-        }
-        for command in ["root accept-provider aws", "root create", "root holders"] {
+        assert_eq!(endorsers("node add"), Some("admin-2"));
+        for command in ["root accept-provider aws", "root create", "root holders", "keymesh apply"] {
             assert_eq!(endorsers(command), Some("admin-2 and admin-3"), "{command}");
         }
+    }
+
+    #[test]
+    fn three_nodes_and_two_of_three_admins_need_25_commands_with_the_plan_itself() {
+        let plan = Plan::of(&Answers { dishonest_nodes: 0, ..plans().remove(0).answers }).expect("possible");
+        let commands: Vec<String> = steps(&plan).into_iter().flat_map(|step| step.commands).collect();
+        let approvals = commands.iter().filter(|line| *line == "keymesh approve" || line.starts_with("keymesh join"));
+        assert_eq!((plan.nodes.len(), commands.len() + 1, approvals.count()), (3, 25, 3), "{commands:#?}");
+    }
+
+    #[test]
+    fn without_a_cloud_the_first_machine_joins_with_a_file() {
+        let halls = steps(&plans()[2]);
+        assert!(halls.iter().any(|step| step.commands == ["keymesh machine add first"]));
+        assert!(halls.last().is_some_and(|step| step.commands[0].starts_with("keymesh-agent join first.join")));
     }
 
     #[test]
@@ -318,7 +388,7 @@ mod tests {
         let hosted = plans().pop().expect("plans");
         let commands: Vec<String> = steps(&hosted).into_iter().flat_map(|step| step.commands).collect();
         let create = commands.iter().find(|command| command.starts_with("keymesh tenant create")).expect("one");
-        assert!(create.contains("--admin operator-1=operator-1.key --admin admin-1=who_…"), "{create}");
+        assert!(create.contains("--admin operator-1 --admin admin-1=who_…"), "{create}");
         assert!(create.ends_with("--own bank-1 bank-2 bank-3 --lessee-only bank-1 bank-2 bank-3"), "{create}");
         let root = commands.iter().find(|command| command.starts_with("keymesh root create")).expect("one");
         assert!(root.contains("--committee \"hoster: 2 of hoster-1 hoster-2 hoster-3, faults 0\""), "{root}");

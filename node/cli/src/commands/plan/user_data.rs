@@ -41,6 +41,10 @@ pub struct UserData {
 }
 
 impl UserData {
+    pub fn is_wanted(&self) -> bool {
+        self.genesis.is_some()
+    }
+
     /// Returns the name and the text of each node's file, or none without a genesis.
     pub fn files(&self, plan: &Plan) -> Result<Vec<(String, String)>, AdminError> {
         let Some(genesis) = &self.genesis else { return Ok(Vec::new()) };
@@ -88,7 +92,7 @@ runcmd:
         }
         lines.extend(["keymesh --version", "private=$(hostname -I | cut -d ' ' -f 1)"].map(str::to_owned));
         let mut is_set_up = false;
-        for command in node_step::start(plan, node).commands {
+        for command in node_step::start(plan, node, None).commands {
             lines.push(match command.strip_prefix("keymesh node join ") {
                 Some(options) => {
                     is_set_up = true;

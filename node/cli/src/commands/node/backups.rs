@@ -1,0 +1,114 @@
+//! The options with which a new node backs up continuously from its first start.
+//!
+//! The package's service can read only the node's directory, so cards and credentials are copied there.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use keymesh_admin::error::AdminError;
+use keymesh_admin::session::holder_exchange::read_card;
+use keymesh_client::atomic_file::AtomicFile;
+use keymesh_server::backup::location::Location;
+use keymesh_server::config::Backup;
+use keymesh_wire::text::read_bytes;
+use zeroize::Zeroizing;
+
+use super::directory::OWN_FILES;
+
+/// The maximum size of a card or of a file of credentials.
+const MAX_BYTES: usize = 64 * 1024;
+
+/// The continuous backups of a new node.
+#[derive(Debug, Default, Args)]
+pub struct BackupArgs {
+    /// Back up continuously to this bucket or directory; repeatable. Credentials in the current directory are copied to the node's
+    #[arg(long = "backup", value_name = "DESTINATION", requires = "backup_to", value_parser = destination)]
+    backup_destinations: Vec<Location>,
+    /// Encrypt these backups to the holder with this card; repeatable
+    #[arg(long, value_name = "CARD", requires = "backup_destinations")]
+    backup_to: Vec<PathBuf>,
+}
+
+/// The contents of cards and credentials, by their paths in the node's directory.
+pub struct Copies(BTreeMap<PathBuf, Zeroizing<Vec<u8>>>);
+
+impl BackupArgs {
+    pub fn is_given(&self) -> bool {
+        !self.backup_destinations.is_empty()
+    }
+
+    /// Fills in the section of a node in `dir`, and reads the files that it needs there.
+    pub fn configure(&self, section: &mut Backup, dir: &Path) -> Result<Copies, AdminError> {
+        let mut copies = BTreeMap::new();
+        let mut copy = |file: &Path| -> Result<PathBuf, AdminError> {
+            let (content, name) = (Zeroizing::new(read_bytes(file, MAX_BYTES)?), file.file_name().unwrap_or_default());
+            let path = dir.join(name);
+            let is_taken = OWN_FILES.iter().any(|own| name == *own)
+                || fs::read(&path).is_ok_and(|present| Zeroizing::new(present) != content)
+                || copies.get(&path).is_some_and(|other| *other != content);
+            if is_taken {
+                return Err(
+                    AdminError::usage(format!("{} would replace {}", file.display(), path.display())).hint("rename it")
+                );
+            }
+            copies.insert(path, content);
+            Ok(name.into())
+        };
+        for card in &self.backup_to {
+            read_card(card)?;
+            section.to.push(copy(card)?);
+        }
+        for destination in &self.backup_destinations {
+            if let Some(credentials) = destination.credentials_file().filter(|file| file.is_relative()) {
+                copy(credentials)?;
+            }
+            section
+                .add(destination.clone())
+                .map_err(|expected| AdminError::usage(format!("--backup: expected {expected}")))?;
+        }
+        Ok(Copies(copies))
+    }
+}
+
+impl Copies {
+    /// Writes the files that are missing, readable only by their owner.
+    pub fn write(&self) -> Result<(), AdminError> {
+        self.0.iter().filter(|(path, _)| !path.exists()).try_for_each(|(path, content)| {
+            AtomicFile::private(path, content)
+                .and_then(AtomicFile::place)
+                .map_err(|source| AdminError::file(path, "write", source))
+        })
+    }
+}
+
+fn destination(text: &str) -> Result<Location, String> {
+    let location = text.parse::<Location>().map_err(|expected| format!("expected {expected}"))?;
+    // The node would start a relative path at its own directory.
+    if !Location::is_bucket(text) && Path::new(text).is_relative() {
+        return Err("write the directory's absolute path".to_owned());
+    }
+    if location.credentials_file().is_some_and(|file| file.is_relative() && file.file_name() != Some(file.as_os_str()))
+    {
+        return Err("for the credentials, write an absolute path, or only the name of a file in the current directory"
+            .to_owned());
+    }
+    Ok(location)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_that_the_node_would_read_differently_are_refused() {
+        let bucket = |credentials| format!("s3://backups?region=eu-west-1&credentials={credentials}");
+        for usable in ["/mnt/backups".to_owned(), bucket("aws.env"), bucket("/etc/aws.env"), bucket("machine")] {
+            assert!(destination(&usable).is_ok(), "{usable}");
+        }
+        for other in ["backups".to_owned(), bucket("../aws.env"), bucket("keys/aws.env"), bucket("")] {
+            assert!(destination(&other).is_err(), "{other}");
+        }
+    }
+}
