@@ -78,7 +78,7 @@ pub struct Join {
     /// Only declare the disk, and leave all steps to the agent's services
     #[arg(long, requires = "mount")]
     no_block: bool,
-    /// Encrypt this machine's root with a key of its own, without a recovery passphrase. This RESTARTS the machine; repeat it then,
+    /// Encrypt this machine's root with its own key, without a recovery passphrase. This RESTARTS the machine; repeat it then,
     /// and it succeeds once the root is encrypted
     #[arg(long, conflicts_with = "disk")]
     encrypt_root: bool,

@@ -190,8 +190,10 @@ impl Render for CreatedRoot {
 
 /// Returns warnings about a valid layout that an admin should know before signing it.
 fn warnings(committees: &[Committee]) -> Vec<String> {
-    let say = |zones: Vec<String>, what: &str| {
-        (!zones.is_empty()).then(|| format!("the loss of {} alone {what}", list_words(&zones)))
+    let say = |zones: Vec<String>, what: &str| match &zones[..] {
+        [] => None,
+        [only] => Some(format!("the loss of {only} alone {what}")),
+        several => Some(format!("the loss of any one of {} {what}", list_words(several))),
     };
     let place = |place: usize| (committees.len() > 1).then_some(place);
     let irreplaceable =

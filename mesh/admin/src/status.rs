@@ -19,7 +19,7 @@ use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 use keymesh_wire::rfc3339;
 use serde::Serialize;
 
-use self::next_step::{Progress, TenantProgress, next_step};
+use self::next_step::{Progress, TenantProgress, first_tenant, is_restoring, next_step};
 use self::waiting::Waiting;
 use crate::approval;
 use crate::backup::previous_nodes;
@@ -78,7 +78,7 @@ impl Render for StatusReport {
     fn text(&self, view: &View) -> String {
         let text = self.mesh.text(view);
         let (first, others) = text.split_at(text.find('\n').unwrap_or(text.len()));
-        let next = self.next.iter().map(|next| printable(&format!("next: {next}")));
+        let next = [printable(&format!("next: {}", self.next.as_deref().unwrap_or("nothing is urgent")))];
         format!(
             "{first}{}{others}",
             self.waiting.lines().chain(next).map(|line| format!("\n{line}")).collect::<String>()
@@ -127,7 +127,8 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let is_meant = |read: &&CheckedTenant| selected.map_or(tenants.read.len() == 1, |tenant| read.state.id() == tenant);
     let progress = Progress {
         awaits_admission: held.is_some_and(|held| held.mesh().nodes.is_empty()) && !survey.awaited.is_empty(),
-        has_tenants: !places.tenants.is_empty(),
+        first_tenant: held.filter(|_| places.tenants.is_empty()).map(|held| first_tenant(held.mesh())),
+        is_restoring: held.is_some_and(|held| is_restoring(held.mesh(), &tenants.read)),
         approval: waiting.command(),
         tenant: tenants
             .read

@@ -41,7 +41,7 @@ for signer in Ann/ann.key bob.key; do keymesh evidence trust --kind azure --cert
 
 const CHECKS: &str = r#"
 keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7480 join web.join --disk web-1/data.img
-next_is 'node protect'
+next_is 'nothing is urgent'
 keymesh status --check=warnings
 keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
 as Bob; keymesh fleet list | grep web
@@ -98,7 +98,7 @@ fn twenty_five_commands_lead_to_a_fleet_and_status_names_each_step() {
                     format!("\nagree {arguments}").repeat(changes)
                 )
             }
-            ["tenant", ..] => after("keymesh tenant create"),
+            ["tenant", ..] => after("keymesh tenant create NAME --admin ann --admin bob --admin cleo --endorsements 2"),
             ["root", "create"] => after("keymesh root create"),
             ["root", "holders", ..] => after("keymesh root holders"),
             ["apply", ..] => format!("{FILL_IN}\n{command} || [ $? = 7 ]"),

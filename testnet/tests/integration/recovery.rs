@@ -144,7 +144,9 @@ fn a_lost_mesh_is_restored_as_written() {
             new.map(restore_as).join("\n"),
             // The command exits with 1 while it waits for the holders.
             format!("if {{\n{activate}\n}} 2> >(tee activate.log >&2); then exit 1; fi"),
+            "keymesh status | grep '^next: finish the restore'".to_owned(),
             recover,
+            "if keymesh status | grep '^next: finish the restore'; then exit 1; fi".to_owned(),
             "keymesh tenant show | grep 'new key slots wait'; keymesh backup require --off".to_owned(),
             format!("(cd db-1\n{inform_machines})"),
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),

@@ -235,7 +235,11 @@ impl Env {
 
     pub fn mesh(&self) -> Result<MeshId, AdminError> {
         let unset = || AdminError::unset("mesh", "--context FILE", "--invitation FILE");
-        self.context.mesh.ok_or_else(|| unset().hint("for a new mesh, start with `keymesh plan`"))
+        self.context.mesh.ok_or_else(|| {
+            unset().hint(
+                "a colleague accepts an invitation with `keymesh join`, and a new mesh starts with `keymesh plan`",
+            )
+        })
     }
 
     /// Returns the key file for signing.

@@ -1,10 +1,11 @@
 //! The step that `keymesh status` names as the next one.
 //!
-//! Faults come first, then decisions that wait, then the missing parts of the set-up, in the order of
-//! `docs/guide/production.md`.
+//! Outages come first, then decisions that wait, then other faults, and then the missing parts of the set-up, in the order of
+//! `docs/guide/production.md`. Notes never become the next step, because their remedies have costs that the user has to weigh.
 
 use keymesh_advisor::conditions::Severity;
 use keymesh_advisor::conditions::list::NO_ROOT;
+use keymesh_mesh::state::MeshState;
 
 use super::CheckedTenant;
 use crate::report::status::conditions::ConditionReport;
@@ -17,16 +18,20 @@ const NO_BACKUP: [&str; 3] = ["backup-without-shares", "old-backup", "old-mesh-b
 /// The progress of the mesh's set-up.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
+    pub is_restoring: bool,
     pub awaits_admission: bool,
-    pub has_tenants: bool,
     /// The command that shows the proposals and machines that wait, if there are any.
     pub approval: Option<String>,
+    /// The command that creates the first tenant, if there is none.
+    pub first_tenant: Option<String>,
     /// The selected tenant, or the only one that the user may read.
     pub tenant: Option<TenantProgress>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct TenantProgress {
+    /// As the subject of conditions.
+    subject: String,
     /// The option that selects the tenant, if commands need it.
     flag: String,
     /// True if admins have agreed on a root, and the custodians are creating it.
@@ -36,61 +41,101 @@ pub(super) struct TenantProgress {
     empty_fleet: Option<String>,
 }
 
+/// Returns true if a restore waits for operators, or if a tenant or its root is still on the nodes that a restore has replaced.
+pub(super) fn is_restoring(mesh: &MeshState, tenants: &[CheckedTenant]) -> bool {
+    let is_left_behind = |CheckedTenant { state, .. }: &CheckedTenant| {
+        let custodians =
+            state.live_root().into_iter().flat_map(|root| &root.committees).flat_map(|one| &one.spec.members);
+        custodians.chain(state.nodes().keys()).any(|node| mesh.replaced.contains_key(node))
+    };
+    mesh.pending.iter().any(|proposal| proposal.kind == "restore") || tenants.iter().any(is_left_behind)
+}
+
+/// Returns the command that gives a tenant to the mesh's operators, on all nodes.
+pub(super) fn first_tenant(mesh: &MeshState) -> String {
+    if mesh.admins.len() == 1 {
+        return "keymesh tenant create NAME".to_owned();
+    }
+    let mut admins: Vec<String> = mesh.admins.values().map(|admin| format!("--admin {}", admin.person.name)).collect();
+    let mut nodes: Vec<&str> = mesh.nodes.values().map(|card| card.name.as_str()).collect();
+    admins.sort_unstable();
+    nodes.sort_unstable();
+    format!(
+        "keymesh tenant create NAME {} --endorsements {} --nodes {}",
+        admins.join(" "),
+        mesh.endorsements,
+        nodes.join(" ")
+    )
+}
+
 impl TenantProgress {
     pub fn of(CheckedTenant { state, summary, .. }: &CheckedTenant, is_selected: bool) -> Self {
         let empty = summary.fleets.iter().find(|fleet| fleet.until.is_none() && fleet.obstacles.is_empty());
         Self {
+            subject: format!("tenant {}", state.name()),
             flag: if is_selected { String::new() } else { format!(" --tenant {}", state.name()) },
             awaits_root: state.live_root().is_none() && state.roots().values().any(|root| !root.retired),
             admits_machines: !state.evidence_roots().is_empty() || !summary.fleets.is_empty(),
             empty_fleet: empty.map(|fleet| fleet.fleet.definition.name.clone()),
         }
     }
+
+    fn next_step(&self, conditions: &[ConditionReport]) -> Option<String> {
+        let Self { subject, flag, .. } = self;
+        let has = |code: &str| conditions.iter().any(|one| one.code == code && one.subject == *subject);
+        Some(if self.awaits_root {
+            format!("wait until all custodians have created the root: keymesh root status --wait{flag}")
+        } else if has(NO_ROOT) {
+            format!("create the root key: keymesh root create{flag}")
+        } else if has(NO_HOLDERS) {
+            format!(
+                "name recovery holders, with their cards from `keymesh holder new`: keymesh root holders CARD... --threshold 2{flag}"
+            )
+        } else if !self.admits_machines {
+            format!("admit a fleet or a machine: keymesh apply tenant.toml{flag}, or keymesh machine add NAME{flag}")
+        } else if has(NO_DRILL) {
+            format!(
+                "test the recovery holders: `keymesh root drill{flag}` writes a request, they answer it with `keymesh holder open`, \
+                 and `keymesh root drill ANSWER...{flag}` checks their answers"
+            )
+        } else if NO_BACKUP.into_iter().any(has) {
+            format!(
+                "create and verify a backup: keymesh backup{flag}; to use an existing key, add --to CARD --holder KEYFILE"
+            )
+        } else {
+            let fleet = self.empty_fleet.as_ref()?;
+            format!(
+                "launch the first machine of fleet {fleet}; for a disk that is created empty, this writes its user data: keymesh fleet \
+                 file {fleet} --disk DISK --new-disk --mount DIRECTORY{flag}"
+            )
+        })
+    }
 }
 
-/// Returns the next step, or `None` if nothing is left to do. The most urgent of the `conditions` comes first.
+/// Returns the next step, or `None` if at most notes are left. The most urgent of the `conditions` comes first.
 pub(super) fn next_step(progress: &Progress, conditions: &[ConditionReport]) -> Option<String> {
-    let conditions = || conditions.iter().filter(|condition| !condition.remedy.is_empty());
-    let remedy = |condition: &ConditionReport| format!("for {}, {}", condition.subject, condition.remedy);
-    let find = |code: &str| conditions().find(|condition| condition.code == code);
-    let is_fault = |condition: &&ConditionReport| {
-        condition.severity != Severity::Info.name()
-            && condition.code != NO_HOLDERS
-            && !NO_BACKUP.contains(&&*condition.code)
+    let first = |severity: Severity, with_set_up: bool| {
+        let is_set_up = |code: &str| code == NO_HOLDERS || NO_BACKUP.contains(&code);
+        let mut found = conditions.iter().filter(|one| one.severity == severity.name());
+        found
+            .find(|one| with_set_up || !is_set_up(&one.code))
+            .map(|one| format!("follow the first warning about {}", one.subject))
     };
-    // Nodes that wait for their admission report faults.
+    // In these two states, nodes report faults that are a normal part of the procedure.
+    if progress.is_restoring {
+        return Some(
+            "finish the restore: `keymesh restore` with the new nodes' invites says who has to act".to_owned(),
+        );
+    }
     if progress.awaits_admission {
         return Some("another operator agrees to the admission of the nodes: keymesh approve".to_owned());
     }
-    if let Some(fault) = conditions().find(is_fault) {
-        return Some(remedy(fault));
-    }
-    if let Some(command) = &progress.approval {
-        return Some(format!("a person who has not agreed yet decides: {command}"));
-    }
-    if !progress.has_tenants {
-        return Some("create a tenant: keymesh tenant create NAME".to_owned());
-    }
-    let Some(TenantProgress { flag, awaits_root, admits_machines, empty_fleet }) = &progress.tenant else {
-        return conditions().next().map(remedy);
-    };
-    let root = awaits_root
-        .then(|| format!("wait until the custodians have created the root: keymesh root status --wait{flag}"));
-    let machines =
-        || format!("admit a fleet or a machine: keymesh apply tenant.toml{flag}, or keymesh machine add NAME{flag}");
-    let launch = |fleet: &String| {
-        format!(
-            "launch a machine with the user data from: keymesh fleet file {fleet} --disk DISK --mount DIRECTORY{flag}"
-        )
-    };
-    root.or_else(|| [NO_ROOT, NO_HOLDERS].into_iter().find_map(find).map(remedy))
-        .or_else(|| (!admits_machines).then(machines))
-        .or_else(|| find(NO_DRILL).map(remedy))
-        .or_else(|| {
-            NO_BACKUP.into_iter().find_map(find).map(|_| "create and verify a backup: keymesh backup".to_owned())
-        })
-        .or_else(|| empty_fleet.as_ref().map(launch))
-        .or_else(|| conditions().next().map(remedy))
+    first(Severity::Critical, true)
+        .or_else(|| Some(format!("a person who has not agreed yet decides: {}", progress.approval.as_ref()?)))
+        .or_else(|| first(Severity::Warning, false))
+        .or_else(|| Some(format!("create a tenant: {}", progress.first_tenant.as_ref()?)))
+        .or_else(|| progress.tenant.as_ref()?.next_step(conditions))
+        .or_else(|| first(Severity::Warning, true))
 }
 
 #[cfg(test)]
@@ -99,24 +144,42 @@ mod tests {
 
     use super::*;
 
-    fn report(code: &str) -> ConditionReport {
-        let condition = Condition::with_code(code).unwrap_or_else(|| panic!("{code} is no condition"));
-        let (severity, subject) = (condition.severity.name().to_owned(), "acme".to_owned());
-        ConditionReport { code: code.to_owned(), severity, subject, what: String::new(), remedy: code.to_owned() }
+    const TENANT: &str = "tenant acme";
+    const WARNING: &str = "follow the first warning about tenant acme";
+
+    fn next(progress: &Progress, codes: &[&str]) -> String {
+        let report = |code: &&str| {
+            let condition = Condition::with_code(code).unwrap_or_else(|| panic!("{code} is no condition"));
+            let (code, severity) = ((*code).to_owned(), condition.severity.name().to_owned());
+            ConditionReport { what: code.clone(), code, severity, subject: TENANT.to_owned(), remedy: String::new() }
+        };
+        next_step(progress, &codes.iter().map(report).collect::<Vec<_>>()).unwrap_or_default()
+    }
+
+    fn with_machines() -> Progress {
+        let tenant = TenantProgress { subject: TENANT.to_owned(), admits_machines: true, ..TenantProgress::default() };
+        Progress { tenant: Some(tenant), ..Progress::default() }
     }
 
     #[test]
-    fn a_fault_comes_before_the_set_up_and_a_note_after_it() {
-        let tenant = TenantProgress { admits_machines: true, ..TenantProgress::default() };
-        let progress = Progress { has_tenants: true, tenant: Some(tenant), ..Progress::default() };
-        let next = |codes: &[&str]| next_step(&progress, &codes.iter().map(|code| report(code)).collect::<Vec<_>>());
-        assert_eq!(next(&["lagging-backup", NO_HOLDERS]).as_deref(), Some("for acme, lagging-backup"));
+    fn a_fault_comes_before_the_set_up_and_a_note_is_no_step() {
+        let progress = with_machines();
+        assert_eq!(next(&progress, &["lagging-backup", NO_HOLDERS]), WARNING);
         for backup in NO_BACKUP {
-            assert_eq!(next(&[backup, NO_HOLDERS, NO_DRILL]), next(&[NO_HOLDERS]));
-            assert_eq!(next(&[backup, NO_DRILL]), next(&[NO_DRILL]));
-            assert!(next(&[backup, "one-zone"]).is_some_and(|step| step.ends_with("keymesh backup")));
+            assert_eq!(next(&progress, &[backup, NO_HOLDERS, NO_DRILL]), next(&progress, &[NO_HOLDERS]));
+            assert_eq!(next(&progress, &[backup, NO_DRILL]), next(&progress, &[NO_DRILL]));
+            assert!(next(&progress, &[backup, "one-zone"]).contains("keymesh backup"));
         }
-        assert_eq!(next(&["one-zone"]).as_deref(), Some("for acme, one-zone"));
-        assert_eq!(next(&[]), None);
+        assert_eq!(next(&progress, &["unprotected-key"]), "");
+    }
+
+    #[test]
+    fn only_an_outage_or_a_restore_hides_a_decision() {
+        let progress = Progress { approval: Some("keymesh approve".to_owned()), ..with_machines() };
+        assert!(next(&progress, &["silent-custodian"]).ends_with("keymesh approve"));
+        assert_eq!(next(&progress, &["too-few-custodians"]), WARNING);
+        assert!(
+            next(&Progress { is_restoring: true, ..progress }, &["too-few-custodians"]).contains("keymesh restore")
+        );
     }
 }

@@ -437,7 +437,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("once all nodes and command lines are upgraded: `keymesh tenant upgrade TENANT`, and `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")
-        .remedy("on its machine, run `keymesh node protect --config node.toml --with passphrase`")
+        .remedy("encrypt the key as operations.md describes; the node then needs a TPM, an HSM or a passphrase at every start")
         .without_limit(),
     Condition::new("versions-differ", Info, Check::Survey(survey::versions))
         .says("nodes run different versions")

@@ -113,6 +113,10 @@ pub fn run(flags: Flags, command: Command, warnings: &mut Vec<Warning>) -> Resul
 pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, AdminError> {
     let identity = Identity::generate(&mut keymesh_client::system::randomness());
     if passphrase {
+        // Otherwise, the error would be about the public key of the existing file.
+        if out.exists() {
+            return Err(KeyFileError::Exists { path: out.to_owned() }.into());
+        }
         expect_no_other(out, identity.principal())?;
         let (private, public) = signer::protect(&identity, &printable(&name), &new_passphrase::ask()?)?;
         keyfile::create_with(out, private.expose_secret())?;
@@ -258,5 +262,16 @@ mod tests {
         let people = BTreeMap::from([(principal, Vec::new())]);
         let rights = PersonList::new(people, Vec::new(), Vec::new(), BTreeSet::new());
         assert_matches("person-show-file-rights", &KeyFileWithRights { key: key(), rights });
+    }
+
+    #[test]
+    fn a_repeated_creation_names_the_existing_key() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("bob.key");
+        create("bob".into(), &file, false).expect("a key");
+        std::fs::write(public_path(&file), "its public key").expect("written");
+        let [plain, protected] =
+            [false, true].map(|passphrase| create("bob".into(), &file, passphrase).err().map(|error| error.message));
+        assert!(plain.is_some() && plain == protected, "{protected:?}");
     }
 }

@@ -245,9 +245,16 @@ fn a_machine_waits_and_every_approver_sees_the_decisions(fixture: &Fixture) {
     let fast = fixture.0.net.cli_as("admin").with(["--tenant", "acme"]).settings(&clock);
     let recent = fast.json(["audit", "--since", "1h"]).expect("the audit log");
     assert!(!recent.list("/records").expect("records").is_empty(), "a fast clock hides the last hour");
+    let in_words = Tool::new(keymesh, &fixture.0.net.dir.join("commands.log")).settings(&clock);
+    let in_words = in_words.with([
+        "--context".as_ref(),
+        context.as_os_str(),
+        "--as".as_ref(),
+        fixture.0.net.key_of("admin").as_os_str(),
+    ]);
+    let in_words = in_words.with(["--tenant", "acme", RESPONSE_TIME]);
     for list in ["machine list", "client list", "evidence list", "halt status"] {
-        let listed = fast.run(list.split(' ')).expect("it runs");
-        assert!(format!("{listed:?}").contains("this machine's clock"), "`{list}` used the wrong clock: {listed:?}");
+        has(&text_of(&in_words.run(list.split(' ')).expect("it runs"), 0), &["this machine's clock"]);
     }
     fixture.settle();
 

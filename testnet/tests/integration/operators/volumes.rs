@@ -55,7 +55,7 @@ impl Fixture {
     /// is the real program.
     fn agent_with_cryptsetup(&self, script: &str, words: &[&OsStr]) -> Output {
         let (real, program) = (self.path("real"), self.path("cryptsetup"));
-        fs::copy("/usr/sbin/cryptsetup", &real).expect("copied");
+        copy_program(Path::new("/usr/sbin/cryptsetup"), &real);
         fs::write(&program, format!("#!/bin/sh\nreal='{}'\n{script}\n", real.display())).expect("written");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("the owner may");
         let run = r#"mount --bind "$1" /usr/sbin/cryptsetup && shift && exec "$@""#;
@@ -85,6 +85,11 @@ fn fails(output: &Output, status: i32, expected: &[&str]) {
     for expected in expected {
         assert!(said.contains(expected), "it should say `{expected}`: {said}");
     }
+}
+
+/// Copies in another process. Programs that other tests start could inherit the open file, and it could then not be executed.
+fn copy_program(from: &Path, to: &Path) {
+    run("cp", &[from.as_os_str(), to.as_os_str()]);
 }
 
 fn run(program: &str, arguments: &[&OsStr]) {
@@ -550,7 +555,7 @@ fn keys_from_mounted_secrets_are_read_or_refused_with_the_setting_to_change() {
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).expect("the owner may");
     // Another user may be unable to reach the build directory.
     let (agent, key, secret) = (folder.path().join("agent"), folder.path().join("key"), folder.path().join("secret"));
-    fs::copy(&binaries.agent, &agent).expect("copied");
+    copy_program(&binaries.agent, &agent);
     fs::create_dir(&secret).expect("a directory");
     run(
         agent.to_str().expect("a name"),
@@ -581,7 +586,7 @@ fn a_key_file_on_a_volume_is_open_to_its_group_only_in_a_pod() {
     let folder = tempfile::tempdir().expect("a directory");
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).expect("the owner may");
     let (agent, key) = (folder.path().join("agent"), folder.path().join("key"));
-    fs::copy(&binaries.agent, &agent).expect("copied");
+    copy_program(&binaries.agent, &agent);
     run(
         agent.to_str().expect("a name"),
         &[&words(&["identity", "new", "--identity"])[..], &[key.as_os_str()]].concat(),

@@ -61,6 +61,12 @@ impl BackupArgs {
             section.to.push(copy(card)?);
         }
         for destination in &self.backup_destinations {
+            let place = destination.place();
+            if !Location::is_bucket(place) && !Path::new(place).is_dir() {
+                return Err(
+                    AdminError::usage(format!("--backup: {place} is not a directory")).hint("create or mount it first")
+                );
+            }
             if let Some(credentials) = destination.credentials_file().filter(|file| file.is_relative()) {
                 copy(credentials)?;
             }
@@ -110,5 +116,17 @@ mod tests {
         for other in ["backups".to_owned(), bucket("../aws.env"), bucket("keys/aws.env"), bucket("")] {
             assert!(destination(&other).is_err(), "{other}");
         }
+    }
+
+    #[test]
+    fn a_directory_has_to_exist() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let configure = |directory: &Path| {
+            let backup_destinations = vec![destination(&directory.to_string_lossy()).expect("a destination")];
+            BackupArgs { backup_destinations, backup_to: Vec::new() }
+                .configure(&mut Backup::default(), folder.path())
+                .is_ok()
+        };
+        assert!(configure(folder.path()) && !configure(&folder.path().join("mistyped")));
     }
 }

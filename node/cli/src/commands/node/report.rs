@@ -102,6 +102,13 @@ impl Render for KeyProtection {
                 "WARNING: {what} elsewhere, or add a recovery passphrase with `keymesh node protect --recovery-file`."
             )
         }));
+        if *changed && *passphrase_from == Some(SecretSource::Descriptor.to_string()) {
+            lines.push(
+                "WARNING: the node now asks for this secret at every start, so it cannot start as a service. For unattended starts, \
+                 repeat the command with --passphrase-file or --credential."
+                    .to_owned(),
+            );
+        }
         if *changed {
             lines.push(
                 "This applies from the next start of the node. Copies of the old file still open as before.".to_owned(),
@@ -166,6 +173,8 @@ mod tests {
 
         let credential = report(Some(Protection::passphrase(SecretSource::Credential("n1.unlock".into()))), false);
         assert_eq!(credential.protection, "credential");
+        let typed = report(Some(Protection::passphrase(SecretSource::Descriptor)), true).text(&view);
+        assert!(typed.contains("cannot start as a service"), "{typed}");
 
         let key = TokenKey { module: "/usr/lib/hsm.so".into(), token: "hsm".into(), key: "keymesh-n1".into() };
         let token = report(Some(Protection::Pkcs11 { key, pin: SecretSource::File("/etc/pin".into()) }), true);

@@ -43,7 +43,9 @@ pub fn start(plan: &Plan, node: &PlannedNode, backups: Option<&Buckets>) -> Step
         ),
     };
     let hint = match plan.answers.hardware {
-        Hardware::None => String::new(),
+        Hardware::None => {
+            " If it asks for a passphrase, press Enter, so that the node can start unattended.".to_owned()
+        }
         Hardware::Tpm => format!(" Then move /run/{name}.unlock to a safe place outside of this machine."),
         Hardware::Hsm => " Insert the module, the token and the PIN file of your HSM.".to_owned(),
     };

@@ -205,7 +205,8 @@ fn root(plan: &Plan, admins: &Group) -> Step {
 fn holder_keys() -> Step {
     let new = |number| format!("keymesh holder new holder-{number} --out holder-{number}.holder-key");
     let purpose = "Three people each run one of these lines on a machine that is offline, keep the key there, and give the \
-                   card, such as holder-1.holder, to the admins.";
+                   card, such as holder-1.holder, to the admins. Each also tells the printed fingerprint personally to the admins who \
+                   approve, because they have to enter it.";
     step("recovery holders", purpose, (1..=3).map(new).collect())
 }
 

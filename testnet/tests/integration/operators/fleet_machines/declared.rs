@@ -96,7 +96,7 @@ impl Drop for Machine {
 
 /// Returns the command of the README that starts like this, without its comment.
 fn in_readme(start: &str) -> String {
-    let page = manual::read("../README.md").replace("\\\n", "");
+    let page = manual::read("../../README.md").replace("\\\n", "");
     let line = page.lines().find(|line| line.starts_with(start)).expect(start);
     line.split(" #").next().unwrap_or_default().trim_start_matches("keymesh ").to_owned()
 }

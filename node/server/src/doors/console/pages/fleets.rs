@@ -118,7 +118,7 @@ pub(super) fn content(state: &TenantState, rows: &Rows<6>, is_told: bool, now: W
         let rule = state
             .inheritance
             .get(name)
-            .map(|after| format!("by itself, once the owner is silent for {}", span(*after)));
+            .map(|after| format!("automatically, once the owner is silent for {}", span(*after)));
         [short_name(name), html! { (rule.unwrap_or_else(|| "when admins decide".to_owned())) }]
     };
     let fleets: Vec<[Markup; 2]> = state.fleets.keys().map(fleet).collect();
