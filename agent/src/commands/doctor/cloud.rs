@@ -39,10 +39,10 @@ impl Machine {
             Some(_) => Check::Metadata.not_checked("a ticket identifies this machine, not a cloud"),
             None => self.metadata(settings),
         };
-        let evidence = match settings.config.mesh.zip(settings.config.tenant) {
+        let evidence = match (settings.config.mesh.zip(settings.config.tenant), &self.fleet) {
             _ if metadata.remedy.is_some() => Check::Evidence.not_checked("see the metadata service"),
-            Some((_, tenant)) if let Some(fleet) = &self.fleet => fleet_evidence(settings, fleet, tenant),
-            Some((mesh, tenant)) if !nodes.is_empty() => {
+            (Some((_, tenant)), Some(fleet)) => fleet_evidence(settings, fleet, tenant),
+            (Some((mesh, tenant)), None) if !nodes.is_empty() => {
                 let (trust, times) = (Trust::Mesh(mesh), Times::default());
                 let pool = NodePool { candidates: nodes, trust, zone: None, times, memory: None, is_open: false };
                 // Only confidential machines show evidence again after their enrolment.
