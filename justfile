@@ -164,8 +164,16 @@ packages:
     set -e; for what in agent node gateway; do for kind in deb rpm; do .ci/package $what $kind; done; done
 
 # Build everything that a release contains, with bills of materials and checksums, below target/dist
-release:
+release: interfaces
     .ci/release
+
+# Check that the public Rust items of the last release still exist, with cargo-semver-checks
+interfaces:
+    .ci/interfaces
+
+# Build the agent for Arm, and let it join and open volumes under qemu-user; the script's header lists what it needs
+arm *ARGS:
+    .ci/arm {{ARGS}}
 
 # Build the container images of node and gateway below target/packages; needs no container engine
 images:

@@ -25,7 +25,8 @@ use keymesh_wire::ids::{
 };
 use keymesh_wire::label::VersionLabel;
 use keymesh_wire::reason::Reason;
-use keymesh_wire::reason::texts::RENEWAL_REFUSED;
+#[doc(hidden)]
+pub use keymesh_wire::reason::texts::RENEWAL_REFUSED;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
 use keymesh_wire::sealing::SealError;
 use keymesh_wire::secret::SecretBytes;

@@ -13,6 +13,7 @@ mod roots;
 pub mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use data_encoding::HEXLOWER;
 use keymesh_mesh::evidence;
@@ -55,6 +56,10 @@ pub struct Details {
     /// The states of a change that are not compared yet, and the time for the comparison.
     preview: Option<(Preview, WallTime)>,
 }
+
+// The preview is only read, so a panic cannot leave it half changed. Released programs can rely on these traits.
+impl UnwindSafe for Details {}
+impl RefUnwindSafe for Details {}
 
 /// The details of a proposal before the comparison of policies and states, which can take long and needs no document.
 #[derive(Debug)]

@@ -22,7 +22,8 @@ impl MemberProof {
     }
 
     /// Returns the response without addresses.
-    pub fn membership(&self, query: HistoryQuery) -> Membership {
+    pub fn membership(&self, query: impl Into<HistoryQuery>) -> Membership {
+        let query = query.into();
         let mut membership = Membership { statements: self.statements.clone(), ..Membership::default() };
         self.history.answer(&mut membership, query);
         membership

@@ -167,9 +167,6 @@ reasons! {
         "the instance's earlier key was revoked",
         "to bind another one, issue a new ticket that names the instance with `keymesh ticket issue --instance`, or \
         write a new join file with `keymesh machine add MACHINE`";
-    NeedsReplacement = "needs-replacement":
-        "the instance's earlier key was revoked, and too few admins have agreed that another one gets its keys",
-        "have an admin run `keymesh agent replace MACHINE`, and others endorse that";
     TenantFull = "tenant-full":
         "the tenant or this machine's launcher has reached a limit of the nodes",
         "have an admin run `keymesh status`, which names the limit";
@@ -214,15 +211,6 @@ reasons! {
     OtherLauncher = "other-launcher":
         "this machine has enrolled through another fleet or launcher",
         "use its first join file, or launch a new machine";
-    Reinstalled = "reinstalled":
-        "another agent's key has enrolled as this machine, as happens when its system disk is replaced",
-        "have admins decide with `keymesh approve`, unless the fleet's rule lets the new agent inherit the machine's keys";
-    AwaitsSilence = "awaits-silence":
-        "the owner of this disk has not been silent for as long as the fleet's rule demands",
-        "wait, or have admins decide with `keymesh approve`";
-    AwaitsAdmins = "awaits-admins":
-        "only admins can give this machine the key of this disk",
-        "have them decide with `keymesh approve`";
     MembershipEnded = "membership-ended":
         "this machine has not renewed its membership in its fleet",
         "run `keymesh-agent renew` on it, which also shows why a renewal fails";
@@ -299,9 +287,6 @@ reasons! {
     Restored = "restored":
         "the tenant was restored from a backup, and releases no keys yet",
         "have each admin run `keymesh backup resubmit`";
-    AwaitsBackup = "awaits-backup":
-        "the tenant requires a key to be in a backup before a disk depends on it, and that is not confirmed yet",
-        "this takes a few seconds; if it lasts, have an admin run `keymesh status`";
     NoKey = "no-key":
         "this key does not exist",
         "check the key's name and version in the machine's configuration";
@@ -333,9 +318,6 @@ reasons! {
     RequesterTooOld = "requester-too-old":
         "the key is protected against quantum computers, and the requester is too old for that",
         "update the agent, gateway or node that asked";
-    FullQuota = "full-quota":
-        "a new key would exceed a quota",
-        "destroy some keys, or have admins raise the quota with `keymesh namespace quota`";
 
     // Tokens of issuers.
     IssuerUntrusted = "issuer-untrusted":
@@ -417,6 +399,26 @@ reasons! {
     InvalidCiphertext = "invalid-ciphertext":
         "the key's stored ciphertext is invalid",
         "have an admin check who created this version, and give the machine another one";
+
+    // Add reasons at the end, so that the released ones keep their discriminants.
+    NeedsReplacement = "needs-replacement":
+        "the instance's earlier key was revoked, and too few admins have agreed that another one gets its keys",
+        "have an admin run `keymesh agent replace MACHINE`, and others endorse that";
+    Reinstalled = "reinstalled":
+        "another agent's key has enrolled as this machine, as happens when its system disk is replaced",
+        "have admins decide with `keymesh approve`, unless the fleet's rule lets the new agent inherit the machine's keys";
+    AwaitsSilence = "awaits-silence":
+        "the owner of this disk has not been silent for as long as the fleet's rule demands",
+        "wait, or have admins decide with `keymesh approve`";
+    AwaitsAdmins = "awaits-admins":
+        "only admins can give this machine the key of this disk",
+        "have them decide with `keymesh approve`";
+    AwaitsBackup = "awaits-backup":
+        "the tenant requires a key to be in a backup before a disk depends on it, and that is not confirmed yet",
+        "this takes a few seconds; if it lasts, have an admin run `keymesh status`";
+    FullQuota = "full-quota":
+        "a new key would exceed a quota",
+        "destroy some keys, or have admins raise the quota with `keymesh namespace quota`";
 }
 
 impl Reason {

@@ -34,6 +34,8 @@ use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
+#[doc(hidden)]
+pub use self::issued::time_of;
 pub use self::issued::{IssuedCertificate, RENEWAL_MARGIN, end_of};
 pub use self::permitted_names::LOCAL_NAMES;
 use self::permitted_names::PermittedNames;

@@ -30,6 +30,7 @@ pub mod node_key;
 pub mod ocsf;
 pub mod ops;
 pub mod rate;
+mod released;
 pub mod runtime;
 pub mod transport;
 
@@ -40,4 +41,10 @@ pub use keymesh_listener::sockets;
 const _: () = assert!(!keymesh_mesh::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
 const _: () = assert!(!keymesh_client::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
 
-pub use keymesh_entries as entries;
+/// The parts of large tenants that clients read.
+pub mod entries {
+    pub use keymesh_entries::*;
+
+    #[doc(hidden)]
+    pub use crate::node::document_query;
+}

@@ -23,7 +23,10 @@ pub trait Goal {
     fn reached(&self, tenant: &TenantView) -> (Option<Self::Answer>, BTreeSet<RootId>);
 
     /// Returns true if the agent asks several nodes for this answer, so that each can give it without the others.
-    fn is_compared_by_agent(_: &Self::Answer) -> bool {
+    fn is_compared_by_agent(_: &Self::Answer) -> bool
+    where
+        Self: Sized,
+    {
         false
     }
 }

@@ -25,6 +25,12 @@ pub struct HistoryQuery {
     pub restored: bool,
 }
 
+impl From<Option<u32>> for HistoryQuery {
+    fn from(since: Option<u32>) -> Self {
+        Self { since, ..Self::default() }
+    }
+}
+
 /// The rosters of a mesh, and how operators replaced lost voters.
 #[derive(Debug, Clone, Default)]
 pub struct MemberHistory {

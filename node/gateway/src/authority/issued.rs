@@ -116,7 +116,7 @@ pub fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
 }
 
 /// Converts a time in a certificate.
-fn time_of(time: Time) -> WallTime {
+pub fn time_of(time: Time) -> WallTime {
     WallTime(u64::try_from(time.to_unix_duration().as_millis()).unwrap_or(u64::MAX))
 }
 

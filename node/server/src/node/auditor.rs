@@ -44,17 +44,10 @@ pub struct Auditor {
 }
 
 impl Auditor {
-    /// Creates an auditor that writes records to `log` and tells `forwarders` and `lockouts` of them. The log is in `dir`, and
-    /// its chain starts with `log_id`.
-    pub fn new(
-        log: AuditLog,
-        dir: PathBuf,
-        log_id: [u8; 32],
-        forwarders: Forwarders,
-        lockouts: Lockouts,
-        metrics: Arc<Metrics>,
-    ) -> Self {
-        let (failing, held, view, store_writes) = Default::default();
+    /// Creates an auditor that writes records to `log` and tells `forwarders` of them. The log is in `dir`, and its chain starts
+    /// with `log_id`.
+    pub fn new(log: AuditLog, dir: PathBuf, log_id: [u8; 32], forwarders: Forwarders, metrics: Arc<Metrics>) -> Self {
+        let (failing, held, view, store_writes, lockouts) = Default::default();
         Self { log, dir, log_id, failing, held, view, store_writes, forwarders, lockouts, metrics }
     }
 

@@ -28,7 +28,7 @@ impl Node {
     }
 
     /// Returns the members of the mesh, and the current addresses of those that have moved.
-    pub fn members(&self, query: HistoryQuery) -> Membership {
+    pub fn members(&self, query: impl Into<HistoryQuery>) -> Membership {
         let view = self.view();
         let addresses = self.addresses.moved(|node| view.members.get(node));
         Membership { addresses, ..self.membership.load().membership(query) }

@@ -42,6 +42,16 @@ impl Node {
         self: &Arc<Self>,
         request: &ReleaseRequest,
         receipt: Option<&VerifiedReceipt>,
+        allowance: &Allowance,
+    ) -> Result<Released, WireError> {
+        self.release_for_slot(request, receipt, false, allowance).await
+    }
+
+    /// Like [`Node::release`], for an agent that says whether it adds a key slot, which may have to wait for a backup.
+    pub(crate) async fn release_for_slot(
+        self: &Arc<Self>,
+        request: &ReleaseRequest,
+        receipt: Option<&VerifiedReceipt>,
         is_for_new_slot: bool,
         allowance: &Allowance,
     ) -> Result<Released, WireError> {

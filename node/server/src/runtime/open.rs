@@ -142,7 +142,8 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let lockouts = Lockouts::default();
     recall(&data.audit_dir(), id, &custodian.memory, &lockouts)?;
     let (forwarders, forwarding) = forward::begin(&config.forward, &config.name, &metrics, data.path(), log.head().seq);
-    let audit = Auditor::new(log, data.audit_dir(), id, forwarders, lockouts, metrics.clone());
+    let mut audit = Auditor::new(log, data.audit_dir(), id, forwarders, metrics.clone());
+    audit.lockouts = lockouts;
     let mut start = AuditRecord::new(
         AuditKind::Start,
         Outcome::Allowed,

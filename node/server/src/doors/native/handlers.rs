@@ -26,6 +26,7 @@ use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys};
 use keymesh_wire::gateway::GatewayUse;
 use keymesh_wire::header_copy::HeaderCopies;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::membership::HistoryQuery;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -90,7 +91,7 @@ pub(super) async fn node(State(shared): Node) -> Json<NodeInfo> {
 }
 
 pub(super) async fn membership(State(shared): Node, RawQuery(query): RawQuery) -> Answer<Membership> {
-    Ok(Json(shared.node.members(query_of(query.as_deref())?)))
+    Ok(Json(shared.node.members(query_of::<HistoryQuery>(query.as_deref())?)))
 }
 
 pub(super) async fn first_block(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Submitted> {
@@ -157,7 +158,8 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
         remembered: RequestHistory { quote: caller.quote, link, ..RequestHistory::default() },
         client: None,
     };
-    let released = shared.node.release(&request, receipt.as_ref(), is_for_new_slot, &connection.allowance).await?;
+    let released =
+        shared.node.release_for_slot(&request, receipt.as_ref(), is_for_new_slot, &connection.allowance).await?;
     Ok(Json(Released {
         key: asked.key,
         version: released.version,
