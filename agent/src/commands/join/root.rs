@@ -1,4 +1,4 @@
-//! `join --encrypt-root`: a new member encrypts its root with a key of its own (`docs/reference/fleet-machines.md`).
+//! `join --encrypt-root`: a new member encrypts its root with its own key (`docs/reference/fleet-machines.md`).
 //!
 //! The command runs at every boot. It succeeds only once all of the root is encrypted, so workloads can follow it.
 
