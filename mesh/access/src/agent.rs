@@ -58,7 +58,7 @@ impl Agent {
         Self { contacts: other.contacts.clone(), ..self }
     }
 
-    /// Names the candidates whose failure causes no warning if another node releases the key.
+    /// Names the candidates whose silence causes no warning if another node releases the key.
     #[doc(hidden)]
     #[must_use]
     pub fn with_fallbacks(self, fallbacks: Vec<SocketAddr>) -> Self {

@@ -238,12 +238,19 @@ pub(crate) fn with_failures(
     agent: &Agent,
     Answered { value: mut got, failures, .. }: Answered<ReleasedKey>,
 ) -> ReleasedKey {
+    got.warnings.splice(..0, warnings_about(&failures, &agent.fallbacks));
+    got
+}
+
+/// Describes the failures that an admin should know of. A fallback may be silent, because it may have left the mesh.
+fn warnings_about(failures: &[ClientError], fallbacks: &[SocketAddr]) -> Vec<String> {
     let has_waited =
         |failure: &ClientError| matches!(failure.cause(), Some(Reason::AwaitsApproval | Reason::AwaitsBackup));
-    let is_gone = |failure: &ClientError| failure.code().is_none() && agent.fallbacks.contains(&failure.address());
-    let failures = failures.iter().filter(|failure| !has_waited(failure) && !is_gone(failure));
-    got.warnings.splice(..0, failures.map(ToString::to_string));
-    got
+    let is_gone = |failure: &ClientError| {
+        matches!(failure, ClientError::Connect { .. } | ClientError::Timeout { .. })
+            && fallbacks.contains(&failure.address())
+    };
+    failures.iter().filter(|failure| !has_waited(failure) && !is_gone(failure)).map(ToString::to_string).collect()
 }
 
 /// Returns the exchange with one lessee.

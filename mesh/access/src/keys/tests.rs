@@ -277,3 +277,17 @@ fn after_its_approval_an_agent_finds_the_class_of_the_key() {
     let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum).expect("a key");
     assert_eq!(got.class(), Class::Leased);
 }
+
+#[test]
+fn a_fallback_may_be_silent_but_its_invalid_answer_is_reported() {
+    let address = SocketAddr::from(([127, 0, 0, 1], 7401));
+    let failures = [
+        ClientError::Connect { address, source: std::io::ErrorKind::ConnectionRefused.into() },
+        ClientError::Timeout { address, doing: "connecting", within: Duration::from_secs(1) },
+        ClientError::Sealed { address },
+        ClientError::Malformed { address, what: "no key".to_owned() },
+    ];
+    let all = failures.each_ref().map(ToString::to_string);
+    assert_eq!(warnings_about(&failures, &[]), all);
+    assert_eq!(warnings_about(&failures, &[address]), all[2..]);
+}
