@@ -46,6 +46,9 @@ keymesh status --check=warnings
 keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
 as Bob; keymesh fleet list | grep web
 grep '^tenant = "ten_' "$KEYMESH_CONTEXT"
+sed -i '/^tenant = /d' "$KEYMESH_CONTEXT"
+if keymesh --node 10.0.0.1:7401 fleet list; then echo 'one node chose the default tenant'; exit 1; fi
+keymesh fleet list | grep web
 as Cleo; keymesh join mesh.invitation --as cleo.key; keymesh root status
 "#;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use keymesh_client::mutant::{self, Mutant};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::api::DocumentStatus;
+use keymesh_wire::api::{DocumentStatus, Status};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::spelling::nearest;
@@ -84,17 +84,21 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
 /// Returns the mesh's only tenant, if an operator created it and the user is one of its admins, and makes it the default.
 ///
 /// Founders join a mesh before it has a tenant, so their invitations cannot name it. A node cannot plant a tenant here,
-/// because it lacks an operator's signature.
+/// because it lacks an operator's signature. Most nodes have to answer, because one alone could hide the real tenant.
 fn only_tenant(env: &Env) -> Option<TenantId> {
     let mesh = env.mesh().ok()?;
-    let stored = documents(env).ok()?.into_iter().map(|held| held.document).filter(|id| *id != mesh.into());
+    let (answers, members) = (statuses(env).ok()?, env.mesh_state()?);
+    if answers.len() * 2 <= members.nodes.len().max(env.context.nodes.len()) {
+        return None;
+    }
+    let stored = answers.into_iter().flat_map(|status| status.documents);
+    let stored = stored.map(|held| held.document).filter(|id| *id != mesh.into());
     let mut stored: BTreeSet<TenantId> = stored.map(TenantId::from).collect();
     let id = stored.pop_first().filter(|_| stored.is_empty())?;
     let user = env.signer().ok()?.principal();
     let FetchedTenant { held, .. } = connect::tenant_document(env, Some(&id.to_string()), NodeSelection::First).ok()?;
     let creator = held.document.graph().entries().first()?.statement.author();
-    let is_own =
-        held.tenant().admins.contains_key(&user) && env.mesh_document().ok()?.mesh().admins.contains_key(&creator);
+    let is_own = held.tenant().admins.contains_key(&user) && members.admins.contains_key(&creator);
     is_own.then(|| env.choose_default_tenant(id, &held.tenant().name))?;
     Some(id)
 }
@@ -121,12 +125,17 @@ fn similar(env: &Env, name: &str) -> Option<String> {
 
 /// Returns all documents that the nodes store, once for each node.
 fn documents(env: &Env) -> Result<Vec<DocumentStatus>, AdminError> {
+    Ok(statuses(env)?.into_iter().flat_map(|status| status.documents).collect())
+}
+
+/// Returns the status of each node that answers; at least one.
+fn statuses(env: &Env) -> Result<Vec<Status>, AdminError> {
     let answers = connect::statuses(env, &env.doors(), env.mesh()?);
     if answers.iter().all(|(_, answer)| answer.is_err()) {
         let failed = answers.into_iter().filter_map(|(_, answer)| answer.err()).collect();
         return Err(AdminError::no_node_succeeded("no node listed its tenants", failed));
     }
-    Ok(answers.into_iter().filter_map(|(_, answer)| answer.ok()).flat_map(|status| status.documents).collect())
+    Ok(answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect())
 }
 
 /// Returns the name under which the nodes store a tenant, or `None` if no node that answers has it.
