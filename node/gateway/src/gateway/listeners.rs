@@ -164,7 +164,12 @@ impl Listeners {
                     listeners.secure(listener, HttpProtocol::new(vault::router(service)), &clients)?;
                 }
                 SecureProtocol::Xks => {
-                    listeners.secure(listener, HttpProtocol::new(xks::router(service)), &clients)?;
+                    let (router, loader) = xks::router_and_loader(service);
+                    listeners.secure(listener, HttpProtocol::new(router), &clients)?;
+                    listeners.tasks.spawn(async move {
+                        loader.await;
+                        "the signing keys of [xks]"
+                    });
                 }
             }
         }

@@ -1,15 +1,20 @@
 //! The signing keys of the present day. Secret access keys are opened once a day, and only these keys stay in memory.
 //!
-//! A request does not wait for the custodians longer than it has time. The key is loaded anyway, for the next request.
+//! A request has too little time to wait for both a secret and a key, so the keys are loaded in advance. If one is still missing,
+//! the request starts to load it, and gives up at its deadline.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use keymesh_client::system::wall;
+use keymesh_wire::body::ClientProtocol;
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::time::Millis;
 use tokio::sync::watch;
 
 use super::sigv4::DayKey;
+use super::{day, secrets};
 use crate::service::{Caller, KeyService, RegisteredClient, ServiceError};
 
 /// Time limit for opening a secret.
@@ -18,6 +23,13 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const LIFETIME: Duration = Duration::from_secs(25 * 60 * 60);
 /// Pause after a secret could not be opened. Requests in this time get the same error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Time before midnight in which the keys of the next day are loaded.
+const PRELOAD_TIME: Millis = Millis::seconds(10 * 60);
+/// Interval at which the list of clients is checked for keys to load.
+const PRELOAD_INTERVAL: Duration = Duration::from_millis(200);
+/// Pause between attempts to load one key in advance. It is long, because custodians record each refusal.
+const PRELOAD_RETRY_DELAY: Duration = Duration::from_secs(4 * 60);
 
 type Loaded = Result<Arc<DayKey>, ServiceError>;
 
@@ -45,8 +57,26 @@ impl DayKeys {
         loaded.unwrap_or_else(|| Err(ServiceError::Unavailable("the secret was not loaded".to_owned())))
     }
 
+    /// Loads the keys of all clients for today, and shortly before midnight for tomorrow. Never returns.
+    pub async fn keep_loaded(self: Arc<Self>) {
+        let mut attempts: BTreeMap<Slot, Instant> = BTreeMap::new();
+        loop {
+            attempts.retain(|_, attempt| attempt.elapsed() < PRELOAD_RETRY_DELAY);
+            let dates = [wall(), wall().plus(PRELOAD_TIME)].map(day);
+            for client in self.service.clients(ClientProtocol::Xks) {
+                for slot in secrets(&client).flat_map(|(_, secret)| dates.clone().map(|date| (secret, date))) {
+                    attempts.entry(slot).or_insert_with_key(|(secret, date)| {
+                        self.load(&client, *secret, date);
+                        Instant::now()
+                    });
+                }
+            }
+            tokio::time::sleep(PRELOAD_INTERVAL).await;
+        }
+    }
+
     /// Starts to load a key, unless it is known or being loaded.
-    pub fn load(
+    fn load(
         self: &Arc<Self>,
         client: &Arc<RegisteredClient>,
         secret: KeyId,

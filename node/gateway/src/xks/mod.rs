@@ -25,7 +25,7 @@ use keymesh_wire::body::{ClientOperation, ClientProtocol, Credential, KeyState};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::rfc3339;
 use keymesh_wire::secret::SecretBytes;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use tokio::time::Instant;
 
 use self::day_keys::DayKeys;
@@ -53,14 +53,18 @@ const PATH_BYTES: usize = 256;
 const KEY_NAME_BYTES: usize = 128;
 /// The service that AWS KMS names in its signatures.
 const SIGNED_SERVICE: &str = "kms-xks-proxy";
-/// Time before midnight in which the signing key of the next day is loaded.
-const PRELOAD_TIME: Millis = Millis::seconds(10 * 60);
 
 /// Returns the API for all registered clients. The signature shows which client sends a request, so the path before
 /// `/kms/xks/v1/` can be chosen freely.
 pub fn router(service: Arc<dyn KeyService>) -> Router {
+    router_and_loader(service).0
+}
+
+/// Like [`router`], with a task that loads the signing keys before requests need them. It never ends.
+pub(crate) fn router_and_loader(service: Arc<dyn KeyService>) -> (Router, impl Future<Output = ()>) {
     let day_keys = DayKeys::new(service.clone());
-    Router::new().fallback(answer).with_state(Arc::new(Proxy { service, day_keys }))
+    let loader = day_keys.clone().keep_loaded();
+    (Router::new().fallback(answer).with_state(Arc::new(Proxy { service, day_keys })), loader)
 }
 
 struct Proxy {
@@ -162,11 +166,6 @@ impl Proxy {
         })?;
         let (method, path) = (parts.method.as_str(), parts.uri.path());
         authorization.verify(SignedRequest { method, path, headers: &parts.headers, body }, &key)?;
-
-        let soon = day(now.plus(PRELOAD_TIME));
-        if soon != authorization.date {
-            self.day_keys.load(&client, secret, &soon);
-        }
         Ok(client)
     }
 

@@ -357,6 +357,18 @@ async fn aws_gets_an_answer_in_time() {
 }
 
 #[tokio::test]
+async fn the_first_request_does_not_wait_for_its_secret() {
+    let mut gateway = Gateway::start().await;
+    let (router, loader) = router_and_loader(gateway.service.clone());
+    gateway.router = router;
+    assert!(tokio::time::timeout(Duration::from_millis(500), loader).await.is_err());
+    gateway.service.fail_only("read", ServiceError::Unavailable(NO_ANSWER.to_owned()));
+    for key in SECRETS {
+        assert_eq!(gateway.post_as(key, "health", json!({})).await.0, StatusCode::OK);
+    }
+}
+
+#[tokio::test]
 async fn a_secret_that_cannot_be_opened_is_no_wrong_signature() {
     for (error, name) in [
         (ServiceError::Refused, "InvalidStateException"),
