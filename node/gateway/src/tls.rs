@@ -6,11 +6,12 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use keymesh_client::system::wall;
 use keymesh_listener::pem::{self, PemFileError};
+use keymesh_listener::renewable::Renewable;
 use keymesh_wire::time::WallTime;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
@@ -50,9 +51,7 @@ pub enum CertificateError {
 #[derive(Debug)]
 pub struct ListenerCertificate {
     source: CertificateSource,
-    loaded: RwLock<Loaded>,
-    /// The error of the last attempt, which is logged once.
-    failure: Mutex<Option<String>>,
+    loaded: Renewable<Loaded>,
 }
 
 #[derive(Debug, Clone)]
@@ -101,12 +100,12 @@ impl ListenerCertificate {
     /// # Errors
     /// [`CertificateError`].
     pub fn open(source: CertificateSource) -> Result<Arc<Self>, CertificateError> {
-        let loaded = RwLock::new(source.load()?);
-        Ok(Arc::new(Self { source, loaded, failure: Mutex::default() }))
+        let loaded = Renewable::new(source.load()?);
+        Ok(Arc::new(Self { source, loaded }))
     }
 
     fn loaded(&self) -> Loaded {
-        self.loaded.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.loaded.get()
     }
 
     /// Returns the end of the certificate's validity, or of the gateway's authority if that is earlier.
@@ -122,22 +121,9 @@ impl ListenerCertificate {
             CertificateSource::Authority(issued) => !issued.is_current(&present.key.cert[0], wall()),
             CertificateSource::Files { .. } => present.changed != self.source.changed(),
         };
-        if !is_due {
-            return;
-        }
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
-        match self.source.load().map_err(|error| error.to_string()) {
-            Ok(loaded) => {
-                tracing::info!("using a new certificate");
-                *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = loaded;
-                *failure = None;
-            }
-            // The next check tries again, because a repair of the permissions leaves the files' times unchanged.
-            Err(error) if failure.as_ref() == Some(&error) => {}
-            Err(error) => {
-                tracing::warn!("there is no usable new certificate, so the previous one stays: {error}");
-                *failure = Some(error);
-            }
+        // After a failure, it stays due, because a repair of the permissions leaves the files' times unchanged.
+        if is_due && self.loaded.renew(self.source.load()) {
+            tracing::info!("using a new certificate");
         }
     }
 
@@ -333,7 +319,7 @@ mod tests {
         // As if the gateway had started 70 days ago.
         let (chain, key) = issued().load(WallTime(wall().0 - 70 * 86_400_000)).expect("a certificate");
         let old = CertifiedKey::from_der(chain, key, &provider()).expect("a matching key");
-        certificate.loaded.write().expect("a lock").key = Arc::new(old);
+        certificate.loaded.renew(Ok::<_, Error>(Loaded { key: Arc::new(old), ..certificate.loaded() }));
         certificate.refresh();
         let until = end_of(&certificate.loaded().key.cert[0]).expect("a certificate");
         assert!(until > wall().plus(RENEWAL_MARGIN) && !certificate.ends_soon());

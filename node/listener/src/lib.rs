@@ -11,6 +11,8 @@ pub mod client_network;
 pub mod connection_limiter;
 pub mod http;
 pub mod pem;
+#[doc(hidden)]
+pub mod renewable;
 pub mod sockets;
 pub mod tls;
 pub mod write_timeout;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use data_encoding::HEXLOWER;
 use keymesh_listener::BindError;
 use keymesh_listener::pem::{self, PemFileError};
+use keymesh_listener::renewable::Renewable;
 use keymesh_wire::time::WallTime;
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::ServerConfig;
@@ -53,7 +53,7 @@ pub(super) fn config(
         Some(files) => {
             let key = load(files)?;
             let certificate = ConsoleCertificate::FromFile(end_of(&key));
-            let renewed = Arc::new(Renewed { files: files.clone(), key: ArcSwap::from_pointee(key) });
+            let renewed = Arc::new(Renewed { files: files.clone(), key: Renewable::new(Arc::new(key)) });
             (builder.with_cert_resolver(renewed.clone()), certificate, Some(renewed))
         }
         None => {
@@ -71,41 +71,32 @@ pub(super) fn config(
 #[derive(Debug)]
 pub(super) struct Renewed {
     files: CertificateFiles,
-    key: ArcSwap<CertifiedKey>,
+    key: Renewable<Arc<CertifiedKey>>,
 }
 
 impl Renewed {
     /// Reads the files regularly, and reports the end of each certificate. Returns when the node has stopped.
     pub(super) async fn watch(self: Arc<Self>, node: Weak<Node>) {
-        let mut failure = None;
         while node.strong_count() > 0 {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let renewed = self.clone();
-            let Ok(read) = tokio::task::spawn_blocking(move || renewed.read()).await else { return };
-            match (read.map_err(|error| error.to_string()), node.upgrade()) {
-                (Ok(end), Some(node)) => {
-                    node.console.get().inspect(|console| console.set_certificate_end(end));
-                    failure = None;
-                }
-                (Err(error), _) if failure.as_ref() != Some(&error) => {
-                    tracing::warn!("the console keeps its previous certificate: {error}");
-                    failure = Some(error);
-                }
-                _ => {}
+            let Ok(end) = tokio::task::spawn_blocking(move || renewed.read()).await else { return };
+            if let Some(node) = node.upgrade() {
+                node.console.get().inspect(|console| console.set_certificate_end(end));
             }
         }
     }
 
-    /// Uses the present files if they are valid, and returns the certificate's end.
-    fn read(&self) -> Result<Option<WallTime>, ConsoleError> {
-        self.key.store(Arc::new(load(&self.files)?));
-        Ok(end_of(&self.key.load()))
+    /// Uses the present files if they are valid. Returns the end of the certificate that is then in use.
+    fn read(&self) -> Option<WallTime> {
+        self.key.renew(load(&self.files).map(Arc::new));
+        end_of(&self.key.get())
     }
 }
 
 impl ResolvesServerCert for Renewed {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.key.load_full())
+        Some(self.key.get())
     }
 }
 
@@ -161,10 +152,10 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2031, 1, 1);
         let next = params.self_signed(&key).expect("a certificate");
         std::fs::write(&files.certificate, next.pem()).expect("written");
-        assert_eq!(renewed.read().expect("valid"), Some(WallTime(1_924_992_000_000)));
+        assert_eq!(renewed.read(), Some(WallTime(1_924_992_000_000)));
 
         std::fs::write(&files.certificate, "nothing").expect("written");
-        assert!(renewed.read().is_err() && renewed.key.load().cert == [next.der().clone()]);
+        assert!(renewed.read().is_some() && renewed.key.get().cert == [next.der().clone()]);
         let error = config(&console(Some(files))).expect_err("no certificate").to_string();
         assert_snapshot!("console-certificate", error);
     }
