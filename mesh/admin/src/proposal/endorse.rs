@@ -78,6 +78,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
             losses.extend(warn_of_outdated_destruction(&changes.held.document, target));
+            losses.extend(warn_of_outdated_fleet(&changes.held.document, target));
             owners.extend(
                 body.zip(changes.held.document.tenant())
                     .and_then(|(body, tenant)| impact::of_present_owner(tenant, body, env.now())),
@@ -104,8 +105,8 @@ pub fn endorse_listed(env: &Env, listed: &[&PendingProposal]) -> Result<Plan<End
     endorse_routine(env, listed)?.map_or_else(|| endorse(env, &ids, None), Ok)
 }
 
-/// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for an admin's past, or because a proposal or its
-/// author has changed since it was listed.
+/// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin or a fleet, or
+/// because a proposal or its author has changed since it was listed.
 fn endorse_routine(env: &Env, listed: &[&PendingProposal]) -> Result<Option<Plan<EndorsementReport>>, AdminError> {
     let Some(PendingProposal { document, place, .. }) = listed.first() else { return Ok(None) };
     if *document == env.mesh()?.into() || listed.iter().any(|other| other.document != *document) {
@@ -119,7 +120,10 @@ fn endorse_routine(env: &Env, listed: &[&PendingProposal]) -> Result<Option<Plan
         for PendingProposal { statement: id, .. } in listed {
             let is_routine = |one: &&VerifiedProposal| {
                 one.statement.body().is_some_and(|body| {
-                    !restores_admin(body) && impact::permanent_effect(body).is_none() && !replay::has_background(body)
+                    !restores_admin(body)
+                        && impact::permanent_effect(body).is_none()
+                        && !replay::has_background(body)
+                        && !matches!(body, Body::SetFleet(_))
                 }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
             };
@@ -156,6 +160,21 @@ fn ensure_not_overridden(document: &Document, id: &StatementId) -> Result<(), Ad
         "{id} would have no effect, because that person was removed or suspended since it was made"
     ))
     .hint(format!("propose it again, or let its author run: keymesh pending withdraw {id}")))
+}
+
+/// Returns a warning if a fleet has got another definition that the author of this one had not seen.
+fn warn_of_outdated_fleet(document: &Document, id: &StatementId) -> Option<String> {
+    let proposal = document.graph().get(id)?;
+    let Body::SetFleet(new) = proposal.body()? else { return None };
+    let differs = document.tenant()?.fleets.get(&new.name)?.definition != *new;
+    (differs && is_outdated(document, proposal)).then(|| {
+        format!(
+            "WARNING: {id} does not build on the present definition of fleet {}, so it has no effect or closes the fleet. Let \
+             its author run: keymesh pending withdraw {id}",
+            new.name,
+            id = short(id)
+        )
+    })
 }
 
 /// Returns a warning if a proposal to destroy a key is older than a restore, or was cancelled.

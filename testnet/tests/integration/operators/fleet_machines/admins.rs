@@ -190,6 +190,16 @@ fn ended_machines_are_explained_and_only_their_unshared_keys_are_destroyed() {
 }
 
 #[test]
+fn an_outdated_definition_of_a_fleet_is_approved_only_after_a_warning() {
+    let scene = Scene::new(Account::Gcp, "");
+    scene.add_bob();
+    scene.says("fleet add web --hourly 2", 0, "is proposed");
+    scene.typed("bob", "fleet add web --hourly 3", "y\n", 0, "is proposed");
+    assert!(!scene.typed("admin", "approve web", "web\n", 0, "").contains("does not build on"));
+    scene.typed("bob", "approve web", "web\nn\n", 1, "does not build on the present definition of fleet web");
+}
+
+#[test]
 fn two_admins_who_add_a_fleet_at_once_create_one_keyring() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let scene = Scene { mesh, account: Account::Gcp };
