@@ -1,10 +1,15 @@
 //! A node that was set up.
 
+use std::path::Path;
+
 use keymesh_wire::ids::{MeshId, NodeId};
 use serde::Serialize;
 
 use crate::text::Render;
 use crate::text::view::View;
+
+/// The directory in which the package's service expects the node.
+pub const SERVICE_DIRECTORY: &str = "/var/lib/keymesh/node";
 
 /// The result of `keymesh node init`.
 #[derive(Debug, Serialize)]
@@ -24,12 +29,16 @@ pub struct NewNode {
 impl Render for NewNode {
     fn text(&self, _: &View) -> String {
         let Self { node, name, config, invite, key, .. } = self;
+        let start = match Path::new(config).parent() == Some(Path::new(SERVICE_DIRECTORY)) {
+            true => "systemctl start keymesh, or without the package: ",
+            false => "",
+        };
         let lines = [
             format!("node {name} is {node}"),
             format!("  {config}  its configuration"),
             format!("  {key}  its key; keep it on this machine"),
             format!("  {invite}  for the operators who admit it"),
-            format!("Next: keymesh run --config {config}"),
+            format!("Next: {start}keymesh run --config {config}"),
         ];
         lines.join("\n")
     }

@@ -302,6 +302,9 @@ impl CommitteeStatus {
         if live {
             notes.push(fault_tolerance::line(&self.layout, &self.silent));
             notes.extend(fault_tolerance::advice(&self.layout, place));
+        } else if self.attested.len() < self.n && self.epoch == 0 && !self.silent.is_empty() {
+            let silent = list_words(&self.silent);
+            notes.push(format!("{silent} did not answer, and all custodians have to run while a root is generated"));
         }
         notes.extend(explain_older_shares(
             &self.older_epochs_in_use,
@@ -436,5 +439,9 @@ mod tests {
         assert_matches("root-status-recovery", &status);
         status.roots[0].hardware = vec![term(&["c1"])];
         assert_matches("root-status-hardware", &status);
+
+        let committee = &mut status.roots[0].committees[0];
+        (committee.missing, committee.silent) = (std::mem::take(&mut committee.attested), vec!["n2".into()]);
+        assert!(committee.notes(false, None)[0].starts_with("n2 did not answer"), "it holds up the others");
     }
 }

@@ -82,6 +82,7 @@ pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
     let mut report = PlanReport::of(plan, steps, simulation);
     if let Some(out) = &out {
         report.files = write(&report, &user_data, out)?;
+        write_tenant_file(&mut report, out)?;
     }
     Ok(Output::of(&report, Detail::Summary))
 }
@@ -104,13 +105,23 @@ fn write(report: &PlanReport, user_data: &[(String, String)], out: &Path) -> Res
         let kept = generated::write(&path, &text).map_err(failed(&path, "write"))?;
         files.extend([Some(path), kept].iter().flatten().map(|path| path_text(path)));
     }
-    // The user fills this file in, and it then describes the real tenant.
-    let path = out.join(tenant_file::FILE);
-    if let Some(cloud) = Cloud::of(&report.plan).filter(|_| !path.exists()) {
-        generated::write(&path, &cloud.file(&report.plan.answers.name)).map_err(failed(&path, "write"))?;
-        files.push(path_text(&path));
-    }
     Ok(files)
+}
+
+/// Writes the tenant's file unless it exists, because the user fills it in, and it then describes the real tenant.
+fn write_tenant_file(report: &mut PlanReport, out: &Path) -> Result<(), AdminError> {
+    let Some(cloud) = Cloud::of(&report.plan) else { return Ok(()) };
+    let (path, text) = (out.join(tenant_file::FILE), cloud.file(&report.plan.answers.name));
+    if !path.exists() {
+        generated::write(&path, &text).map_err(|source| AdminError::file(&path, "write", source))?;
+        report.files.push(path_text(&path));
+    } else if fs::read(&path).ok().as_deref() != Some(text.as_bytes()) {
+        let file = path_text(&path);
+        report
+            .warnings
+            .push(format!("NOTE: {file} was kept as it is; check that its tenant and its cloud fit this plan"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -154,5 +165,7 @@ mod tests {
         let again = run(&wanted(out.join("answers.toml"))).expect("a plan");
         assert_eq!((&again.json["nodes"], &*read("tenant.toml")), (&output.json["nodes"], "edited"));
         assert_eq!(again.json["files"].as_array().map(Vec::len), Some(3), "equal files are not kept twice");
+        let is_noted = [output, again].map(|output| output.text.contains("tenant.toml was kept"));
+        assert_eq!(is_noted, [false, true]);
     }
 }

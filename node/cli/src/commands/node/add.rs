@@ -12,6 +12,7 @@ use keymesh_admin::mesh::read_genesis;
 use keymesh_admin::node::admit::admit;
 use keymesh_admin::node::invite::{START_TIMEOUT, read_invite};
 use keymesh_admin::node::place::{Placing, place};
+use keymesh_admin::report::new_node::SERVICE_DIRECTORY;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::view::Detail;
 use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone};
@@ -29,9 +30,6 @@ use crate::output::Output;
 
 /// The port for other nodes, unless the user names one.
 const PORT: u16 = 7400;
-
-/// The directory of the node that the package's service runs.
-const OF_SERVICE: &str = "/var/lib/keymesh/node";
 
 /// The file that tells new nodes and founders where the mesh is.
 const INVITATION: &str = "mesh.invitation";
@@ -142,7 +140,7 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
     } = join;
     let is_invitation = invitation::resembles(&mesh);
     let genesis = if is_invitation { invitation::read(&mesh)?.statement } else { read_genesis(&mesh)? };
-    let dir = dir.unwrap_or_else(|| if service { OF_SERVICE } else { &name }.into());
+    let dir = dir.unwrap_or_else(|| if service { SERVICE_DIRECTORY } else { &name }.into());
     let (config, invite) = (dir.join("node.toml"), dir.join("invite.json"));
     let listen = listen.unwrap_or_else(|| (Ipv6Addr::UNSPECIFIED, PORT).into());
     let listen = Addresses { mesh: listen, door: (listen.ip(), listen.port() + 1).into() };

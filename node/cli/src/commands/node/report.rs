@@ -153,6 +153,9 @@ mod tests {
             key: "n1/node.key".into(),
         };
         assert_matches("node-init", &report);
+        let of_service = NewNode { config: "/var/lib/keymesh/node/node.toml".into(), ..report };
+        let text = of_service.text(&View { width: None, detail: keymesh_admin::text::view::Detail::Summary });
+        assert!(text.contains("Next: systemctl start keymesh"), "{text}");
     }
 
     #[test]

@@ -1,12 +1,10 @@
 //! The commands that start a planned node on its machine.
 
+pub use keymesh_admin::report::new_node::SERVICE_DIRECTORY as DIR;
 use keymesh_admin::report::plan::Step;
 use keymesh_advisor::planner::{Hardware, Plan, PlannedNode};
 
 use super::continuous_backups::Buckets;
-
-/// The directory in which the package's service expects the node.
-pub const DIR: &str = "/var/lib/keymesh/node";
 
 /// Returns the commands for a node's machine. They leave out the `backups` for user data, which must not contain credentials.
 pub fn start(plan: &Plan, node: &PlannedNode, backups: Option<&Buckets>) -> Step {
