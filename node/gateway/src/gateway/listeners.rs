@@ -164,12 +164,7 @@ impl Listeners {
                     listeners.secure(listener, HttpProtocol::new(vault::router(service)), &clients)?;
                 }
                 SecureProtocol::Xks => {
-                    let (router, loader) = xks::router_and_loader(service);
-                    listeners.secure(listener, HttpProtocol::new(router), &clients)?;
-                    listeners.tasks.spawn(async move {
-                        loader.await;
-                        "the signing keys of [xks]"
-                    });
+                    listeners.secure(listener, HttpProtocol::new(xks::router(service)), &clients)?;
                 }
             }
         }

@@ -4,13 +4,13 @@
 //! the request starts to load it, and gives up at its deadline.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use keymesh_client::system::wall;
 use keymesh_wire::body::ClientProtocol;
 use keymesh_wire::ids::KeyId;
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 use tokio::sync::watch;
 
 use super::sigv4::DayKey;
@@ -28,13 +28,16 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const PRELOAD_TIME: Millis = Millis::seconds(10 * 60);
 /// Interval at which the list of clients is checked for keys to load.
 const PRELOAD_INTERVAL: Duration = Duration::from_millis(200);
-/// Pause between attempts to load one key in advance. It is long, because custodians record each refusal.
+/// Pause between attempts to load one key in advance.
 const PRELOAD_RETRY_DELAY: Duration = Duration::from_secs(4 * 60);
 
 type Loaded = Result<Arc<DayKey>, ServiceError>;
 
 /// A secret access key, and the day as in signatures.
 type Slot = (KeyId, String);
+
+/// The start and the result of the last attempt to load each key in advance.
+pub type Attempts = BTreeMap<Slot, (Instant, watch::Receiver<Option<Loaded>>)>;
 
 pub struct DayKeys {
     service: Arc<dyn KeyService>,
@@ -57,21 +60,28 @@ impl DayKeys {
         loaded.unwrap_or_else(|| Err(ServiceError::Unavailable("the secret was not loaded".to_owned())))
     }
 
-    /// Loads the keys of all clients for today, and shortly before midnight for tomorrow. Never returns.
-    pub async fn keep_loaded(self: Arc<Self>) {
-        let mut attempts: BTreeMap<Slot, Instant> = BTreeMap::new();
-        loop {
-            attempts.retain(|_, attempt| attempt.elapsed() < PRELOAD_RETRY_DELAY);
-            let dates = [wall(), wall().plus(PRELOAD_TIME)].map(day);
-            for client in self.service.clients(ClientProtocol::Xks) {
-                for slot in secrets(&client).flat_map(|(_, secret)| dates.clone().map(|date| (secret, date))) {
-                    attempts.entry(slot).or_insert_with_key(|(secret, date)| {
-                        self.load(&client, *secret, date);
-                        Instant::now()
-                    });
-                }
-            }
+    /// Loads keys in advance, for as long as a router uses them.
+    pub async fn keep_loaded(keys: Weak<Self>) {
+        let mut attempts = Attempts::new();
+        while keys.upgrade().map(|keys| keys.preload(&mut attempts, Instant::now(), wall())).is_some() {
             tokio::time::sleep(PRELOAD_INTERVAL).await;
+        }
+    }
+
+    /// Starts to load the keys of all clients for today, and shortly before midnight for tomorrow.
+    ///
+    /// After a refusal, only a request tries again on that day, because custodians record each attempt and may ask approvers.
+    pub fn preload(self: &Arc<Self>, attempts: &mut Attempts, now: Instant, time: WallTime) {
+        let dates = [time, time.plus(PRELOAD_TIME)].map(day);
+        attempts.retain(|(_, date), (started, loading)| {
+            let is_refused =
+                matches!(*loading.borrow(), Some(Err(ServiceError::Refused | ServiceError::AwaitsApproval(_))));
+            dates.contains(date) && (is_refused || now < *started + PRELOAD_RETRY_DELAY)
+        });
+        for client in self.service.clients(ClientProtocol::Xks) {
+            for slot in secrets(&client).flat_map(|(_, secret)| dates.clone().map(|date| (secret, date))) {
+                attempts.entry(slot).or_insert_with_key(|(secret, date)| (now, self.load(&client, *secret, date)));
+            }
         }
     }
 
@@ -94,8 +104,13 @@ impl DayKeys {
             let loaded = keys.open(client, &slot).await;
             let lifetime = if loaded.is_ok() { LIFETIME } else { RETRY_DELAY };
             sender.send_replace(Some(loaded));
+            // The wait must not keep the keys of a dropped router in memory.
+            let weak = Arc::downgrade(&keys);
+            drop((keys, sender));
             tokio::time::sleep(lifetime).await;
-            keys.slots.lock().unwrap_or_else(PoisonError::into_inner).remove(&slot);
+            if let Some(keys) = weak.upgrade() {
+                keys.slots.lock().unwrap_or_else(PoisonError::into_inner).remove(&slot);
+            }
         });
         receiver
     }

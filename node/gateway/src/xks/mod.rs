@@ -56,15 +56,18 @@ const SIGNED_SERVICE: &str = "kms-xks-proxy";
 
 /// Returns the API for all registered clients. The signature shows which client sends a request, so the path before
 /// `/kms/xks/v1/` can be chosen freely.
+///
+/// If it is called within a runtime, it also starts a task that loads signing keys before requests need them.
 pub fn router(service: Arc<dyn KeyService>) -> Router {
-    router_and_loader(service).0
+    let day_keys = DayKeys::new(service.clone());
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        runtime.spawn(DayKeys::keep_loaded(Arc::downgrade(&day_keys)));
+    }
+    routes(Proxy { service, day_keys })
 }
 
-/// Like [`router`], with a task that loads the signing keys before requests need them. It never ends.
-pub(crate) fn router_and_loader(service: Arc<dyn KeyService>) -> (Router, impl Future<Output = ()>) {
-    let day_keys = DayKeys::new(service.clone());
-    let loader = day_keys.clone().keep_loaded();
-    (Router::new().fallback(answer).with_state(Arc::new(Proxy { service, day_keys })), loader)
+fn routes(proxy: Proxy) -> Router {
+    Router::new().fallback(answer).with_state(Arc::new(proxy))
 }
 
 struct Proxy {

@@ -44,7 +44,8 @@ impl Gateway {
             client.credentials.push(Credential::AccessKey { id: id.to_owned(), secret });
         }
         service.register(client.clone());
-        let router = router(service.clone());
+        // Nothing is loaded in advance, so that tests can count requests.
+        let router = routes(Proxy { service: service.clone(), day_keys: DayKeys::new(service.clone()) });
         Self { service, client, router }
     }
 
@@ -359,12 +360,33 @@ async fn aws_gets_an_answer_in_time() {
 #[tokio::test]
 async fn the_first_request_does_not_wait_for_its_secret() {
     let mut gateway = Gateway::start().await;
-    let (router, loader) = router_and_loader(gateway.service.clone());
-    gateway.router = router;
-    assert!(tokio::time::timeout(Duration::from_millis(500), loader).await.is_err());
+    gateway.router = router(gateway.service.clone());
+    tokio::time::sleep(Duration::from_millis(500)).await;
     gateway.service.fail_only("read", ServiceError::Unavailable(NO_ANSWER.to_owned()));
     for key in SECRETS {
         assert_eq!(gateway.post_as(key, "health", json!({})).await.0, StatusCode::OK);
+    }
+}
+
+#[tokio::test]
+async fn an_idle_gateway_repeats_no_refused_request() {
+    for (error, is_repeated) in [
+        (ServiceError::Refused, false),
+        (ServiceError::AwaitsApproval("0 of 1".to_owned()), false),
+        (ServiceError::Unavailable(NO_ANSWER.to_owned()), true),
+    ] {
+        let Gateway { service, .. } = Gateway::start().await;
+        service.fail_only("read", error.clone());
+        let (mut attempts, mut requests, time) = (day_keys::Attempts::new(), Vec::new(), wall());
+        for minutes in [0, 5] {
+            let now = Instant::now() + Duration::from_secs(minutes * 60);
+            DayKeys::new(service.clone()).preload(&mut attempts, now, time);
+            for (_, loading) in attempts.values_mut() {
+                loading.wait_for(Option::is_some).await.expect("a result");
+            }
+            requests.push(service.requests().len());
+        }
+        assert_eq!(requests[1] > requests[0], is_repeated, "{error}");
     }
 }
 
