@@ -1,7 +1,7 @@
 //! Listening sockets on which `[::]` means all addresses, whatever the system's default for IPv6 sockets is.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -10,11 +10,12 @@ use socket2::{Domain, Protocol, Socket, Type};
 const BACKLOG: i32 = 4096;
 
 /// Listens on a TCP address. On `[::]`, the socket accepts IPv4 as well. If the system does not permit that, logs a
-/// warning.
+/// warning. If the kernel has no IPv6, `[::]` means `0.0.0.0`.
 ///
 /// # Errors
-/// The system's error, with advice if the system has no IPv6.
+/// The system's error, with advice if the system refuses `[::]`.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let address = supported(address);
     let listening = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
@@ -29,6 +30,16 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
         Ok(socket.into())
     };
     listening().map_err(|error| explain(address, error))
+}
+
+/// Replaces `[::]` by `0.0.0.0` if the kernel has no IPv6, as on hardened systems that boot with `ipv6.disable=1`.
+#[doc(hidden)]
+pub fn supported(address: SocketAddr) -> SocketAddr {
+    let is_unsupported = |error: io::Error| error.raw_os_error() == Some(libc::EAFNOSUPPORT);
+    match is_every_address(address) && Socket::new(Domain::IPV6, Type::STREAM, None).is_err_and(is_unsupported) {
+        true => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
+        false => address,
+    }
 }
 
 /// Returns true if an address is `[::]`.

@@ -31,6 +31,7 @@ pub(super) fn multiaddr(address: SocketAddr, carrier: Carrier) -> Multiaddr {
 /// # Errors
 /// [`TransportError::AddressInUse`] or [`TransportError::Listen`], naming the address.
 pub(super) fn check_free(address: SocketAddr, carriers: &[Carrier]) -> Result<SocketAddr, TransportError> {
+    let address = sockets::supported(address);
     let mut tries = if address.port() == 0 { PORT_TRIES } else { 1 };
     loop {
         tries -= 1;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
+use std::process::Command;
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
@@ -149,4 +150,43 @@ fn nodes_and_machines_use_the_second_address_if_they_cannot_reach_the_first() {
     net.stop(&[2], TIMEOUT);
     let found = doctor();
     assert_eq!(found.matches("127.0.0.5:").count(), 1, "{found}");
+}
+
+/// A library that refuses sockets as a kernel without IPv6 does.
+const WITHOUT_IPV6: &str = "
+#include <errno.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int socket(int family, int type, int protocol) {
+    if (family != AF_INET6) return syscall(SYS_socket, family, type, protocol);
+    errno = EAFNOSUPPORT;
+    return -1;
+}
+";
+
+#[test]
+fn nodes_listen_on_all_addresses_of_a_kernel_without_ipv6() {
+    let mut prepared = ReadyMesh::small(Binaries::build().expect("built")).expect("a mesh");
+    let (all, net) = (prepared.net.all(), &mut prepared.net);
+    let [source, library] = ["no-ipv6.c", "no-ipv6.so"].map(|name| net.dir.join(name));
+    fs::write(&source, WITHOUT_IPV6).expect("written");
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
+    assert!(compiled.expect("a C compiler").success());
+    net.stop(&all, TIMEOUT);
+    for node in &net.nodes {
+        let (path, mesh, door) = (node.dir.join("node.toml"), node.addresses.mesh, node.addresses.door);
+        let mut config: toml::Table = fs::read_to_string(&path).expect("a configuration").parse().expect("TOML");
+        let mut advertise = toml::Table::new();
+        for (name, address) in [("mesh", mesh), ("door", door)] {
+            config["listen"][name] = format!("[::]:{}", address.port()).into();
+            advertise.insert(name.to_owned(), address.to_string().into());
+        }
+        config.insert("advertise".to_owned(), advertise.into());
+        fs::write(&path, config.to_string()).expect("written");
+    }
+    net.use_variables(vec![("LD_PRELOAD", library.display().to_string())]);
+    net.start(&all).expect("started");
+    net.wait_connected(&all, TIMEOUT).expect("connected");
+    opens(&prepared, &[]);
 }
