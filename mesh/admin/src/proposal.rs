@@ -17,7 +17,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
 pub(crate) use self::endorse::targets;
-pub use self::endorse::{EndorsementReport, endorse, endorse_listed};
+pub use self::endorse::{EndorsementReport, endorse, endorse_described, endorse_listed};
 pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published;

@@ -30,8 +30,9 @@ use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Places;
 use crate::tenant::displace::ensure_endorsable;
 use crate::text::Render;
+use crate::text::format::printable;
 use crate::text::ids::short;
-use crate::text::names::Names;
+use crate::text::names::{Names, key_path};
 use crate::text::view::View;
 use crate::{admins, impact};
 
@@ -41,6 +42,15 @@ type Endorsed = (StatementId, Map<String, Value>);
 /// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses those whose
 /// authors could not make them any more, except those of the person `by`.
 pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<EndorsementReport>, AdminError> {
+    endorse_in_documents(env, texts, by, &[])
+}
+
+fn endorse_in_documents(
+    env: &Env,
+    texts: &[String],
+    by: Option<&str>,
+    seen: &[&PendingProposal],
+) -> Result<Plan<EndorsementReport>, AdminError> {
     let me = env.signer()?.principal();
     let places = Places::read(env)?;
     let targets = targets(&places, texts)?;
@@ -62,7 +72,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
             let mut details = details(document, id, Some(&mesh), &place.names);
             let effect = document.graph().get(id).and_then(CheckedStatement::body).and_then(impact::permanent_effect);
             details.lines.extend(effect.map(str::to_owned));
-            announce(env, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
+            announce(env, seen, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
             (*id, details.json)
         };
         let mine: Vec<Endorsed> = mine.iter().map(show).collect();
@@ -78,7 +88,7 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
             losses.extend(warn_of_outdated_destruction(&changes.held.document, target));
-            losses.extend(warn_of_outdated_fleet(&changes.held.document, target));
+            losses.extend(warn_of_conflict(&changes.held.document, target));
             owners.extend(
                 body.zip(changes.held.document.tenant())
                     .and_then(|(body, tenant)| impact::of_present_owner(tenant, body, env.now())),
@@ -101,13 +111,31 @@ pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<End
 
 /// Like [`endorse`], for proposals that were just listed. For routine ones, it does not read the tenant's document.
 pub fn endorse_listed(env: &Env, listed: &[&PendingProposal]) -> Result<Plan<EndorsementReport>, AdminError> {
-    let ids: Vec<String> = listed.iter().map(|proposal| proposal.statement.to_string()).collect();
-    endorse_routine(env, listed)?.map_or_else(|| endorse(env, &ids, None), Ok)
+    endorse_chosen(env, listed, &[])
 }
 
-/// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin or a fleet, or
-/// because a proposal or its author has changed since it was listed.
-fn endorse_routine(env: &Env, listed: &[&PendingProposal]) -> Result<Option<Plan<EndorsementReport>>, AdminError> {
+/// Like [`endorse_listed`], after the user has read [`PendingProposal::describe`] for each. Shows only those that have changed.
+#[doc(hidden)]
+pub fn endorse_described(env: &Env, listed: &[&PendingProposal]) -> Result<Plan<EndorsementReport>, AdminError> {
+    endorse_chosen(env, listed, listed)
+}
+
+fn endorse_chosen(
+    env: &Env,
+    listed: &[&PendingProposal],
+    seen: &[&PendingProposal],
+) -> Result<Plan<EndorsementReport>, AdminError> {
+    let ids: Vec<String> = listed.iter().map(|proposal| proposal.statement.to_string()).collect();
+    endorse_routine(env, listed, seen)?.map_or_else(|| endorse_in_documents(env, &ids, None, seen), Ok)
+}
+
+/// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin, a fleet or an
+/// owner, or because a proposal or its author has changed since it was listed.
+fn endorse_routine(
+    env: &Env,
+    listed: &[&PendingProposal],
+    seen: &[&PendingProposal],
+) -> Result<Option<Plan<EndorsementReport>>, AdminError> {
     let Some(PendingProposal { document, place, .. }) = listed.first() else { return Ok(None) };
     if *document == env.mesh()?.into() || listed.iter().any(|other| other.document != *document) {
         return Ok(None);
@@ -123,7 +151,7 @@ fn endorse_routine(env: &Env, listed: &[&PendingProposal]) -> Result<Option<Plan
                     !restores_admin(body)
                         && impact::permanent_effect(body).is_none()
                         && !replay::has_background(body)
-                        && !matches!(body, Body::SetFleet(_))
+                        && !matches!(body, Body::SetFleet(_) | Body::SetOwner(_))
                 }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
             };
@@ -133,7 +161,7 @@ fn endorse_routine(env: &Env, listed: &[&PendingProposal]) -> Result<Option<Plan
         part.fix_parents(&me)?;
         let (mut changes, mut mine) = (ChangeSet::on_part(env, part)?, Vec::new());
         for PendingProposal { statement, what, lines, details, .. } in shown {
-            announce(env, &statement, &place, &what, &lines);
+            announce(env, seen, &statement, &place, &what, &lines);
             changes.add(env, &Body::Endorse(statement))?;
             mine.push((statement, details));
         }
@@ -162,18 +190,24 @@ fn ensure_not_overridden(document: &Document, id: &StatementId) -> Result<(), Ad
     .hint(format!("propose it again, or let its author run: keymesh pending withdraw {id}")))
 }
 
-/// Returns a warning if a fleet has got another definition that the author of this one had not seen.
-fn warn_of_outdated_fleet(document: &Document, id: &StatementId) -> Option<String> {
-    let proposal = document.graph().get(id)?;
-    let Body::SetFleet(new) = proposal.body()? else { return None };
-    let differs = document.tenant()?.fleets.get(&new.name)?.definition != *new;
-    (differs && is_outdated(document, proposal)).then(|| {
-        format!(
-            "WARNING: {id} does not build on the present definition of fleet {}, so it has no effect or closes the fleet. Let \
-             its author run: keymesh pending withdraw {id}",
-            new.name,
+/// Returns a warning if a fleet's definition or a key's owner has changed in a way that the author of this proposal had not seen.
+fn warn_of_conflict(document: &Document, id: &StatementId) -> Option<String> {
+    let (proposal, tenant) = (document.graph().get(id)?, document.tenant()?);
+    let (present, harm) = match proposal.body()? {
+        Body::SetFleet(new) if tenant.fleets.get(&new.name)?.definition != *new => {
+            (format!("definition of fleet {}", new.name), "closes the fleet")
+        }
+        Body::SetOwner(new) if tenant.keys.get(&new.key)?.owner.as_deref() != new.owner.as_ref() => {
+            (format!("assignment of {}", key_path(tenant, &new.key)), "leaves the key without an owner")
+        }
+        _ => return None,
+    };
+    is_outdated(document, proposal).then(|| {
+        printable(&format!(
+            "WARNING: {id} does not build on the present {present}, so it has no effect or {harm}. Let its author run: keymesh \
+             pending withdraw {id}",
             id = short(id)
-        )
+        ))
     })
 }
 
@@ -190,8 +224,15 @@ fn warn_of_outdated_destruction(document: &Document, id: &StatementId) -> Option
     })
 }
 
-/// Shows a proposal that is about to be endorsed, before an SSH agent asks for confirmation.
-fn announce(env: &Env, id: &StatementId, place: &str, what: &str, details: &[String]) {
+/// Shows a proposal that is about to be endorsed, before an SSH agent asks for confirmation, unless the user has `seen` all of it.
+fn announce(env: &Env, seen: &[&PendingProposal], id: &StatementId, place: &str, what: &str, details: &[String]) {
+    let is_same = |one: &&PendingProposal| {
+        let lines = one.lines.iter().map(String::as_str).chain(one.irreversible);
+        one.statement == *id && one.place == place && one.what == what && lines.eq(details.iter().map(String::as_str))
+    };
+    if seen.iter().any(is_same) {
+        return;
+    }
     let lines: String = details.iter().map(|line| format!("\n    {line}")).collect();
     env.progress(format_args!("{id}\n  {place}: {what}{lines}"));
 }

@@ -109,7 +109,8 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
     for holders in listed.iter().filter(|one| one.kind == "name-holders") {
         Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
     }
-    let mut output = Consent::default().apply(env, proposal::endorse_listed(env, &listed)?)?;
+    let plan = if is_asked(env) { proposal::endorse_described } else { proposal::endorse_listed };
+    let mut output = Consent::default().apply(env, plan(env, &listed)?)?;
     for Proposal { name, .. } in chosen.iter().filter(|one| one.pending.kind == "remove-admin") {
         let advice =
             format!("To end all other rights, and rotate the keys that {name} could have known: keymesh revoke {name}");

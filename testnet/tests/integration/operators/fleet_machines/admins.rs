@@ -200,6 +200,38 @@ fn an_outdated_definition_of_a_fleet_is_approved_only_after_a_warning() {
 }
 
 #[test]
+fn an_outdated_assignment_is_approved_only_after_a_warning() {
+    let scene = Scene::new(Account::Gcp, "");
+    let machines = [1, 2, 3].map(|number| scene.start(number));
+    let keys = machines.each_ref().map(|machine| ok(machine, &scene.join("data.img"))["key"].clone());
+    scene.add_bob();
+    let assign = |number: usize| format!("key assign {} {}", text(&keys[0]), machines[number].instance);
+    let outdated = scene.admin(&assign(1))["statements"][0]["statement"].clone();
+    scene.typed("bob", &assign(2), "y\n", 0, "is proposed");
+    scene.admin(&assign(2));
+    let name = scene.mesh.net.cli_as("bob").json(["--tenant", "acme", "inbox"]).expect("an inbox").value["proposals"]
+        [0]["name"]
+        .clone();
+    let answers = format!("{}\nn\n", text(&name));
+    scene.typed(
+        "bob",
+        &format!("approve {}", text(&outdated)),
+        &answers,
+        1,
+        "does not build on the present assignment",
+    );
+}
+
+#[test]
+fn approve_describes_each_proposal_once() {
+    let scene = Scene::new(Account::Gcp, "");
+    scene.add_bob();
+    let proposal = scene.admin("fleet add web --hourly 2")["statements"][0]["statement"].clone();
+    let said = scene.typed("bob", "approve web", "web\n", 0, "in effect");
+    assert_eq!(said.lines().filter(|line| line.trim_end().ends_with(text(&proposal))).count(), 1);
+}
+
+#[test]
 fn two_admins_who_add_a_fleet_at_once_create_one_keyring() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let scene = Scene { mesh, account: Account::Gcp };
