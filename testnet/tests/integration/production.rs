@@ -47,7 +47,8 @@ keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.ba
 as Bob; keymesh fleet list | grep web
 grep '^tenant = "ten_' "$KEYMESH_CONTEXT"
 sed -i '/^tenant = /d' "$KEYMESH_CONTEXT"
-if keymesh --node 10.0.0.1:7401 fleet list; then echo 'one node chose the default tenant'; exit 1; fi
+if keymesh --node 10.0.0.1:7401 fleet list 2> refused.txt; then echo 'one node chose the default tenant'; exit 1; fi
+grep 'only 1 of 3 nodes answered' refused.txt
 keymesh fleet list | grep web
 as Cleo; keymesh join mesh.invitation --as cleo.key; keymesh root status
 "#;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_client::mutant::{self, Mutant};
-use keymesh_mesh::state::{Document, TenantState};
+use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::{DocumentStatus, Status};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::TenantId;
@@ -39,7 +39,7 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
     }
     let Some(name) = named.or(env.tenant_flag()).filter(|text| !text.starts_with("ten_")) else {
         return match env.tenant_offline(named) {
-            Err(error) if error.kind == ErrorKind::Unset => only_tenant(env).ok_or(error),
+            Err(error) if error.kind == ErrorKind::Unset => default_tenant(env, error),
             known => known?.ok_or_else(AdminError::no_tenant),
         };
     };
@@ -81,16 +81,26 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
     }
 }
 
+/// Chooses a tenant for a user who has named none, or returns `unset`. Most nodes have to answer, because one alone could hide the
+/// real tenant.
+fn default_tenant(env: &Env, unset: AdminError) -> Result<TenantId, AdminError> {
+    let Ok(answers) = statuses(env) else { return Err(unset) };
+    let Some(members) = env.mesh_state() else { return Err(unset) };
+    let (answered, nodes) = (answers.len(), members.nodes.len().max(env.context.nodes.len()));
+    if answered * 2 <= nodes {
+        return Err(
+            unset.hint(format!("only {answered} of {nodes} nodes answered, too few to choose a tenant for you"))
+        );
+    }
+    only_tenant(env, members, answers).ok_or(unset)
+}
+
 /// Returns the mesh's only tenant, if an operator created it and the user is one of its admins, and makes it the default.
 ///
 /// Founders join a mesh before it has a tenant, so their invitations cannot name it. A node cannot plant a tenant here,
-/// because it lacks an operator's signature. Most nodes have to answer, because one alone could hide the real tenant.
-fn only_tenant(env: &Env) -> Option<TenantId> {
+/// because it lacks an operator's signature.
+fn only_tenant(env: &Env, members: &MeshState, answers: Vec<Status>) -> Option<TenantId> {
     let mesh = env.mesh().ok()?;
-    let (answers, members) = (statuses(env).ok()?, env.mesh_state()?);
-    if answers.len() * 2 <= members.nodes.len().max(env.context.nodes.len()) {
-        return None;
-    }
     let stored = answers.into_iter().flat_map(|status| status.documents);
     let stored = stored.map(|held| held.document).filter(|id| *id != mesh.into());
     let mut stored: BTreeSet<TenantId> = stored.map(TenantId::from).collect();
