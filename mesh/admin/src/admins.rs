@@ -52,7 +52,7 @@ pub fn remove(env: &Env, role: Role, text: &str) -> Result<Plan, AdminError> {
     let what = format!("proposed to remove admin {}", who.name);
     Ok(propose(env, changes, &Body::RemoveAdmin(who.principal), what)?.and_then(move |env, change| {
         let elsewhere = rights::elsewhere(env, who.principal, place);
-        Ok(with_rights_elsewhere(change, &who, elsewhere).lines(note))
+        Ok(with_rights_elsewhere(change, &who, elsewhere).notes(note))
     }))
 }
 
@@ -111,7 +111,9 @@ fn with_rights_elsewhere(
             let line = format!("{} also has rights in {}: keymesh person show {id}", who.name, list_words(&places));
             change.line(line).facts(json!({ "rights_elsewhere": places }))
         }
-        Err(error) => change.line(format!("could not check for rights elsewhere ({error}): keymesh person show {id}")),
+        Err(error) => {
+            change.notes([format!("could not check for rights elsewhere ({error}): keymesh person show {id}")])
+        }
     }
 }
 

@@ -397,7 +397,7 @@ fn decide_in(env: &Env, mut part: PartialTenant, word: &DecisionRequest, effect:
     let (instance, name) = (meant[0].facts.instance.clone(), word.instance.clone());
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
         let outcome = decided(sent.report(), (&instance, &name), &paths, verdict, until, &limits);
-        with_denials(outcome.lines(other_limits), &denials)
+        with_denials(outcome.notes(other_limits), &denials)
     }))
 }
 

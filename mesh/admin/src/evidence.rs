@@ -67,7 +67,7 @@ pub fn distrust(env: &Env, which: &str) -> Result<Plan, AdminError> {
     changes.add(env, &Body::DistrustEvidence(fingerprint))?;
     let report = Distrusted { sha256: hex(&fingerprint) };
     Ok(Draft::of(env, changes).send(NodeSelection::All, |_, sent| {
-        sent.outcome(format!("{} is no longer trusted", report.sha256)).lines(fleets).facts(report)
+        sent.outcome(format!("{} is no longer trusted", report.sha256)).notes(fleets).facts(report)
     }))
 }
 

@@ -95,7 +95,7 @@ pub fn scope(env: &Env, path: &str, reason: String) -> Result<Plan, AdminError> 
         if report.halt.effective {
             report.leases_end_at_latest = Some(clock::best(env).plus(longest_lease(&*tenant)));
         }
-        Ok(report.outcome(sent).lines(nodes.unconfirmed_term(&names)))
+        Ok(report.outcome(sent).notes(nodes.unconfirmed_term(&names)))
     }))
 }
 
@@ -116,7 +116,7 @@ pub fn mesh(env: &Env, reason: String) -> Result<Plan, AdminError> {
         let nodes = HaltedNodes::wait(env, &doors, &mesh.nodes.keys().copied().collect(), halt)?;
         let signed = SignedHalt { halt, by, time, reason, path: None };
         let names = Names::of_mesh(&mesh);
-        Ok(signed.report(&nodes, &names).outcome(sent).lines(nodes.unconfirmed_term(&names)))
+        Ok(signed.report(&nodes, &names).outcome(sent).notes(nodes.unconfirmed_term(&names)))
     }))
 }
 

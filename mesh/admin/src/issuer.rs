@@ -110,7 +110,7 @@ pub fn distrust(env: &Env, name: &str) -> Result<Plan, AdminError> {
         changes.add(env, &Body::DistrustEvidence(fingerprint))?;
     }
     let draft = Draft::of(env, changes).warn(effects.clone());
-    Ok(draft.send(NodeSelection::All, |_, sent| sent.outcome(text).lines(effects).facts(facts)))
+    Ok(draft.send(NodeSelection::All, |_, sent| sent.outcome(text).notes(effects).facts(facts)))
 }
 
 /// Returns the fingerprints of all issuers with this name, even replaced ones. A restored backup may still trust one of those.

@@ -136,7 +136,7 @@ pub fn revocation(env: &Env, text: &str) -> Result<Plan, AdminError> {
         format!("WARNING: it stays revoked because of {others}; to lift all: keymesh lift {subject}")
     });
     Ok(self::statements(env, changes, &statements)?
-        .map(move |sent| lifted_revocation(sent, &statements, &subject).lines(note)))
+        .map(move |sent| lifted_revocation(sent, &statements, &subject).notes(note)))
 }
 
 /// Returns the statements that set this state of a key, both effective and pending.

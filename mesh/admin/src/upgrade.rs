@@ -91,7 +91,7 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
             true => format!("{name} uses the rules of this version now"),
             false => format!("proposed the rules of this version for {name}"),
         };
-        Ok(sent.outcome(what).lines(effects).facts(Upgraded { level }))
+        Ok(sent.outcome(what).notes(effects).facts(Upgraded { level }))
     }))
 }
 

@@ -66,7 +66,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     let to = words::owner(owner.as_ref());
     if is_done && policy.is_none() {
         let outcome = ChangeOutcome::new(SentReport::default(), format!("key {path} is assigned to {to}"));
-        return Ok(Plan::done(outcome.lines(warnings).facts(facts)));
+        return Ok(Plan::done(outcome.notes(warnings).facts(facts)));
     }
     let ring = keyring_path(part.tenant(), &known.keyring);
     let permits = policy.is_some().then(|| format!("  this adds the permit for owners to the policy of {ring}"));
@@ -83,7 +83,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
             return Err(AdminError::new(ErrorKind::Overtaken, what).hint("agree on the owner, and assign it again"));
         }
         let what = format!("key {path} {} assigned to {to}", sent.report().verb());
-        Ok(sent.outcome(what).lines(permits).lines(warnings).facts(facts))
+        Ok(sent.outcome(what).lines(permits).notes(warnings).facts(facts))
     }))
 }
 

@@ -195,7 +195,7 @@ fn stored(sent: SentReport, what: &str, effect: Effect, notes: &[String]) -> Cha
         Effect::Effective(lease) => format!("EFFECTIVE; leases that could still serve it end within {lease}"),
     };
     let nodes = list_words(&sent.accepted_by);
-    ChangeOutcome::with_own_status(sent, what).line(format!("  stored by {nodes}; {status}")).lines(notes).unreached()
+    ChangeOutcome::with_own_status(sent, what).line(format!("  stored by {nodes}; {status}")).notes(notes).unreached()
 }
 
 /// Revokes an instance, whatever key it uses.
@@ -522,7 +522,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::report::outcome::StatementStatus;
-    use crate::testing::golden::assert_matches;
+    use crate::testing::golden::{assert_json_matches, assert_matches};
     use crate::testing::reports::sent;
 
     const REVOCATION: StatementId = StatementId::from_bytes([5; 32]);
@@ -557,7 +557,8 @@ pub(crate) mod tests {
         let subject = Subject::Instance("aws:123456789012:i-0abc".into());
         let notes = notes(&subject, false, Some("aws:123456789012:i-0abd"));
         let unknown = revoked(&subject, false, notes);
-        assert_matches("instance-revoke", &unknown);
+        assert_matches("instance-revoke-with-notes", &unknown);
+        assert_json_matches("instance-revoke", &revoked(&subject, false, Vec::new()));
         let machine = RevokedMachine {
             revocation: REVOCATION,
             subject,
@@ -566,8 +567,10 @@ pub(crate) mod tests {
             image: "ami-0abc".into(),
         };
         let notes = ["deploy can still launch others".to_owned()];
-        let launched = revoked_of(revoke(), "deploy", "key copied", &[machine], &notes);
-        assert_matches("instance-revoke-launched-by", &launched);
+        let launched =
+            |notes: &[String]| revoked_of(revoke(), "deploy", "key copied", std::slice::from_ref(&machine), notes);
+        assert_matches("instance-revoke-launched-by-with-notes", &launched(&notes));
+        assert_json_matches("instance-revoke-launched-by", &launched(&[]));
     }
 
     #[test]

@@ -90,7 +90,7 @@ pub fn admit(env: &Env, invites: &[PathBuf]) -> Result<Procedure, AdminError> {
         let warnings: Vec<String> = unverified.iter().map(warning).collect();
         let unsigned = missing_signatures(&sent.held.document).filter(|_| sent.is_effective());
         let outcome = sent.outcome(what).facts(AdmittedNodes { nodes: &cards, unverified });
-        Ok(Procedure::Done(outcome.lines(warnings.iter().map(|warning| format!("WARNING: {warning}"))).lines(unsigned)))
+        Ok(Procedure::Done(outcome.warnings(&warnings).notes(unsigned)))
     }))
 }
 

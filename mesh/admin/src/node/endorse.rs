@@ -42,6 +42,6 @@ pub fn endorse(env: &Env) -> Result<Plan, AdminError> {
             false => format!("signed the admission of {} as a founder", list_words(&nodes)),
         };
         let missing = missing_signatures(&sent.held.document);
-        Ok(sent.outcome(what).facts(EndorsedNodes { nodes }).lines(missing))
+        Ok(sent.outcome(what).facts(EndorsedNodes { nodes }).notes(missing))
     }))
 }

@@ -82,8 +82,8 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
         )
     });
     let votes = sent.is_effective().then(|| describe_votes(env, &sent, &cards));
-    let warnings = shares.iter().chain(&unread).map(|warning| format!("WARNING: {warning}"));
-    let outcome = sent.outcome(format!("{what} {names}")).lines(warnings).lines(note).lines(votes);
+    let warnings: Vec<String> = shares.iter().chain(&unread).cloned().collect();
+    let outcome = sent.outcome(format!("{what} {names}")).warnings(&warnings).notes(note).notes(votes);
     Ok(match removed.len() {
         1 => outcome.facts(&removed[0]),
         _ => outcome.facts(RemovedNodes { removed }),

@@ -9,6 +9,7 @@ use crate::text::Render;
 use crate::text::view::View;
 
 /// The directory in which the package's service expects the node.
+#[doc(hidden)]
 pub const SERVICE_DIRECTORY: &str = "/var/lib/keymesh/node";
 
 /// The result of `keymesh node init`.

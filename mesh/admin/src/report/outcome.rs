@@ -51,7 +51,7 @@ impl ChangeOutcome {
         self
     }
 
-    /// Adds a line to the text.
+    /// Adds a line to the text only. Scripts do not see it, so it must not be the only place of a warning.
     pub fn line(mut self, line: impl Display) -> Self {
         self.text.push_str(&format!("\n{line}"));
         self
@@ -60,6 +60,16 @@ impl ChangeOutcome {
     /// Adds lines to the text.
     pub fn lines(self, lines: impl IntoIterator<Item = impl Display>) -> Self {
         lines.into_iter().fold(self, Self::line)
+    }
+
+    /// Adds lines to the text, and to the list `notes` in the JSON.
+    pub(crate) fn notes(self, notes: impl IntoIterator<Item = impl Display>) -> Self {
+        notes.into_iter().fold(self, |mut outcome, note| {
+            if let Value::Array(all) = outcome.facts.entry("notes").or_insert_with(|| json!([])) {
+                all.push(note.to_string().trim_start().into());
+            }
+            outcome.line(note)
+        })
     }
 
     /// Adds a line for each node that did not accept the statements.

@@ -38,7 +38,7 @@ pub fn propose(env: &Env, provider: &str) -> Result<Plan, AdminError> {
     Ok(Draft::of(env, changes).warn(impact).send(NodeSelection::All, move |_, sent| {
         let what =
             format!("provider {provider} {} accepted: it may get enough shares to open a root", sent.report().verb());
-        let warning = format!("WARNING: with these shares, {}", provider_power(&provider));
-        sent.outcome(what).facts(json!({"provider": provider})).line(warning)
+        let warning = format!("with these shares, {}", provider_power(&provider));
+        sent.outcome(what).facts(json!({"provider": provider})).warnings(&[warning])
     }))
 }

@@ -383,7 +383,7 @@ impl Replacement {
         match is_effective {
             true => outcome.lines(replaced_roots.iter().flat_map(ReplacedRoot::lines)),
             false => outcome
-                .lines(&self.losses)
+                .notes(&self.losses)
                 .line("Once this is in effect, run the same command again; it continues with the next step"),
         }
     }

@@ -59,7 +59,7 @@ pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
     changes.add(env, &Body::DisplaceNode(node))?;
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
         let outcome = sent.outcome(format!("proposed to displace {name}"));
-        outcome.facts(displaced).lines(warnings.iter().map(|warning| format!("WARNING: {warning}")))
+        outcome.facts(displaced).warnings(&warnings)
     }))
 }
 

@@ -439,3 +439,19 @@ fn a_returning_admin_revives_no_proposal_silently(fixture: &Fixture) {
     let shown = fixture.typed(1, &format!("admin add lea={id}"), "no\n");
     assert!(shown.lines().any(|line| line.contains("WARNING") && line.contains("fay")), "{shown}");
 }
+
+#[test]
+fn scripts_get_the_warnings_of_the_text() {
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    fixture.0.set_defaults().expect("a context");
+    let founder = fixture.0.net.cli_as("founder");
+    let results = [
+        (fixture.admin(0, "machine revoke join:db-9 --reason stolen"), "notes", "no instance with this id"),
+        (fixture.admin(0, "root accept-provider aws"), "warnings", "with these shares"),
+        (fixture.admin(0, "tenant displace n3"), "warnings", "share"),
+        (fixture.run(&founder, 0, "node remove n3"), "notes", "vot"),
+    ];
+    let missing: Vec<_> =
+        results.iter().filter(|(result, key, part)| !result[*key].to_string().contains(*part)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
