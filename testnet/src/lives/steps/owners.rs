@@ -27,7 +27,7 @@ fn run(life: &mut Life) -> Result<(), Fault> {
         life.soon(|| Check::Refusal.require(life.get(other, &path, None).is_err(), format!("{other} gets {path}")))
     };
     only(life, &first, &next)?;
-    life.must_agree(&format!("key assign {path} {next}"))?;
+    life.must_agree(&format!("key assign {path} {next} --permit"))?;
     only(life, &next, &first)
 }
 
