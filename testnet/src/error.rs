@@ -25,7 +25,7 @@ pub enum TestnetError {
     /// One of keymesh's programs is not where it is expected.
     #[error(
         "{program} does not exist at {}; install all programs together: \
-         cargo install --git URL keymesh keymesh-agent keymesh-gateway keymesh-testnet", path.display()
+         cargo install --locked --git URL keymesh keymesh-agent keymesh-gateway keymesh-testnet", path.display()
     )]
     NoProgram {
         program: &'static str,
