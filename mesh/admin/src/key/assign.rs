@@ -42,7 +42,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     }
     let key = part.find_key(text)?;
     let (known, path) = (part.tenant().key(&key).expect("it was found"), key_path(part.tenant(), &key));
-    let (owner, OwnersPermit { policy, warnings }) = match next {
+    let (owner, OwnersPermit { policy, mut warnings }) = match next {
         Some(_) if known.state > KeyState::Suspended => {
             return Err(AdminError::usage(format!("key {path} is {}, so no machine gets it", state_word(known.state))));
         }
@@ -60,6 +60,9 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
              rotate` replaces. To try a snapshot, use `keymesh key lend` instead."
         )
     });
+    let tenant = excerpts::whole(part.tenant())?;
+    let keeps = previous.and_then(|previous| owners::kept_by(tenant, &key, previous, env.now()));
+    warnings.extend(keeps.clone());
     let facts = json!({"key": key, "owner": owner, "previous_owner": known.owner});
     // A key without an owner can have an assignment that waits for a block, which only a later one overrides.
     let is_done = owner.is_some() && known.owner.as_deref() == owner.as_ref();
@@ -75,7 +78,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     for body in assignment.into_iter().chain(policy.map(Body::SetPolicy)) {
         changes.add(env, &body)?;
     }
-    Ok(Draft::of(env, changes).warn(loses.into_iter().collect()).then(move |env, changes| {
+    Ok(Draft::of(env, changes).warn(loses.into_iter().chain(keeps).collect()).then(move |env, changes| {
         let sent = changes.send(env, NodeSelection::All)?;
         let now = sent.held.tenant().loaded_keys().get(&key).and_then(|key| key.owner.as_deref());
         if sent.is_effective() && now != owner.as_ref() {

@@ -1,5 +1,5 @@
-//! The permits that commands write into the policy of a keyring, each on one line: one for the owners of all keys, and one for
-//! each machine and key that it does not own.
+//! The permits that commands write into the policy of a keyring, each on one line: one for the owners of all keys, and others for
+//! single machines.
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::NamedValues;
@@ -38,7 +38,8 @@ pub(crate) fn values_in<const N: usize>(line: &str, attributes: [&str; N]) -> Op
 
 /// Returns true if a person wrote a rule of the policy that reads `context.owns`.
 pub fn has_rule_about_owners(policy: &str) -> bool {
-    let written: Vec<&str> = policy.lines().filter(|line| !is_for_one_owner(line)).collect();
+    let written: Vec<&str> =
+        policy.lines().filter(|line| !is_for_one_owner(line) && Permit::parse(line).is_none()).collect();
     Policy::parse(&written.join("\n")).is_ok_and(|written| written.reads(OWNS))
 }
 
@@ -52,18 +53,27 @@ pub struct Permit {
 
 impl Permit {
     pub fn text(&self) -> String {
+        self.text_with("")
+    }
+
+    /// Returns the permit for the key's owner, which must not keep the key once admins assign it to another machine.
+    pub(crate) fn text_for_owner(&self) -> String {
+        self.text_with("context.owns && ")
+    }
+
+    fn text_with(&self, condition: &str) -> String {
         let Self { key, instance, launcher } = self;
         format!(
             "permit (principal, action == Action::\"release\", resource == Key::\"{key}\") \
-             when {{ context.instance == {instance:?} && context.launched_by == {launcher:?} }};"
+             when {{ {condition}context.instance == {instance:?} && context.launched_by == {launcher:?} }};"
         )
     }
 
-    /// Reads a line that [`Permit::text`] wrote and that no one has changed.
+    /// Reads a line that [`Permit::text`] or [`Permit::text_for_owner`] wrote and that no one has changed.
     fn parse(line: &str) -> Option<Self> {
         let [key, instance, launcher] = values_in(line, ["Key", "instance", "launched_by"])?;
         let permit = Self { key: key.parse().ok()?, instance, launcher };
-        (permit.text() == line.trim()).then_some(permit)
+        (permit.text() == line.trim() || permit.text_for_owner() == line.trim()).then_some(permit)
     }
 }
 
@@ -139,10 +149,12 @@ mod tests {
 
     #[test]
     fn an_exception_for_one_owner_is_no_rule_of_a_person() {
-        let line = for_one_owner("join:db-1", "ann");
-        assert_eq!(Policy::parse(&line).expect("a policy").rules(), 1);
-        assert!(!has_other_rules(&line) && !has_rule_about_owners(&line));
-        assert!(has_other_rules(&line.replace("&&", "||")) && has_rule_about_owners(&line.replace("&&", "||")));
+        let permit = Permit { key: KeyId::from_bytes([1; 32]), instance: "join:db-1".into(), launcher: "ann".into() };
+        for line in [for_one_owner("join:db-1", "ann"), permit.text_for_owner()] {
+            assert_eq!(Policy::parse(&line).expect("a policy").rules(), 1);
+            assert!(!has_other_rules(&line) && !has_rule_about_owners(&line));
+            assert!(has_other_rules(&line.replace("&&", "||")) && has_rule_about_owners(&line.replace("&&", "||")));
+        }
     }
 
     #[test]

@@ -9,18 +9,20 @@ use keymesh_mesh::policy::facts::OWNS;
 use keymesh_mesh::policy::{PolicyRequest, evaluate};
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{DocumentState, TenantState};
-use keymesh_wire::body::{InstanceFacts, NewPolicy, Scope};
+use keymesh_wire::body::{InstanceFacts, NewPolicy, Owner, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId};
+use keymesh_wire::time::WallTime;
 
 use super::evaluation_context::EvaluationContext;
 use super::extend;
+use super::prospect::Candidate;
 use super::test::{APPROVALS, made_up_key};
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::permits::{self, FOR_OWNERS};
 use crate::session::env::Env;
 use crate::session::final_rights::needs_upgrade;
 use crate::session::partial_tenant::PartialTenant;
-use crate::text::format::list_words;
+use crate::text::format::{list_words, printable};
 use crate::text::names::{key_path, scope_path};
 
 /// The id under which policies are evaluated for a key that does not exist yet.
@@ -96,6 +98,28 @@ pub(crate) fn bypassed(tenant: &PartialState, keyring: &Scope, written: &[Scope]
             scope_path(tenant, keyring),
             paths(tenant, written)
         )
+    })
+}
+
+/// Warns if the policies give a key to its `previous` owner even after an assignment.
+pub(crate) fn kept_by(tenant: &TenantState, key: &KeyId, previous: &Owner, now: WallTime) -> Option<String> {
+    let facts = match tenant.enrolment(&previous.instance) {
+        Some(enrolment) => {
+            let mut claims = enrolment.holders.values();
+            claims.find(|claim| tenant.denial_of(&claim.agent, &previous.instance).is_none())?.facts.clone()
+        }
+        None => Candidate::new(&previous.instance, &previous.launcher, now).facts,
+    };
+    let context = EvaluationContext::of_state(&Arc::new(DocumentState::Tenant(tenant.clone())), now);
+    let is_permitted = context.ask(key, &facts, |scopes, request| {
+        evaluate(scopes, &PolicyRequest { is_owner: false, receipt: true, approvals: APPROVALS, ..*request }).allowed
+    });
+    let (instance, path) = (&previous.instance, key_path(tenant, key));
+    is_permitted?.then(|| {
+        printable(&format!(
+            "WARNING: a permit lets {instance} get {path} without owning it. To end that, revoke the machine, or change the \
+             permit: keymesh policy show"
+        ))
     })
 }
 

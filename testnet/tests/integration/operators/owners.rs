@@ -116,8 +116,12 @@ fn a_key_moves_only_by_an_assignment(fixture: &Fixture) {
 
     fixture.admin(0, "machine add db-2 --key db-1 --out @db-2.join");
     assert_eq!([fixture.get(0, "db-2", "db-1"), fixture.get(0, "web-0", "db-1")], [key.clone(), key]);
-    fixture.admin(0, "key assign db-1 --none");
+    let warns = |line: &str| fixture.admin(0, line)["notes"].to_string().contains("without owning it");
+    assert!(!warns("key assign db-1 --none"));
     fixture.get(1, "web-0", "db-1");
+    fixture.admin(0, "key assign db-1 db-2");
+    assert!(warns("key assign db-1 --none"), "db-2 has its own permit");
+    fixture.get(0, "db-2", "db-1");
 }
 
 fn a_wider_permit_is_named(fixture: &Fixture) {

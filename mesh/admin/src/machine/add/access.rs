@@ -165,15 +165,12 @@ impl Needs {
             );
         }
         let single = Permit { key, instance: self.instance.clone(), launcher };
-        Ok(Way {
-            key,
-            machine,
-            permit: Some(if is_owner && !self.is_exception(part, &written) {
-                FOR_OWNERS.to_owned()
-            } else {
-                single.text()
-            }),
-        })
+        let permit = match is_owner {
+            true if self.is_exception(part, &written) => single.text_for_owner(),
+            true => FOR_OWNERS.to_owned(),
+            false => single.text(),
+        };
+        Ok(Way { key, machine, permit: Some(permit) })
     }
 
     /// Adds the assignment of a key, and what the machine can expect under the new policies.

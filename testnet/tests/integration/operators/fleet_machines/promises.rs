@@ -139,6 +139,9 @@ fn an_exception_from_a_written_policy_is_for_one_machine() {
     ok(&second, "join ../../test-2.join --size 20M --disk data.img");
     fails(&ledger, "--wait 5s key get pay/disks/ledger --reveal", "approv");
 
+    scene.admin("key assign pay/disks/test-1 --none");
+    fails(&first, "--wait 5s key get pay/disks/test-1 --reveal", "approv");
+
     scene.admin("machine add test-3 --key pay/disks/test-3 --permit-owners --out test-3.join");
     ok(&ledger, "--wait 1m key get pay/disks/ledger --reveal");
 }
