@@ -6,6 +6,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::View;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
@@ -51,7 +52,11 @@ impl Default for Lockouts {
 impl Lockouts {
     /// Notes an audit record. Without a `view`, a refusal does not count.
     pub fn note(&self, record: &AuditRecord, view: impl FnOnce() -> Option<Arc<View>>) {
-        self.note_under(record, |tenant| self.policies(&*view()?, tenant));
+        self.note_under(record, |tenant| {
+            let view = view()?;
+            let is_intended = has_moved_away(view.tenant(tenant)?.tenant(), record);
+            self.policies(&view, tenant).filter(|_| !is_intended)
+        });
     }
 
     /// Returns the tenants whose present policies have locked out machines.
@@ -111,6 +116,18 @@ impl Lockouts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, Refusals>> {
         self.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns true if the requested key was assigned, inherited or lent, and another machine holds it now. A correct policy then
+/// refuses its former owners and borrowers.
+fn has_moved_away(tenant: &TenantState, record: &AuditRecord) -> bool {
+    let key = record.key.and_then(|key| tenant.key(&key));
+    let machine = record.instance.as_ref().and_then(|instance| tenant.enrolment(instance));
+    key.zip(machine).is_some_and(|(key, machine)| {
+        key.owner.is_some()
+            && key.tenure.as_ref().is_some_and(|tenure| !tenure.is_first())
+            && !machine.holders.values().any(|claim| key.is_held_by(&claim.facts, record.time))
+    })
 }
 
 #[cfg(test)]

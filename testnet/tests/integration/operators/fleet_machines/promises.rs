@@ -1,6 +1,7 @@
 //! One admin, one key-maker or one node neither gets keys nor hides that it might.
 
-use std::fs;
+use std::time::Duration;
+use std::{fs, thread};
 
 use serde_json::{Value, json};
 
@@ -144,6 +145,30 @@ fn an_exception_from_a_written_policy_is_for_one_machine() {
 
     scene.admin("machine add test-3 --key pay/disks/test-3 --permit-owners --out test-3.join");
     ok(&ledger, "--wait 1m key get pay/disks/ledger --reveal");
+}
+
+#[test]
+fn a_former_owner_is_not_reported_as_locked_out() {
+    let scene = Scene::new(Account::Gcp, "");
+    let [former, next] = [1, 2].map(|number| scene.start(number));
+    let [key, _] = [&former, &next].map(|machine| ok(machine, &scene.join("data.img"))["key"].clone());
+    let get = format!("key get {} --reveal", text(&key));
+    ok(&former, &get);
+    scene.admin(&format!("key assign {} {}", text(&key), next.instance));
+    ok(&next, &get);
+    fails(&former, &get, "refused");
+    let is_reported = || scene.admin("status")["conditions"].to_string().contains("locked-out-machines");
+    // Nodes report the condition after ten seconds.
+    thread::sleep(Duration::from_secs(15));
+    assert!(!is_reported());
+
+    fs::write(scene.mesh.net.dir.join("none.cedar"), "forbid (principal, action, resource);").expect("written");
+    scene.admin("policy set default/web --file none.cedar");
+    fails(&next, &get, "refused");
+    let reported = scene.mesh.net.wait("the warning about the owner", TIMEOUT, || {
+        Ok(if is_reported() { Ok(()) } else { Err("no warning".to_owned()) })
+    });
+    reported.expect("a wrong policy is still reported");
 }
 
 #[test]
