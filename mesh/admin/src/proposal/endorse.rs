@@ -11,6 +11,7 @@ use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -18,6 +19,7 @@ use serde_json::{Map, Value};
 use super::{in_part, not_pending};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
+use crate::policy::owners;
 use crate::report::outcome::{PROVISIONAL, SentReport, StatementStatus};
 use crate::report::pending::{PendingProposal, lost_right_words};
 use crate::session::change_set::{BaseState, ChangeSet, SubmitReport, name_of, status_of};
@@ -78,7 +80,7 @@ fn endorse_in_documents(
         let mine: Vec<Endorsed> = mine.iter().map(show).collect();
         acts.push((ChangeSet::on(place.held, place.doors, env.signer()?), mine));
     }
-    let (mut losses, mut owners) = (Vec::new(), Vec::new());
+    let (mut losses, mut notes) = (Vec::new(), Vec::new());
     for (changes, mine) in &mut acts {
         let releases = impact::Releases::new();
         for (target, _) in mine {
@@ -87,9 +89,10 @@ fn endorse_in_documents(
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
-            losses.extend(warn_of_outdated_destruction(&changes.held.document, target));
-            losses.extend(warn_of_conflict(&changes.held.document, target));
-            owners.extend(
+            notes.extend(warn_of_outdated_destruction(&changes.held.document, target));
+            notes.extend(warn_of_conflict(&changes.held.document, target));
+            notes.extend(warn_of_kept_key(&changes.held.document, target, env.now()));
+            notes.extend(
                 body.zip(changes.held.document.tenant())
                     .and_then(|(body, tenant)| impact::of_present_owner(tenant, body, env.now())),
             );
@@ -97,8 +100,8 @@ fn endorse_in_documents(
         }
     }
     let planned: Vec<PlannedChange> = acts.iter().flat_map(|(changes, _)| PlannedChange::all(env, changes)).collect();
-    Ok(Draft::with(acts).changes(planned).warn([losses, owners].concat()).then(|env, acts| {
-        let mut report = EndorsementReport::default();
+    Ok(Draft::with(acts).changes(planned).warn([losses, notes.clone()].concat()).then(|env, acts| {
+        let mut report = EndorsementReport { places: Vec::new(), notes };
         for (changes, mine) in acts {
             // The first nodes of a new mesh learn of each other only from this command.
             let is_mesh = changes.held.document.mesh().is_some();
@@ -167,6 +170,7 @@ fn endorse_routine(
         }
         Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| EndorsementReport {
             places: vec![PlaceEndorsements::of(place, &sent, mine)],
+            notes: Vec::new(),
         }))
     });
     plan.transpose()
@@ -204,11 +208,18 @@ fn warn_of_conflict(document: &Document, id: &StatementId) -> Option<String> {
     };
     is_outdated(document, proposal).then(|| {
         printable(&format!(
-            "WARNING: {id} does not build on the present {present}, so it has no effect or {harm}. Let its author run: keymesh \
-             pending withdraw {id}",
+            "WARNING: {id} does not build on the present {present}, so it has no effect or {harm}. If you still want this \
+             change, propose it again. While {id} waits, its author can run: keymesh pending withdraw {id}",
             id = short(id)
         ))
     })
+}
+
+/// Returns a warning if an assignment does not end the present owner's access.
+fn warn_of_kept_key(document: &Document, id: &StatementId, now: WallTime) -> Option<String> {
+    let (Body::SetOwner(new), tenant) = (document.graph().get(id)?.body()?, document.tenant()?) else { return None };
+    let present = tenant.keys.get(&new.key)?.owner.as_deref().filter(|owner| Some(*owner) != new.owner.as_ref())?;
+    owners::kept_by(tenant, &new.key, present, now)
 }
 
 /// Returns a warning if a proposal to destroy a key is older than a restore, or was cancelled.
@@ -304,6 +315,8 @@ fn is_settled(document: &Document, id: &StatementId) -> bool {
 #[derive(Debug, Default)]
 pub struct EndorsementReport {
     places: Vec<PlaceEndorsements>,
+    /// Warnings that a proposal may do something else than it says. Scripts see them only here.
+    notes: Vec<String>,
 }
 
 /// Serialises the lists of all places as one. `accepted_by` is absent if there was nothing to endorse.
@@ -316,6 +329,9 @@ impl Serialize for EndorsementReport {
         if !places.is_empty() {
             map.serialize_entry("accepted_by", &sent.flat_map(|sent| &sent.accepted_by).collect::<Vec<_>>())?;
         }
+        if !self.notes.is_empty() {
+            map.serialize_entry("notes", &self.notes)?;
+        }
         map.end()
     }
 }
@@ -325,7 +341,12 @@ impl Render for EndorsementReport {
         if self.places.is_empty() {
             return "nothing to do; you have endorsed all of these already, or they are in effect".to_owned();
         }
-        self.places.iter().flat_map(PlaceEndorsements::lines).collect::<Vec<_>>().join("\n")
+        self.places
+            .iter()
+            .flat_map(PlaceEndorsements::lines)
+            .chain(self.notes.iter().cloned())
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }
 
@@ -465,7 +486,7 @@ mod tests {
         };
         let waits = StatementStatus::Waits { have: 2, required: 3 };
         let places = vec![place("mesh demo", StatementStatus::Effective), place("tenant acme", waits)];
-        assert_matches("endorse", &EndorsementReport { places });
+        assert_matches("endorse", &EndorsementReport { places, notes: Vec::new() });
         assert_matches("endorse-nothing", &EndorsementReport::default());
     }
 }

@@ -159,7 +159,9 @@ fn own_support(
         };
     };
     if !body(&proposal).is_some_and(Body::can_be_withdrawn) {
-        return refuse("cannot be withdrawn, because proposals of this kind take effect at once");
+        return refuse(
+            "cannot be withdrawn, because a removal takes effect as soon as it has its endorsements; tell the others not to endorse it",
+        );
     }
     let own = || {
         let statements = graph.frame().iter().map(|index| &graph.entries()[*index].statement);

@@ -173,4 +173,11 @@ fn two_machines_need_one_round_of_approvals(fixture: &Fixture) {
     for key in ["lab/later/a", "lab/later/b"] {
         fixture.get(0, "b", key);
     }
+
+    for admin in [fixture.0.net.cli(), &bob] {
+        fixture.run(admin, 0, "key assign db-1 db-2");
+    }
+    let proposal = fixture.admin(0, "key assign db-1 --none")["statements"][0]["statement"].clone();
+    let approved = fixture.run(&bob, 0, &format!("approve {}", proposal.as_str().expect("an id")));
+    assert!(approved["notes"].to_string().contains("without owning it"), "{approved}");
 }
