@@ -61,11 +61,12 @@ impl Run {
         let documents = [self.mesh.into(), self.document()];
         // What only waits for a block takes effect on the new nodes, and the oracle checks that.
         let settled = self.world.document(nodes[0], self.document()).filter(|held| held.awaited().is_empty());
-        let before = settled.and_then(|held| held.tenant().cloned());
+        // The node may archive objects in the meantime, so both states include those in the archive.
+        let before = settled.and_then(|held| Some(held.tenant()?.whole()));
         documents.iter().try_for_each(|document| self.activate(&nodes, *document))?;
         documents.iter().try_for_each(|document| self.resubmit(nodes[0], *document))?;
         if let Some(before) = before {
-            restored_state::compare(&before, self.tenant_at(nodes[0])?)?;
+            restored_state::compare(&before, &self.tenant_at(nodes[0])?.whole())?;
             self.count("restored states compared");
         }
         self.replace_lost(nodes[0])?;

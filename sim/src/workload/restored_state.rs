@@ -16,6 +16,8 @@ const OF_NODES: [&str; 1] = ["accused_by"];
 /// Returns a violation if the states differ in any other way.
 pub(super) fn compare(before: &TenantState, after: &TenantState) -> Step {
     let mut expected = before.clone();
+    // The state lists only the forks of custodians and placed nodes.
+    expected.forked.retain(|node| after.nodes.contains_key(node) || after.is_custodian(node));
     for (id, key) in &before.keys {
         // The backup may lack that admins cancelled a destruction.
         if let Some(suspended) =
@@ -24,7 +26,10 @@ pub(super) fn compare(before: &TenantState, after: &TenantState) -> Step {
             expected.keys.insert(*id, suspended.clone());
         }
     }
-    let [expected, found] = [&expected, after].map(|state| {
+    // The time of the new block turns ended machines into former members. Their instances have to stay bound.
+    let mut found = after.clone();
+    found.enrolments.extend(before.enrolments.keys().filter_map(|id| Some((id.clone(), after.enrolment(id)?))));
+    let [expected, found] = [expected, found].map(|state| {
         let mut fields = json!(state);
         CHANGED.iter().for_each(|name| fields[name] = Value::Null);
         fields
@@ -46,5 +51,22 @@ fn difference(expected: &Value, found: &Value) -> Option<String> {
             .enumerate()
             .find_map(|(at, (one, other))| Some(format!("/{at}{}", difference(one, other)?))),
         _ => (expected != found).then(|| format!(": {expected} became {found}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::ids::{MeshId, NodeId, TenantId};
+
+    use super::*;
+
+    /// Found with seed 19.
+    #[test]
+    fn a_restore_forgets_the_fork_of_a_replaced_node_without_shares() {
+        let plain = TenantState::empty(TenantId::from_bytes([1; 32]), MeshId::from_bytes([2; 32]), "acme".into(), 1);
+        let mut forked = plain.clone();
+        forked.forked.insert(NodeId::from_bytes([3; 32]));
+        assert!(compare(&forked, &plain).is_ok());
+        assert!(compare(&plain, &forked).is_err());
     }
 }
