@@ -49,7 +49,7 @@ screenshots *DIR:
 scenario NAME="" *ARGS:
     cargo run -p keymesh-testnet -- {{ if NAME == "" { "list" } else { "run " + NAME } }} {{ARGS}}
 
-# Run all scenarios on real nodes, as before a release; takes about an hour and root
+# Run all scenarios on real nodes, as before a release; needs root, takes several hours
 scenarios:
     cargo build --workspace --bins
     for name in $(target/debug/keymesh-testnet list | cut -d ' ' -f 1 | sort -u); do target/debug/keymesh-testnet run $name || exit 1; done
@@ -187,7 +187,7 @@ containers *IMAGE:
 boots *ARGS:
     cargo run --release -p keymesh-testnet -- run boot {{ARGS}}
 
-# Launch machines with a fleet's user data in QEMU, and restart and interrupt them; needs root, takes half an hour
+# Launch machines with a fleet's user data in QEMU, and restart and interrupt them; needs root, takes over an hour
 first-boots *ARGS:
     cargo run -p keymesh-testnet -- run first-boot {{ARGS}}
 
