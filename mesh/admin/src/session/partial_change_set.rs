@@ -19,7 +19,7 @@ use super::change_set::{BaseState, not_entitled};
 use super::connect::{self, FetchedDocument, NodeSelection};
 use super::env::Env;
 use super::equal_proposal::EqualProposal;
-use super::partial_tenant::{PartialTenant, Source};
+use super::partial_tenant::{PartialTenant, Source, excerpts};
 use super::right::Right;
 use crate::error::AdminError;
 use crate::report::outcome::StatementStatus;
@@ -60,6 +60,8 @@ impl BaseState for PartialTenant {
 
     fn sign(&mut self, signer: &dyn Signer, time: WallTime, body: &Body) -> Result<CheckedStatement, AdminError> {
         let quorum = match &mut self.source {
+            // The document was read later, and can have statements that the command has not considered.
+            Source::Whole(_) if self.has_fixed_parents => return Err(excerpts::insufficient()),
             Source::Whole(held) => return held.sign(signer, time, body),
             Source::Quorum(quorum) => quorum,
         };

@@ -61,6 +61,8 @@ pub struct PartialTenant {
     doors: Vec<Door>,
     /// The parents of the next statement, if they are known. After the first one, it builds on the previous one.
     pub(super) parents: Option<Vec<StatementId>>,
+    /// True if statements may build only on the overview that was read; see [`PartialTenant::fix_parents`].
+    pub(super) has_fixed_parents: bool,
     /// True if the signer's roles show the whole tenant. Otherwise, lists of hidden objects are empty.
     is_reader: bool,
     /// True if they show machines and revocations, at least those of some namespaces.
@@ -141,6 +143,7 @@ impl PartialTenant {
             state: Some(LoadedParts::new(state)),
             doors,
             parents: None,
+            has_fixed_parents: false,
             is_reader,
             sees_machines,
             has_clients: false,
@@ -162,6 +165,7 @@ impl PartialTenant {
             state: None,
             doors,
             parents: None,
+            has_fixed_parents: false,
             is_reader: true,
             sees_machines: true,
             has_clients: true,
@@ -245,7 +249,7 @@ impl PartialTenant {
 
     /// Reads the tenant again, to see what has changed since. Keys that were loaded stay as they were.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        (self.parents, self.late_kinds) = (None, None);
+        (self.parents, self.has_fixed_parents, self.late_kinds) = (None, false, None);
         match &mut self.source {
             Source::Quorum(quorum) => {
                 quorum.refresh()?;

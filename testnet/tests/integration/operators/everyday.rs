@@ -7,8 +7,9 @@ mod example;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
+use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::{self, NodeSelection};
 use keymesh_admin::session::partial_tenant::{PartialTenant, excerpts};
 use keymesh_admin::{AdminError, Env, Options, Unattended};
@@ -19,6 +20,7 @@ use keymesh_testnet::packages;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{RESPONSE_TIME, TIMEOUT};
 use keymesh_testnet::tool::{Answer, Tool};
+use keymesh_wire::body::{Body, NewPolicy, Quota, Scope};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::DocumentId;
 use keymesh_wire::time::Millis;
@@ -128,6 +130,34 @@ impl Fixture {
 
 pub(super) fn text(answer: &Answer) -> String {
     format!("{}\n{}\n{}", answer.command, String::from_utf8_lossy(&answer.stdout), answer.stderr)
+}
+
+#[test]
+fn an_extended_policy_keeps_a_rule_that_arrives_before_it_is_signed() {
+    const FORBID: &str = "forbid (principal, action, resource) when { context.zone == \"mars\" };\n";
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    fixture.0.set_defaults().expect("a context");
+    std::fs::write(fixture.path("forbid.cedar"), FORBID).expect("written");
+    let (env, other_command, scope) = (fixture.library("context.toml"), Once::new(), Scope::Tenant);
+    fixture.0.net.wait_equal(&fixture.0.net.all(), TIMEOUT).expect("all nodes know the same");
+    let policy = |part: &PartialTenant| -> String {
+        part.tenant().policies().get(&scope).into_iter().flatten().map(|head| head.text.as_str()).collect()
+    };
+    let changes = excerpts::edit(&env, NodeSelection::All, |mut part| {
+        let text = policy(&part) + NEEDS_APPROVAL;
+        part.fix_parents(&env.signer()?.principal())?;
+        if part.tenant().whole().is_none() {
+            other_command.call_once(|| _ = fixture.admin(0, "policy set / --file @forbid.cedar --yes"));
+        }
+        let mut changes = ChangeSet::on_part(&env, part)?;
+        // The overview shows this effect already, so the command searches the whole document for an equal proposal.
+        changes.add(&env, &Body::SetQuota(Quota { scope, keys: None }))?;
+        changes.add(&env, &Body::SetPolicy(NewPolicy { scope, text }))?;
+        Ok(changes)
+    });
+    let sent = changes.and_then(|changes| changes.send(&env, NodeSelection::All)).expect("it is sent");
+    let text = policy(&sent.held);
+    assert!(text.contains(FORBID) && text.contains(NEEDS_APPROVAL), "{text}");
 }
 
 #[test]

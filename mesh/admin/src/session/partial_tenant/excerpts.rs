@@ -218,6 +218,7 @@ impl PartialTenant {
 
     /// Chooses parents for the next statement that stand for exactly the overview that was read. A policy replaces those among
     /// its ancestors, so newer parents could remove a rule that the user never saw, and older ones would leave two policies.
+    /// If the command needs the whole document afterwards, signing fails with [`insufficient`], so that it starts again.
     ///
     /// # Errors
     /// [`insufficient`] if a node lacks one of them, or if the overview has changed.
@@ -234,7 +235,7 @@ impl PartialTenant {
         if now != *quorum.overview() {
             return Err(insufficient());
         }
-        self.parents = Some(parents);
+        (self.parents, self.has_fixed_parents) = (Some(parents), true);
         Ok(())
     }
 
