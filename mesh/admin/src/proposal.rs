@@ -24,6 +24,7 @@ use crate::evidence::published;
 use crate::fleet::permit::sharing_fleet;
 use crate::impact::permanent_effect;
 use crate::machine::permits::{self, Permit};
+use crate::policy::owners;
 use crate::report::pending::PendingProposal;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
@@ -82,8 +83,8 @@ pub(crate) fn in_part(
 
 /// Describes a proposal with names instead of ids, as the end of a sentence.
 fn words(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>, names: &Names) -> String {
-    if let Some(path) = tenant.and_then(|tenant| permits_owners(body, tenant)) {
-        return format!("let machines get the keys that they own in {path}");
+    if let Some(words) = tenant.and_then(|tenant| permits_owners(body, tenant)) {
+        return words;
     }
     if let (Body::SetPolicy(new), Some(tenant)) = (body, tenant)
         && let Some(fleet) =
@@ -105,11 +106,17 @@ pub(crate) fn added_permit(body: &Body, tenant: &PartialState) -> Option<Permit>
     permits::added(in_force(tenant, &new.scope)?, &new.text)
 }
 
-/// Returns the path of the scope to whose policy a proposal adds the permit for owners, if it changes nothing else.
+/// Describes a proposal that only adds the permit for owners to a policy, with the written policies that it bypasses.
 pub(crate) fn permits_owners(body: &Body, tenant: &PartialState) -> Option<String> {
     let Body::SetPolicy(new) = body else { return None };
     let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
-    (added == permits::FOR_OWNERS).then(|| scope_path(tenant, &new.scope))
+    (added == permits::FOR_OWNERS).then(|| {
+        let words = format!("let machines get the keys that they own in {}", scope_path(tenant, &new.scope));
+        match &permits::scopes_with_rules_around(tenant, &new.scope)[..] {
+            [] => words,
+            written => format!("{words}, WITHOUT the conditions of the permits of {}", owners::paths(tenant, written)),
+        }
+    })
 }
 
 /// Returns the text of a scope's policy, unless it has several.
@@ -205,6 +212,18 @@ mod tests {
 
     use super::*;
     use crate::testing::document::{TestDocument, key_of, person};
+
+    #[test]
+    fn a_permit_for_owners_names_the_policy_that_it_bypasses() {
+        let policy = |text: &str| Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text: text.to_owned() });
+        for written in ["", "permit (principal, action, resource) when { context.approvals >= 1 };\n"] {
+            let mut tenant = TestDocument::tenant(1);
+            tenant.sign("ann", &policy(written));
+            let proposal = policy(&format!("{written}{}\n", permits::FOR_OWNERS));
+            let said = words(&proposal, Some(tenant.state()), None, &Names::default());
+            assert_eq!(said.contains("WITHOUT the conditions"), !written.is_empty(), "{said}");
+        }
+    }
 
     #[test]
     fn overview_and_document_give_the_same_details() {

@@ -207,6 +207,9 @@ fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTena
     }
     let known = lookup::machine(&mut part, &new.name)?;
     let instance = known.instance.clone();
+    if new.replace.is_some() && known.holders.is_empty() && !known.votes.is_empty() {
+        return Err(replacement::unfinished(&instance, &subject::instance(&mut part, &instance)?.seen));
+    }
     let replacement = new.replace.as_ref().map(|old| Replacement::of(&instance, &known.holders, old)).transpose()?;
     let (agent, replaces) = (enrolled_agents(&known.holders).first().copied(), replacement.is_some());
     let mut needs = Needs::of(&part, &known, &launcher.principal(), &signer.principal(), replacement, new.permit)?;

@@ -117,8 +117,8 @@ pub(crate) fn kept_by(tenant: &TenantState, key: &KeyId, previous: &Owner, now: 
     let (instance, path) = (&previous.instance, key_path(tenant, key));
     is_permitted?.then(|| {
         printable(&format!(
-            "WARNING: a permit lets {instance} get {path} without owning it. To end that, revoke the machine, or change the \
-             permit: keymesh policy show"
+            "WARNING: a permit lets {instance} get {path} without owning it. To end that, change the permit (keymesh policy \
+             show), or revoke the machine, which then gets none of its keys"
         ))
     })
 }

@@ -60,7 +60,7 @@ impl DayKeys {
         loaded.unwrap_or_else(|| Err(ServiceError::Unavailable("the secret was not loaded".to_owned())))
     }
 
-    /// Loads keys in advance, for as long as a router uses them.
+    /// Loads keys in advance while a router uses them.
     pub async fn keep_loaded(keys: Weak<Self>) {
         let mut attempts = Attempts::new();
         while keys.upgrade().map(|keys| keys.preload(&mut attempts, Instant::now(), wall())).is_some() {

@@ -11,10 +11,12 @@ use std::collections::BTreeSet;
 
 use keymesh_entries::excerpts::machines::Holder;
 use keymesh_wire::body::InstanceFacts;
+use keymesh_wire::entries::InstanceEntry;
 use keymesh_wire::ids::PrincipalId;
 
 use crate::error::{AdminError, ErrorKind};
 use crate::session::names;
+use crate::text::format::list_words;
 use crate::text::ids::short;
 
 /// The agent to revoke.
@@ -53,6 +55,21 @@ impl Replacement {
     }
 }
 
+/// Returns the error for a machine whose agents have too few votes. One custodian could have invented their facts, so these must not
+/// decide which keys the next agent gets.
+pub fn unfinished(instance: &str, seen: &[InstanceEntry]) -> AdminError {
+    let error = AdminError::new(ErrorKind::NotFound, format!("no agent has finished enrolling as {instance}"));
+    let claims = seen.iter().flat_map(|entry| &entry.claims).filter(|claim| claim.denial.is_none());
+    let agents: BTreeSet<String> = claims.map(|claim| short(&claim.agent)).collect();
+    if agents.is_empty() {
+        return error.hint("leave out --replace");
+    }
+    error.hint(format!(
+        "{} tried. Revoke each agent that has lost its key with `keymesh agent revoke`, then repeat this without --replace",
+        list_words(&Vec::from_iter(agents))
+    ))
+}
+
 /// Returns the agents that are bound to a machine and not revoked.
 pub fn enrolled_agents(holders: &[Holder]) -> BTreeSet<PrincipalId> {
     holders.iter().filter(|holder| holder.revocation.is_none()).map(|holder| holder.agent).collect()
@@ -62,10 +79,21 @@ pub fn enrolled_agents(holders: &[Holder]) -> BTreeSet<PrincipalId> {
 mod tests {
     use keymesh_advisor::policy::review::other_facts;
     use keymesh_entries::excerpts::machines::RevocationExcerpt;
+    use keymesh_wire::entries::ClaimEntry;
     use keymesh_wire::ids::{RootId, StatementId};
     use keymesh_wire::time::WallTime;
 
     use super::*;
+
+    #[test]
+    fn an_unfinished_enrolment_names_the_agent_to_revoke() {
+        let (agent, (votes, roots, forks)) = (PrincipalId::from_bytes([1; 32]), Default::default());
+        let claim = ClaimEntry { agent, facts: other_facts(), votes, roots, denial: None, forks, until: None };
+        let entry = InstanceEntry { instance: "join:db-1".into(), bound: false, claims: vec![claim] };
+        let said = unfinished("join:db-1", &[entry]).to_string();
+        assert!(said.contains(&short(&agent)) && said.contains("keymesh agent revoke"), "{said}");
+        assert!(!unfinished("join:db-1", &[]).to_string().contains("revoke"));
+    }
 
     #[test]
     fn a_repetition_that_names_the_old_agent_never_revokes_the_new_one() {
