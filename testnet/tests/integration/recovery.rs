@@ -71,6 +71,17 @@ fn quickstart() -> String {
     format!("{MACHINES}\n{}", manual::commands(&page, "Nine commands")[..2].join("\n"))
 }
 
+/// Returns the commands that start r1, r2 and r3 from a backup.
+fn restored_nodes(file: &str) -> String {
+    format!(
+        "for n in 1 2 3; do
+            keymesh backup restore {file} --holder safe.holder-key --dir r$n --name r$n --zone cloud$n/a \\
+                --mesh-listen 10.0.0.1$n:7400 --door-listen 10.0.0.1$n:7401
+            machine=r$n; systemctl start
+        done"
+    )
+}
+
 #[test]
 fn every_case_is_tested() {
     let page = manual::read("recovery.md");
@@ -170,15 +181,6 @@ fn a_lost_mesh_is_restored_as_written() {
 
 #[test]
 fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_named() {
-    let restore = |file: &str| {
-        format!(
-            "for n in 1 2 3; do
-                keymesh backup restore {file} --holder safe.holder-key --dir r$n --name r$n --zone cloud$n/a \\
-                    --mesh-listen 10.0.0.1$n:7400 --door-listen 10.0.0.1$n:7401
-                machine=r$n; systemctl start
-            done"
-        )
-    };
     let activate = "keymesh backup activate r1/invite.json r2/invite.json r3/invite.json";
     let said = manual::run(
         9,
@@ -188,14 +190,14 @@ fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_n
             "keymesh holder new safe --out safe.holder-key; keymesh backup create night.backup --to safe.holder".to_owned(),
             "keymesh key create default/keys/late; keymesh digest --check || sleep 5".to_owned(),
             "crash n3; cp -r n3 dead; crash n2; rm -r n2 n3".to_owned(),
-            restore("night.backup"),
+            restored_nodes("night.backup"),
             format!("if {activate} 2>&1; then exit 1; fi; crash r1 r2 r3; rm -r r1 r2 r3"),
             // Each of the survivor and the directory has the key.
             "keymesh backup merge night.backup dead --holder safe.holder-key --out disk.backup --offline --json | grep '\"keys\": *2'".to_owned(),
             "keymesh backup merge night.backup --holder safe.holder-key --out all.backup".to_owned(),
             "echo 'forbid (principal, action, resource);' > none.cedar".to_owned(),
             "command keymesh --timeout=2s policy set / --file none.cedar --yes || true".to_owned(),
-            restore("all.backup"),
+            restored_nodes("all.backup"),
             format!("{activate}; keymesh backup resubmit; keymesh key show late"),
             case("Recover a root").join("\n"),
         ]
@@ -207,6 +209,28 @@ fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_n
         "the backup lacks your proposal to",
         "is recovered",
     ] {
+        assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
+    }
+}
+
+#[test]
+fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
+    let said = manual::run(
+        57,
+        &[
+            &quickstart(),
+            "keymesh holder new safe --out safe.holder-key; keymesh backup create night.backup --to safe.holder",
+            "crash n1 n2 n3",
+            &restored_nodes("night.backup"),
+            "if keymesh restore r1/invite.json r2/invite.json r3/invite.json --yes; then exit 1; fi",
+            "keymesh status | tee status; if grep 'finish the restore' status; then exit 1; fi",
+            "keymesh tenant create next; keymesh --tenant next root create; keymesh --tenant next key create data",
+        ]
+        .join("\n"),
+    );
+    for expected in
+        ["so its keys are lost", "everything else that your key may read is restored", "create another tenant"]
+    {
         assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
     }
 }

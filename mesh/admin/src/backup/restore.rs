@@ -168,7 +168,7 @@ fn lost_roots(env: &Env) -> Result<Vec<RootId>, AdminError> {
         Err(error) => return Err(error),
     };
     let is_admin = held.tenant().is_admin(&env.signer()?.principal());
-    Ok(recover::lost_roots(held.tenant()).filter(|_| is_admin).map(|root| root.id).collect())
+    Ok(held.tenant().lost_roots().filter(|_| is_admin).map(|root| root.id).collect())
 }
 
 fn recover_each(
@@ -254,7 +254,7 @@ fn finish(env: &Env, mut report: RestoreReport) -> Result<RestoreReport, AdminEr
         report.awaited.extend(operators.map(|(_, name)| name.clone()));
         let Some(tenant) = document.tenant() else { continue };
         report.awaited.extend(tenant.awaited_denials());
-        for root in recover::lost_roots(tenant).map(|root| root.id) {
+        for root in tenant.lost_roots().map(|root| root.id) {
             let requested = report.requests.iter().find(|(id, _)| *id == root).map(|(_, stage)| stage.clone());
             let other =
                 if tenant.newest_recovery_set(&root).is_some() { RootStage::NotBegun } else { RootStage::NoHolders };

@@ -157,8 +157,10 @@ impl RestoreReport {
         Self { activation, resubmitted: None, cutoffs: Vec::new(), awaited, roots, requests, answers }
     }
 
+    /// Returns true if repeating the command would restore nothing more.
     fn is_done(&self) -> bool {
-        self.resubmitted.is_some() && self.awaited.is_empty() && self.roots.is_empty()
+        let is_lost = |root: &RootProgress| matches!(root.stage, RootStage::NoHolders);
+        self.resubmitted.is_some() && self.awaited.is_empty() && self.roots.iter().all(is_lost)
     }
 }
 
@@ -200,16 +202,16 @@ impl Render for RestoreReport {
         }
         lines.extend(self.roots.iter().map(RootProgress::next_step));
         if self.is_done() {
-            lines.push(
-                "everything that your key may read is restored. Machines and gateways follow if the nodes' names or addresses stayed. \
+            let what = if self.roots.is_empty() { "everything" } else { "everything else" };
+            lines.push(format!(
+                "{what} that your key may read is restored. Machines and gateways follow if the nodes' names or addresses stayed. \
                  Next: see \"After a restore\" in recovery.md"
-                    .to_owned(),
-            );
+            ));
         }
         lines.join("\n")
     }
 
     fn is_bad(&self) -> bool {
-        !self.is_done() || self.resubmitted.as_ref().is_some_and(Render::is_bad)
+        !self.is_done() || !self.roots.is_empty() || self.resubmitted.as_ref().is_some_and(Render::is_bad)
     }
 }

@@ -417,17 +417,7 @@ fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, Admin
         };
         format!("keys also need root {}, whose custodians are lost; {remedy}", root.id)
     };
-    Ok(lost_roots(tenant).filter(|root| root.id != *recovered).map(advice).collect())
-}
-
-/// Returns the roots that keys need, and that have lost too many custodians.
-pub(crate) fn lost_roots(tenant: &TenantState) -> impl Iterator<Item = &Root> {
-    tenant.needed_roots().filter(|root| {
-        root.committees.iter().any(|committee| {
-            let lost = committee.spec.members.iter().filter(|member| tenant.lost.contains(*member));
-            lost.count() >= committee.spec.quorum().to_lose()
-        })
-    })
+    Ok(tenant.lost_roots().filter(|root| root.id != *recovered).map(advice).collect())
 }
 
 /// Returns the outcome of `keymesh root recover --to`. `request` is the file for the holders; absent until the proposals are

@@ -10,6 +10,7 @@ use keymesh_mesh::state::MeshState;
 use super::CheckedTenant;
 use crate::report::status::conditions::ConditionReport;
 
+const LOST_ROOT: &str = "lost-root";
 const NO_HOLDERS: &str = "unrecoverable-root";
 const NO_DRILL: &str = "untested-holders";
 /// The warnings that every new mesh has until its first backup.
@@ -43,9 +44,14 @@ pub(super) struct TenantProgress {
 
 /// Returns true if a restore waits for operators, or if a tenant or its root is still on the nodes that a restore has replaced.
 pub(super) fn is_restoring(mesh: &MeshState, tenants: &[CheckedTenant]) -> bool {
-    let is_left_behind = |CheckedTenant { state, .. }: &CheckedTenant| {
-        let custodians =
-            state.live_root().into_iter().flat_map(|root| &root.committees).flat_map(|one| &one.spec.members);
+    let is_left_behind = |CheckedTenant { state, findings, .. }: &CheckedTenant| {
+        let can_move = findings.iter().all(|finding| finding.condition.code != LOST_ROOT);
+        let custodians = state
+            .live_root()
+            .filter(|_| can_move)
+            .into_iter()
+            .flat_map(|root| &root.committees)
+            .flat_map(|one| &one.spec.members);
         custodians.chain(state.nodes().keys()).any(|node| mesh.replaced.contains_key(node))
     };
     mesh.pending.iter().any(|proposal| proposal.kind == "restore") || tenants.iter().any(is_left_behind)

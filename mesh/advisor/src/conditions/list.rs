@@ -80,11 +80,15 @@ pub static CONDITIONS: &[Condition] = &[
              `--waive`",
         )
         .stops(Stops::All),
-    // This comes before the missing custodians, whose advice does not help then.
+    // These two come before the missing custodians, whose advice does not help then.
     Condition::new("undone-decisions", Critical, Check::Tenant(tenant::undone_decisions))
         .says("under the rules of an earlier version, its lost custodians undid earlier decisions, so keys may not open")
         .remedy("erase no node, and do not restore a backup; upgrade all nodes, then run `keymesh tenant upgrade TENANT`")
         .stops(Stops::Part),
+    Condition::new("lost-root", Critical, Check::Tenant(tenant::lost_roots))
+        .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
+        .remedy("copy the data of volumes that are still open, and erase no former custodian; for new keys, create another tenant")
+        .stops(Stops::AfterLeases),
     Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Tenant(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(

@@ -63,7 +63,19 @@ pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Opt
         Some(_) => format!("a replaced root that keys still need (add `--root {root}`)"),
         None => format!("root {root}"),
     };
-    some_of(tenant.unrecoverable_roots().into_keys().map(describe).collect())
+    // Only custodians can give shares to new holders.
+    let can_get_holders = |root: &RootId| lost_without_holders(tenant).all(|lost| lost != *root);
+    some_of(tenant.unrecoverable_roots().into_keys().filter(can_get_holders).map(describe).collect())
+}
+
+/// Roots in use that neither custodians nor recovery holders can open.
+pub(super) fn lost_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    some_of(lost_without_holders(tenant).map(|root| format!("root {root}")).collect())
+}
+
+fn lost_without_holders(tenant: &TenantState) -> impl Iterator<Item = RootId> {
+    let lost = tenant.lost_roots().map(|root| root.id).filter(|root| tenant.newest_recovery_set(root).is_none());
+    lost.filter(|lost| super::custody::roots_in_use(tenant).any(|root| root.id == *lost))
 }
 
 /// Custodians cannot choose between two epochs, or between two outcomes of key generation.

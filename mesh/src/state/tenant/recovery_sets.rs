@@ -106,6 +106,17 @@ impl TenantState {
         needed.filter_map(|root| Some((root.id, reason(root)?))).collect()
     }
 
+    /// Returns the needed roots that have lost too many custodians.
+    #[doc(hidden)]
+    pub fn lost_roots(&self) -> impl Iterator<Item = &Root> {
+        self.needed_roots().filter(|root| {
+            root.committees.iter().any(|committee| {
+                let lost = committee.spec.members.iter().filter(|member| self.lost.contains(*member));
+                lost.count() >= committee.spec.quorum().to_lose()
+            })
+        })
+    }
+
     /// Returns the newest set of recovery holders of each needed root that has any.
     pub fn newest_recovery_sets(&self) -> impl Iterator<Item = &RecoverySet> {
         let roots = self.needed_roots().filter(|root| root.live);
