@@ -223,8 +223,12 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
             "crash n1 n2 n3",
             &restored_nodes("night.backup"),
             "if keymesh restore r1/invite.json r2/invite.json r3/invite.json --yes; then exit 1; fi",
+            "for name in dan eve; do keymesh holder new $name --out $name.holder-key; done",
+            "if keymesh root holders dan.holder eve.holder --threshold 2; then exit 1; fi",
+            "keymesh key create late 2>&1 | grep 'has lost its custodians'",
             "keymesh status | tee status; if grep 'finish the restore' status; then exit 1; fi",
             "keymesh tenant create next; keymesh --tenant next root create; keymesh --tenant next key create data",
+            "keymesh --tenant acme restore r?/invite.json 2>&1 | tee again; if grep 'tenant next' again; then exit 1; fi",
         ]
         .join("\n"),
     );

@@ -62,9 +62,10 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
             silent.join("; ")
         )));
     }
-    let tenants = tenants(env, &doors, mesh);
-    let Prospects { irreplaceable, unrecoverable, upgraded, unchecked, planned, unrestored } =
-        prospects(env, &doors, &tenants, &cards)?;
+    let mut tenants = tenants(env, &doors, mesh);
+    let Prospects { irreplaceable, unrecoverable, upgraded, unchecked, planned, unrestored, newer } =
+        prospects(env, &held, &doors, &tenants, &cards)?;
+    tenants.retain(|tenant, _| !newer.contains(tenant));
     if !continues_on(&held.document, &cards) {
         ensure_lost(env, &held, &irreplaceable, &cards)?;
     }
@@ -148,10 +149,13 @@ struct Prospects {
     planned: Vec<PlannedChange>,
     /// The tenants that do not continue on the new nodes yet.
     unrestored: Vec<Document>,
+    /// The tenants that were created after the restore, and so need none.
+    newer: BTreeSet<TenantId>,
 }
 
 fn prospects(
     env: &Env,
+    mesh: &FetchedDocument,
     doors: &[Door],
     tenants: &BTreeMap<TenantId, String>,
     cards: &[NodeCard],
@@ -166,6 +170,10 @@ fn prospects(
             }
             Err(error) => return Err(error),
         };
+        if continues_on(&mesh.document, cards) && is_newer_than_restore(&held.document, mesh) {
+            prospects.newer.insert(*tenant);
+            continue;
+        }
         if let Some(door) = doors.iter().find(|door| lacks_keys(&held, door)) {
             let (node, name) = (&door.name, name_of(&held.document));
             env.warn(WarningKind::LossOfKeys, format_args!(
@@ -187,13 +195,27 @@ fn prospects(
             after = held.document.after_restore(rules, env.now());
             prospects.unrestored.push(held.document.clone());
         }
-        let roots = unrecoverable_roots(after.as_ref().and_then(Document::tenant).unwrap_or(held.tenant()));
+        let mut roots = unrecoverable_roots(after.as_ref().and_then(Document::tenant).unwrap_or(held.tenant()));
+        if continues_on(&held.document, cards) {
+            // The new nodes may have created a root since.
+            roots.retain(|one| held.tenant().lost_roots().any(|lost| lost.id == one.root));
+        }
         if !roots.is_empty() {
             prospects.unrecoverable.extend(roots);
             prospects.irreplaceable.push(held);
         }
     }
     Ok(prospects)
+}
+
+/// Returns true if a tenant was created after the mesh's last restore. Its time alone could be wrong.
+fn is_newer_than_restore(tenant: &Document, mesh: &FetchedDocument) -> bool {
+    let genesis = &tenant.graph().entries()[0].statement;
+    let Some(Body::TenantGenesis(first)) = genesis.body() else { return false };
+    let statements = mesh.document.graph().entries().iter().map(|entry| &entry.statement);
+    let mut restores = statements.filter(|one| matches!(one.body(), Some(Body::Restore(_))));
+    restores.all(|restore| restore.time() < genesis.time())
+        && first.nodes.iter().all(|placed| mesh.mesh().nodes.contains_key(&placed.node))
 }
 
 /// Describes the restore of a document, if `me` has to sign it. That happens later, because the document is read again first.

@@ -45,6 +45,14 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
         Some(text) => root_lookup::by_id(tenant, text, &names)?,
         None => root_lookup::only(tenant, &names)?,
     };
+    if tenant.lost_roots().any(|lost| lost.id == root.id) {
+        let what =
+            format!("root {} has lost its custodians, and only custodians can give shares to new holders", root.id);
+        return Err(AdminError::usage(what).hint(match tenant.newest_recovery_set(&root.id) {
+            Some(_) => "first recover it with the present holders; see `keymesh root recover --help`",
+            None => "it cannot be recovered, so create another tenant for new keys",
+        }));
+    }
     if !tenant.has(Rule::MASKS) {
         // Nodes of earlier versions reject these keys.
         holders.iter_mut().for_each(|holder| holder.hybrid = None);

@@ -8,7 +8,7 @@ use keymesh_advisor::partial_state::PartialState;
 use keymesh_custody::hardware::TermKey;
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_mesh::masks::{Recipient, Sealed, SealingError};
-use keymesh_wire::body::{CustodyClass, Generation, GenerationRef, MaskScope};
+use keymesh_wire::body::{CommitteeSpec, CustodyClass, Generation, GenerationRef, MaskScope};
 use keymesh_wire::ids::{KeyId, KeyringId, RootId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
 use keymesh_wire::secret::{Secret32, Secret64, SecretBytes};
@@ -17,6 +17,7 @@ use keymesh_wire::suite::Suite;
 use super::env::Env;
 use crate::error::{AdminError, ErrorKind};
 use crate::text::names::keyring_path;
+use crate::warning::WarningKind;
 
 /// The length of a data key in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +127,7 @@ fn seal_version(
         AdminError::not_found("keyring", keyring, format!("tenant {}", tenant.name()))
             .hint("see `keymesh keyring list`")
     })?;
+    warn_of_lost_custodians(env, tenant, &known.root);
     let rng = &mut env.platform.rng();
     match &known.class {
         CustodyClass::Leased { .. } => {
@@ -146,6 +148,18 @@ fn seal_version(
             let label = label(tenant, known.root, keyring, CapsulePurpose::Version { key, version });
             to_root(tenant, known.root, MaskScope::All, |to| env.authors.capsule(to, &label, secret, env.now(), rng))
         }
+    }
+}
+
+/// Warns if the tenant's nodes cannot open what is sealed to a root, as after a restore.
+fn warn_of_lost_custodians(env: &Env, tenant: &PartialState, root: &RootId) {
+    let has_too_few = |spec: &CommitteeSpec| {
+        spec.members.iter().filter(|member| !tenant.nodes().contains_key(member)).count() >= spec.quorum().to_lose()
+    };
+    if tenant.roots().get(root).is_some_and(|root| root.committees.iter().any(|committee| has_too_few(&committee.spec)))
+    {
+        let what = format!("root {root} has lost its custodians, so new keys open only if recovery holders recover it");
+        env.warn(WarningKind::LossOfKeys, format_args!("{what}; see `keymesh status`"));
     }
 }
 
