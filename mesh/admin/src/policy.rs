@@ -18,6 +18,7 @@ pub mod requests;
 pub mod show;
 pub mod test;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ use preview::{Preview, ScopeCheck, TextCheck};
 use serde::Serialize;
 
 use crate::error::{AdminError, ErrorKind};
+use crate::machine::permits;
 use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
@@ -43,7 +45,7 @@ use crate::session::env::Env;
 use crate::session::final_rights::ensure_final_rights;
 use crate::session::final_rights::needs_upgrade;
 use crate::session::{clock, names, partial_tenant};
-use crate::text::format::list_words;
+use crate::text::format::{list_words, printable};
 use crate::text::names::scope_path;
 use crate::warning::WarningKind;
 
@@ -80,6 +82,7 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
     for line in preview.lines().into_iter().chain(advice) {
         env.progress(line);
     }
+    warn_of_dropped_permits(env, changes.held.tenant(), &place, &text);
     changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text }))?;
     let (doubts, scope) = (preview.doubts(), scope.to_owned());
     let doubt = (!doubts.is_empty()).then(|| format!("This policy {}.", list_words(&doubts)));
@@ -89,6 +92,20 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
             preview.weakens.iter().map(|forbid| format!("WARNING: this removes an existing forbid: {forbid}"));
         sent.outcome(format!("{what} the policy of {scope}")).lines(weakens).facts(&preview)
     }))
+}
+
+/// Warns if a text lacks the permits of single machines. A preview misses those that have not enrolled.
+fn warn_of_dropped_permits(env: &Env, tenant: &PartialState, place: &Scope, text: &str) {
+    let heads = tenant.policies().get(place).into_iter().flatten();
+    let dropped = heads.flat_map(|head| head.text.lines()).filter(|line| !permits::has_line(text, line.trim()));
+    let machines: BTreeSet<String> = dropped.filter_map(permits::machine_in).collect();
+    if !machines.is_empty() {
+        let machines = printable(&list_words(&Vec::from_iter(machines)));
+        env.warn(
+            WarningKind::LostAccess,
+            format_args!("this removes the permits that `machine add` wrote for {machines}"),
+        );
+    }
 }
 
 /// Checks the text of a policy. Needs no node.
@@ -167,6 +184,7 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Pla
         let place = names::scope(changes.held.tenant(), scope)?;
         ensure_readable(changes.held.tenant(), policy)?;
         unmeasured(text, policy).iter().for_each(|finding| env.warn(WarningKind::WiderAccess, finding));
+        warn_of_dropped_permits(env, changes.held.tenant(), &place, text);
         changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");
         Ok(Draft::of(env, changes)

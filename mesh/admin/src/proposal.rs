@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
-use keymesh_advisor::proposal::{Details, Line, details, details_in_overview};
+use keymesh_advisor::proposal::{Details, Line, Mark, details, details_in_overview};
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -44,9 +44,15 @@ pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingPr
         what,
         irreversible: body.and_then(permanent_effect),
         time: document.graph().get(id).map(CheckedStatement::time),
-        details: with_sources_of_steps(with_source(details(document, id, Some(mesh), names), body), document, id),
+        details: details_in_document(document, id, mesh, names),
     };
     content.with_support(pending, place.admins(), names)
+}
+
+fn details_in_document(document: &Document, id: &StatementId, mesh: &MeshState, names: &Names) -> Details {
+    let body = document.graph().get(id).and_then(CheckedStatement::body);
+    let details = with_sources_of_steps(with_source(details(document, id, Some(mesh), names), body), document, id);
+    with_bypass(details, body.zip(document.tenant()).and_then(|(body, tenant)| bypassed(body, tenant)))
 }
 
 /// Describes a proposal of a tenant that was read in part.
@@ -76,15 +82,23 @@ pub(crate) fn in_part(
         words: words(body, Some(tenant.assume_loaded()), None, names),
         irreversible: permanent_effect(body),
         time: Some(statement.time()),
-        details: with_source(details, Some(body)),
+        details: with_bypass(with_source(details, Some(body)), bypassed(body, tenant)),
     };
     Ok(content.with_support(pending, tenant.admins(), names))
 }
 
 /// Describes a proposal with names instead of ids, as the end of a sentence.
 fn words(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>, names: &Names) -> String {
-    if let Some(words) = tenant.and_then(|tenant| permits_owners(body, tenant)) {
-        return words;
+    let action = action(body, tenant, document, names);
+    match tenant.and_then(|tenant| bypassed(body, tenant)) {
+        Some(paths) => format!("{action}, WITHOUT the conditions of the permits of {paths}"),
+        None => action,
+    }
+}
+
+fn action(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>, names: &Names) -> String {
+    if let Some(path) = tenant.and_then(|tenant| permits_owners(body, tenant)) {
+        return format!("let machines get the keys that they own in {path}");
     }
     if let (Body::SetPolicy(new), Some(tenant)) = (body, tenant)
         && let Some(fleet) =
@@ -106,17 +120,29 @@ pub(crate) fn added_permit(body: &Body, tenant: &PartialState) -> Option<Permit>
     permits::added(in_force(tenant, &new.scope)?, &new.text)
 }
 
-/// Describes a proposal that only adds the permit for owners to a policy, with the written policies that it bypasses.
+/// Returns the path of the scope to whose policy a proposal adds the permit for owners, if it changes nothing else.
 pub(crate) fn permits_owners(body: &Body, tenant: &PartialState) -> Option<String> {
     let Body::SetPolicy(new) = body else { return None };
     let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
-    (added == permits::FOR_OWNERS).then(|| {
-        let words = format!("let machines get the keys that they own in {}", scope_path(tenant, &new.scope));
-        match &permits::scopes_with_rules_around(tenant, &new.scope)[..] {
-            [] => words,
-            written => format!("{words}, WITHOUT the conditions of the permits of {}", owners::paths(tenant, written)),
-        }
-    })
+    (added == permits::FOR_OWNERS).then(|| scope_path(tenant, &new.scope))
+}
+
+/// Names the scopes with written policies that a proposal bypasses, if it only adds the permits of commands.
+fn bypassed(body: &Body, tenant: &PartialState) -> Option<String> {
+    let Body::SetPolicy(new) = body else { return None };
+    let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
+    let written = permits::scopes_with_rules_around(tenant, &new.scope);
+    (!added.is_empty() && !permits::has_other_rules(added) && !written.is_empty())
+        .then(|| owners::paths(tenant, &written))
+}
+
+fn with_bypass(mut details: Details, bypassed: Option<String>) -> Details {
+    if let Some(paths) = bypassed {
+        let warning = format!("this bypasses the conditions of the permits of {paths}; forbids still apply");
+        details.lines.push_marked(Some(Mark::Warning), format!("WARNING: {warning}"));
+        details.json.insert("warning".to_owned(), warning.into());
+    }
+    details
 }
 
 /// Returns the text of a scope's policy, unless it has several.

@@ -50,6 +50,8 @@ pub enum WarningKind {
     File,
     /// This machine's clock is wrong.
     Clock,
+    /// A change ends access that the user may want to keep.
+    LostAccess,
 }
 
 impl fmt::Display for Warning {

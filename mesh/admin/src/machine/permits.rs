@@ -82,6 +82,12 @@ pub fn in_text(policy: &str) -> impl Iterator<Item = Permit> {
     policy.lines().filter_map(Permit::parse)
 }
 
+/// Returns the machine for which a command wrote this line.
+pub(crate) fn machine_in(line: &str) -> Option<String> {
+    let [instance] = values_in(line, ["instance"])?;
+    (!has_other_rules(line)).then_some(instance)
+}
+
 /// Returns true if a policy has this line.
 pub fn has_line(policy: &str, line: &str) -> bool {
     policy.lines().any(|known| known.trim() == line)

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::proposal::details;
 use keymesh_advisor::proposal::summary::describe;
 use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::Document;
@@ -16,7 +15,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::{in_part, not_pending};
+use super::{details_in_document, in_part, not_pending};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::policy::owners;
@@ -71,7 +70,7 @@ fn endorse_in_documents(
         }
         let document = &place.held.document;
         let show = |id: &StatementId| {
-            let mut details = details(document, id, Some(&mesh), &place.names);
+            let mut details = details_in_document(document, id, &mesh, &place.names);
             let effect = document.graph().get(id).and_then(CheckedStatement::body).and_then(impact::permanent_effect);
             details.lines.extend(effect.map(str::to_owned));
             announce(env, seen, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
@@ -133,7 +132,7 @@ fn endorse_chosen(
 }
 
 /// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin, a fleet or an
-/// owner, or because a proposal or its author has changed since it was listed.
+/// owner, for a replaced policy, or because a proposal or its author has changed since it was listed.
 fn endorse_routine(
     env: &Env,
     listed: &[&PendingProposal],
@@ -157,6 +156,7 @@ fn endorse_routine(
                         && !matches!(body, Body::SetFleet(_) | Body::SetOwner(_))
                 }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
+                    && one.order.later.is_empty()
             };
             let proposal = undecided.lacking().find(|one| one.pending.statement == *id).filter(is_routine);
             shown.push(in_part(env, &mut part, proposal.ok_or_else(excerpts::insufficient)?, &names)?);
@@ -370,6 +370,8 @@ impl PlaceEndorsements {
                 kind: proposal.and_then(CheckedStatement::body).map_or("unknown", Body::kind),
                 effective: status == StatementStatus::Effective,
                 provisional: proposal.is_some_and(|proposal| sent.held.is_provisional(proposal)),
+                overridden: status == StatementStatus::Effective
+                    && proposal.and_then(CheckedStatement::body).is_some_and(|body| is_overridden(body, &sent.held)),
                 missing_endorsements: status.missing_endorsements(),
                 details,
                 status,
@@ -379,11 +381,28 @@ impl PlaceEndorsements {
     }
 
     fn lines(&self) -> impl Iterator<Item = String> {
-        let endorsed = self.endorsed.iter().map(|EndorsedProposal { statement, kind, status, provisional, .. }| {
-            let status = if *provisional { PROVISIONAL.to_owned() } else { status.describe(statement) };
-            format!("endorsed {kind} {} in {}: {status}", short(statement), self.place)
-        });
+        let endorsed = self.endorsed.iter().map(
+            |EndorsedProposal { statement, kind, status, provisional, overridden, .. }| {
+                let status = match (provisional, overridden) {
+                    (true, _) => PROVISIONAL.to_owned(),
+                    (_, true) => "agreed, but another decision overrides it".to_owned(),
+                    _ => status.describe(statement),
+                };
+                format!("endorsed {kind} {} in {}: {status}", short(statement), self.place)
+            },
+        );
         endorsed.chain(self.sent.unreached())
+    }
+}
+
+/// Returns true if the tenant does not have the policy or the owner that a decision names.
+fn is_overridden(decision: &Body, held: &impl BaseState) -> bool {
+    match decision {
+        Body::SetPolicy(_) => held.tenant().shows(decision) == Some(false),
+        Body::SetOwner(new) => {
+            held.tenant().key(&new.key).is_some_and(|key| key.owner.as_deref() != new.owner.as_ref())
+        }
+        _ => false,
     }
 }
 
@@ -395,6 +414,8 @@ struct EndorsedProposal {
     effective: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     provisional: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    overridden: bool,
     missing_endorsements: usize,
     /// The facts that it would change, by name.
     details: Map<String, Value>,
@@ -477,6 +498,7 @@ mod tests {
                 kind: "add-admin",
                 effective: status == StatementStatus::Effective,
                 provisional: false,
+                overridden: false,
                 missing_endorsements: status.missing_endorsements(),
                 details: details.as_object().expect("an object").clone(),
                 status,

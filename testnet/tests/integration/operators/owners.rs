@@ -53,6 +53,7 @@ fn machines_get_the_keys_that_they_own() {
     a_wider_permit_is_named(&fixture);
     a_ticket_names_the_keyring_for_own_keys(&fixture);
     two_machines_need_one_round_of_approvals(&fixture);
+    admins_learn_what_a_policy_bypasses_removes_and_overrides(&fixture);
 }
 
 fn the_first_machines_are_added_at_once(fixture: &Fixture) {
@@ -180,4 +181,24 @@ fn two_machines_need_one_round_of_approvals(fixture: &Fixture) {
     let proposal = fixture.admin(0, "key assign db-1 --none")["statements"][0]["statement"].clone();
     let approved = fixture.run(&bob, 0, &format!("approve {}", proposal.as_str().expect("an id")));
     assert!(approved["notes"].to_string().contains("without owning it"), "{approved}");
+}
+
+fn admins_learn_what_a_policy_bypasses_removes_and_overrides(fixture: &Fixture) {
+    let endorse = |proposal: &Value| {
+        let id = proposal["statements"][0]["statement"].as_str().expect("an id");
+        fixture.run(&fixture.colleague("bob"), 0, &format!("endorse {id}"))["endorsed"][0].clone()
+    };
+    let propose = |zone: &str| {
+        let policy = format!("permit (principal, action, resource) when {{ context.zone == {zone:?} }};");
+        fs::write(fixture.path("zone.cedar"), policy).expect("written");
+        fixture.admin(0, "policy set lab/shared --file @zone.cedar --yes")
+    };
+    endorse(&propose("first"));
+    let exception =
+        endorse(&fixture.admin(0, "machine add x-1 --key lab/shared/x-1 --permit --out @x.join")["changes"]);
+    let [earlier, later] = ["earlier", "later"].map(propose);
+    let warns = [(&exception["details"], "bypasses"), (&earlier["command_warnings"], "join:x-1")]
+        .map(|(said, word)| said.to_string().contains(word));
+    let overridden = [&later, &earlier].map(|proposal| endorse(proposal)["overridden"] == true);
+    assert_eq!((warns, overridden), ([true, true], [false, true]), "{exception}\n{earlier}");
 }
