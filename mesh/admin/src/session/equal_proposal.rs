@@ -88,7 +88,12 @@ fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool
         (Body::LendKey(_), _, Some(_)) => !is_outdated(document, statement),
         (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
         (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
-        (Body::DeclareLost(nodes), _, Some(tenant)) => nodes.iter().all(|node| tenant.lost.contains(node)),
+        // The state lists the nodes only after a block, which takes longer if one of them should lead it.
+        (Body::DeclareLost(nodes), _, Some(tenant)) => {
+            let index = document.graph().index(&statement.id());
+            index.is_some_and(|index| document.authority().block_of_effect(index).is_none())
+                || nodes.iter().all(|node| tenant.lost.contains(node))
+        }
         (Body::SetPolicy(new), _, Some(tenant)) => {
             let heads = tenant.policies.get(&new.scope).filter(|heads| !heads.is_empty());
             heads.is_some_and(|heads| heads.iter().all(|head| head.text == new.text && !head.waits))
@@ -284,6 +289,16 @@ mod tests {
         }
         assert_eq!(equal(&mesh, "bob", &admission(2)), None, "another content");
         assert_eq!(equal(&mesh, "eve", &admission(1)), None, "eve is no operator");
+    }
+
+    #[test]
+    fn a_declared_loss_is_not_proposed_again_before_its_block() {
+        let (mut tenant, loss) = (TestDocument::tenant(1), Body::DeclareLost(vec![key_of("n1").principal()]));
+        tenant.make_block();
+        let proposed = tenant.sign("ann", &loss);
+        tenant.sign("bob", &Body::Endorse(proposed));
+        assert!(tenant.state().lost.is_empty());
+        assert_eq!(done(&tenant.document, &loss).map(|done| done.statement.id()), Some(proposed));
     }
 
     #[test]
