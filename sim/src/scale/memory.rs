@@ -135,11 +135,27 @@ pub fn measure(seed: u64, nodes: usize, history: usize, kept: &mut Kept) -> Opti
         for peer in peers() {
             replica.step(now, &mut rng, Input::PeerUp(peer));
         }
-        let frame = digests(replica.step(now, &mut rng, Input::Tick)).expect("digests are told to a new peer");
+        // These peers send no greeting, for which the replica waits at first.
+        let mut times =
+            (0..60).map(Millis::seconds).map(|pause| Now { wall: now.wall.plus(pause), boot: now.boot.plus(pause) });
+        let sent = times.find_map(|now| Some((now, digests(replica.step(now, &mut rng, Input::Tick))?)));
+        let (now, frame) = sent.expect("new peers get digests");
         for from in peers() {
             replica.step(now, &mut rng, Input::Spread { from, frame: frame.clone() });
         }
         kept.0.push(replica);
     }
     Some(resident()?.saturating_sub(before) / sample as u64)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_exchange_digests_and_are_kept() {
+        let mut kept = Kept::default();
+        assert!(measure(1, 3, 5, &mut kept).is_some());
+        assert_eq!(kept.0.len(), 3);
+    }
 }
