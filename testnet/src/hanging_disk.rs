@@ -32,7 +32,9 @@ impl HangingDisks {
     /// # Errors
     /// Without a C compiler, or if a node does not start.
     pub fn attach(net: &mut Testnet, nodes: &[usize]) -> Result<Self, TestnetError> {
-        let [source, library, switch] = ["hang.c", "hang.so", "hang"].map(|name| net.dir.join(name));
+        // The nodes of an earlier call still watch their switch.
+        let switch = format!("hang-{}", net.names(nodes).join("-"));
+        let [source, library, switch] = ["hang.c", "hang.so", &switch].map(|name| net.dir.join(name));
         if !library.exists() {
             fs::write(&source, SOURCE).map_err(TestnetError::io("write", &source))?;
             let status =

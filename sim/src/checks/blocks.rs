@@ -55,7 +55,9 @@ impl Blocks {
         statement: &CheckedStatement,
         new: bool,
     ) {
-        if new && context.model.id(node) == Some(statement.author()) {
+        // The workload signs refreshes with the keys of nodes, even of fenced ones.
+        let is_of_core = !matches!(statement.body(), Some(Body::RefreshShares(_)));
+        if new && is_of_core && context.model.id(node) == Some(statement.author()) {
             self.active.entry((node, statement.document())).or_insert(context.at);
         }
         match statement.signed_body() {

@@ -3,6 +3,7 @@
 //! Every field of the state has to be equal, unless this file names its intended difference. So a new field is compared, too.
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::Denial;
 use keymesh_wire::body::KeyState;
 use serde_json::{Value, json};
 
@@ -19,12 +20,18 @@ pub(super) fn compare(before: &TenantState, after: &TenantState) -> Step {
     // The state lists only the forks of custodians and placed nodes.
     expected.forked.retain(|node| after.nodes.contains_key(node) || after.is_custodian(node));
     for (id, key) in &before.keys {
-        // The backup may lack that admins cancelled a destruction.
-        if let Some(suspended) =
-            after.keys.get(id).filter(|now| (key.state, now.state) == (KeyState::Destroyed, KeyState::Suspended))
-        {
-            expected.keys.insert(*id, suspended.clone());
+        // The backup may lack that admins cancelled a destruction. The key is then suspended, unless it had ended before.
+        let is_withheld = |state: KeyState| (KeyState::Suspended..KeyState::Destroyed).contains(&state);
+        if let Some(now) = after.keys.get(id).filter(|now| key.state == KeyState::Destroyed && is_withheld(now.state)) {
+            expected.keys.insert(*id, now.clone());
         }
+    }
+    for (id, denial) in &before.denials {
+        // A revocation waits for no lost custodian.
+        let mut denial = Denial::clone(denial);
+        denial.missing.retain(|node| !after.lost.contains(node));
+        denial.effective |= denial.missing.is_empty();
+        expected.denials.insert(*id, denial.into());
     }
     // The time of the new block turns ended machines into former members. Their instances have to stay bound.
     let mut found = after.clone();

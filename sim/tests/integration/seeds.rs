@@ -144,3 +144,11 @@ fn a_random_scenario_leads_to_the_same_run_every_time() {
     assert_eq!(hash(100), hash(100));
     assert_ne!(hash(100), hash(101));
 }
+
+#[test]
+fn the_checks_accept_a_fenced_voter_and_the_intended_effects_of_a_restore() {
+    for seed in [92, 179, 188] {
+        let report = run(Scenario::draw(seed, &Pins::default()));
+        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
+    }
+}

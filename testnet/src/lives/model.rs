@@ -48,8 +48,8 @@ pub struct Key {
     pub id: String,
     pub bytes: usize,
     pub state: KeyState,
-    /// True if a refusal was lifted that came from a restore.
-    pub was_lifted: bool,
+    /// True if a restore may suspend it, because of a lifted refusal or a proposed destruction.
+    pub is_in_doubt: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -264,7 +264,7 @@ mod tests {
 
     fn model(state: KeyState, data: Data) -> Model {
         Model {
-            keys: [("k".into(), Key { id: String::new(), bytes: 32, state, was_lifted: false })].into(),
+            keys: [("k".into(), Key { id: String::new(), bytes: 32, state, is_in_doubt: false })].into(),
             machines: [("m".into(), Machine::default())].into(),
             data: [("v".into(), data)].into(),
             ..Model::default()

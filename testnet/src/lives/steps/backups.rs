@@ -188,9 +188,9 @@ fn recover(life: &mut Life) -> Result<(), Fault> {
     }
     fleets::reconnect(life)?;
     life.restart_gateway()?;
-    // In doubt, a refusal that was lifted returns.
+    // In doubt, a refusal that was lifted or only proposed returns.
     let machines = life.model.machines.iter().filter(|(_, machine)| machine.was_lifted && machine.revoked_by.is_none());
-    let keys = life.model.keys.iter().filter(|(_, key)| key.was_lifted && key.state == KeyState::Active);
+    let keys = life.model.keys.iter().filter(|(_, key)| key.is_in_doubt && key.state == KeyState::Active);
     let lifted = machines.map(|(name, _)| format!("join:{name}")).chain(keys.map(|(path, _)| path.clone()));
     for name in lifted.collect::<Vec<_>>() {
         life.may_agree(&format!("lift {name}"))?;

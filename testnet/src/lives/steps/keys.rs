@@ -44,6 +44,7 @@ pub const STEPS: &[Step] = &[
         run: |life| {
             let path = life.dice.pick(destructible(&life.model));
             let proposed = life.must(&life.founder(), &format!("key destroy {path}"))?;
+            life.model.keys.entry(path.clone()).and_modify(|key| key.is_in_doubt = true);
             // Another admin may have proposed the same before.
             if waits(&proposed.value) { Ok(()) } else { note_destruction(life, &path) }
         },
@@ -65,7 +66,7 @@ pub const STEPS: &[Step] = &[
             let path = life.dice.pick(life.model.keys_in(KeyState::Withheld));
             life.must_agree(&format!("lift {path}"))?;
             set_state(life, &path, KeyState::Active);
-            life.model.keys.entry(path.clone()).and_modify(|key| key.was_lifted = true);
+            life.model.keys.entry(path.clone()).and_modify(|key| key.is_in_doubt = true);
             life.newest(&path).map(drop)
         },
     },
@@ -82,7 +83,7 @@ pub const STEPS: &[Step] = &[
 
 pub fn create(life: &mut Life, person: &str, path: &str, bytes: usize) -> Result<(), Fault> {
     let id = life.must(person, &format!("key create {path} --bytes {bytes}"))?.text("/key")?;
-    life.model.keys.insert(path.to_owned(), Key { id, bytes, state: KeyState::Active, was_lifted: false });
+    life.model.keys.insert(path.to_owned(), Key { id, bytes, state: KeyState::Active, is_in_doubt: false });
     life.newest(path).map(drop)
 }
 

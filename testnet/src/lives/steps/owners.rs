@@ -18,7 +18,7 @@ fn run(life: &mut Life) -> Result<(), Fault> {
     add(life, &first, &format!("--key {path} --permit"))?;
     add(life, &next, "--no-key")?;
     let id = life.look(&format!("key show {path}"))?.text("/key")?;
-    life.model.keys.insert(path.clone(), Key { id, bytes: 32, state: KeyState::Active, was_lifted: false });
+    life.model.keys.insert(path.clone(), Key { id, bytes: 32, state: KeyState::Active, is_in_doubt: false });
     let version = life.newest(&path)?;
     let only = |life: &Life, owner: &str, other: &str| {
         let got = life.soon(|| life.get(owner, &path, None))?;
