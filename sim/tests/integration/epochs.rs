@@ -479,3 +479,16 @@ fn a_root_is_not_moved_to_custodians_that_do_not_know_an_effective_denial() {
     assert!(vault.fixture.converge());
     vault.comes_right();
 }
+
+#[test]
+fn a_new_committee_votes_within_seconds_even_if_the_tenant_keeps_all_custodians() {
+    let mut fixture = Fixture::at_level_3(1, Plan::calm(5), 3, 1);
+    let first = fixture.state(0).live_root().expect("a root").id;
+    let second = fixture.propose_root(&[0, 1, 2, 3, 4], 3, 1);
+    fixture.await_root(second);
+    let sharing = reshare(&mut fixture, first, &[0, 1, 2], 2, 0);
+    await_epoch(&mut fixture, sharing, 20_000, &[0]);
+    fixture.world.run(5_000);
+    let blocks = fixture.world.document(0, fixture.tenant.into()).expect("the tenant").blocks();
+    assert_eq!(blocks.voters(), fixture.state(0).roots[&first].specs());
+}

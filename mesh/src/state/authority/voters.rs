@@ -25,6 +25,7 @@ use keymesh_wire::suite::Level;
 use super::{Authority, Rule, Viewpoint};
 use crate::agreement::Committee;
 use crate::mutant::{self, Mutant};
+use crate::state::TenantState;
 use crate::state::graph::Index;
 use crate::state::tenant::Root;
 
@@ -37,16 +38,26 @@ pub(super) fn without_root(members: Vec<NodeId>) -> CommitteeSpec {
 impl Authority<'_> {
     /// Returns the committees that agree on the block after the last one, if the roots follow the rules of this level.
     pub(super) fn next_voters(&self, level: Level) -> Vec<CommitteeSpec> {
-        let since = |root: &Root| self.graph.index(&root.id.into()).map(|index| self.blocks.since(index));
         let roots = if self.is_tenant() { self.roots_if(level, self.lost()) } else { Default::default() };
-        let usable = roots.values().filter(|root| root.live && !self.is_left_behind(root));
-        let first = usable.min_by_key(|root| (root.retired, since(root), root.id));
-        match first {
+        match self.voting_root(roots.values()) {
             Some(root) => root.committees.iter().map(|committee| committee.spec.clone()).collect(),
             None if !self.has(Rule::VOTERS_WITHOUT_ROOT) => self.blocks.voters().to_vec(),
             None if self.is_tenant() => vec![self.restored_voters().unwrap_or_else(|| self.first_nodes())],
             None => vec![without_root(self.seats(&self.declared_lost()))],
         }
+    }
+
+    /// Returns the root whose custodians vote.
+    fn voting_root<'r>(&self, roots: impl Iterator<Item = &'r Root>) -> Option<&'r Root> {
+        let since = |root: &Root| self.graph.index(&root.id.into()).map(|index| self.blocks.since(index));
+        let usable = roots.filter(|root| root.live && !self.is_left_behind(root));
+        usable.min_by_key(|root| (root.retired, since(root), root.id))
+    }
+
+    /// Returns true if a committee still votes that a reshare has replaced since the last block.
+    pub(crate) fn has_former_voters(&self, tenant: &TenantState) -> bool {
+        let Some(present) = self.voting_root(tenant.roots.values()).map(Root::specs) else { return false };
+        self.blocks.voters().iter().any(|voters| voters.threshold > 0 && !present.contains(voters))
     }
 
     /// Returns the voters for the first block, if the document has no live root. The voters of the mesh are the nodes that
