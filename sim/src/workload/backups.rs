@@ -8,12 +8,14 @@ use keymesh_mesh::state::{DocumentState, Restored};
 use keymesh_wire::body::{Body, DenialWaiver};
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId};
 use keymesh_wire::suite::LEVEL;
+use keymesh_wire::time::WallTime;
 
 use super::disasters::{Step, TENANT, is_recoverable};
 use super::promises::Promise;
 use super::{Run, restored_state};
 use crate::disk::Disk;
 use crate::draw;
+use crate::node::EPOCH;
 
 /// Number of nodes that restore a backup.
 const NODES: usize = 3;
@@ -66,7 +68,8 @@ impl Run {
         documents.iter().try_for_each(|document| self.activate(&nodes, *document))?;
         documents.iter().try_for_each(|document| self.resubmit(nodes[0], *document))?;
         if let Some(before) = before {
-            restored_state::compare(&before, &self.tenant_at(nodes[0])?.whole())?;
+            let now = WallTime(EPOCH + self.world.at());
+            restored_state::compare(&before, &self.tenant_at(nodes[0])?.whole(), now)?;
             self.count("restored states compared");
         }
         self.replace_lost(nodes[0])?;

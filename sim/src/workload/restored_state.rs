@@ -5,6 +5,7 @@
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Denial;
 use keymesh_wire::body::KeyState;
+use keymesh_wire::time::WallTime;
 use serde_json::{Value, json};
 
 use super::disasters::Step;
@@ -15,10 +16,12 @@ const CHANGED: [&str; 8] = ["nodes", "lost", "roots", "block", "restored", "pend
 const OF_NODES: [&str; 1] = ["accused_by"];
 
 /// Returns a violation if the states differ in any other way.
-pub(super) fn compare(before: &TenantState, after: &TenantState) -> Step {
+pub(super) fn compare(before: &TenantState, after: &TenantState, now: WallTime) -> Step {
     let mut expected = before.clone();
     // The state lists only the forks of custodians and placed nodes.
     expected.forked.retain(|node| after.nodes.contains_key(node) || after.is_custodian(node));
+    // The new block drops the halts that have ended.
+    expected.halts.retain(|scope, halt| halt.is_active(now) || after.halts.contains_key(scope));
     for (id, key) in &before.keys {
         // The backup may lack that admins cancelled a destruction. The key is then suspended, unless it had ended before.
         let is_withheld = |state: KeyState| (KeyState::Suspended..KeyState::Destroyed).contains(&state);
@@ -73,7 +76,7 @@ mod tests {
         let plain = TenantState::empty(TenantId::from_bytes([1; 32]), MeshId::from_bytes([2; 32]), "acme".into(), 1);
         let mut forked = plain.clone();
         forked.forked.insert(NodeId::from_bytes([3; 32]));
-        assert!(compare(&forked, &plain).is_ok());
-        assert!(compare(&plain, &forked).is_err());
+        assert!(compare(&forked, &plain, WallTime(0)).is_ok());
+        assert!(compare(&plain, &forked, WallTime(0)).is_err());
     }
 }
