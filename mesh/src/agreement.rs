@@ -257,32 +257,40 @@ impl<M: Copy + Ord, V: Copy + Ord> Agreement<M, V> {
         of(&self.prepares).max(of(&self.commits))
     }
 
-    /// Returns the latest ballot that more than f members of a committee have reached. At least one of them is honest,
-    /// so members that are behind may move there.
-    pub fn reached(&self) -> Option<Ballot> {
-        self.reached_by(|member| self.latest_ballot(member))
+    /// Returns the latest ballot in which `member` voted or proposed. A proposal counts without a vote, because a leader can
+    /// find its own one outdated.
+    fn shown_ballot(&self, member: M) -> Option<Ballot> {
+        let led = self.proposals.keys().rev().copied().find(|ballot| self.leader(*ballot) == Some(member));
+        self.latest_ballot(member).max(led)
     }
 
-    fn reached_by(&self, latest: impl Fn(M) -> Option<Ballot>) -> Option<Ballot> {
+    /// Returns the latest ballot that more than f members of a committee have reached, or all that remain of it. At least one
+    /// of them is honest, so members that are behind may move there.
+    pub fn reached(&self) -> Option<Ballot> {
+        let shown = |member: &M| self.shown_ballot(*member);
         let by = |committee: &Committee<M>| {
-            let latest = committee.members.iter().filter_map(|member| latest(*member));
-            let mut latest: Vec<Ballot> = latest.collect();
+            let mut latest: Vec<Ballot> = committee.members.iter().filter_map(shown).collect();
             latest.sort_unstable_by(|a, b| b.cmp(a));
-            latest.get(committee.faults).copied()
+            let by_rest = committee.rest().and_then(|rest| rest.iter().map(shown).min()?);
+            latest.get(committee.faults).copied().max(by_rest)
         };
         self.committees.iter().filter_map(by).max()
     }
 
-    /// Returns true if a member in this ballot has to wait for the others, so that it does not lead again before they have
-    /// reached the ballot that it led last. It would then vote in no ballot together with them, permanently.
-    ///
-    /// Members that propose whenever they lead never all wait: within one round, more than f of them propose. A proposal
-    /// counts without a vote, because a leader can find its own one outdated.
+    /// Returns true if this ballot is a whole round of leaders after the one that the others have [reached](Self::reached).
     pub fn is_ahead(&self, ballot: Ballot) -> bool {
         let round = Ballot::try_from(self.members.len()).unwrap_or(Ballot::MAX);
-        let led = |member| self.proposals.keys().rev().copied().find(|ballot| self.leader(*ballot) == Some(member));
-        let reached = self.reached_by(|member| self.latest_ballot(member).max(led(member)));
-        ballot >= reached.map_or(round.saturating_sub(1), |reached| reached.saturating_add(round))
+        ballot >= self.reached().map_or(round.saturating_sub(1), |reached| reached.saturating_add(round))
+    }
+
+    /// Returns true if `member` has to stay in `ballot` until the others catch up.
+    ///
+    /// A vote ends all earlier ballots for its author. A member that kept its lead would therefore always have left a ballot
+    /// when the others arrive. They follow only more than f members, so a smaller group waits for them instead.
+    ///
+    /// If members propose whenever they lead, at most f of a committee wait, and the others reach them within one round.
+    pub(crate) fn has_to_wait(&self, member: M, ballot: Ballot) -> bool {
+        self.shown_ballot(member) > self.reached() || self.is_ahead(ballot)
     }
 
     /// Returns the ballots in which `member` can still vote once it has reached `current`, latest first: those with a

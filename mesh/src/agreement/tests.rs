@@ -138,6 +138,24 @@ fn a_member_waits_when_it_is_a_round_ahead_of_the_others() {
 }
 
 #[test]
+fn a_member_waits_for_the_others_unless_they_follow_it() {
+    let mut said = five();
+    prepared(&mut said, 1, 'a', &[0, 1, 2]);
+    said.prepare(3, 3, 'b');
+    assert!(said.has_to_wait(3, 3) && !said.has_to_wait(0, 2));
+    // A dishonest member cannot let it continue alone.
+    said.propose(4, 99, Proposal { value: 'c', prepared: None });
+    assert_eq!((said.has_to_wait(3, 3), said.reached()), (false, Some(3)));
+}
+
+#[test]
+fn the_last_member_does_not_wait_for_lost_ones() {
+    let mut said = five().with_any_rest().without(&(1..5).collect());
+    said.propose(0, 0, Proposal { value: 'a', prepared: None });
+    assert!((0..5).all(|ballot| !said.has_to_wait(0, ballot)), "it must lead again");
+}
+
+#[test]
 fn members_continue_after_a_round_in_which_no_one_voted() {
     let mut said = five();
     for leader in 0..5 {

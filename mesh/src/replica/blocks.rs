@@ -178,7 +178,7 @@ impl Blocks {
             return;
         }
         let timer = session.timer.get_or_insert_with(|| BallotTimer::of_block(cx.now.boot));
-        if cx.now.boot >= timer.ends() && agreement.is_ahead(timer.ballot()) {
+        if cx.now.boot >= timer.ends() && agreement.has_to_wait(node.me, timer.ballot()) {
             timer.restart(cx.now.boot);
         }
         timer.follow(&agreement, node.me, cx.now.boot);
@@ -371,7 +371,7 @@ fn moves_custody(document: &Document, tenant: &TenantState) -> bool {
     let specs = tenant.roots.values().flat_map(|root| &root.committees).map(|committee| &committee.spec);
     let members = |spec: &CommitteeSpec| spec.members.clone();
     let custodians: BTreeSet<NodeId> = specs.flat_map(members).collect();
-    // A reshare keeps that set if another root has the same nodes.
+    // A reshare keeps that set if it changes only the threshold, or if another root has the same nodes.
     let has_former_voters = || document.authority().has_former_voters(tenant) && document.open_statements() > 0;
     document.blocks().has(Rule::ENROLLERS_VOTE) && (custodians != *document.blocks().enrollers() || has_former_voters())
 }

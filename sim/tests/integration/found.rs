@@ -8,7 +8,7 @@ use keymesh_sim::fixture::{Fixture, is_live};
 use keymesh_sim::network_conditions::{Latency, NetworkConditions};
 use keymesh_sim::people::Signer;
 use keymesh_sim::world::{Plan, World};
-use keymesh_wire::body::{Body, CommitteeSpec, NewNamespace, Quota, RootSpec, Scope, TenantGenesis};
+use keymesh_wire::body::{Body, CommitteeSpec, NewNamespace, Quota, Role, RoleGrant, RootSpec, Scope, TenantGenesis};
 use keymesh_wire::ids::{NodeId, Nonce, RootId, TenantId};
 use keymesh_wire::time::Millis;
 
@@ -245,4 +245,27 @@ fn a_removal_that_a_block_completes_becomes_final() {
     let document = world.document(0, tenant.into()).expect("held");
     let block = document.authority().block_of_effect(document.graph().index(&removal).expect("held"));
     assert_eq!(block, Some(document.blocks().number()));
+}
+
+/// Seeds 388 and 410: voters that had been cut off stayed some ballots ahead of the others, which needed their votes.
+#[test]
+fn voters_that_were_cut_off_agree_on_a_block_with_exactly_a_quorum() {
+    // The distance between the two decides in which ballots they lead.
+    for first in 0..7 {
+        let [one, other, down, also_down, up] = [0, 3, 1, 5, 2].map(|place| (first + place) % 7);
+        let mut fixture = Fixture::at_level_3(3, Plan::calm(7), 4, 2);
+        fixture.world.cut(&[one, other]);
+        let principal = Signer::new("eve", &mut fixture.world.rng).identity.principal();
+        let role = RoleGrant { principal, name: "eve".into(), role: Role::Auditor, scope: Scope::Tenant };
+        fixture.admins_submit(one, &Body::Grant(role));
+        fixture.world.run(130_000);
+        fixture.world.crash(down);
+        fixture.world.crash(also_down);
+        fixture.world.heal();
+        let tenant = fixture.tenant;
+        let has_role = |world: &World| {
+            world.tenant(up, tenant).is_some_and(|state| state.grants.iter().any(|grant| grant.principal == principal))
+        };
+        assert!(fixture.world.run_until(200_000, has_role), "no block after nodes {one} and {other} were cut off");
+    }
 }
