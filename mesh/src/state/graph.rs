@@ -24,6 +24,7 @@ use keymesh_wire::kinds::Order;
 use keymesh_wire::statement::CheckedStatement;
 use smallvec::SmallVec;
 
+use crate::archive::DocumentArchive;
 use crate::buckets::{self, BucketHash};
 pub use ancestor_set::AncestorSet;
 pub(in crate::state) use archiving::GraphCheckpoint;
@@ -84,6 +85,8 @@ pub struct Graph {
     /// See [`Graph::frame`].
     frame: Vec<Index>,
     archived_frame: usize,
+    /// The archive from which all statements were read back. Their envelopes are still only in its store.
+    former_archive: Option<DocumentArchive>,
     /// Hashes of the ids by bucket, computed on demand.
     buckets: Vec<OnceLock<BucketHash>>,
 }
@@ -105,6 +108,7 @@ impl Graph {
             pasts: BTreeMap::new(),
             frame: Vec::new(),
             archived_frame: 0,
+            former_archive: None,
             buckets: Vec::new(),
         };
         graph.insert(genesis);
@@ -284,9 +288,10 @@ impl Graph {
         self.index(id).map(|index| &self.entries[index].statement)
     }
 
-    /// Returns the envelope of a statement. Reads it from the store if the graph has an archive.
+    /// Returns the envelope of a statement. Reads it from the store if the graph has or had an archive.
     pub fn envelope(&self, id: &StatementId) -> Option<Vec<u8>> {
-        match (self.resident(id).map(|entry| entry.statement.bytes()), self.archive()) {
+        let archive = self.archive().or(self.former_archive.as_ref());
+        match (self.resident(id).map(|entry| entry.statement.bytes()), archive) {
             (Some(bytes @ [_, ..]), _) => Some(bytes.to_vec()),
             (_, Some(archive)) if self.contains(id) => Some(archive.statement(id).bytes().to_vec()),
             _ => None,

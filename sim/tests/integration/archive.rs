@@ -2,11 +2,15 @@
 
 use std::process::Command;
 
+use keymesh_entries::custody::custody_proof;
+use keymesh_entries::excerpts::inbox::InboxExcerpt;
+use keymesh_mesh::state::Document;
 use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::fixture::Fixture;
 use keymesh_sim::world::Plan;
 use keymesh_wire::body::{Body, Forgetting, Person, Role, RoleGrant, Scope};
 use keymesh_wire::ids::StatementId;
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
 
 use crate::ready_mesh::{LEASE, ReadyMesh};
@@ -91,6 +95,40 @@ fn changes_of_admins_survive_starts_from_the_archive() {
         }
     }
     mesh.assert_sound();
+}
+
+/// Checks that a response stays the same while nodes archive, restart, and evaluate everything again.
+fn assert_same_response<T: PartialEq>(seed: u64, response: impl Fn(&Document) -> T) {
+    let (mut mesh, _) = with_retired_agent(seed);
+    mesh.fixture.admin_submits(0, &Body::AddAdmin(Person { principal: mesh.agent.id(), name: "eve".into() }));
+    mesh.fixture.world.run(100);
+    let at = |fixture: &Fixture, node| response(fixture.world.document(node, fixture.document()).expect("held"));
+    let expected = at(&mesh.fixture, 0);
+    for start in 0..5 {
+        for _ in 0..4 {
+            let principal = Agent::new(Instance::A1, &mut mesh.fixture.world.rng).id();
+            let role = RoleGrant { principal, name: "auditor".into(), role: Role::Auditor, scope: Scope::Tenant };
+            mesh.fixture.admins_submit(0, &Body::Grant(role));
+            mesh.fixture.world.run(2_000);
+        }
+        assert!(mesh.settle());
+        (0..5).for_each(|node| assert!(at(&mesh.fixture, node) == expected, "node {node} after {start} starts"));
+        mesh.fixture.world.restart_all();
+        mesh.fixture.world.run(2_000);
+    }
+}
+
+#[test]
+fn the_inbox_has_the_signatures_of_proposals_that_are_older_than_the_archive() {
+    assert_same_response(4, |document| {
+        let [proposal] = &InboxExcerpt::of(document).proposals[..] else { panic!("one proposal waits") };
+        CheckedStatement::from_bytes(&proposal.envelope).expect("a signed statement").id()
+    });
+}
+
+#[test]
+fn the_proof_of_custody_is_complete_after_a_node_has_read_its_archive_back() {
+    assert_same_response(5, custody_proof);
 }
 
 /// Runs `keymesh-sim decade`, and returns the numbers in each line that has some.

@@ -64,17 +64,16 @@ impl InboxExcerpt {
     /// Returns the excerpt of a tenant's document.
     pub fn of(document: &Document) -> Self {
         let Some(tenant) = document.tenant() else { return Self::default() };
-        let signed = |pending: &Pending| {
-            Some(SignedProposal {
-                envelope: document.graph().get(&pending.statement)?.bytes().to_vec(),
-                persons: pending.persons.clone(),
-                required: pending.required,
-                order: PolicyOrder::of(document, &pending.statement),
-            })
+        let signed = |pending: &Pending| SignedProposal {
+            // Without an envelope, the client reads the whole document.
+            envelope: document.graph().envelope(&pending.statement).unwrap_or_default(),
+            persons: pending.persons.clone(),
+            required: pending.required,
+            order: PolicyOrder::of(document, &pending.statement),
         };
         let people = former_and_present(document).into_iter().rev().map(|person| (person.principal, person.name));
         Self {
-            proposals: tenant.pending.iter().filter_map(signed).collect(),
+            proposals: tenant.pending.iter().map(signed).collect(),
             held: held(tenant).collect(),
             awaited_admins: tenant.awaited_denials(),
             people: people.collect(),
@@ -88,9 +87,12 @@ impl InboxExcerpt {
     /// [`Code::TooLarge`](keymesh_wire::error::Code::TooLarge).
     pub fn limited(document: &Document) -> Result<Self, WireError> {
         let pending = document.tenant().into_iter().flat_map(|tenant| &tenant.pending);
-        let statements = pending.filter_map(|pending| document.graph().get(&pending.statement));
-        if statements.map(|statement| statement.bytes().len()).sum::<usize>() > PAGE_BYTES {
-            return Err(needs_document("too many proposals are pending"));
+        let mut bytes = 0;
+        for envelope in pending.filter_map(|pending| document.graph().envelope(&pending.statement)) {
+            bytes += envelope.len();
+            if bytes > PAGE_BYTES {
+                return Err(needs_document("too many proposals are pending"));
+            }
         }
         Ok(Self::of(document))
     }

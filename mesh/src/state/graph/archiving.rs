@@ -99,6 +99,7 @@ impl Graph {
     /// Reads all archived statements into memory.
     pub(in crate::state) fn recall_all(&mut self) {
         let archived = std::mem::take(&mut self.entries);
+        self.former_archive = archived.archive().cloned();
         self.entries.reserve(archived.len());
         for index in 0..archived.len() {
             let entry = archived.resident(index).cloned().unwrap_or_else(|| archived.load(index));
@@ -160,6 +161,7 @@ impl Graph {
             cloned,
             columns,
             archived_frame,
+            former_archive: None,
         }
     }
 }
