@@ -238,6 +238,10 @@ impl Run {
             DocumentState::Mesh(mesh) => (mesh.admins.len(), mesh.endorsements),
             DocumentState::Tenant(tenant) => (tenant.admins.len(), tenant.endorsements),
         };
+        // Admins count for a majority until their removal is in a block.
+        let is_removal =
+            |index: &usize| matches!(held.graph().entries()[*index].statement.body(), Some(Body::RemoveAdmin(_)));
+        let admins = admins + held.open().into_iter().filter(is_removal).count();
         let needed = (admins / 2 + 1).max(usize::from(endorsements).min(admins));
         held.blocks().level() >= EVERY_DOCUMENT && self.signers(node, document).len() >= needed
     }
