@@ -70,7 +70,9 @@ pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Opt
 
 /// Roots in use that neither custodians nor recovery holders can open.
 pub(super) fn lost_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    // An upgrade can bring back an undone reshare, and with it the root.
     some_of(lost_without_holders(tenant).map(|root| format!("root {root}")).collect())
+        .filter(|_| !tenant.has_undone_decisions)
 }
 
 fn lost_without_holders(tenant: &TenantState) -> impl Iterator<Item = RootId> {

@@ -122,6 +122,16 @@ fn a_root_without_recovery_holders_is_reported() {
 }
 
 #[test]
+fn a_root_is_not_called_lost_while_an_upgrade_can_bring_it_back() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    tenant.lost.extend(NODES.map(who));
+    let is_lost = |tenant: &TenantState| codes(&of_tenant(tenant, &reaching(&[], NOW))).contains(&"lost-root");
+    assert!(is_lost(&tenant));
+    tenant.has_undone_decisions = true;
+    assert!(!is_lost(&tenant));
+}
+
+#[test]
 fn a_provider_that_could_open_a_root_is_named() {
     let mut tenant = state(&TestTenant::new().tenant);
     let details = |tenant: &TenantState| custody::one_provider(tenant, &reaching(&NODES, NOW));
