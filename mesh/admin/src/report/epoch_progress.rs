@@ -103,9 +103,18 @@ fn epoch_progress(
         offered
     };
     let valid = log.changes.iter().filter(|(id, _)| requests.held_back.get(*id) != Some(&PostponedBecause::Void));
+    let awaited = document.awaited();
+    let lacks_block =
+        |id: &StatementId| requests.held_back.get(id) == Some(&PostponedBecause::Endorsements) && awaited.contains(id);
+    let voters_of_block =
+        log.changes.keys().any(lacks_block).then(|| missing_voters(document, tenant, names)).flatten();
     let proposals = valid.map(|(id, to)| {
         let author = document.graph().get(id).map(|statement| names.name(&statement.author())).unwrap_or_default();
-        let (held_back, why) = requests.held_back.get(id).map(|why| held_back(id, why, &author)).unzip();
+        let reason = match lacks_block(id) {
+            true => Some(("confirmation", "waits until the custodians confirm the admins' decision".to_owned())),
+            false => requests.held_back.get(id).map(|why| held_back(id, why, &author)),
+        };
+        let (held_back, why) = reason.unzip();
         Proposal {
             change: *id,
             what: match to {
@@ -167,11 +176,11 @@ fn epoch_progress(
     });
     let recovery_set = recovery.and_then(|change| tenant.recovery_sets.get(&log.recoveries.get(change)?.set));
     let recovery_holders = recovery_set.map(|set| &set.holders);
-    let awaited = recovery_holders.filter(|_| furthest.is_none()).map(MissingCustodians::recovery_holders);
+    let holders = recovery_holders.filter(|_| furthest.is_none()).map(MissingCustodians::recovery_holders);
     EpochProgress {
         sharing,
         proposals: proposals.collect(),
-        waits_for: stuck.map(|stuck| stuck.report(&layout(voters))).or(awaited),
+        waits_for: voters_of_block.or(stuck.map(|stuck| stuck.report(&layout(voters)))).or(holders),
         deals: recovery_holders.map_or(dealers.len(), |_| log.deals.len()),
         holders: recovery_holders.map_or(before.members.len(), |set| set.holders.len()),
         complaints: log.complaints.len(),
@@ -182,6 +191,22 @@ fn epoch_progress(
         committed,
         quorum: agreement.quorum(),
     }
+}
+
+/// Returns the custodians without whose votes the next block cannot be made.
+fn missing_voters(document: &Document, tenant: &TenantState, names: &Names) -> Option<MissingCustodians> {
+    let (blocks, committees) = (document.blocks(), document.voters());
+    // Voters without a threshold hold no shares, so no reshare replaces them.
+    committees.iter().filter(|voters| voters.threshold > 0).find_map(|voters| {
+        let votes = blocks.agreement(std::slice::from_ref(voters))?;
+        let remaining = voters.members.iter().filter(|member| !blocks.lost().contains(*member));
+        let voted = names.list(remaining.clone().filter(|member| votes.latest_ballot(**member).is_some()));
+        let waits =
+            WaitingFor::at(ResharingStep::Votes, &names.list(remaining), |name| voted.contains(name), votes.quorum())?;
+        let layout = Committee::of(voters, &tenant.nodes, |node| names.name(node));
+        // Before the first vote, nothing shows which of them are away.
+        (!waits.have.is_empty() && !waits.missing.is_empty()).then(|| waits.report(&layout))
+    })
 }
 
 /// The reason, in JSON, of a request that admins can still endorse.

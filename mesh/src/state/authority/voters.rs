@@ -54,11 +54,10 @@ impl Authority<'_> {
         usable.min_by_key(|root| (root.retired, since(root), root.id))
     }
 
-    /// Returns true if a voting committee has got other members since the last block.
+    /// Returns true if a committee still votes that a reshare has replaced since the last block.
     pub(crate) fn has_former_voters(&self, tenant: &TenantState) -> bool {
         let Some(present) = self.voting_root(tenant.roots.values()).map(Root::specs) else { return false };
-        let is_present = |voters: &CommitteeSpec| present.iter().any(|spec| spec.members == voters.members);
-        self.blocks.voters().iter().any(|voters| voters.threshold > 0 && !is_present(voters))
+        self.blocks.voters().iter().any(|voters| voters.threshold > 0 && !present.contains(voters))
     }
 
     /// Returns the voters for the first block, if the document has no live root. The voters of the mesh are the nodes that

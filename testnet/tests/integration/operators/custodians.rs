@@ -57,13 +57,17 @@ fn a_lost_custodian_is_replaced_and_keys_are_still_released() {
     mesh.net.kill(&[0]);
     let stuck = refused(&mesh, &["root", "refresh", "--wait=10s"]);
     assert!(stuck.contains("waits for n1"), "{stuck}");
+    mesh.net.start(&[0]).expect("it starts");
+    mesh.net.wait_slots(&mesh.net.all(), &["n1", "n2", "n3"], 2).expect("the refresh continues automatically");
+    mesh.net.kill(&[0]);
     let stuck = refused(&mesh, &["root", "reshare", "--to", "2 of n1 n2 n3", "--wait=30s"]);
     assert!(stuck.contains("waits for n1") && stuck.contains("keymesh root reshare --lost n1"), "{stuck}");
+    assert!(!stuck.contains("waits for endorsements"), "{stuck}");
     assert!(status(&mesh).contains("waits for n1"), "{}", status(&mesh));
     assert_eq!((shares(&mesh, 1), shares(&mesh, 2)), (1, 1));
     assert!(comes(&mesh, &[1, 2]));
     mesh.net.start(&[0]).expect("it starts");
-    mesh.net.wait_epoch(&mesh.tenant, &mesh.net.all(), 2, None, TIMEOUT).expect("the reshare continues automatically");
+    mesh.net.wait_epoch(&mesh.tenant, &mesh.net.all(), 3, None, TIMEOUT).expect("the reshare continues automatically");
     // The custodians confirm this change. Until then, those of the earlier epoch decide what is final, and all three
     // must agree.
     let permit = "permit (principal, action, resource) when { context.launched_by == \"deploy\" };\n";
@@ -87,7 +91,7 @@ fn a_lost_custodian_is_replaced_and_keys_are_still_released() {
     }
     mesh.net.run_as_admin(&mesh.tenant, &["tenant", "place", FOURTH.name]).expect("placed");
     mesh.net.run_as_admin(&mesh.tenant, &["root", "reshare", "--to", "2 of n4 n2 n3", "--wait=3m"]).expect("replaced");
-    mesh.net.wait_slots(&[1, 2, fourth], &["n2", "n3", "n4"], 3).expect("new shares alone");
+    mesh.net.wait_slots(&[1, 2, fourth], &["n2", "n3", "n4"], 4).expect("new shares alone");
     assert!(comes(&mesh, &[1, 2, fourth]));
     mesh.net.kill(&[1]);
     assert!(comes(&mesh, &[2, fourth]), "the new custodian's share counts");
