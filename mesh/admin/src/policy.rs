@@ -18,7 +18,6 @@ pub mod requests;
 pub mod show;
 pub mod test;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -45,7 +44,7 @@ use crate::session::env::Env;
 use crate::session::final_rights::ensure_final_rights;
 use crate::session::final_rights::needs_upgrade;
 use crate::session::{clock, names, partial_tenant};
-use crate::text::format::{list_words, printable};
+use crate::text::format::list_words;
 use crate::text::names::scope_path;
 use crate::warning::WarningKind;
 
@@ -96,11 +95,7 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
 
 /// Warns if a text lacks the permits of single machines. A preview misses those that have not enrolled.
 fn warn_of_dropped_permits(env: &Env, tenant: &PartialState, place: &Scope, text: &str) {
-    let heads = tenant.policies().get(place).into_iter().flatten();
-    let dropped = heads.flat_map(|head| head.text.lines()).filter(|line| !permits::has_line(text, line.trim()));
-    let machines: BTreeSet<String> = dropped.filter_map(permits::machine_in).collect();
-    if !machines.is_empty() {
-        let machines = printable(&list_words(&Vec::from_iter(machines)));
+    if let Some(machines) = permits::machines_left_out(tenant, place, text) {
         env.warn(
             WarningKind::LostAccess,
             format_args!("this removes the permits that `machine add` wrote for {machines}"),

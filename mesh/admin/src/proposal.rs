@@ -52,7 +52,7 @@ pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingPr
 fn details_in_document(document: &Document, id: &StatementId, mesh: &MeshState, names: &Names) -> Details {
     let body = document.graph().get(id).and_then(CheckedStatement::body);
     let details = with_sources_of_steps(with_source(details(document, id, Some(mesh), names), body), document, id);
-    with_bypass(details, body.zip(document.tenant()).and_then(|(body, tenant)| bypassed(body, tenant)))
+    with_warning(details, body.zip(document.tenant()).and_then(|(body, tenant)| warning(body, tenant)))
 }
 
 /// Describes a proposal of a tenant that was read in part.
@@ -82,7 +82,7 @@ pub(crate) fn in_part(
         words: words(body, Some(tenant.assume_loaded()), None, names),
         irreversible: permanent_effect(body),
         time: Some(statement.time()),
-        details: with_bypass(with_source(details, Some(body)), bypassed(body, tenant)),
+        details: with_warning(with_source(details, Some(body)), warning(body, tenant)),
     };
     Ok(content.with_support(pending, tenant.admins(), names))
 }
@@ -92,6 +92,9 @@ fn words(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>,
     let action = action(body, tenant, document, names);
     match tenant.and_then(|tenant| bypassed(body, tenant)) {
         Some(paths) => format!("{action}, WITHOUT the conditions of the permits of {paths}"),
+        None if tenant.is_some_and(|tenant| is_overtaken(body, tenant)) => {
+            format!("{action}, with NO EFFECT, because another change came first")
+        }
         None => action,
     }
 }
@@ -136,9 +139,30 @@ fn bypassed(body: &Body, tenant: &PartialState) -> Option<String> {
         .then(|| owners::paths(tenant, &written))
 }
 
-fn with_bypass(mut details: Details, bypassed: Option<String>) -> Details {
-    if let Some(paths) = bypassed {
-        let warning = format!("this bypasses the conditions of the permits of {paths}; forbids still apply");
+/// Returns true for a reshare whose epoch has passed without giving the root its committee.
+fn is_overtaken(body: &Body, tenant: &PartialState) -> bool {
+    let Body::ReshareRoot(new) = body else { return false };
+    let root = tenant.roots().get(&new.sharing.root);
+    let present = root.and_then(|root| root.committees.get(usize::from(new.sharing.committee)));
+    present.is_some_and(|present| present.epoch >= new.sharing.epoch && present.spec != new.spec)
+}
+
+/// Returns a consequence of a proposal that an endorser could overlook.
+fn warning(body: &Body, tenant: &PartialState) -> Option<String> {
+    match body {
+        Body::SetPolicy(new) => match bypassed(body, tenant) {
+            Some(paths) => Some(format!("this bypasses the conditions of the permits of {paths}; forbids still apply")),
+            None => permits::machines_left_out(tenant, &new.scope, &new.text)
+                .map(|machines| format!("this policy lacks the permits that `machine add` wrote for {machines}")),
+        },
+        _ => is_overtaken(body, tenant).then(|| {
+            "another change took this epoch, so this moves no share; if it is still needed, propose it again".to_owned()
+        }),
+    }
+}
+
+fn with_warning(mut details: Details, warning: Option<String>) -> Details {
+    if let Some(warning) = warning {
         details.lines.push_marked(Some(Mark::Warning), format!("WARNING: {warning}"));
         details.json.insert("warning".to_owned(), warning.into());
     }
@@ -232,9 +256,11 @@ impl Content {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_documents::DocumentBuilder;
     use keymesh_entries::excerpts::inbox::InboxExcerpt;
     use keymesh_entries::overview;
-    use keymesh_wire::body::{NewPolicy, Role, RoleGrant, Scope};
+    use keymesh_mesh::state::assembly::assemble;
+    use keymesh_wire::body::{CommitteeSpec, EpochRef, NewPolicy, Reshare, Role, RoleGrant, Scope};
 
     use super::*;
     use crate::testing::document::{TestDocument, key_of, person};
@@ -249,6 +275,35 @@ mod tests {
             let said = words(&proposal, Some(tenant.state()), None, &Names::default());
             assert_eq!(said.contains("WITHOUT the conditions"), !written.is_empty(), "{said}");
         }
+    }
+
+    #[test]
+    fn a_policy_names_the_machines_whose_permits_it_lacks() {
+        let policy = |text: String| Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text });
+        let [kept, dropped] = ["join:db-1", "join:db-2"].map(|machine| permits::for_one_owner(machine, "ann"));
+        let (mut tenant, mesh) = (TestDocument::tenant(2), TestDocument::mesh());
+        let first = tenant.sign("ann", &policy(format!("{kept}\n{dropped}\n")));
+        tenant.sign("bob", &Body::Endorse(first));
+        let id = tenant.sign("ann", &policy(kept));
+        let details =
+            details_in_document(&tenant.document, &id, mesh.document.mesh().expect("a mesh"), &Names::default());
+        let warning = details.json.get("warning").expect("a warning").to_string();
+        assert!(warning.contains("join:db-2") && !warning.contains("join:db-1"), "{warning}");
+    }
+
+    #[test]
+    fn a_reshare_is_marked_once_another_change_has_taken_its_epoch() {
+        let mut builder = DocumentBuilder::tenant(&["ann", "bob"], 1);
+        let root = builder.root(&["ann", "bob"], 3, 1);
+        let document = assemble(builder.statements().to_vec()).expect("a whole document").document;
+        let present = &document.tenant().expect("a tenant").roots[&root].committees[0].spec;
+        let is_marked = |(epoch, threshold)| {
+            let (sharing, spec) =
+                (EpochRef { root, committee: 0, epoch }, CommitteeSpec { threshold, ..present.clone() });
+            let reshare = Body::ReshareRoot(Reshare { sharing, spec, recovery: None });
+            words(&reshare, document.tenant(), None, &Names::default()).contains("NO EFFECT")
+        };
+        assert_eq!([(0, 4), (1, 4), (0, 3)].map(is_marked), [true, false, false]);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The permits that commands write into the policy of a keyring, each on one line: one for the owners of all keys, and others for
 //! single machines.
 
+use std::collections::BTreeSet;
+
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::NamedValues;
 use keymesh_mesh::policy::Policy;
@@ -10,6 +12,7 @@ use keymesh_wire::ids::KeyId;
 
 use crate::fleet::permit::sharing_fleet;
 use crate::session::partial_tenant::excerpts::Undecided;
+use crate::text::format::{list_words, printable};
 
 /// Lets every machine get the keys that it owns.
 pub const FOR_OWNERS: &str = "permit (principal, action == Action::\"release\", resource) when { context.owns };";
@@ -111,6 +114,15 @@ pub fn final_policies<'t>(tenant: &'t PartialState, scope: &Scope) -> Vec<&'t St
     let mut texts: Vec<&String> = heads.map(|head| &head.text).collect();
     texts.dedup();
     texts
+}
+
+/// Names the machines that have a permit of their own in a scope's policy, but not in `text`.
+pub(crate) fn machines_left_out(tenant: &PartialState, scope: &Scope, text: &str) -> Option<String> {
+    let kept: BTreeSet<&str> = text.lines().map(str::trim).collect();
+    let present = tenant.policies().get(scope).into_iter().flatten().flat_map(|head| head.text.lines());
+    let machines: BTreeSet<String> =
+        present.filter(|line| !kept.contains(line.trim())).filter_map(machine_in).collect();
+    (!machines.is_empty()).then(|| printable(&list_words(&Vec::from_iter(machines))))
 }
 
 /// Returns the permits in all policies.

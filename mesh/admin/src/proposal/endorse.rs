@@ -15,7 +15,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::{details_in_document, in_part, not_pending};
+use super::{details_in_document, in_part, is_overtaken, not_pending};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::policy::owners;
@@ -339,7 +339,7 @@ impl Serialize for EndorsementReport {
 impl Render for EndorsementReport {
     fn text(&self, _: &View) -> String {
         if self.places.is_empty() {
-            return "nothing to do; you have endorsed all of these already, or they are in effect".to_owned();
+            return "nothing to do; you have endorsed all of these already, or enough others have".to_owned();
         }
         self.places
             .iter()
@@ -395,9 +395,10 @@ impl PlaceEndorsements {
     }
 }
 
-/// Returns true if the tenant does not have the policy or the owner that a decision names.
+/// Returns true if the tenant does not have the policy, the owner or the committee that a decision names.
 fn is_overridden(decision: &Body, held: &impl BaseState) -> bool {
     match decision {
+        Body::ReshareRoot(_) => is_overtaken(decision, held.tenant()),
         Body::SetPolicy(_) => held.tenant().shows(decision) == Some(false),
         Body::SetOwner(new) => {
             held.tenant().key(&new.key).is_some_and(|key| key.owner.as_deref() != new.owner.as_ref())
