@@ -71,21 +71,24 @@ pub fn line(committee: &Committee, silent: &[String]) -> String {
     let FaultMargins { releases, enrolment, changes, .. } = FaultMargins::of(committee, away);
     let FaultMargins { end, .. } = FaultMargins::of(committee, lost(committee));
     let number = |number: usize| if number == 0 { "none".to_owned() } else { number.to_string() };
-    let ends = match end {
-        0 => "too few custodians are left to open it".to_owned(),
-        end => format!("the root is lost if {end} of them lose their disks"),
-    };
+    if end == 0 {
+        return format!("of {} custodians, too few are left to open the root", committee.members.len());
+    }
     let of = match silent {
         [] => format!("of {} custodians", committee.members.len()),
         silent => {
             format!("{} of {} custodians answer, not {}; of these", able, committee.members.len(), list_words(silent))
         }
     };
+    let margin = |needed: usize, spare: usize, stops: &str, stopped: &str| match able >= needed {
+        true => format!(", {} before {stops}", number(spare)),
+        false => format!("; {stopped}"),
+    };
     format!(
-        "{of}, {} can fail before releases stop, {} before enrolment stops, {} before changes stop; {ends}",
+        "{of}, {} can fail before releases stop{}{}; the root is lost if {end} of them lose their disks",
         number(releases),
-        number(enrolment),
-        number(changes),
+        margin(committee.quorum().to_enrol(), enrolment, "enrolment stops", "enrolment has stopped"),
+        margin(committee.quorum().to_agree(), changes, "changes stop", "changes have stopped"),
     )
 }
 
@@ -168,8 +171,8 @@ fn provider_words(committees: &[Committee]) -> Vec<String> {
     lines
 }
 
-/// Returns advice for a committee whose custodians are all present, but none of which could be replaced once it is
-/// lost. `place` is the committee's index if the root has several.
+/// Returns advice for a committee whose custodians are all present, but all needed for a
+/// change. `place` is the committee's index if the root has several.
 pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
     let (quorum, n) = (committee.quorum(), committee.members.len());
     if quorum.to_agree() < n {
@@ -178,7 +181,7 @@ pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
     let fewer_faults = |faults: &usize| Quorum { faults: *faults, ..quorum }.to_agree() < n;
     let of = place.map(|place| format!(" --of-committee {}", place + 1)).unwrap_or_default();
     let names = committee.names().join(" ");
-    let why = format!("A lost custodian cannot be replaced, because a change needs the votes of all {n}");
+    let why = format!("Changes stop if one custodian fails, because they need the votes of all {n}");
     Some(match (0..committee.faults).rev().find(fewer_faults) {
         Some(faults) => {
             let default = usize::from(default_faults(n)) == faults;
@@ -255,6 +258,12 @@ mod tests {
         );
         layout.members[1].placed = false;
         assert_snapshot!("lost-root", line(&layout, &[]));
+    }
+
+    #[test]
+    fn what_has_stopped_is_not_given_a_margin() {
+        let said = line(&committee(&CLOUDS, 2, 1), &["n3".to_owned()]);
+        assert!(said.contains("before releases stop; enrolment has stopped; changes have stopped;"), "{said}");
     }
 
     #[test]

@@ -30,7 +30,11 @@ pub fn find<'t>(tenant: &'t TenantState, text: Option<&str>) -> Result<NamedSet<
         return Err(unknown(tenant, "recovery holders for several roots; choose a set with --set", &sets));
     }
     let newest = sets.iter().max_by_key(|(id, set)| (set.named, **id)).copied();
-    newest.ok_or_else(|| unknown(tenant, "no recovery holders; name them with `keymesh root holders`", &sets))
+    let none = match tenant.lost_roots().next() {
+        Some(_) => "no recovery holders, and a root that has lost its custodians cannot get any",
+        None => "no recovery holders; name them with `keymesh root holders`",
+    };
+    newest.ok_or_else(|| unknown(tenant, none, &sets))
 }
 
 /// Returns the set with this id, and its tenant.

@@ -92,8 +92,8 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Tenant(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(
-            "start the missing nodes, and repair those that serve no agents; if their disks are lost, recovery holders can \
-             help: `keymesh root recover --to \"2 of NODE NODE NODE\" --tenant TENANT`",
+            "start the missing nodes, and repair those that serve no agents; if their disks are lost and the root has \
+             recovery holders: `keymesh root recover --to \"2 of NODE NODE NODE\" --tenant TENANT`",
         )
         .after(10)
         .stops(Stops::AfterLeases),
@@ -151,7 +151,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("if one more custodian fails, no keys are released, and if its disk is lost, all keys may be lost")
         .remedy(
             "start or repair the named nodes, or replace them: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant \
-             TENANT`",
+             TENANT`, with `--lost NODE` for a destroyed one",
         )
         .after(600)
         .limits_nodes(),
