@@ -187,7 +187,7 @@ containers *IMAGE:
 boots *ARGS:
     cargo run --release -p keymesh-testnet -- run boot {{ARGS}}
 
-# Launch machines with a fleet's user data in QEMU, and restart and interrupt them; needs root, takes over an hour
+# Launch machines with a fleet's user data in QEMU, and restart and interrupt them; needs root, takes about three hours
 first-boots *ARGS:
     cargo run -p keymesh-testnet -- run first-boot {{ARGS}}
 

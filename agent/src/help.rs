@@ -37,7 +37,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "join",
         &[
-            "db-1.join --disk aws:sdf --new-disk --mount /srv/data --service postgresql",
+            "db-1.join --disk aws:sdf --new-disk --mount /var/lib/postgresql --copy-files --service postgresql",
             "db-1.join --disk /dev/disk/by-id/virtio-data    # only format; `volume open` opens it",
             "db-1.join    # only enrol, for example for a service",
         ],

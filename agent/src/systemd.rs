@@ -57,6 +57,19 @@ pub fn is_active(unit: &str) -> bool {
     is_running() && control(&["is-active", "--quiet", "--", unit]).is_ok()
 }
 
+/// Returns the units that match one of the patterns, and are in one of the comma-separated `states`.
+///
+/// # Errors
+/// As [`control`].
+pub fn units_in(states: &str, patterns: &[String]) -> io::Result<Vec<String>> {
+    if patterns.is_empty() || !is_running() {
+        return Ok(Vec::new());
+    }
+    let options = ["list-units", "--plain", "--no-legend", "--full", "--state", states, "--"];
+    let listed = output(&options.into_iter().chain(patterns.iter().map(String::as_str)).collect::<Vec<_>>())?;
+    Ok(listed.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
+}
+
 /// Returns true if systemd says that it has no such unit.
 pub fn is_unknown(unit: &str) -> bool {
     is_running()

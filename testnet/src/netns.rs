@@ -36,7 +36,7 @@ impl Namespace {
     }
 
     /// Opens the calling thread's namespace.
-    fn current() -> Result<Self, TestnetError> {
+    pub(crate) fn current() -> Result<Self, TestnetError> {
         Ok(Self { handle: File::open(MINE).map_err(TestnetError::io("open", MINE))? })
     }
 

@@ -24,7 +24,7 @@ use keymesh_agent::prompts::crypttab;
 use keymesh_agent::prompts::release::{Delay, Request, Source};
 use keymesh_agent::prompts::systemd::{self, PasswordAgent};
 use keymesh_agent::volume::root::plan::{self, Plan};
-use keymesh_agent::volume::root::{self, restart};
+use keymesh_agent::volume::root::{self, restart, room};
 use serde_json::json;
 
 use self::volumes::Volume;
@@ -58,6 +58,9 @@ pub enum Boot {
     /// In an initramfs: start to encrypt the root if that is planned, and print its line for crypttab
     #[command(hide = true)]
     Encrypt,
+    /// In an initramfs: shrink the root if `join --encrypt-root` needs room for /boot
+    #[command(hide = true)]
+    MakeRoom,
     /// In an initramfs: answer passphrase prompts until the root is mounted
     #[command(hide = true)]
     Answer,
@@ -78,6 +81,7 @@ pub fn run(common: &Common, command: Boot) -> CommandResult {
         Boot::Status => status::show(common),
         Boot::Remove => remove(),
         Boot::Encrypt => encrypt(),
+        Boot::MakeRoom => make_room(),
         Boot::Answer => answer(common),
         Boot::Leave => {
             network::leave(Path::new(USED));
@@ -174,13 +178,26 @@ fn files(common: &Common) -> CommandResult {
     Ok(Report { needed: true, ..Report::new(text.join("\n"), json, Vec::new()) })
 }
 
+/// Reports why the root stays as it is, also to the running system.
+fn stays(why: String) -> Failure {
+    restart::note_obstacle(&why);
+    Failure::new(Status::Refused, format!("keymesh: the root is not encrypted: {why}"))
+}
+
+/// Prints a line on a console to which other programs write, too.
+fn say_with_name(line: &str) {
+    print_stderr(&format!("keymesh: {line}"));
+}
+
+fn make_room() -> CommandResult {
+    let request = room::Request::read(Path::new(plan::FOLDER)).ok_or_else(|| stays("nothing is planned".to_owned()))?;
+    request.carry_out(say_with_name).map_err(stays)?;
+    Ok(Report::new("keymesh: there is room for /boot", json!({}), Vec::new()))
+}
+
 /// Starts to encrypt the root in place, as planned by `volume encrypt-root`.
 fn encrypt() -> CommandResult {
     let folder = Path::new(plan::FOLDER);
-    let stays = |why: String| {
-        restart::note_obstacle(&why);
-        Failure::new(Status::Refused, format!("keymesh: the root is not encrypted: {why}"))
-    };
     let plan = Plan::read(folder).map_err(stays)?.ok_or_else(|| stays("nothing is planned".to_owned()))?;
     let device = plan.device();
     let until = Instant::now() + DISK_WAIT;
@@ -202,9 +219,7 @@ fn answer(common: &Common) -> CommandResult {
     };
     match Cryptroot::find() {
         Some(prompts) => {
-            // Other programs write to this console, too.
-            let say = |line: &str| print_stderr(&format!("keymesh: {line}"));
-            Answerer::new(prompts, source(say), expected(Path::new(crypttab::INITRAMFS)), say).run()
+            Answerer::new(prompts, source(say_with_name), expected(Path::new(crypttab::INITRAMFS)), say_with_name).run()
         }
         None => {
             let prompts = PasswordAgent::new(Path::new(systemd::FOLDER));

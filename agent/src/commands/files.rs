@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
 
@@ -44,6 +44,11 @@ pub fn remove(file: &Path) -> Result<(), Failure> {
     }
     let sync = |folder: &Path| fs::File::open(Path::new(".").join(folder))?.sync_all();
     fs::remove_file(file).and_then(|()| file.parent().map_or(Ok(()), sync)).map_err(|error| unwritable(file, &error))
+}
+
+/// Returns the paths in a directory, or none if it cannot be read.
+pub fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 pub fn unwritable(file: &Path, error: &io::Error) -> Failure {

@@ -69,17 +69,23 @@ pub struct Join {
     /// Give a new volume a file system, and mount it at this directory, now and at every boot
     #[arg(long, value_name = "DIRECTORY", requires = "disk")]
     mount: Option<MountPoint>,
-    /// Start this systemd service with the mount, and let it run only while that lasts; repeat it for more
+    /// Start this systemd service and its parts with the mount, and let them run only while that lasts; repeat it for more
     #[arg(long = "service", value_name = "NAME", requires = "mount")]
     services: Vec<ServiceName>,
     /// Make this file system in a new volume: ext4 or xfs
     #[arg(long, value_name = "TYPE", default_value_t, requires = "mount")]
     file_system: FileSystem,
+    /// Copy the directory's files to a new file system, such as the data of a packaged database; the originals stay
+    #[arg(long, requires = "mount")]
+    copy_files: bool,
+    /// Grow the file system at each boot at which its disk has grown
+    #[arg(long, requires = "mount")]
+    grow: bool,
     /// Only declare the disk, and leave all steps to the agent's services
     #[arg(long, requires = "mount")]
     no_block: bool,
-    /// Encrypt this machine's root with its own key, without a recovery passphrase. This RESTARTS the machine; repeat it then,
-    /// and it succeeds once the root is encrypted
+    /// Encrypt this machine's root with its own key, without a recovery passphrase. This RESTARTS the machine; repeat it after
+    /// each restart, and it succeeds once the root is encrypted
     #[arg(long, conflicts_with = "disk")]
     encrypt_root: bool,
     #[command(flatten)]
@@ -103,6 +109,8 @@ impl Join {
             new_disk: self.new_disk,
             temporary_disk: self.temporary_disk,
             loan: self.loan,
+            copy_files: self.copy_files,
+            grow: self.grow,
             evidence: self.evidence.with_absolute_paths()?,
             metadata: common.metadata,
             zone: common.zone.clone(),

@@ -22,6 +22,7 @@ pub mod manual;
 mod measure;
 pub mod options;
 mod patience;
+mod programs;
 pub mod report;
 pub mod serve;
 mod settings;

@@ -52,6 +52,8 @@ pub enum WarningKind {
     Clock,
     /// A change ends access that the user may want to keep.
     LostAccess,
+    /// A fleet's user data may not do what the user intends.
+    UserData,
 }
 
 impl fmt::Display for Warning {

@@ -2,6 +2,8 @@
 //!
 //! Valid names have only characters that need no quotes in a shell, a unit or `/etc/fstab`.
 
+mod doubts;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -10,6 +12,15 @@ use serde::{Deserialize, Serialize};
 
 /// The directory of systemd's units and drop-ins.
 pub const UNITS: &str = "/etc/systemd/system";
+
+/// The directories in which packages and admins install units.
+pub const UNIT_FOLDERS: [&str; 4] =
+    [UNITS, "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
+
+/// The file that keeps cloud-init and Debian's initramfs from growing the root.
+pub const NO_GROWTH: &str = "/etc/growroot-disabled";
+/// The line in [`NO_GROWTH`] if user data has created it. The agent then grows the root after encrypting it.
+pub const GROWTH_WAITS: &str = "keymesh grows the root after its encryption";
 
 /// Device names that depend on the order in which disks appear.
 const KERNEL_NAMES: [&str; 5] = ["/dev/sd", "/dev/vd", "/dev/xvd", "/dev/nvme", "/dev/dm-"];
@@ -80,6 +91,11 @@ impl DiskName {
     /// Returns the path, or `None` if this is a cloud's name.
     pub fn path(&self) -> Option<&Path> {
         split_cloud(&self.0).is_none().then_some(&self.0)
+    }
+
+    /// Returns the cloud, or `None` if this is a path.
+    pub fn provider(&self) -> Option<&str> {
+        split_cloud(&self.0).map(|(provider, _)| provider)
     }
 
     /// Returns true if this names the same disk at every boot.
@@ -163,6 +179,12 @@ impl MountPoint {
 
     /// Returns the path and the text of the drop-in with which a service waits for the mount.
     pub fn drop_in(&self, service: &ServiceName) -> (String, String) {
+        let (name, text) = self.drop_in_of_services();
+        (format!("{UNITS}/{service}.d/{name}"), text)
+    }
+
+    /// Returns the file name and the text of that drop-in, which are the same for all services.
+    pub fn drop_in_of_services(&self) -> (String, String) {
         let unit = self.unit();
         // Without its default dependencies, the service does not delay `multi-user.target`. The last four lines restore the others.
         let text = format!(
@@ -170,7 +192,7 @@ impl MountPoint {
              DefaultDependencies=no\nRequires=sysinit.target\nAfter=sysinit.target basic.target\n\
              Conflicts=shutdown.target\nBefore=shutdown.target\n"
         );
-        (format!("{UNITS}/{service}.d/keymesh-{}.conf", self.volume()), text)
+        (format!("keymesh-{}.conf", self.volume()), text)
     }
 }
 

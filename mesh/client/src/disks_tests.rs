@@ -64,3 +64,20 @@ fn only_single_services_can_wait_for_a_mount() {
         assert!(wrong.parse::<ServiceName>().is_err(), "{wrong}");
     }
 }
+
+#[test]
+fn doubtful_names_are_accepted_with_a_warning() {
+    let mount = |text: &str, provider| text.parse::<MountPoint>().expect(text).doubt(Some(provider)).is_some();
+    assert!(["/var/lib/keymesh", "/var/lib/cloud/data", "/var/tmp", "/home/ann"].iter().all(|text| mount(text, "aws")));
+    assert!(!["/var/lib/cloudera", "/var/cache/nginx", "/srv/data", "/mnt"].iter().any(|text| mount(text, "gcp")));
+    assert!(mount("/mnt", "azure") && mount("/mnt/data", "azure"));
+
+    let service = |text: &str| text.parse::<ServiceName>().expect(text).doubt().is_some();
+    assert!(["dbus", "cloud-final.service", "serial-getty@ttyS0"].into_iter().all(service));
+    assert!(!["cloud-sql-proxy", "postgresql@16-main"].into_iter().any(service));
+
+    let disk = |text: &str| DiskName::try_from(PathBuf::from(text)).expect(text);
+    assert!(disk("/dev/md127").is_stable() && disk("/dev/md127").doubt().is_some());
+    assert!(["/dev/md/data", "aws:sdf", "/dev/disk/by-uuid/1"].iter().all(|text| disk(text).doubt().is_none()));
+    assert!(disk("/dev/disk/by-uuid/1").doubt_in_template().is_some());
+}

@@ -178,7 +178,8 @@ impl Disks {
 
 impl Volume {
     fn controller(self) -> String {
-        format!("nvme,drive={},serial={}", self.drive, self.serial)
+        let boots = if self.drive == SYSTEM.drive { ",bootindex=0" } else { "" };
+        format!("nvme,drive={},serial={}{boots}", self.drive, self.serial)
     }
 
     fn name_in(self, guest: &Guest) -> Result<(), TestnetError> {

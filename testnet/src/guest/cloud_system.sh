@@ -1,16 +1,27 @@
-# Turns a Debian archive into a cloud image without the agent. Runs in its own mount namespace.
-# Arguments: an empty directory for the results, the archive, and the identifier of the disk.
+# Turns a Debian archive into the files of a cloud image without the agent. Runs in its own mount namespace.
+# Arguments: an empty directory for the results, the archive, and further packages.
 cd "$0"
 mkdir tree repository
 tar -C tree -xf "$1"
 mount -t proc proc tree/proc
 mount --bind /dev tree/dev
 cp --remove-destination /etc/resolv.conf /etc/hosts tree/etc/
-env -u TMPDIR DEBIAN_FRONTEND=noninteractive chroot tree sh -ec '
-    # The kernel has the drivers for the root, and an emulated machine needs minutes to build an initramfs.
-    echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf
+env -u TMPDIR DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 chroot tree sh -ec '
+    # An emulated machine needs minutes to build an initramfs, so keep it small.
+    if [ -d /etc/dracut.conf.d ]; then
+        printf "%s\n" hostonly=no do_strip=no do_hardlink=no "compress=\"zstd -1\"" "filesystems+=\" xfs \"" \
+            "omit_dracutmodules+=\" i18n hwdb nvmf nvdimm lunmask terminfo virtfs virtiofs \"" >/etc/dracut.conf.d/10-guest.conf
+    else
+        printf "%s\n" MODULES=list COMPRESSLEVEL=1 RESUME=none >/etc/initramfs-tools/conf.d/guest
+        echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf
+    fi
+    # PostgreSQL needs these large libraries only to compile queries.
+    printf "path-exclude=/usr/lib/*/%s\n" "libLLVM*" "libz3*" "bitcode/*" >/etc/dpkg/dpkg.cfg.d/guest
+    printf "#!/bin/sh\nexit 101\n" | install /dev/stdin /usr/sbin/policy-rc.d
     apt-get -qq update
-    apt-get -qq install --no-install-recommends cloud-init curl ca-certificates nvme-cli
+    apt-get -qq install --no-install-recommends cloud-init cloud-guest-utils curl ca-certificates nvme-cli dbus \
+        openssh-server postgresql $0
+    rm /usr/sbin/policy-rc.d
     cd /tmp
     apt-get -qq download cryptsetup-bin systemd-cryptsetup curl
     apt-get clean
@@ -28,7 +39,7 @@ env -u TMPDIR DEBIAN_FRONTEND=noninteractive chroot tree sh -ec '
     for name in ssh gpt-auto hibernate-resume tpm2 getty sysv rc-local debug run system-update; do
         ln -s /dev/null "/etc/systemd/system-generators/systemd-$name-generator"
     done
-'
+' "$2"
 umount tree/proc tree/dev
 
 # The packages that some machines lack.
@@ -44,22 +55,34 @@ for file in *.deb; do
 done >Packages
 cd ../tree
 
+# Each driver costs time at a boot, or when an initramfs is built.
+version=$(ls usr/lib/modules)
+(
+    cd "usr/lib/modules/$version/kernel"
+    rm -rf arch/x86/kvm drivers/ata drivers/cpufreq drivers/infiniband drivers/net/ethernet drivers/nvme drivers/target net/*/netfilter \
+        net/netfilter net/sched
+    find fs -name '*.ko' ! -name xfs.ko -delete
+)
+chroot . depmod "$version"
+# The agent rebuilds the initramfs when that is necessary, so installing its package need not.
+rm -f var/lib/dpkg/triggers/update-initramfs
+
 echo debian >etc/hostname
 echo '127.0.0.1 localhost debian' >etc/hosts
 : >etc/resolv.conf
 : >etc/machine-id
-echo "PARTUUID=$2-01 / ext4 defaults 0 0" >etc/fstab
+rm -f var/lib/dbus/machine-id
+echo LANG=C.UTF-8 >etc/locale.conf
 
 mkdir -p etc/systemd/system.conf.d
 printf '[Manager]\nDefaultEnvironment=KEYMESH_NO_DEFAULT_ADDRESSES=1\n' >etc/systemd/system.conf.d/guest.conf
 
-# Asks no metadata service, and leaves out the modules that only cost time in an emulator.
+# Asks no metadata service, and generates no RSA key, which takes long in an emulator. All default modules run.
 cat >etc/cloud/cloud.cfg.d/99-guest.cfg <<'END'
 datasource_list: [ NoCloud ]
 network: { config: disabled }
-cloud_init_modules: [bootcmd, write_files, mounts]
-cloud_config_modules: [runcmd]
-cloud_final_modules: [scripts_user]
+apt: { preserve_sources_list: true }
+ssh_genkeytypes: [ ed25519 ]
 END
 
 # Runs the user data on machines without cloud-init, at the same point as Google's guest agent.
@@ -95,10 +118,3 @@ KillSignal=SIGHUP
 [Install]
 WantedBy=sysinit.target
 END
-
-cd ..
-cp tree/boot/vmlinuz-* kernel
-truncate -s 2G system.img
-printf 'label: dos\nlabel-id: 0x%s\nstart=2048\n' "$2" | sfdisk -q system.img
-mke2fs -q -t ext4 -E root_owner=0:0,offset=1048576,lazy_itable_init=0 -d tree system.img 2047M
-rm -r tree

@@ -82,6 +82,7 @@ pub const NEEDS: &[(&str, &str)] = &[
     ("dnsmasq", "dnsmasq-base"),
     ("nft", "nftables"),
     ("ip", "iproute2"),
+    ("ssh", "openssh-client"),
 ];
 
 /// Runs a program of the operating system, which must succeed.

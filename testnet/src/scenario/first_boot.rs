@@ -7,14 +7,17 @@ mod faults;
 mod member;
 mod roots;
 mod site;
+mod stock_images;
 mod successors;
+mod workload;
 
 use std::fs;
 use std::thread;
 use std::time::Duration;
 
 use member::Member;
-use site::{Image, Launch, Service, Site};
+use site::{Image, Launch, Site};
+use workload::Service;
 
 use super::ScenarioSteps;
 use super::scenario_mesh::ScenarioMesh;
@@ -57,6 +60,9 @@ impl ScenarioSteps for FirstBoot {
         successors::APPROVALS,
         successors::INHERITANCE,
         roots::ROOTS,
+        stock_images::DEBIAN,
+        stock_images::RHEL,
+        stock_images::REFUSAL,
     ];
 
     fn new(net: Testnet) -> Self {
@@ -101,12 +107,22 @@ const MESH: Step<FirstBoot> = Step {
     },
 };
 
+/// Checks that `doctor` notices a failed cluster, although the service that groups it stays active.
+const DOCTOR: &str = r#"keymesh-agent doctor
+systemctl kill --signal KILL $unit
+until systemctl is-failed $unit; do sleep 1; done
+systemctl is-active postgresql.service
+if keymesh-agent doctor >findings; then exit 1; fi
+grep "$unit.*has failed" findings
+systemctl start $unit"#;
+
 const LAUNCH: Step<FirstBoot> = Step {
     name: "launch",
-    title: "AWS: cloud-init runs the user data, an EBS volume with random bytes comes late, and a service writes to it",
+    title: "AWS: cloud-init runs the user data, an EBS volume with random bytes comes late, and PostgreSQL stores a row",
     run: |scenario, report| {
-        let (_, member) = scenario.launch("web", Image::complete(Provider::Aws, Service::Enabled))?;
-        first_boot(member, report)
+        let (_, member) = scenario.launch("web", Image::complete(Provider::Aws, Service::PostgreSql))?;
+        first_boot(member, report)?;
+        member.run(DOCTOR).map(drop)
     },
 };
 

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use keymesh_agent::config;
 use keymesh_agent::prompts::clone_check;
-use keymesh_agent::volume::root::dracut;
 use keymesh_agent::volume::root::plan::{self, Plan};
+use keymesh_agent::volume::root::{dracut, room};
 
 use crate::commands::finding::{Check, Finding};
 use crate::commands::fleet;
@@ -22,7 +22,8 @@ const INSTALL: &str = "run `keymesh-agent boot install`";
 pub fn needed(settings: &Settings) -> Vec<PathBuf> {
     let key = settings.config.identity_file().0.to_owned();
     let (nodes, instance) = (key.with_extension("nodes"), key.with_extension(clone_check::ENDING));
-    let plan = Plan::files(Path::new(plan::FOLDER));
+    let folder = Path::new(plan::FOLDER);
+    let plan = Plan::files(folder).into_iter().chain([room::Request::file(folder)]);
     let all = [config::PATH.into(), key, nodes, instance].into_iter().chain(fleet::early_boot_files(settings));
     all.chain(plan).filter(|path| path.exists()).collect()
 }

@@ -3,9 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use crate::commands::failure::Failure;
 use crate::commands::finding::{Check, Finding};
+use crate::commands::{files, programs};
 
 const CONFIGURATIONS: [&str; 2] = ["/boot/grub/grub.cfg", "/boot/grub2/grub.cfg"];
+
+/// Settings that follow those of Ubuntu's cloud images.
+const OVERRIDE: &str = "/etc/default/grub.d/99-keymesh.cfg";
 
 /// The images of both tools create this directory.
 const TRACE_OF_INITRAMFS: &str = "/run/initramfs";
@@ -62,6 +67,16 @@ pub fn loads_initramfs() -> Finding {
         None if Path::new(TRACE_OF_INITRAMFS).exists() => Check::BootLoader.ok("this boot used an initramfs"),
         None => Check::BootLoader.not_checked("cannot tell whether the boot loader loads an initramfs"),
     }
+}
+
+/// Makes GRUB load an initramfs, if the setting of Ubuntu's cloud images prevents that.
+pub fn enable_initramfs() -> Result<(), Failure> {
+    let has_setting = Path::new(OVERRIDE).parent().is_some_and(Path::is_dir);
+    if !has_setting || !matches!(Entry::read(), Some((_, Entry { initramfs: None, .. }))) {
+        return Ok(());
+    }
+    files::update(Path::new(OVERRIDE), "# keymesh: an encrypted root needs an initramfs.\nGRUB_FORCE_PARTUUID=\n")?;
+    programs::run("update-grub", "grub2-common", &[])
 }
 
 /// Checks that dracut would find the root inside a volume.

@@ -40,6 +40,12 @@ pub struct Declaration {
     /// True if the machine only asks to borrow the key of another machine's disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loan: bool,
+    /// True if a new file system gets the files that the mount would hide.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_files: bool,
+    /// True if the file system follows the size of its disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub grow: bool,
     pub evidence: JoinEvidence,
     pub metadata: Option<SocketAddr>,
     pub zone: Option<String>,
@@ -48,7 +54,7 @@ pub struct Declaration {
 impl Declaration {
     /// Returns all declarations, or the errors of reading them.
     pub(super) fn all(common: &Common) -> Vec<Result<Self, Failure>> {
-        let entries = fs::read_dir(folder(common)).into_iter().flatten().flatten().map(|entry| entry.path());
+        let entries = files::entries(&folder(common));
         let mut found: Vec<PathBuf> =
             entries.filter(|file| file.extension().is_some_and(|end| end == "json")).collect();
         found.sort();
@@ -103,6 +109,22 @@ impl Declaration {
 
     pub(super) fn note_joined(&self, common: &Common, join_file: &[u8]) -> Result<(), Failure> {
         files::update(&self.file(common, "joined"), &hash(join_file)).map(drop)
+    }
+
+    /// Returns the options that differ from the defaults, as users write them. The machine saves those for evidence elsewhere.
+    pub(super) fn chosen_options(&self) -> Vec<String> {
+        let flags = [
+            (self.new_disk, "--new-disk"),
+            (self.temporary_disk, "--temporary-disk"),
+            (self.loan, "--loan"),
+            (self.copy_files, "--copy-files"),
+            (self.grow, "--grow"),
+            (self.metadata.is_some(), "--metadata"),
+            (self.zone.is_some(), "--zone"),
+        ];
+        let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.to_owned());
+        let kind = (self.file_system != FileSystem::default()).then(|| format!("--file-system {}", self.file_system));
+        self.services.iter().map(|service| format!("--service {service}")).chain(kind).chain(flags).collect()
     }
 
     pub fn target(&self) -> Target {

@@ -8,12 +8,14 @@ use keymesh_access::enrol;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::{config, systemd};
+use keymesh_client::disks::{ServiceName, UNIT_FOLDERS};
 use serde_json::json;
 
 use super::declaration::Declaration;
+use super::services::{self, Services};
 use super::state::{self, DiskState};
 use super::units::Units;
-use super::{file_system, mount_point};
+use super::{file_system, first_files, mount_point};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::initramfs;
 use crate::commands::options::Common;
@@ -21,10 +23,6 @@ use crate::commands::report::{CommandResult, Report, texts};
 
 /// Polling interval for the mount.
 const INTERVAL: Duration = Duration::from_millis(250);
-
-/// The directories in which the agent's units can be.
-const UNIT_FOLDERS: [&str; 4] =
-    ["/usr/lib/systemd/system", "/lib/systemd/system", "/usr/local/lib/systemd/system", "/etc/systemd/system"];
 
 /// Checks, before anything is written, that this machine can mount the disk as declared.
 pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
@@ -68,9 +66,9 @@ pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
 /// Writes the declaration and starts the units, without waiting for them. `joined` is the result of a complete `join`.
 pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Option<Report>) -> CommandResult {
     let (mount, before) = (&new.mount, Declaration::of(common, &new.mount).ok());
-    let (units, dropped) = (Units::of_system(mount), before.map(|before| before.services).unwrap_or_default());
-    let mut warnings = mount_point::protect(mount)?;
-    dropped.iter().filter(|old| !new.services.contains(old)).try_for_each(|old| units.release(old))?;
+    let (units, mut warnings) = (Units::of_system(mount), doubts(new, before.as_ref()));
+    warnings.extend(mount_point::protect(mount)?);
+    warnings.extend(first_files::warning(new));
     let is_changed = new.write(common, join_file)?;
     if joined.is_some() {
         new.note_joined(common, join_file)?;
@@ -81,24 +79,38 @@ pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Opt
     report.text =
         format!("{}\nThis machine mounts {} at {mount} {when}", report.text, new.disk).trim_start().to_owned();
     if systemd::is_running() {
-        let reload = || systemd::control(&["daemon-reload"]);
-        needs_reload.then(reload).transpose().map_err(Failure::other)?;
+        let reload = || systemd::control(&["daemon-reload"]).map_err(Failure::other);
+        needs_reload.then(reload).transpose()?;
         // An interrupted run may have written the files without telling systemd.
-        start(new, is_changed).or_else(|_| reload().and_then(|()| start(new, is_changed))).map_err(Failure::other)?;
+        start(new, is_changed).or_else(|_| reload().and_then(|()| start(new, is_changed)))?;
     }
     warnings.extend(texts(&state::unknown_services(new)));
     report.json["disk"] = json!(DiskState::of(new));
     Ok(Report::new(report.text, report.json, [report.warnings, warnings].concat()))
 }
 
-fn start(new: &Declaration, is_changed: bool) -> std::io::Result<()> {
-    let control = |verb: &str, unit: &str| systemd::control(&[verb, "--no-block", "--", unit]);
-    for service in new.services.iter().map(ToString::to_string) {
-        // A service of the image may be running already; the mount starts it again. Check the mount last, because it can start
-        // the service at any time.
-        if systemd::is_active(&service) && !mount_point::is_mounted(&new.mount) {
-            systemd::control(&["stop", "--", &service])?;
-        }
+/// Returns warnings about options that are probably a mistake, and about those that a repeated command leaves out.
+fn doubts(new: &Declaration, before: Option<&Declaration>) -> Vec<String> {
+    let mut dropped = before.map(Declaration::chosen_options).unwrap_or_default();
+    dropped.retain(|option| !new.chosen_options().contains(option));
+    let dropped = (!dropped.is_empty()).then(|| {
+        format!(
+            "the new declaration of {} drops {}; to keep an option, repeat this with it",
+            new.mount,
+            dropped.join(", ")
+        )
+    });
+    let services = new.services.iter().map(ServiceName::doubt);
+    [new.disk.doubt(), new.mount.doubt(new.disk.provider()), dropped].into_iter().chain(services).flatten().collect()
+}
+
+fn start(new: &Declaration, is_changed: bool) -> Result<(), Failure> {
+    let control = |verb: &str, unit: &str| systemd::control(&[verb, "--no-block", "--", unit]).map_err(Failure::other);
+    // A service of the image may be running already; the mount starts it again. Check the mount last, because it can start the
+    // service at any time.
+    let running = Services::of_system(&new.services).running()?;
+    if !mount_point::is_mounted(&new.mount) {
+        services::stop(&running)?;
     }
     control(if is_changed { "restart" } else { "start" }, &systemd::disk_unit(&new.mount.volume()))?;
     control("start", &new.mount.unit())
@@ -118,7 +130,7 @@ pub fn await_mount(common: &Common, declared: &Declaration, mut report: Report) 
     }
     report.text += &format!("\n{state}");
     report.json["disk"] = json!(state);
-    Ok(report)
+    Ok(Report::new(report.text, report.json, [report.warnings, state::warnings(&declared.mount.volume())].concat()))
 }
 
 /// Runs `keymesh-agent disk forget`.
@@ -138,7 +150,7 @@ pub(super) fn forget(common: &Common, declared: &Declaration) -> CommandResult {
         let text = format!("/dev/mapper/{volume} is still open; close it with `keymesh-agent volume close {volume}`");
         return Err(Failure::new(Status::Refused, text));
     }
-    Units::of_system(mount).remove(&declared.services)?;
+    Units::of_system(mount).remove()?;
     mount_point::release(mount)?;
     declared.remove(common)?;
     systemd::is_running().then(|| systemd::control(&["daemon-reload"])).transpose().map_err(Failure::other)?;

@@ -3,24 +3,23 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use keymesh_agent::device::Fill;
 use keymesh_agent::luks::{Activation, Cryptsetup};
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::{first_use, slots};
 use keymesh_client::disks::FileSystem;
-use keymesh_client::programs;
 
 use super::declaration::Declaration;
+use super::first_files::{self, Content};
 use super::state;
-use crate::commands::failure::{Failure, Status};
-use crate::commands::files;
+use crate::commands::failure::Failure;
 use crate::commands::join::target::History;
 use crate::commands::options::Common;
 use crate::commands::report::path;
 use crate::commands::settings::Settings;
 use crate::commands::volume::opener::Opener;
+use crate::commands::{files, programs};
 
 /// The type and the permissions that `mkfs` gives to the root.
 const DIRECTORY: u32 = libc::S_IFDIR;
@@ -29,20 +28,14 @@ const USUAL_MODE: u32 = 0o755;
 /// Returns the program that makes a file system.
 pub(super) fn maker(kind: FileSystem) -> Result<PathBuf, Failure> {
     let (program, package) = kind.maker();
-    find(program, package)
-}
-
-fn find(program: &str, package: &str) -> Result<PathBuf, Failure> {
-    programs::find(program).ok_or_else(|| {
-        Failure::new(Status::Missing, format!("`{program}` is not installed; install the package {package}"))
-    })
+    programs::find(program, package)
 }
 
 /// Completes a marked volume. Calls `announce` before each step.
 pub(super) fn complete(
     common: &Common,
     declared: &Declaration,
-    device: &Path,
+    (device, content): (&Path, Content),
     mut announce: impl FnMut(&str),
 ) -> Result<(), Failure> {
     let (mut settings, cryptsetup) = (Settings::read(common)?, Cryptsetup::find()?);
@@ -50,7 +43,12 @@ pub(super) fn complete(
     // Under this name, systemd does not mount the volume.
     let name = format!("{}-new", declared.mount.volume());
     if Machine::default().named(&name).is_some() {
+        // If it is still mounted after this, closing it fails.
+        let _ = first_files::unmount(&declared.mount);
         cryptsetup.close(&name)?;
+    }
+    if content == Content::Copy {
+        first_files::ensure_at_rest(declared)?;
     }
     let Opener { number, got, .. } = Opener::get(&mut settings, &cryptsetup, device)?;
     slots::open(&cryptsetup, device, Some(&name), got.key(), &number, Activation::default())?;
@@ -61,7 +59,17 @@ pub(super) fn complete(
             return Ok(());
         }
         announce("making the file system");
-        make(declared.file_system, &opened, declared.mount.path(), &state::folder(&declared.mount.volume()))
+        make(declared.file_system, &opened, declared.mount.path(), &state::folder(&declared.mount.volume()))?;
+        let mount = &declared.mount;
+        match content {
+            Content::Copy => announce(&format!("copying the files in {mount}")),
+            Content::Withheld => state::warn(
+                &mount.volume(),
+                &format!("{mount} starts empty, because its disk replaces another one; restore its data from a backup"),
+            ),
+            Content::Empty => {}
+        }
+        first_files::fill(mount, &opened, content)
     });
     let closed = cryptsetup.close(&name);
     made.and(closed.map_err(Failure::from))?;
@@ -84,34 +92,25 @@ fn make(kind: FileSystem, opened: &Path, mount_point: &Path, folder: &Path) -> R
         .map_or((0, 0, DIRECTORY | USUAL_MODE), |facts| (facts.uid(), facts.gid(), facts.mode()));
     let unwritable = |file| move |error| files::unwritable(file, &error);
     let prototype = folder.join("prototype");
+    let ((maker, package), device) = (kind.maker(), path(opened));
     if kind == FileSystem::Xfs {
         // Only a prototype file sets them. Its first two lines are unused.
         let text = format!("-\n0 0\nd--{:03o} {user} {group}\n$\n", mode & 0o777);
         fs::write(&prototype, text).map_err(unwritable(&*prototype))?;
-        run(&maker(kind)?, &["-q", "-f", "-p", &path(&prototype)], opened)?;
+        programs::run(maker, package, &["-q", "-f", "-p", &path(&prototype), &device])?;
     } else {
-        run(&maker(kind)?, &["-q", "-F", "-E", &format!("root_owner={user}:{group}")], opened)?;
+        programs::run(maker, package, &["-q", "-F", "-E", &format!("root_owner={user}:{group}"), &device])?;
         if mode != DIRECTORY | USUAL_MODE {
-            let debugfs = find("debugfs", kind.maker().1)?;
-            run(&debugfs, &["-w", "-R", &format!("set_inode_field / mode 0{mode:o}")], opened)?;
+            programs::run("debugfs", package, &["-w", "-R", &format!("set_inode_field / mode 0{mode:o}"), &device])?;
         }
     }
     File::open(opened).and_then(|file| file.sync_all()).map_err(unwritable(opened))
 }
 
-fn run(program: &Path, options: &[&str], device: &Path) -> Result<(), Failure> {
-    let output = Command::new(program).args(options).arg(device).env("LC_ALL", "C").stdin(Stdio::null()).output();
-    let said = match output {
-        Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().chars().take(300).collect(),
-        Err(error) => error.to_string(),
-    };
-    Err(Failure::other(format!("{} failed: {said}", path(program))))
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
+    use std::process::Command;
 
     use super::*;
 
@@ -122,8 +121,10 @@ mod tests {
         fs::set_permissions(folder, fs::Permissions::from_mode(0o710)).expect("changed");
         File::create(&volume).and_then(|file| file.set_len(8 << 20)).expect("a file");
         make(FileSystem::Ext4, &volume, folder, folder).expect("a file system");
-        let shown =
-            Command::new(find("debugfs", "e2fsprogs").expect("debugfs")).args(["-R", "stat /"]).arg(&volume).output();
+        let shown = Command::new(programs::find("debugfs", "e2fsprogs").expect("debugfs"))
+            .args(["-R", "stat /"])
+            .arg(&volume)
+            .output();
         let shown = String::from_utf8_lossy(&shown.expect("it runs").stdout).into_owned();
         assert!(shown.contains("Type: directory") && shown.contains("Mode:  0710"), "{shown}");
     }

@@ -8,13 +8,17 @@
 //! | `mount_point` | keeps the directory empty while nothing is mounted |
 //! | `prepare` | the service that enrols the machine, and formats and finds the disk |
 //! | `file_system` | makes the file system in a new volume |
+//! | `first_files` | gives it the label and the files of its directory |
+//! | `services` | the units that a declared service groups |
 //! | `state` | the reason why a disk is not mounted |
 
 mod declaration;
 pub(super) mod declare;
 mod file_system;
+mod first_files;
 mod mount_point;
 mod prepare;
+mod services;
 pub(super) mod state;
 mod units;
 

@@ -9,8 +9,8 @@ use std::path::Path;
 use keymesh_client::disks::MountPoint;
 
 use crate::commands::failure::{Failure, Status};
-use crate::commands::files;
 use crate::commands::report::path;
+use crate::commands::{files, programs};
 
 /// `FS_IMMUTABLE_FL` in `linux/fs.h`. Not even root can create a file in such a directory.
 const IMMUTABLE: libc::c_int = 0x10;
@@ -46,18 +46,22 @@ pub(super) fn check(mount: &MountPoint) -> Result<(), Failure> {
     Err(Failure::new(Status::Refused, text))
 }
 
-/// Creates the directory and makes it immutable. Returns warnings.
-pub(super) fn protect(mount: &MountPoint) -> Result<Vec<String>, Failure> {
+/// Returns true if files on this machine have labels of SELinux.
+pub(super) fn has_labels() -> bool {
+    Path::new("/sys/fs/selinux/enforce").exists()
+}
+
+/// Creates the directory and makes it immutable. Returns a warning if it stays writable.
+pub(super) fn protect(mount: &MountPoint) -> Result<Option<String>, Failure> {
+    let is_new = !mount.path().exists();
     files::create_public_folder(mount.path()).map_err(|error| files::unwritable(mount.path(), &error))?;
-    let has_files = fs::read_dir(mount.path()).is_ok_and(|mut entries| entries.next().is_some());
-    let hidden = (has_files && !is_mounted(mount)).then(|| {
-        format!("{mount} is not empty; the mount hides its files, which stay on the system's disk as they are")
-    });
-    let open = set_immutable(mount.path(), true).err();
-    let open = open.map(|error| {
+    if is_new && has_labels() {
+        // If this fails, the directory keeps the label of its parent.
+        let _ = programs::run("restorecon", "policycoreutils", &[&mount.to_string()]);
+    }
+    Ok(set_immutable(mount.path(), true).err().map(|error| {
         format!("programs can write to {mount} while it is not mounted: cannot make it immutable: {error}")
-    });
-    Ok(hidden.into_iter().chain(open).collect())
+    }))
 }
 
 /// Makes the directory writable again.

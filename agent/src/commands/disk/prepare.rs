@@ -11,13 +11,15 @@ use std::{fs, thread};
 
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::volume::machine::Machine;
-use keymesh_agent::volume::{first_use, forget_interruption, read_token};
+use keymesh_agent::volume::{first_use, forget_interruption, read_token, root};
 use keymesh_agent::{device, systemd};
 use keymesh_wire::disks::CLAIM_INTERVAL;
 use keymesh_wire::time::Millis;
 use serde_json::json;
 
 use super::declaration::Declaration;
+use super::first_files::Content;
+use super::services::Services;
 use super::{file_system, mount_point, state};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::files;
@@ -47,6 +49,9 @@ pub(super) fn serve(common: &Common, volume: &str) -> CommandResult {
         let declared = Declaration::named(&common, volume)?;
         let pause = match service.attempt(&declared.options(&common), &declared) {
             Ok(Progress::Mounted) => {
+                if declared.grow {
+                    service.grow(&declared);
+                }
                 service.report(&state::is_mounted(&declared.mount));
                 return Ok(Report::new("", json!({ "mount": declared.mount }), Vec::new()));
             }
@@ -148,7 +153,8 @@ impl<'v> Service<'v> {
             self.log(&report.map_err(|failure| with_advice(failure, declared))?);
         }
         if first_use::is_marked(&Cryptsetup::find()?.header(&attached.device)?) {
-            file_system::complete(common, declared, &attached.device, |step| self.announce(step))?;
+            let content = Content::of(declared, !attached.is_temporary && had_disk(common, declared)?);
+            file_system::complete(common, declared, (&attached.device, content), |step| self.announce(step))?;
         }
         Ok(())
     }
@@ -170,7 +176,8 @@ impl<'v> Service<'v> {
             return Ok(disk);
         }
         // A system's disk that is full or read-only must not keep the volume closed.
-        let noted = Settings::read(common).and_then(|settings| History::of(&settings, &declared.target())?.complete());
+        let noted = Settings::read(common)
+            .and_then(|settings| histories(&settings, declared)?.iter().try_for_each(History::complete));
         if let Err(failure) = noted {
             self.log_line(&format!("warning: {}", failure.text));
         }
@@ -225,6 +232,24 @@ impl<'v> Service<'v> {
         })
     }
 
+    /// Lets the mounted file system use all of its volume, which got the disk's size when it was opened.
+    fn grow(&mut self, declared: &Declaration) {
+        let mount = &declared.mount;
+        match root::file_system::grow(&Path::new("/dev/mapper").join(self.volume), mount.path()) {
+            Ok(true) => {
+                self.log_line(&format!("the file system at {mount} fills its disk now"));
+                // The services have started meanwhile, and may have found the disk full.
+                if Services::of_system(&declared.services).failed().is_ok_and(|failed| !failed.is_empty()) {
+                    self.start_mount(declared);
+                }
+            }
+            Ok(false) => {}
+            Err(why) => {
+                state::warn(self.volume, &format!("cannot grow the file system at {mount}: {why}; remove the cause"))
+            }
+        }
+    }
+
     /// Asks for the key from time to time, in case the disk is from another member. Returns the decision that is missing.
     fn claim(&mut self, common: &Common, declared: &Declaration) -> Option<String> {
         if self.claimed.as_ref().is_none_or(|(at, _)| at.elapsed() >= Duration::from_millis(CLAIM_INTERVAL.0)) {
@@ -270,6 +295,18 @@ impl<'v> Service<'v> {
             self.logged.push_front(line.to_owned());
         }
     }
+}
+
+/// Returns the histories of a declared disk and of its mount point. The second one outlasts a change of the disk's name.
+fn histories(settings: &Settings, declared: &Declaration) -> Result<[History; 2], Failure> {
+    Ok([History::of(settings, &declared.target())?, History::named(settings, format!("mount:{}", declared.mount))])
+}
+
+/// Returns true if this machine may have used a disk at the mount point before. A reinstallation loses the record of that.
+fn had_disk(common: &Common, declared: &Declaration) -> Result<bool, Failure> {
+    let settings = Settings::read(common)?;
+    let is_reinstalled = Source::read(&declared.join_file(common))?.is_reinstalled(&settings)?;
+    Ok(is_reinstalled || histories(&settings, declared)?.iter().any(History::was_completed))
 }
 
 /// Adds to the refusal of a temporary disk that a cloud's own tools may have taken it.

@@ -14,16 +14,20 @@ use serde::Serialize;
 
 use super::declaration::Declaration;
 use super::mount_point;
+use super::services::Services;
+use super::units::Units;
 use crate::commands::files;
 use crate::commands::finding::{Check, Finding};
 use crate::commands::options::Common;
+use crate::commands::report::print_stderr;
 
 /// The parent of each unit's `RuntimeDirectory=`.
 const FOLDER: &str = "/run/keymesh/disks";
 
-/// The files in a disk's directory: the link to its device, the state of its service, and the reason why its key is late.
+/// The files in a disk's directory: the link to its device, the state and the warnings of its service, and the reason why its key is late.
 const LINK: &str = "disk";
 const STATE: &str = "state";
+const WARNINGS: &str = "warnings";
 const KEY_DELAY: &str = "key-delay";
 
 /// A declared disk in `keymesh-agent status`.
@@ -76,6 +80,11 @@ pub fn all(common: &Common) -> (Vec<DiskState>, Vec<Finding>) {
                     }
                 });
                 findings.extend(unknown_services(&declared));
+                findings.extend(faults_of_services(&declared));
+                let unit = systemd::disk_unit(&declared.mount.volume());
+                let remedy = format!("then run `systemctl restart {unit}`");
+                findings
+                    .extend(warnings(&declared.mount.volume()).iter().map(|text| Check::Disks.warning(text, &remedy)));
                 states.push(state);
             }
             Err(failure) => findings.push(Check::Disks.problem("a declaration cannot be read", failure.text)),
@@ -93,6 +102,37 @@ pub(super) fn unknown_services(declared: &Declaration) -> Vec<Finding> {
             Check::Disks.warning(format!("{service}, which {} is to start, does not exist", declared.mount), remedy)
         })
         .collect()
+}
+
+/// Returns a finding for each unit that has failed, or that could start without the mount.
+fn faults_of_services(declared: &Declaration) -> Vec<Finding> {
+    let (mount, services) = (&declared.mount, Services::of_system(&declared.services));
+    let loose = services.0.iter().filter(|unit| !Units::of_system(mount).holds(unit)).map(|unit| {
+        Check::Disks
+            .warning(format!("{unit} does not wait for {mount}"), "repeat `keymesh-agent join` with the disk's options")
+    });
+    let failed = |unit: &String| {
+        Check::Disks
+            .problem(format!("{unit}, which uses {mount}, has failed"), format!("see `journalctl -b -u {unit}`"))
+    };
+    match services.failed() {
+        Ok(units) => units.iter().map(failed).chain(loose).collect(),
+        Err(failure) => loose.chain([Check::Disks.not_checked(failure.text)]).collect(),
+    }
+}
+
+/// Logs a fault that does not keep the disk from being mounted, with its remedy. `doctor` shows it until the service restarts.
+pub(super) fn warn(volume: &str, text: &str) {
+    let (mut all, line) = (warnings(volume), text.replace('\n', " "));
+    if !all.contains(&line) {
+        print_stderr(&format!("warning: {line}"));
+        all.push(line);
+        let _ = files::update(&folder(volume).join(WARNINGS), &all.join("\n"));
+    }
+}
+
+pub(super) fn warnings(volume: &str) -> Vec<String> {
+    fs::read_to_string(folder(volume).join(WARNINGS)).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 pub(super) fn folder(volume: &str) -> PathBuf {

@@ -14,6 +14,7 @@ use keymesh_agent::prompts::crypttab;
 use keymesh_agent::systemd;
 use keymesh_client::disks::{MountPoint, ServiceName, UNITS};
 
+use super::services::Services;
 use super::state;
 use crate::commands::failure::{Failure, Status};
 use crate::commands::files;
@@ -44,11 +45,12 @@ impl<'m> Units<'m> {
         self.lines().iter().try_for_each(|line| line.added().map(drop))
     }
 
-    /// Writes what is missing. Returns true if anything has changed.
+    /// Writes what is missing, and releases other services. Returns true if anything has changed.
     pub fn write(&self, services: &[ServiceName]) -> Result<bool, Failure> {
-        let mut is_changed = false;
+        let drop_ins = self.drop_ins(services);
+        let mut is_changed = self.release_except(&drop_ins)?;
         // The drop-ins come first, because a boot with the lines alone would give up on the disk.
-        for (file, text) in self.drop_ins(services) {
+        for (file, text) in drop_ins {
             is_changed |= files::update(&file, &text)?;
         }
         for line in self.lines() {
@@ -57,18 +59,27 @@ impl<'m> Units<'m> {
         Ok(is_changed)
     }
 
-    /// Lets a service run without the mount.
-    pub fn release(&self, service: &ServiceName) -> Result<(), Failure> {
-        remove_drop_in(&self.file(&self.mount.drop_in(service).0))
+    /// Returns true if a unit waits for the mount.
+    pub fn holds(&self, unit: &str) -> bool {
+        self.drop_in_of(unit).0.exists()
     }
 
-    pub fn remove(&self, services: &[ServiceName]) -> Result<(), Failure> {
+    /// Lets services run without the mount, unless their drop-ins are `wanted`. Returns true if there were any.
+    fn release_except(&self, wanted: &[(PathBuf, String)]) -> Result<bool, Failure> {
+        let (name, _) = self.mount.drop_in_of_services();
+        let present = files::entries(&self.file(UNITS)).map(|folder| folder.join(&name)).filter(|file| file.exists());
+        let mut stale = present.filter(|file| wanted.iter().all(|(other, _)| other != file));
+        stale.try_fold(false, |_, file| remove_drop_in(&file).map(|()| true))
+    }
+
+    pub fn remove(&self) -> Result<(), Failure> {
         for line in self.lines().iter().rev() {
             let text = read(&line.table)?;
             let others = text.lines().filter(|known| line.matches(known) != [true; 2]);
             files::update(&line.table, &others.map(|known| format!("{known}\n")).collect::<String>())?;
         }
-        self.drop_ins(services).iter().try_for_each(|(file, _)| remove_drop_in(file))
+        self.release_except(&[])?;
+        self.drop_ins(&[]).iter().try_for_each(|(file, _)| remove_drop_in(file))
     }
 
     fn lines(&self) -> [Line; 2] {
@@ -95,10 +106,14 @@ impl<'m> Units<'m> {
         ];
         let own = own.map(|(unit, options)| {
             let text = format!("# keymesh: a part of the declaration of {}.\n[Unit]\n{options}", self.mount);
-            (format!("{UNITS}/{unit}.d/keymesh.conf"), text)
+            (self.file(&format!("{UNITS}/{unit}.d/keymesh.conf")), text)
         });
-        let all = services.iter().map(|service| self.mount.drop_in(service)).chain(own);
-        all.map(|(file, text)| (self.file(&file), text)).collect()
+        Services::below(self.root, services).0.iter().map(|unit| self.drop_in_of(unit)).chain(own).collect()
+    }
+
+    fn drop_in_of(&self, unit: &str) -> (PathBuf, String) {
+        let (name, text) = self.mount.drop_in_of_services();
+        (self.file(&format!("{UNITS}/{unit}.d/{name}")), text)
     }
 
     fn file(&self, absolute: &str) -> PathBuf {
@@ -182,7 +197,7 @@ mod tests {
         let line = "/dev/mapper/srv_my_data /srv/my-data/ xfs noatime,_netdev,nofail,x-systemd.requires=systemd-cryptsetup@srv_my_data.service 0 2";
         assert_eq!(read(&fstab).expect("read"), format!("{FSTAB}{line}\n"));
 
-        units.remove(&services).expect("removed");
+        units.remove().expect("removed");
         assert_eq!(read(&fstab).expect("read"), FSTAB);
         assert_eq!(fs::read_dir(units.file(UNITS)).expect("a folder").count(), 0);
     }

@@ -125,7 +125,7 @@ impl NewDisk<'_> {
     fn place(&self, settings: &Settings) -> Result<NewVolume, Failure> {
         let (Self { file, target, disk, .. }, cryptsetup) = (self, Cryptsetup::find()?);
         let history = History::of(settings, target)?;
-        let is_reinstalled = file.reinstalled || Joined::read(settings).is_ok_and(|joined| joined.is_reinstalled);
+        let is_reinstalled = file.is_reinstalled(settings);
         let mut terms = target.terms(disk, &history, is_reinstalled);
         let may_have_moved = terms.erase != Some(Fill::Mixed) && succession::has_rule(self.common)?;
         terms.erase.take_if(|_| may_have_moved);

@@ -17,9 +17,10 @@ use serde::Deserialize;
 
 use crate::commands::evidence;
 use crate::commands::failure::{Failure, Status};
-use crate::commands::joined::OwnKeyring;
+use crate::commands::joined::{Joined, OwnKeyring, Record as _};
 use crate::commands::options::WantedKey;
 use crate::commands::report::path;
+use crate::commands::settings::Settings;
 
 /// The newest version of the file that this program reads.
 const VERSION: u32 = 2;
@@ -83,6 +84,10 @@ impl Source {
         Ok(Self { file: file.to_owned(), content: evidence::read_file(file, "join file", MAX_BYTES)? })
     }
 
+    pub fn is_reinstalled(&self, settings: &Settings) -> Result<bool, Failure> {
+        Ok(self.parse()?.0.is_reinstalled(settings))
+    }
+
     pub(super) fn parse(&self) -> Result<(JoinFile, Admission), Failure> {
         let wrong = |what: String| {
             Failure::new(
@@ -110,6 +115,11 @@ impl Source {
 }
 
 impl JoinFile {
+    /// Returns true if this file or the mesh has said that the machine was reinstalled.
+    pub fn is_reinstalled(&self, settings: &Settings) -> bool {
+        self.reinstalled || Joined::read(settings).is_ok_and(|joined| joined.is_reinstalled)
+    }
+
     fn take_admission(&mut self) -> Result<Admission, String> {
         match (self.fleet.take(), self.ticket.take(), &self.instance) {
             (None, Some(ticket), Some(_)) => TicketFile::read(ticket.into_bytes())

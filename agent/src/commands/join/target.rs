@@ -156,7 +156,11 @@ pub struct History {
 
 impl History {
     pub(in crate::commands) fn of(settings: &Settings, target: &Target) -> Result<Self, Failure> {
-        Ok(Self::in_folder(&settings.config.identity_file().0.with_extension("disks"), target.id()?))
+        Ok(Self::named(settings, target.id()?))
+    }
+
+    pub(in crate::commands) fn named(settings: &Settings, name: String) -> Self {
+        Self::in_folder(&settings.config.identity_file().0.with_extension("disks"), name)
     }
 
     fn in_folder(folder: &Path, disk: String) -> Self {
@@ -180,8 +184,9 @@ impl History {
 
     /// Notes that the disk has a volume that can be used. Call this before it gets data.
     pub fn complete(&self) -> Result<(), Failure> {
-        files::update(&self.completed, &self.disk)?;
-        files::remove(&self.formatting)
+        // In the other order, a power cut would make a first disk look like a replacement.
+        files::remove(&self.formatting)?;
+        files::update(&self.completed, &self.disk).map(drop)
     }
 }
 

@@ -21,7 +21,7 @@ use keymesh_agent::prompts::crypttab;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::root::plan::{self, Plan, Stage};
 use keymesh_agent::volume::root::survey::{Boot, HeaderSpace, Root};
-use keymesh_agent::volume::root::{ROOM, file_system, restart};
+use keymesh_agent::volume::root::{ROOM, file_system, restart, room};
 use keymesh_agent::volume::{Token, VolumeError};
 use keymesh_client::recovery::Passphrase;
 use keymesh_client::system;
@@ -157,8 +157,12 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
 fn survey() -> Result<(Tool, Root, Vec<String>), Failure> {
     Cryptsetup::find()?.check()?;
     let tool = Tool::ready()?;
-    let root = Root::survey().map_err(|why| refused(format!("cannot encrypt the root in place: {why}")))?;
+    let root = Root::survey().map_err(unsuitable)?;
     Ok((tool, root, check_boot(tool)?))
+}
+
+fn unsuitable(why: String) -> Failure {
+    refused(format!("cannot encrypt the root in place: {why}"))
 }
 
 fn swap_warning(root: &Root) -> Option<String> {
@@ -356,6 +360,11 @@ fn random_uuid() -> String {
 
 /// Undoes [`prepare`]. A partition that was grown keeps its size, and a new one for `/boot` stays in use.
 fn undo_preparation() -> CommandResult {
+    if room::Request::read(folder()).is_some() {
+        delete()?;
+        initramfs::rebuild(Tool::ready()?)?;
+        return Ok(Report::new("the root stays unencrypted", json!({ "changed": true }), Vec::new()));
+    }
     let Some(plan) = Plan::read(folder()).map_err(Failure::other)? else {
         return Ok(Report::new("nothing is prepared; nothing to do", json!({ "changed": false }), Vec::new()));
     };

@@ -26,18 +26,18 @@ use serde::Deserialize;
 
 use super::file_system::FileSystem;
 use super::fstab;
-use super::partition::{RESERVED, run};
+use super::partition::{Partition, RESERVED, run};
 #[doc(hidden)]
 pub use crate::released::volume_root_boot_partition::*;
 
 /// Size of the partition, enough for three or four kernels with their initramfs.
-const SIZE: u64 = 512 << 20;
+pub(super) const SIZE: u64 = 512 << 20;
 
 /// Maximum size of the files in `/boot`, so that there is space for more.
 const MAX_USED: u64 = 256 << 20;
 
 /// Partitions start at multiples of this many bytes.
-const STEP: u64 = 1 << 20;
+pub(super) const STEP: u64 = 1 << 20;
 
 /// Name of the partition in the partition table, by which the next run finds it.
 const NAME: &str = "keymesh-boot";
@@ -57,6 +57,10 @@ const BIOS: &str = "i386-pc";
 /// Platforms for which GRUB is reinstalled, if it is installed for them.
 const PLATFORMS: [&str; 3] = [BIOS, "x86_64-efi", "arm64-efi"];
 
+/// The start of each refusal, to follow "cannot encrypt the root:".
+const WHY: &str = "/boot is on it, where the boot loader cannot read the kernel after encryption; /boot needs its own \
+    partition, but";
+
 /// Free space for a partition, or the partition that an interrupted run has created there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Space {
@@ -72,47 +76,10 @@ impl Space {
     /// # Errors
     /// The reason why `/boot` cannot move there, and what to do.
     pub fn find(disk: &Path, bytes: u64) -> Result<Self, String> {
-        let why = "/boot is on it, where the boot loader cannot read the kernel after encryption; /boot needs its own \
-            partition, but";
-        if fstab::mounts(&read_fstab()?, "/boot") {
-            return Err("/etc/fstab has a file system for /boot that is not mounted; mount /boot".to_owned());
-        }
-        if platforms().is_empty() {
-            return Err(format!(
-                "{why} the agent can create it only with the GRUB of Debian and Ubuntu; use an image that has this \
-                 partition, or keep the data on a second disk: keymesh-agent volume format --file DEVICE --key KEY"
-            ));
-        }
-        for (program, package) in [
-            ("sfdisk", "fdisk"),
-            ("mke2fs", "e2fsprogs"),
-            ("grub-install", "grub2-common"),
-            ("update-grub", "grub2-common"),
-        ] {
-            if programs::find(program).is_none() {
-                return Err(format!("{why} `{program}` is missing: apt-get install {package}"));
-            }
-        }
-        let used = run("du", &["--summarize", "--one-file-system", "--block-size=1", "/boot"], "")?;
-        let used: u64 = used.split_whitespace().next().and_then(|used| used.parse().ok()).unwrap_or_default();
-        if used > MAX_USED {
-            return Err(format!(
-                "{why} /boot uses {} MB, which is too much for it; remove old kernels: apt-get autoremove",
-                used / 1_000_000
-            ));
-        }
-        let table = Table::read(disk)?;
-        if table.label != "gpt" {
-            return Err(format!(
-                "{why} {} has a partition table of the type {}, and the agent adds partitions only to a GUID partition \
-                 table; create the partition manually, and mount it at /boot",
-                disk.display(),
-                table.label
-            ));
-        }
+        let table = table_if_movable(disk)?;
         table.space(bytes).map(|(start, is_made)| Self { disk: disk.to_owned(), start, is_made }).map_err(|most| {
             format!(
-                "{why} {disk} has only {} MB of contiguous free space instead of {} MB; enlarge the disk by 1 GB while \
+                "{WHY} {disk} has only {} MB of contiguous free space instead of {} MB; enlarge the disk by 1 GB while \
                  the machine runs, and run this again before a restart, because most images give new space to the root \
                  when they boot",
                 most / 1_000_000,
@@ -127,11 +94,7 @@ impl Space {
     /// # Errors
     /// A message that names the failed step. The machine still boots as before, and calling this again continues.
     pub fn create(&self) -> Result<(String, String), String> {
-        if !self.is_made {
-            let line = format!("start={}KiB, size={}KiB, name={NAME}\n", self.start / 1024, SIZE / 1024);
-            let disk = self.disk.display().to_string();
-            run("sfdisk", &["--quiet", "--no-reread", "--no-tell-kernel", "--force", "--append", &disk], &line)?;
-        }
+        self.add_to_table()?;
         let device = Table::read(&self.disk)?.device(&self.disk)?;
         let device = device.display().to_string();
         fill(&device)?;
@@ -140,6 +103,68 @@ impl Space {
         set_up_grub(&self.disk, &id)?;
         Ok((id, "ext4".to_owned()))
     }
+
+    fn add_to_table(&self) -> Result<(), String> {
+        if !self.is_made {
+            let line = format!("start={}KiB, size={}KiB, name={NAME}\n", self.start / 1024, SIZE / 1024);
+            let disk = self.disk.display().to_string();
+            run("sfdisk", &["--quiet", "--no-reread", "--no-tell-kernel", "--force", "--append", &disk], &line)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if `/boot` could move if the root's disk had free space.
+pub(super) fn lacks_only_space(root: &Partition) -> bool {
+    table_if_movable(&root.disk).is_ok_and(|table| table.space(root.disk_bytes).is_err())
+}
+
+/// Adds the empty partition to the table of the root's disk, where [`Space::find`] finds it later.
+pub(super) fn reserve(root: &Partition) -> Result<(), String> {
+    let (start, is_made) =
+        Table::read(&root.disk)?.space(root.disk_bytes).map_err(|_| "its disk has no space for /boot")?;
+    Space { disk: root.disk.clone(), start, is_made }.add_to_table()
+}
+
+/// Checks everything that moving `/boot` needs, except for space.
+fn table_if_movable(disk: &Path) -> Result<Table, String> {
+    if fstab::mounts(&read_fstab()?, "/boot") {
+        return Err("/etc/fstab has a file system for /boot that is not mounted; mount /boot".to_owned());
+    }
+    if platforms().is_empty() {
+        return Err(format!(
+            "{WHY} the agent can create it only with the GRUB of Debian and Ubuntu; use an image that has this \
+             partition, or keep the data on a second disk: keymesh-agent volume format --file DEVICE --key KEY"
+        ));
+    }
+    for (program, package) in [
+        ("sfdisk", "fdisk"),
+        ("mke2fs", "e2fsprogs"),
+        ("grub-install", "grub2-common"),
+        ("update-grub", "grub2-common"),
+    ] {
+        if programs::find(program).is_none() {
+            return Err(format!("{WHY} `{program}` is missing: apt-get install {package}"));
+        }
+    }
+    let used = run("du", &["--summarize", "--one-file-system", "--block-size=1", "/boot"], "")?;
+    let used: u64 = used.split_whitespace().next().and_then(|used| used.parse().ok()).unwrap_or_default();
+    if used > MAX_USED {
+        return Err(format!(
+            "{WHY} /boot uses {} MB, which is too much for it; remove old kernels: apt-get autoremove",
+            used / 1_000_000
+        ));
+    }
+    let table = Table::read(disk)?;
+    if table.label != "gpt" {
+        return Err(format!(
+            "{WHY} {} has a partition table of the type {}, and the agent adds partitions only to a GUID partition \
+             table; create the partition manually, and mount it at /boot",
+            disk.display(),
+            table.label
+        ));
+    }
+    Ok(table)
 }
 
 /// Returns true if a run was interrupted after it mounted the new `/boot` and before GRUB was set up to read it.

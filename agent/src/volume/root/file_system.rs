@@ -1,7 +1,7 @@
-//! Reads the superblock of an ext2, ext3, ext4 or XFS file system.
+//! Reads the superblock of an ext2, ext3, ext4 or XFS file system, and grows one.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -45,6 +45,22 @@ pub(super) enum Kind {
     Ext,
     /// Cannot be shrunk.
     Xfs,
+}
+
+/// Lets the file system on `device`, which is mounted at `place`, use all of that device. Returns false if it did already.
+///
+/// # Errors
+/// The error, as text. The file system stays usable.
+pub fn grow(device: &Path, place: &Path) -> Result<bool, String> {
+    /// A file system leaves out a last group that is too small for its metadata.
+    const UNUSABLE: u64 = 8 << 20;
+    let unread = |error| format!("cannot read {}: {error}", device.display());
+    let size = File::open(device).and_then(|mut file| file.seek(SeekFrom::End(0))).map_err(unread)?;
+    match FileSystem::read_with_kind(device).map_err(unread)?.ok_or("it is neither ext4 nor XFS")? {
+        (found, _) if size < found.bytes + UNUSABLE => Ok(false),
+        (_, Kind::Ext) => run("resize2fs", &[&device.to_string_lossy()], "").map(|_| true),
+        (_, Kind::Xfs) => run("xfs_growfs", &[&place.to_string_lossy()], "").map(|_| true),
+    }
 }
 
 /// Checks that the log of an XFS file system is empty. Otherwise, the kernel refuses to mount it from a read-only device.

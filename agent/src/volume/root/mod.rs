@@ -11,6 +11,8 @@
 //! | [`partition`] | the partition that contains the root |
 //! | [`file_system`] | the size of the file system |
 //! | [`shrink`] | in the initramfs: shrinks the file system if there is no free space |
+//! | [`room`] | in an earlier initramfs: shrinks a root that leaves no space for `/boot` |
+//! | `snapshot`, `blocks` | let both shrinks survive a power cut |
 //! | [`install_header`] | in the initramfs: writes the header in front of the file system |
 //! | [`boot_partition`] | creates a partition for `/boot`, if that is on the root |
 //! | [`fstab`] | changes lines of `/etc/fstab` |
@@ -38,6 +40,7 @@ use plan::{Plan, Stage};
 #[doc(hidden)]
 pub use crate::released::volume_root::*;
 
+mod blocks;
 pub mod boot_partition;
 pub mod dracut;
 pub mod file_system;
@@ -46,7 +49,9 @@ pub mod install_header;
 pub mod partition;
 pub mod plan;
 pub mod restart;
+pub mod room;
 pub mod shrink;
+mod snapshot;
 pub mod survey;
 
 /// Starts to encrypt the partition `device` as planned, or completes that. Afterwards it is a LUKS volume. `folder`
@@ -96,6 +101,11 @@ pub fn start_encryption(plan: &Plan, folder: &Path, device: &Path) -> Result<(),
 /// Describes the progress of encrypting the root, to follow "the root". Returns `None` if there is no plan for it.
 pub fn progress(folder: &Path) -> Option<String> {
     let plan = match Plan::read(folder) {
+        Ok(None) if room::Request::read(folder).is_some() => {
+            return Some(
+                "is not encrypted yet; `keymesh-agent join --encrypt-root` has to make room for /boot first".to_owned(),
+            );
+        }
         Ok(plan) => plan?,
         Err(error) => return Some(format!("should be encrypted, but {error}")),
     };

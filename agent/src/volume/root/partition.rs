@@ -1,6 +1,6 @@
 //! The partition that contains the root, and free space behind it.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use keymesh_client::programs;
 
 /// The kernel counts in sectors of this size, regardless of the disk's own sector size.
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 
 /// Size of the area at the end of a disk that contains the second copy of a partition table.
 pub(super) const RESERVED: u64 = 1 << 20;
@@ -57,6 +57,15 @@ impl Partition {
             .ok_or_else(|| "is on a partition that has no id, or that the kernel does not describe".to_owned())
     }
 
+    /// Returns the partition with this id in its table.
+    ///
+    /// # Errors
+    /// If the kernel shows none.
+    pub fn with_id(id: &str) -> Result<Self, String> {
+        let at = fs::metadata(Path::new("/dev/disk/by-partuuid").join(id)).and_then(|facts| in_sysfs(facts.rdev()));
+        at.ok().and_then(|at| Self::read(&at)).ok_or_else(|| format!("the partition {id} does not exist"))
+    }
+
     fn read(at: &Path) -> Option<Self> {
         let number = |at: &Path, name: &str| fs::read_to_string(at.join(name)).ok()?.trim().parse::<u64>().ok();
         let device = Path::new("/dev").join(at.file_name()?);
@@ -86,10 +95,7 @@ impl Partition {
     /// # Errors
     /// The error, as text.
     pub fn grow(&self, more: u64) -> Result<(), String> {
-        let (disk, number) = (self.disk.display().to_string(), self.number.to_string());
-        let size = format!("size={}KiB\n", (self.bytes + more) / 1024);
-        run("sfdisk", &["--quiet", "--no-reread", "--no-tell-kernel", "--force", "--partno", &number, &disk], &size)?;
-        run("partx", &["--update", "--nr", &number, &disk], "")?;
+        self.resize(self.bytes + more)?;
         let at = Path::new("/sys/class/block").join(self.device.file_name().unwrap_or_default()).canonicalize();
         let now = at.ok().and_then(|at| Self::read(&at)).map(|now| now.bytes);
         if now == Some(self.bytes + more) {
@@ -99,6 +105,27 @@ impl Partition {
             "the kernel does not see the new size of {}; restart the machine, then run this again",
             self.device.display()
         ))
+    }
+
+    /// Changes the size in the partition table, and tells the kernel.
+    pub(super) fn resize(&self, bytes: u64) -> Result<(), String> {
+        let (disk, number) = (self.disk.display().to_string(), self.number.to_string());
+        let size = format!("size={}KiB\n", bytes / 1024);
+        // udev removes a partition's link in `by-partuuid` if it finds that the table and the kernel disagree. This lock holds it off.
+        let lock = File::open(&self.disk).and_then(|file| file.lock().map(|()| file));
+        run("sfdisk", &["--quiet", "--no-reread", "--no-tell-kernel", "--force", "--partno", &number, &disk], &size)?;
+        run("partx", &["--update", "--nr", &number, &disk], "")?;
+        drop(lock);
+        let_udev_probe();
+        Ok(())
+    }
+}
+
+/// Makes udev create the links of changed partitions, and waits for that. A chroot has no udev, so errors are ignored.
+pub(super) fn let_udev_probe() {
+    if Path::new("/run/udev/control").exists() {
+        let _ = run("udevadm", &["trigger", "--action=change", "--subsystem-match=block"], "");
+        let _ = run("udevadm", &["settle"], "");
     }
 }
 

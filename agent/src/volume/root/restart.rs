@@ -43,6 +43,29 @@ pub fn failure(folder: &Path) -> Option<String> {
     if Plan::read(folder).ok()??.stage != Stage::Prepared || has_begun(folder) {
         return None;
     }
+    outcome(folder)
+}
+
+/// Returns true if this boot has called [`expect`].
+pub fn is_expected(folder: &Path) -> bool {
+    fs::read_to_string(folder.join(PREPARED_IN)).is_ok_and(|then| then == boot_id())
+}
+
+/// Adds this boot to a file that lists the failed restarts. Returns their number.
+///
+/// # Errors
+/// I/O errors of writing.
+pub fn count_failure(file: &Path) -> io::Result<usize> {
+    let (mut boots, this) = (fs::read_to_string(file).unwrap_or_default(), format!("{}\n", boot_id().trim()));
+    if !boots.ends_with(&this) {
+        boots += &this;
+        super::fstab::replace(file, &boots)?;
+    }
+    Ok(boots.lines().count())
+}
+
+/// Like [`failure`], for a caller that knows that the initramfs has not done its work.
+pub fn outcome(folder: &Path) -> Option<String> {
     let has_restarted = fs::read_to_string(folder.join(PREPARED_IN)).is_ok_and(|then| then != boot_id());
     let without_plan = "no initramfs tried to encrypt it; `keymesh-agent doctor` checks the images and the boot loader";
     let why = fs::read_to_string(OBSTACLE).ok().or_else(|| has_restarted.then(|| without_plan.to_owned()))?;

@@ -7,16 +7,12 @@
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::thread;
-use std::time::Duration;
 
 use super::partition::{LoopDevice, run, run_accepting};
+use super::snapshot::{Changes, Mapping};
 
 /// Space for the changes: up to 32 MiB of data move, and all references to them are rewritten.
 pub const CHANGES: u64 = 96 << 20;
-
-/// The snapshot's name under `/dev/mapper`.
-const NAME: &str = "keymesh-shrink";
 
 /// The temporary mount point of `/boot`.
 const BOOT: &str = "/run/keymesh/boot";
@@ -54,22 +50,27 @@ fn with_changes_in(boot: &Path, device: &Path, size: u64, bytes: u64) -> Result<
     let io = |error: io::Error| format!("cannot write {} on the partition of /boot: {error}", FILE);
     if !complete.exists() {
         reserve(&file).map_err(io)?;
-        let snapshot = Mapping::new("snapshot", device, size, &file)?;
-        let path = format!("/dev/mapper/{NAME}");
-        // Status 1 means that errors were corrected.
-        run_accepting(&[0, 1], "e2fsck", &["-f", "-p", &path], "")?;
-        run("resize2fs", &[&path, &format!("{}K", bytes / 1024)], "")?;
+        let store = LoopDevice::attach(&[], &file)?;
+        let snapshot = Changes { device, size, store: &store.path }.snapshot()?;
+        check(&snapshot.path())?;
+        resize(&snapshot, bytes)?;
         snapshot.end()?;
         File::create(&complete).and_then(|file| file.sync_all()).map_err(io)?;
         File::open(boot).and_then(|folder| folder.sync_all()).map_err(io)?;
     }
-    let merging = Mapping::new("snapshot-merge", device, size, &file)?;
-    while !is_merged(&run("dmsetup", &["status", NAME], "")?)? {
-        thread::sleep(Duration::from_millis(100));
-    }
-    merging.end()?;
+    Changes { device, size, store: &LoopDevice::attach(&[], &file)?.path }.merge()?;
     clean_up(boot);
     Ok(())
+}
+
+/// Checks a file system, as `resize2fs` demands.
+pub(super) fn check(device: &str) -> Result<(), String> {
+    // Status 1 means that errors were corrected.
+    run_accepting(&[0, 1], "e2fsck", &["-f", "-p", device], "").map(drop)
+}
+
+pub(super) fn resize(mapping: &Mapping, bytes: u64) -> Result<(), String> {
+    run("resize2fs", &[&mapping.path(), &format!("{}K", bytes / 1024)], "").map(drop)
 }
 
 /// Creates a file with allocated space, because a snapshot that runs out of space is lost.
@@ -80,54 +81,4 @@ fn reserve(path: &Path) -> io::Result<()> {
         file.write_all(&piece)?;
     }
     file.sync_all()
-}
-
-/// Returns true if `dmsetup status` reports that all changes are merged. Its format is `0 SECTORS snapshot-merge
-/// USED/ALL METADATA`, and the metadata remains.
-fn is_merged(status: &str) -> Result<bool, String> {
-    let mut fields = status.split_whitespace().skip(3);
-    let used = fields.next().and_then(|field| field.split('/').next()?.parse::<u64>().ok());
-    let metadata = fields.next().and_then(|field| field.parse::<u64>().ok());
-    match (used, metadata) {
-        (Some(used), Some(metadata)) => Ok(used == metadata),
-        _ => Err(format!("cannot merge the shrunk file system: {status}")),
-    }
-}
-
-/// A mapping of a device, with its changes in a file.
-struct Mapping {
-    loop_device: LoopDevice,
-}
-
-impl Mapping {
-    fn new(kind: &str, device: &Path, size: u64, changes: &Path) -> Result<Self, String> {
-        let mapping = Self { loop_device: LoopDevice::attach(&[], changes)? };
-        // The snapshot is persistent, in chunks of 16 sectors.
-        let table = format!("0 {} {kind} {} {} P 16", size / 512, device.display(), mapping.loop_device.path);
-        run("dmsetup", &["create", NAME, "--table", &table], "")?;
-        Ok(mapping)
-    }
-
-    fn end(self) -> Result<(), String> {
-        run("dmsetup", &["remove", "--retry", NAME], "").map(drop)
-    }
-}
-
-impl Drop for Mapping {
-    fn drop(&mut self) {
-        // After an error, the mapping still exists.
-        let _ = run("dmsetup", &["remove", "--retry", NAME], "");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn detects_when_all_changes_are_merged() {
-        assert_eq!(is_merged("0 4096 snapshot-merge 480/196608 32"), Ok(false));
-        assert_eq!(is_merged("0 4096 snapshot-merge 32/196608 32"), Ok(true));
-        assert!(is_merged("0 4096 snapshot-merge Invalid").is_err());
-    }
 }

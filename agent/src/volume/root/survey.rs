@@ -108,9 +108,14 @@ fn plain_swap(swaps: &str) -> Option<PathBuf> {
     paths.find(|path| !path.starts_with("/dev/dm-") && !path.starts_with("/dev/zram")).map(|path| unescape(path).into())
 }
 
-fn boot(root: &Partition) -> Result<Boot, String> {
+/// Returns true if `/boot` is a directory of the root's file system.
+pub(super) fn has_boot_inside() -> bool {
     let number = |path: &str| fs::metadata(path).map(|facts| facts.dev()).ok();
-    if number("/boot") == number("/") {
+    number("/boot") == number("/")
+}
+
+fn boot(root: &Partition) -> Result<Boot, String> {
+    if has_boot_inside() {
         return Space::find(&root.disk, root.disk_bytes).map(Boot::Inside);
     }
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
@@ -132,6 +137,13 @@ fn boot(root: &Partition) -> Result<Boot, String> {
 /// Checks that the file system can be shrunk at the next restart.
 fn can_shrink(boot: &Boot) -> Result<(), String> {
     let why = "there is no free space behind its partition, so its file system must shrink by 32 MiB, but";
+    // A new partition for /boot has enough space.
+    let in_boot = (!matches!(boot, Boot::Inside(_))).then_some(("/boot", shrink::CHANGES + (16 << 20)));
+    ensure_shrinkable(why, &[&[("/", 4 * ROOM)], in_boot.as_slice()].concat())
+}
+
+/// Checks the programs for a shrink, and the free bytes that it needs in some directories. `why` is the start of the error.
+pub(super) fn ensure_shrinkable(why: &str, needs: &[(&str, u64)]) -> Result<(), String> {
     for (program, package) in
         [("resize2fs", "e2fsprogs"), ("e2fsck", "e2fsprogs"), ("losetup", "mount"), ("dmsetup", "dmsetup")]
     {
@@ -139,9 +151,7 @@ fn can_shrink(boot: &Boot) -> Result<(), String> {
             return Err(format!("{why} `{program}` is missing; install it (in Debian, the package {package})"));
         }
     }
-    // A new partition for /boot has enough space.
-    let in_boot = (!matches!(boot, Boot::Inside(_))).then_some(("/boot", shrink::CHANGES + (16 << 20)));
-    for (place, least) in [("/", 4 * ROOM)].into_iter().chain(in_boot) {
+    for &(place, least) in needs {
         let free = run("df", &["--block-size=1", "--output=avail", place], "")?;
         let free: u64 = free.lines().last().and_then(|line| line.trim().parse().ok()).unwrap_or_default();
         if free < least {

@@ -58,7 +58,8 @@ pub fn add_with_rule(
     let Checked { changes, in_force, new, notes } = &mut checked;
     let tenant = changes.held.confirmed_tenant(env)?;
     let is_shared = options.shared || permit::is_shared(tenant, new);
-    let file = JoinFile::prepare(env, tenant, new, out)?.with_user_data(new, template, is_shared)?.under_rule(has_rule);
+    let file =
+        JoinFile::prepare(env, tenant, new, out)?.with_user_data(env, new, template, is_shared)?.under_rule(has_rule);
     let permit = permit::for_fleet(env, &mut changes.held, (in_force, new), options)?;
     notes.extend(permit.warnings);
     if let Some(policy) = permit.policy {

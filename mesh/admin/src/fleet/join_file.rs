@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::permit;
-use super::user_data::{self, Template};
+use super::user_data::{Template, advice, existing};
 use crate::error::AdminError;
 use crate::machine::add::{JOIN_FILE_BYTES, own_keys};
 use crate::session::change_set::BaseState as _;
@@ -90,7 +90,7 @@ struct WrittenUserData {
     /// The file with the earlier user data.
     #[serde(skip_serializing_if = "Option::is_none")]
     user_data_kept: Option<String>,
-    #[serde(skip)]
+    #[serde(rename = "user_data_advice")]
     advice: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ pub fn write_with(
             env.warn(WarningKind::JoinFile, NO_NEW_DISKS.to_owned());
         }
         let file = JoinFile::prepare(env, tenant, fleet, out)?;
-        Ok(file.with_user_data(fleet, template, permit::is_shared(tenant, fleet))?.under_rule(has_rule))
+        Ok(file.with_user_data(env, fleet, template, permit::is_shared(tenant, fleet))?.under_rule(has_rule))
     });
     file?.write()
 }
@@ -173,22 +173,46 @@ impl JoinFile {
     /// If the template is invalid, or another file has the name. Also if the disks of a fleet that `is_shared` are declared new.
     pub(super) fn with_user_data(
         self,
+        env: &Env,
         fleet: &NewFleet,
         template: Option<&Template>,
         is_shared: bool,
     ) -> Result<Self, AdminError> {
         let out = self.out.with_extension("user-data");
         let before = out.is_file().then(|| text::read(&out, JOIN_FILE_BYTES).ok()).flatten();
-        let text = match (template, before.filter(|before| user_data::is_of(fleet, before))) {
+        let (name, warn) = (out.display(), |text: String| env.warn(WarningKind::UserData, text));
+        let text = match (template, before.filter(|before| existing::is_of(fleet, before))) {
             (Some(_), None) if out.exists() || out == self.out => {
-                let what = format!("{} is in use for something else than this fleet's user data", out.display());
+                let what = format!("{name} is in use for something else than this fleet's user data");
                 return Err(AdminError::usage(what).hint("name another join file with --out"));
             }
-            (Some(template), _) => template.user_data(fleet, &self.text)?,
-            (None, Some(before)) => user_data::with_join_file(fleet, &before, &self.text)?,
-            (None, None) => return Ok(self),
+            (Some(template), before) => {
+                let text = template.user_data(fleet, &self.text)?;
+                template.doubts(fleet).into_iter().for_each(warn);
+                let dropped = existing::dropped_options(&before.unwrap_or_default(), &text).join(", ");
+                if !dropped.is_empty() {
+                    warn(format!("the new {name} drops {dropped}; to keep an option, repeat this command with it"));
+                }
+                text
+            }
+            (None, Some(before)) => {
+                if existing::hides_boot_hook(&before) {
+                    warn(format!("cloud-init runs {name} as a boot hook only if its first line is #cloud-boothook"));
+                }
+                existing::with_join_file(fleet, &before, &self.text)?
+            }
+            (None, None) => {
+                if out.exists() && out != self.out {
+                    warn(format!(
+                        "{name} is NOT updated, because this command cannot find the fleet's join file in it; put {} into it \
+                         yourself, or move it away and repeat this with --disk or --encrypt-root",
+                        self.out.display()
+                    ));
+                }
+                return Ok(self);
+            }
         };
-        if is_shared && user_data::declares_new_disks(&text) {
+        if is_shared && existing::declares_new_disks(&text) {
             let what = format!(
                 "disks move between the machines of fleet {}, so one with --new-disk could format a volume whose header is damaged",
                 fleet.name
@@ -230,8 +254,8 @@ impl UserData {
             false => generated::write(&out, &text),
         };
         let kept = kept.map_err(|source| AdminError::file(&out, "write", source))?;
-        let mut advice = vec![user_data::instructions(&cloud)];
-        advice.extend(user_data::price_of_roots(&text).map(str::to_owned));
+        let mut advice = vec![advice::instructions(&cloud)];
+        advice.extend(advice::about_roots(&text));
         advice.extend((lacks_new_disk && matches!(cloud, FleetCloud::Aws(_))).then(|| {
             "WARNING: a new encrypted EBS volume reads as random bytes, and machines will not format it. If the template creates \
              the disk empty, repeat this with --new-disk"
@@ -241,7 +265,7 @@ impl UserData {
             user_data: path_text(&out),
             user_data_bytes: text.len(),
             user_data_changed: is_changed,
-            role_policy: user_data::role_policy(&cloud),
+            role_policy: advice::role_policy(&cloud),
             user_data_kept: kept.as_deref().map(path_text),
             advice,
         })

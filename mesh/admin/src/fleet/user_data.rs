@@ -4,18 +4,19 @@
 //! boot. So it only protects the mount points, and starts a service that installs the agent and declares the disks. Without
 //! cloud-init, it is an ordinary script.
 
-use keymesh_client::disks::{DiskName, FileSystem, MountPoint, ServiceName, UNITS};
+pub(super) mod advice;
+pub(super) mod existing;
+
+use keymesh_client::disks::{
+    DiskName, FileSystem, GROWTH_WAITS, MountPoint, NO_GROWTH, ServiceName, UNIT_FOLDERS, UNITS,
+};
 use keymesh_wire::body::{FleetCloud, NewFleet};
 use keymesh_wire::printable::{is_hidden, shell_word};
-use serde_json::{Value, json};
 
 use crate::error::AdminError;
 
 /// The size of user data that AWS accepts. The other clouds accept four times as much, or more.
 const AWS_BYTES: usize = 16 * 1024;
-
-/// The start of the line with the join file.
-const JOIN_LINE: &str = "{\"keymesh_join\"";
 
 /// The start of the hook. `put` replaces a file with its input, so that a power cut leaves the old one or the new one.
 const HOOK: &str = r#"set -eu
@@ -39,6 +40,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=exec
 ExecStart=/bin/sh /etc/keymesh/setup
+StandardError=journal+console
 Restart=on-failure
 RestartSec=10
 END
@@ -53,23 +55,24 @@ const SETUP: &str = r#"set -eu
 cd /etc/keymesh
 export DEBIAN_FRONTEND=noninteractive
 has() { command -v "$1" > /dev/null; }
-has_agent() { keymesh-agent disk --help > /dev/null 2>&1; }
+knows() { keymesh-agent join --help 2> /dev/null | grep -q -e "$1"; }
 debs= rpms=
 need() { $1 || { debs="$debs $2"; rpms="$rpms $3"; }; }
 need 'has cryptsetup' cryptsetup-bin cryptsetup
 need 'test -e /lib/systemd/system-generators/systemd-cryptsetup-generator' systemd-cryptsetup systemd-udev
 "#;
 
-/// Installs what is missing. The file `installing` outlasts a power cut, which can leave a package half installed.
+/// Installs what is missing. The file `installing` outlasts a power cut, which can leave a package half installed. A
+/// repository that is gone must not hold back the packages of the others.
 const INSTALL: &str = r#"if [ -n "$debs" ] || [ -e installing ]; then
   touch installing
   sync
   if has apt-get; then
     dpkg --configure -a || true
-    [ -z "$debs" ] || apt-get update -q
+    [ -z "$debs" ] || apt-get update -q || true
     apt-get install -qy --fix-broken --no-install-recommends $debs
   elif [ -n "$rpms" ]; then
-    dnf install -y $rpms
+    dnf install -y '--setopt=*.skip_if_unavailable=1' $rpms
   fi
   sync
   rm installing
@@ -77,7 +80,7 @@ fi
 "#;
 
 /// Follows [`SETUP`] if the root is to be encrypted. dracut needs no further package.
-const SETUP_OF_ROOT: &str = r#"has_agent() { keymesh-agent join --help 2> /dev/null | grep -q -e --encrypt-root; }
+const SETUP_OF_ROOT: &str = r#"need 'has sfdisk' fdisk util-linux
 tools=/usr/share/initramfs-tools
 [ ! -e $tools/hook-functions ] || need "test -e $tools/scripts/local-top/cryptroot" cryptsetup-initramfs ''
 "#;
@@ -100,6 +103,8 @@ pub struct Template {
     pub new_disk: bool,
     /// True to accept disks that lose their data when the machine stops.
     pub temporary_disk: bool,
+    /// True if new file systems get the files that the image has in their directories.
+    pub copies_files: bool,
     /// The URL and the SHA-256 of the agent's package, for images without it.
     pub package: Option<(String, String)>,
     /// Further options for `keymesh-agent join`.
@@ -110,27 +115,56 @@ impl Template {
     /// Returns the user data for a fleet with this join file.
     pub(super) fn user_data(&self, fleet: &NewFleet, join_file: &str) -> Result<String, AdminError> {
         let mut text = format!("{}\n{HOOK}", title(fleet));
-        for service in self.services.iter().filter(|_| self.encrypts_root) {
+        text.extend((!self.services.is_empty()).then(|| self.list_units()));
+        if self.encrypts_root {
+            text +=
+                &format!("[ -e {ROOT_IS_ENCRYPTED} ] || [ -e {NO_GROWTH} ] || echo {GROWTH_WAITS} | put {NO_GROWTH}\n");
             let held = format!(
                 "# keymesh: the service waits for the root's encryption.\n[Unit]\nConditionPathExists={ROOT_IS_ENCRYPTED}\n"
             );
-            text += &put(&format!("{UNITS}/{service}.d/keymesh.root.conf"), &held);
+            text.extend(self.put_drop_ins("keymesh.root.conf", &held));
         }
         for (_, mount) in &self.disks {
             // Once the disk is declared, systemd may mount it at any time, and `chattr` would change the wrong directory.
             text += &format!(
-                "if [ ! -e /etc/keymesh/disks/{}.json ]; then\nmkdir -p {mount}\n\
-                 mountpoint -q {mount} || chattr +i {mount} || true\n",
+                "if [ ! -e /etc/keymesh/disks/{}.json ]; then\nmkdir -pZ {mount}\n\
+                 mountpoint -q {mount} || chattr +i {mount} || true\nfi\n",
                 mount.volume()
             );
-            text.extend(
-                self.services.iter().map(|service| mount.drop_in(service)).map(|(file, text)| put(&file, &text)),
-            );
-            text += "fi\n";
+            let (name, drop_in) = mount.drop_in_of_services();
+            text.extend(self.put_drop_ins(&name, &drop_in));
         }
         text += &put(&format!("/etc/keymesh/{}.join", fleet.name), join_file);
         text += &put("/etc/keymesh/setup", &self.setup(fleet)?);
         within_limit(fleet, text + START)
+    }
+
+    /// Returns the commands that set `units` to the services, and to those that are `PartOf=` one of them. The agent applies the
+    /// same rule, but may not be installed before they start.
+    fn list_units(&self) -> String {
+        let names: Vec<String> = self.services.iter().map(ToString::to_string).collect();
+        format!(
+            "units=\"{} $(grep -RlsE '^\\s*PartOf\\s*=(.*\\s)?({})(\\s|$)' {} |\n  \
+             sed -nE 's,.*/system/([^/]+[.]service)([.]d/.*[.]conf)?$,\\1,p' | sort -u)\"\n",
+            names.join(" "),
+            names.join("|").replace('.', "[.]"),
+            UNIT_FOLDERS.join(" "),
+        )
+    }
+
+    /// Returns the commands that give each of these units a drop-in.
+    fn put_drop_ins(&self, name: &str, text: &str) -> Option<String> {
+        let each = put(&format!("{UNITS}/$unit.d/{name}"), text);
+        (!self.services.is_empty()).then(|| format!("for unit in $units; do\n{each}done\n"))
+    }
+
+    /// Returns the newest option that the machines' agent has to know.
+    fn needed_option(&self) -> &'static str {
+        match self {
+            Self { copies_files: true, .. } => COPY_FILES,
+            Self { encrypts_root: true, .. } => "--encrypt-root",
+            _ => "--mount",
+        }
     }
 
     /// Returns the script of the service `keymesh-setup`. systemd repeats it until it succeeds.
@@ -145,7 +179,9 @@ impl Template {
             return Err(AdminError::usage(what).hint("leave out --encrypt-root, or the agent's option --evidence"));
         }
         let (maker, its_package) = self.file_system.maker();
+        let option = self.needed_option();
         let mut text = format!("{SETUP}need 'has {maker}' {its_package} {its_package}\n");
+        text += &format!("has_agent() {{ knows {option}; }}\n");
         text.extend(self.encrypts_root.then_some(SETUP_OF_ROOT));
         if matches!(fleet.cloud, FleetCloud::Aws(_))
             || self.package.as_ref().is_some_and(|(url, _)| url.starts_with("https"))
@@ -154,23 +190,23 @@ impl Template {
         }
         text.extend(self.package.is_some().then_some("has_agent || need 'has curl' curl curl\n"));
         text += INSTALL;
-        text += &match &self.package {
-            Some((url, checksum)) => install_agent(url, checksum),
-            None => format!(
-                "has_agent || {{ echo 'this image has no keymesh-agent that {}; install one, or write the user data \
-                 with --package-url' >&2; exit 1; }}\n",
-                if self.encrypts_root { "encrypts roots" } else { "mounts disks" }
-            ),
-        };
+        text.extend(self.package.iter().map(|(url, checksum)| install_agent(url, checksum)));
+        text += &format!(
+            "has_agent || {{ echo 'this machine has no keymesh-agent that knows {option}; put one into the image, or name \
+             one with --package-url' >&2; exit 1; }}\n"
+        );
         text.extend(self.encrypts_root.then(|| self.encrypt_root(fleet)));
+        // An image's agent of 0.4.0 would refuse this option.
+        text += "grow=; ! knows --grow || grow=--grow\n";
         // A fault of one disk must not keep the others from being declared.
         text += "status=0\n";
         for (disk, mount) in self.names(fleet)? {
             let mut line =
-                vec![format!("keymesh-agent join {}.join --no-block --disk {disk} --mount {mount}", fleet.name)];
+                vec![format!("keymesh-agent join {}.join --no-block $grow --disk {disk} --mount {mount}", fleet.name)];
             line.extend(self.services.iter().map(|service| format!("--service {service}")));
             line.push(format!("--file-system {}", self.file_system));
             line.extend(self.new_disk.then(|| NEW_DISK.to_owned()));
+            line.extend(self.copies_files.then(|| COPY_FILES.to_owned()));
             line.extend(self.temporary_disk.then(|| "--temporary-disk".to_owned()));
             line.extend(self.agent_options.iter().map(|option| shell_word(option)));
             text += &format!("{} || status=1\n", line.join(" "));
@@ -183,6 +219,7 @@ impl Template {
         let options: String = self.agent_options.iter().map(|option| format!(" {}", shell_word(option))).collect();
         let mut text =
             format!("keymesh-agent join {}.join --encrypt-root{options}\ntouch {ROOT_IS_ENCRYPTED}\n", fleet.name);
+        text += &format!("! grep -qsx '{GROWTH_WAITS}' {NO_GROWTH} || rm {NO_GROWTH}\n");
         // Otherwise, the mounts start them.
         for service in self.services.iter().filter(|_| self.disks.is_empty()) {
             text += &format!("systemctl start --no-block -- {service}\n");
@@ -215,48 +252,7 @@ impl Template {
 
 /// The agent's option that lets it format random bytes.
 const NEW_DISK: &str = "--new-disk";
-
-/// Returns true if this text is user data of the fleet.
-pub(super) fn is_of(fleet: &NewFleet, text: &str) -> bool {
-    text.lines().take(3).eq(title(fleet).lines()) && text.lines().any(|line| line.starts_with(JOIN_LINE))
-}
-
-/// Returns true if this user data lets machines format random bytes.
-pub(super) fn declares_new_disks(text: &str) -> bool {
-    text.split_whitespace().any(|word| word == NEW_DISK)
-}
-
-/// Returns what admins have to know if this user data encrypts roots.
-pub(super) fn price_of_roots(text: &str) -> Option<&'static str> {
-    text.contains(ROOT_IS_ENCRYPTED).then_some(
-        "Each machine restarts once to encrypt its root. It has no recovery passphrase, so it boots only while it reaches the mesh.",
-    )
-}
-
-/// Puts another join file into user data, and keeps the rest. A shell would not run it with the line ends of Windows.
-pub(super) fn with_join_file(fleet: &NewFleet, text: &str, join_file: &str) -> Result<String, AdminError> {
-    let lines = text.lines().map(|line| if line.starts_with(JOIN_LINE) { join_file.trim_end() } else { line });
-    within_limit(fleet, lines.flat_map(|line| [line, "\n"]).collect())
-}
-
-/// Returns the IAM policy that the role of a fleet on AWS needs.
-pub(super) fn role_policy(cloud: &FleetCloud) -> Option<Value> {
-    let statement = json!({ "Effect": "Allow", "Action": "sts:GetWebIdentityToken", "Resource": "*" });
-    matches!(cloud, FleetCloud::Aws(_)).then(|| json!({ "Version": "2012-10-17", "Statement": [statement] }))
-}
-
-/// Says where the user data belongs, and what else the cloud's template needs.
-pub(super) fn instructions(cloud: &FleetCloud) -> String {
-    match (cloud, role_policy(cloud)) {
-        (_, Some(policy)) => format!("Make it the user data of the launch template. Its role needs this permission:\n  {policy}"),
-        (FleetCloud::Gcp(_), _) => {
-            "Make it the metadata `startup-script` of the instance template, or `user-data` if the image has cloud-init. The \
-             template needs the fleet's service account, but that needs no permissions."
-                .to_owned()
-        }
-        _ => "Make it the custom data of the scale set, whose image needs cloud-init. The machines need no permissions.".to_owned(),
-    }
-}
+const COPY_FILES: &str = "--copy-files";
 
 fn title(fleet: &NewFleet) -> String {
     format!(

@@ -25,6 +25,7 @@ pub enum Command {
     #[command(after_help = "\
 Examples:
   keymesh fleet file web --disk /dev/sdf --new-disk --mount /srv/data --service app
+  keymesh fleet file db --disk /dev/sdf --new-disk --mount /var/lib/postgresql --copy-files --service postgresql
   keymesh fleet file web    # after nodes or the root changed; existing user data keeps its disks")]
     File {
         /// The fleet's name

@@ -52,13 +52,19 @@ pub const STEPS: &[Step] = &[
         weight: |model| model.weight(model.has_fleet, 1),
         run: |life| {
             // Earlier releases lack the options.
-            if !String::from_utf8_lossy(&life.keymesh("ann").run(["fleet", "file", "--help"])?.stdout)
-                .contains("--mount")
-            {
+            let help = life.keymesh("ann").run(["fleet", "file", "--help"])?.stdout;
+            let knows = |option| String::from_utf8_lossy(&help).contains(option);
+            if !knows("--mount") {
                 return Ok(());
             }
-            let disks = "--disk data --new-disk --mount /srv/data --service app";
-            life.must(&life.founder(), &format!("fleet file {FLEET} --out {FLEET}.join {disks}"))?;
+            let line =
+                format!("fleet file {FLEET} --out {FLEET}.join --disk data --new-disk --mount /srv/data --service app");
+            if knows("--copy-files") {
+                life.must(&life.founder(), &format!("{line} --copy-files --encrypt-root"))?;
+                edit_user_data(life)?;
+            } else {
+                life.must(&life.founder(), &line)?;
+            }
             check_user_data(life)
         },
     },
@@ -175,6 +181,13 @@ fn join(life: &mut Life, number: u32) -> Result<(), Fault> {
     life.must(&life.founder(), &format!("fleet file {FLEET} --out {FLEET}.join"))?;
     check_user_data(life)?;
     run(life, number, &format!("{} --disk data.img --size 20M", Account::Gcp.join(FLEET)))
+}
+
+/// Adds a comment, which must not keep later commands from updating the file.
+fn edit_user_data(life: &Life) -> Result<(), TestnetError> {
+    let file = life.net.dir.join(format!("{FLEET}.user-data"));
+    let edit = |text: String| fs::write(&file, text.replacen("sh\n", "sh\n# Owner: the storage team\n", 1));
+    fs::read_to_string(&file).and_then(edit).map_err(TestnetError::io("edit", &file))
 }
 
 /// Checks that the fleet's user data, once it exists, has the join file that was written last.

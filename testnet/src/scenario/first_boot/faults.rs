@@ -6,7 +6,8 @@ use std::fs;
 
 use super::FirstBoot;
 use super::member::Member;
-use super::site::{Image, Service, admin};
+use super::site::{Image, admin};
+use super::workload::Service;
 use crate::error::TestnetError;
 use crate::guest::cloud_disks::Provider;
 use crate::report::{Observed, Step};

@@ -5,59 +5,41 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::workload::{READ_ROW, Service};
 use crate::error::{TestnetError, promised};
 use crate::fleet::FleetMachine;
 use crate::guest::cloud::CloudMachine;
 use crate::guest::debian::Machine;
 use crate::report::Observed;
 
-pub(super) const MOUNT: &str = "/srv/data";
-
 /// Time limit for each event in a machine, on a busy emulator.
 const TIMEOUT: Duration = Duration::from_secs(900);
 
-pub(super) const APP_UNIT: &str = "[Service]
-ExecStart=/bin/sh /usr/local/bin/app
-
-[Install]
-WantedBy=multi-user.target
-";
-
-/// The service. It writes a random text once, and prints it at every start. It records a start without the disk.
-pub(super) const APP: &str = r#"set -e
-mountpoint -q /srv/data || { touch /var/lib/started-early; sync; }
-if [ ! -s /srv/data/file ]; then
-    cat /proc/sys/kernel/random/uuid >/srv/data/file
-    sync /srv/data/file /srv/data
-fi
-echo "the service reads $(cat /srv/data/file) from its file"
-exec sleep infinity
-"#;
-
-/// The start and the end of the line that [`APP`] prints.
+/// The start and the end of the line that the small service prints.
 const READS: &str = "the service reads ";
 const FILE_END: &str = " from its file";
 
 /// Texts that the journal of a successful boot must not contain.
 const ALARMS: [&str; 2] = ["ordering cycle", "found no file system"];
 
-/// Checks a machine whose disk is not mounted. `pam_nologin` refuses logins while `/run/nologin` exists.
+/// Checks a machine whose disk is not mounted.
 const WAITING: &str = "set -x
 systemctl is-active multi-user.target
 test ! -e /run/nologin
-if mountpoint /srv/data || touch /srv/data/stray || systemctl is-active app.service; then exit 1; fi
+if mountpoint $mount || touch $mount/stray || systemctl is-active $unit; then exit 1; fi
 test ! -e /var/lib/started-early";
 
 /// Checks a machine whose service runs.
 const SERVING: &str = r#"set -x
-systemctl is-active app.service
-systemctl is-active systemd-cryptsetup@srv_data.service
-test "$(findmnt --noheadings --output SOURCE /srv/data)" = /dev/mapper/srv_data
+systemctl is-active $unit
+systemctl is-active systemd-cryptsetup@$volume.service
+test "$(findmnt --noheadings --output SOURCE $mount)" = /dev/mapper/$volume
 test ! -e /var/lib/started-early"#;
 
 #[derive(Debug)]
 pub(super) struct Member {
     pub machine: CloudMachine,
+    service: Service,
     running: Option<Machine>,
     booted: Instant,
     /// The line that the service printed at its first start.
@@ -67,8 +49,8 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub fn new(machine: CloudMachine, identity: Arc<FleetMachine>) -> Self {
-        Self { machine, running: None, booted: Instant::now(), written: None, identity }
+    pub fn new(machine: CloudMachine, service: Service, identity: Arc<FleetMachine>) -> Self {
+        Self { machine, service, running: None, booted: Instant::now(), written: None, identity }
     }
 
     /// Switches the machine on, with further kernel arguments.
@@ -120,11 +102,11 @@ impl Member {
         Ok(shown)
     }
 
-    /// Runs a script as root once the machine has booted. Returns what it printed.
+    /// Runs a script as root once the machine has booted, with [`Service::variables`]. Returns what it printed.
     pub fn run(&mut self, script: &str) -> Result<String, TestnetError> {
-        let machine = self.running()?;
+        let (variables, machine) = (self.service.variables(), self.running()?);
         machine.wait_ready()?;
-        machine.run(script)
+        machine.run(&format!("{variables}\n{script}"))
     }
 
     /// Waits until a shell command succeeds in the machine.
@@ -142,10 +124,12 @@ impl Member {
         self.wait_until("ls /run/systemd/ask-password/ask.*")
     }
 
-    /// Checks that the machine works without its disk, that nothing writes to the directory, and that the agent gives a
+    /// Checks that the machine accepts SSH without its disk, that nothing writes to the directory, and that the agent gives a
     /// reason.
     pub fn expect_waiting(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
         self.run(WAITING)?;
+        let user = self.machine.log_in()?;
+        promised!(user == "debian", "a login by SSH printed {user}");
         let until = Instant::now() + TIMEOUT;
         loop {
             let disk = self.disk_status()?;
@@ -160,9 +144,15 @@ impl Member {
 
     /// Waits until the service runs on the encrypted disk, and checks that it reads what it wrote at its first start.
     pub fn expect_service(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
-        self.wait_for_file(report)?;
+        if self.service == Service::PostgreSql {
+            self.wait_for(&format!("{} is mounted", self.service.mount()))?;
+            let row = self.run(READ_ROW)?;
+            self.expect_same(format!("PostgreSQL returns the row {}", row.trim()), report)?;
+        } else {
+            self.wait_for_file(report)?;
+        }
         self.run(SERVING)?;
-        let shown = self.running()?.guest.shown();
+        let shown = self.run("journalctl --boot --output cat _PID=1 + SYSLOG_IDENTIFIER=keymesh-agent")?;
         let alarm = shown.lines().find(|line| ALARMS.iter().any(|alarm| line.contains(alarm)));
         promised!(alarm.is_none(), "the journal has the line {}", alarm.unwrap_or_default());
         Ok(())
@@ -172,8 +162,12 @@ impl Member {
     pub fn wait_for_file(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
         self.wait_for(FILE_END)?;
         let read = self.wait_for(READS)?;
+        self.expect_same(read, report)
+    }
+
+    fn expect_same(&mut self, read: String, report: &mut Observed) -> Result<(), TestnetError> {
         let written = self.written.get_or_insert_with(|| read.clone());
-        promised!(*written == read, "the file is lost: at first {written}, and now {read}");
+        promised!(*written == read, "data is lost: at first {written}, and now {read}");
         report.say(format!("after {} s, {read}", self.booted.elapsed().as_secs()));
         Ok(())
     }
@@ -184,15 +178,14 @@ impl Member {
         let said = self.run("keymesh-agent --json status 2>/dev/null || true")?;
         let status = serde_json::Deserializer::from_str(&said).into_iter::<Value>().next().and_then(Result::ok);
         let disk = status.unwrap_or_default()["disks"][0].clone();
-        promised!(disk["mount"] == MOUNT, "the agent's status does not show the disk: {said}");
+        promised!(disk["mount"] == self.service.mount(), "the agent's status does not show the disk: {said}");
         Ok(disk)
     }
 
     /// Returns the device of the open volume, and the volume's size in bytes.
     pub fn volume(&mut self) -> Result<(String, u64), TestnetError> {
-        let said = self.run(
-            "cryptsetup status srv_data | sed -n 's/^ *device: *//p'\nblockdev --getsize64 /dev/mapper/srv_data",
-        )?;
+        let said = self
+            .run("cryptsetup status $volume | sed -n 's/^ *device: *//p'\nblockdev --getsize64 /dev/mapper/$volume")?;
         let parsed = said.trim().split_once('\n').and_then(|(device, size)| Some((device.into(), size.parse().ok()?)));
         parsed.ok_or_else(|| TestnetError::Unexpected(format!("expected a device and a size, found {said}")))
     }

@@ -1,13 +1,14 @@
-//! The case in which two machines from one image encrypt their roots.
+//! The case in which two machines from an image like Ubuntu's encrypt their roots.
 
 use std::thread;
 use std::time::Duration;
 
-use super::FirstBoot;
 use super::member::Member;
-use super::site::{Image, Launch, Service};
+use super::site::{Image, Launch};
+use super::workload::Service;
+use super::{FirstBoot, stock_images};
 use crate::error::{TestnetError, promised};
-use crate::guest::cloud::serve_addresses;
+use crate::guest::cloud::{Stock, serve_addresses};
 use crate::guest::cloud_disks::Provider;
 use crate::report::{Observed, Step};
 
@@ -27,7 +28,8 @@ pub(super) const ROOTS: Step<FirstBoot> = Step {
     name: "roots",
     title: "Two machines encrypt their roots before their services start, get no key of the other, and boot after their terms",
     run: |scenario, report| {
-        let ((mesh, site), image) = (scenario.clear()?, Image::complete(Provider::Gcp, Service::Disabled));
+        let ((mesh, site), image) =
+            (scenario.clear()?, Image { stock: Stock::Ubuntu, ..Image::complete(Provider::Gcp, Service::Disabled) });
         let (_dhcp, options) = (serve_addresses(&mesh.net.dir)?, &format!("--encrypt-root --term {}s", TERM.as_secs()));
         let mut first = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
         let of_first = encrypt(&mut first, report)?;
@@ -62,6 +64,7 @@ fn encrypt(member: &mut Member, report: &mut Observed) -> Result<[String; 2], Te
     let shown = member.shown()?;
     let [encrypted, started] = ["only the mesh opens it", "the service reads"].map(|text| shown.find(text));
     promised!(encrypted.is_some() && encrypted < started, "the service started before the root was encrypted");
+    stock_images::expect_full_root(member, report)?;
     let said = member.run(ENCRYPTED)?;
     let (key, digest) = said.trim().split_once('\n').unwrap_or_default();
     member.shut_down(report)?;

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
-use super::member::{APP, APP_UNIT, MOUNT, Member};
+use super::member::Member;
+use super::workload::{APP, APP_UNIT, Service};
 use crate::error::{TestnetError, promised};
 use crate::fleet::{Account, FleetMachine};
 use crate::guest;
-use crate::guest::cloud::{CloudImage, Template, create_network};
+use crate::guest::cloud::{CloudImage, Stock, Template, create_network};
 use crate::guest::cloud_disks::Provider;
 use crate::metadata::sts::Sts;
 use crate::metadata::{Running, serve_files, wall_now};
@@ -33,26 +34,28 @@ const STS_AUTHORITY: &str = "usr/local/share/sts.pem";
 /// The most user data that AWS accepts, in bytes.
 const USER_DATA_LIMIT: usize = 16 * 1024;
 
-/// The state of the service in the image.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Service {
-    Enabled,
-    Disabled,
-}
-
 /// The variant of the image from which a machine is launched.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Image {
     pub provider: Provider,
+    pub stock: Stock,
+    /// The number of bytes by which the system's disk is larger than the image.
+    pub spare_bytes: u64,
     pub service: Service,
     /// False if it lacks `cryptsetup`, `systemd-cryptsetup` and `curl`.
     pub has_programs: bool,
 }
 
 impl Image {
-    /// Returns an image with all programs that the agent needs.
+    /// Returns Debian's image with all programs that the agent needs, on the smallest disk that `fleet add` recommends.
     pub fn complete(provider: Provider, service: Service) -> Self {
-        Self { provider, service, has_programs: true }
+        Self {
+            provider,
+            stock: Stock::Debian,
+            spare_bytes: 1_000_000_000_u64.next_multiple_of(512),
+            service,
+            has_programs: true,
+        }
     }
 }
 
@@ -67,7 +70,8 @@ pub(super) struct Launch<'a> {
 
 #[derive(Debug)]
 pub(super) struct Site {
-    image: CloudImage,
+    /// The network in which images are built, because that needs Debian's package servers.
+    outside: Namespace,
     network: Namespace,
     repository: Running,
     _package_server: Running,
@@ -83,8 +87,8 @@ impl Site {
     /// Builds the image and the package. Then moves the calling thread into a new network, and starts everything there.
     pub fn start(mesh: &mut ScenarioMesh) -> Result<Self, TestnetError> {
         let log = mesh.net.dir.join("commands.log");
-        let (image, package) = (CloudImage::build(&log)?, guest::package(&mesh.net)?);
-        let network = Namespace::new()?;
+        let (image, package) = (CloudImage::build(Stock::Debian, &log)?, guest::package(&mesh.net)?);
+        let (outside, network) = (Namespace::current()?, Namespace::new()?);
         network.enter()?;
         create_network(&[&[SERVICES][..], &NODES].concat(), &log)?;
         for (node, address) in mesh.net.nodes.iter_mut().zip(NODES) {
@@ -105,7 +109,7 @@ impl Site {
         let (repository, server) = (serve(image.repository())?, serve(downloads)?);
         let hash = HEXLOWER.encode(&Sha256::digest(&content));
         Ok(Self {
-            image,
+            outside,
             network,
             repository,
             package_options: format!("--package-url {}/keymesh-agent.deb --package-sha256 {hash}", server.url()),
@@ -137,15 +141,17 @@ impl Site {
             admin(mesh, &trust)?;
         }
 
-        let sources = format!("deb [trusted=yes] {} ./\n", self.repository.url());
+        // The second repository is gone.
+        let sources = format!("deb [trusted=yes] {0} ./\ndeb {0}/vendor stable main\n", self.repository.url());
         let mut files = vec![
             ("etc/apt/sources.list", sources.as_bytes()),
             ("etc/systemd/system/app.service", APP_UNIT.as_bytes()),
             ("usr/local/bin/app", APP.as_bytes()),
         ];
         let mut add = format!(
-            "{add} --disk {} --mount {MOUNT} --service app.service --new-disk {} {} --agent-option=--metadata={}",
+            "{add} --disk {} {} --new-disk {} {} --agent-option=--metadata={}",
             image.provider.data_disk(),
+            image.service.options(),
             self.package_options,
             launch.options,
             identity.metadata_address(),
@@ -162,16 +168,13 @@ impl Site {
 
         let relay = relay_units(relayed);
         files.extend(relay.iter().map(|(path, unit)| (*path, unit.as_bytes())));
-        let mut commands = format!("mkdir {MOUNT}\nsystemctl enable stand-in.socket\n");
-        if image.service == Service::Enabled {
-            commands.push_str("systemctl enable app.service\n");
-        }
+        let mut commands = format!("systemctl enable stand-in.socket\n{}\n", image.service.installation());
         if !image.has_programs {
             commands.push_str("dpkg --purge cryptsetup-bin systemd-cryptsetup curl\n");
         }
-        let has_initramfs = launch.options.contains("--encrypt-root");
         let template = Template {
-            has_initramfs,
+            uses_grub: launch.options.contains("--encrypt-root"),
+            spare_bytes: image.spare_bytes,
             provider: image.provider,
             user_data: &user_data,
             files: &files,
@@ -181,7 +184,8 @@ impl Site {
             mesh.net.dir.join("machines").join(format!("{fleet}-{}", self.launched)),
             mesh.net.dir.join("commands.log"),
         );
-        Ok(Member::new(self.image.launch(&template, &dir, &log)?, identity))
+        let built = self.outside.within(|| CloudImage::build(image.stock, &log))??;
+        Ok(Member::new(built.launch(&template, &dir, &log)?, image.service, identity))
     }
 
     /// Explains how to reach the nodes from another terminal.

@@ -2,7 +2,8 @@
 
 use super::FirstBoot;
 use super::member::Member;
-use super::site::{Image, Launch, Service, admin};
+use super::site::{Image, Launch, admin};
+use super::workload::Service;
 use crate::error::{TestnetError, promised};
 use crate::guest::cloud_disks::Provider;
 use crate::report::{Observed, Step};

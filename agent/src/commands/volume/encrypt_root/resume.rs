@@ -16,8 +16,10 @@ use keymesh_agent::prompts::crypttab;
 use keymesh_agent::volume::TokenFields;
 use keymesh_agent::volume::key_slots::KeySlotEditor;
 use keymesh_agent::volume::machine::Machine;
+use keymesh_agent::volume::root::partition::Partition;
 use keymesh_agent::volume::root::plan::Plan;
-use keymesh_agent::volume::root::{dracut, fstab};
+use keymesh_agent::volume::root::{dracut, file_system, fstab};
+use keymesh_client::disks::{GROWTH_WAITS, NO_GROWTH};
 use serde_json::json;
 
 use super::saved_plan::{delete, folder, keeps_recovery, key_of, unseal, withdraw};
@@ -82,6 +84,10 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     }
     let mut settings = Settings::read(common)?;
     configure(&mut settings, &device, &plan.token)?;
+    if fs::read_to_string(NO_GROWTH).is_ok_and(|text| text.trim() == GROWTH_WAITS) {
+        let grown = fill_disk(&cryptsetup, &plan, &mapping.name, &got);
+        settings.warn(grown.err().map(|failure| format!("the root does not fill its disk: {}", failure.text)));
+    }
     let has_copy = keep_copy(&mut settings, &device, plan.token.key, &got);
     // The header is complete now. Delete the plan only after the initramfs was rebuilt without it.
     withdraw(plan)?;
@@ -101,6 +107,17 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     let openers = if has_recovery { "the mesh and the recovery passphrase open" } else { "only the mesh opens" };
     let text = format!("{} is encrypted; {openers} it", device.display());
     Ok(Report::new(text, json, settings.warnings))
+}
+
+/// Gives the root the space behind it. This comes last, because the encryption has to read and write all of the partition.
+fn fill_disk(cryptsetup: &Cryptsetup, plan: &Plan, name: &str, got: &CheckedKey<Opening>) -> Result<(), Failure> {
+    const MIB: u64 = 1 << 20;
+    let partition = Partition::with_id(&plan.partition).map_err(Failure::other)?;
+    if partition.free >= MIB {
+        partition.grow(partition.free / MIB * MIB).map_err(Failure::other)?;
+    }
+    cryptsetup.resize(name, got.key())?;
+    file_system::grow(&Path::new("/dev/mapper").join(name), Path::new("/")).map(drop).map_err(Failure::other)
 }
 
 /// Gets the key, however long that takes. The machine is usable in the meantime.

@@ -5,16 +5,20 @@ use std::thread;
 use std::time::Duration;
 
 use keymesh_access::{CheckedKey, NewSlot};
+use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::systemd;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::root::plan::{Plan, Stage};
-use keymesh_agent::volume::root::restart;
+use keymesh_agent::volume::root::survey::Root;
+use keymesh_agent::volume::root::{restart, room};
 use keymesh_wire::ids::KeyId;
 
-use super::saved_plan::{folder, renounce_recovery};
-use super::{carry_out, describe, ensure_no_failed_restart, refused, survey, swap_warning, undo_preparation};
+use super::saved_plan::{folder, renounce_recovery, unwritten};
+use super::{carry_out, check_boot, describe, refused, survey, swap_warning, undo_preparation, unsuitable};
+use crate::commands::boot::loader;
 use crate::commands::failure::Failure;
 use crate::commands::fleet;
+use crate::commands::initramfs::{self, Tool};
 use crate::commands::report::print_stderr;
 use crate::commands::settings::Settings;
 
@@ -23,12 +27,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the boot to end before the restart, and then for the restart to end this process.
 const PATIENCE: Duration = Duration::from_secs(600);
 
+/// The list of the boots at which the initramfs did not do its work.
+const FAILED_RESTARTS: &str = "/var/lib/keymesh/failed-restarts";
+/// The number of such boots after which the machine still tries again. A power cut causes one.
+const RETRIES: usize = 2;
+
+/// Follows a refusal of the disk's layout, whose own remedy helps only one machine.
+const FOR_TEMPLATES: &str = "For a fleet, launch an image that `keymesh fleet file FLEET --encrypt-root` lists, on a disk that is at \
+    least 1 GB larger than the image. Or write the user data without --encrypt-root, and keep the data on a --disk";
+
 /// The progress of this machine's root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands) enum Progress {
     /// It is unencrypted, and can be encrypted.
     Plain,
-    /// The next restart begins the encryption.
+    /// The next restart begins the encryption, or makes room for it.
     Prepared,
     Encrypted,
 }
@@ -36,7 +49,7 @@ pub(in crate::commands) enum Progress {
 /// Returns the progress. Waits while the root is being encrypted, and cancels an interrupted preparation.
 ///
 /// # Errors
-/// If the root cannot be encrypted, or a restart did not begin that. Another restart would not help.
+/// If the root cannot be encrypted, or several restarts did not begin that.
 pub(in crate::commands) fn progress() -> Result<Progress, Failure> {
     if restart::has_begun(folder()) {
         print_stderr("waiting until the root is encrypted; the service keymesh-encrypt-root does that");
@@ -49,19 +62,64 @@ pub(in crate::commands) fn progress() -> Result<Progress, Failure> {
         return Ok(Progress::Encrypted);
     }
     match Plan::read(folder()).map_err(Failure::other)?.map(|plan| plan.stage) {
-        Some(Stage::Prepared) => return ensure_no_failed_restart().map(|()| Progress::Prepared),
+        Some(Stage::Prepared) => {
+            let Some(failure) = restart::failure(folder()) else { return Ok(Progress::Prepared) };
+            allow_retry(&failure)?;
+            // This boot may have grown the file system, so the plan may no longer fit.
+            undo_preparation()?;
+        }
         Some(Stage::Preparing | Stage::Withdrawn) => drop(undo_preparation()?),
         None => {}
     }
-    survey().map(|_| Progress::Plain)
+    Cryptsetup::find()?.check()?;
+    let tool = Tool::ready()?;
+    if needed_room(tool)?.is_some() && room::Request::read(folder()).is_some() {
+        if restart::is_expected(folder()) {
+            return Ok(Progress::Prepared);
+        }
+        restart::outcome(folder()).map_or(Ok(()), |failure| allow_retry(&failure))?;
+    }
+    loader::enable_initramfs()?;
+    check_boot(tool).map(|_| Progress::Plain)
 }
 
-/// Makes the next restart encrypt the root with the key that `generate` returns.
+/// Checks the disk's layout. Returns a request if the root has to shrink first, which only initramfs-tools carries out.
+fn needed_room(tool: Tool) -> Result<Option<room::Request>, Failure> {
+    let check = || match room::Request::needed()?.filter(|_| tool == Tool::InitramfsTools) {
+        None => Root::survey().map(|_| None),
+        request => Ok(request),
+    };
+    check().map_err(|why| unsuitable(format!("{why}\n{FOR_TEMPLATES}")))
+}
+
+/// Counts a restart without progress, and fails if there were too many.
+fn allow_retry(failure: &str) -> Result<(), Failure> {
+    if restart::count_failure(Path::new(FAILED_RESTARTS)).map_err(unwritten)? > RETRIES {
+        return Err(refused(format!("the root {failure}; {}", restart::REMEDY)));
+    }
+    print_stderr(&format!("the root {failure}; trying again"));
+    Ok(())
+}
+
+/// Makes the next restart shrink the root.
+fn ask_for_room(tool: Tool, request: &room::Request) -> Result<(), Failure> {
+    print_stderr("the root fills its disk, so the next restart shrinks it; a second one then encrypts it");
+    request.write(folder()).map_err(unwritten)?;
+    initramfs::switch_on(tool)?;
+    initramfs::rebuild(tool)?;
+    restart::expect(folder()).map_err(unwritten)
+}
+
+/// Makes the next restart encrypt the root with the key that `generate` returns, or make room for that.
 pub(in crate::commands) fn prepare(
     mut settings: Settings,
     generate: impl FnOnce(&mut Settings) -> Result<(KeyId, CheckedKey<NewSlot>), Failure>,
 ) -> Result<(), Failure> {
     fleet::early_boot_problem(&settings).map_or(Ok(()), |problem| Err(refused(problem)))?;
+    let tool = Tool::ready()?;
+    if let Some(request) = needed_room(tool)? {
+        return ask_for_room(tool, &request);
+    }
     let (tool, root, warnings) = survey()?;
     let (key, got) = generate(&mut settings)?;
     print_stderr(&describe(&root, tool));

@@ -7,17 +7,19 @@ use keymesh_wire::ids::KeyringId;
 use keymesh_wire::time::Millis;
 use sha2::{Digest as _, Sha256};
 
+use super::existing::{JOIN_LINE, dropped_options, hides_boot_hook, is_of, with_join_file};
 use super::*;
 
 const JOIN_FILE: &str = "{\"keymesh_join\":2,\"nodes\":[\"$(false)\"]}\n";
 const URL: &str = "https://files.example/'$(false)`false`\";#.deb";
 
-/// Replaces programs by functions that print their calls. The package contains its URL, and a file stands for each program.
+/// Replaces programs by functions that print their calls. The package contains its URL, and a file stands for each program. That
+/// of the agent contains its help. One of the repositories is gone.
 const MACHINE: &str = r#"
     command() { [ $2 = apt-get ] || [ -e "$ROOT/$2" ]; }
-    keymesh-agent() { [ -e "$ROOT/agent" ] && { [ $1 = disk ] || echo "keymesh-agent $*"; }; }
-    apt-get() { echo "apt-get $*"; [ $1 = update ] || touch "$ROOT"/{cryptsetup,mkfs.ext4,curl}; }
-    dpkg() { echo "dpkg $*"; [ $1 != --install ] || { touch "$ROOT/agent"; [ ! -e "$ROOT/power-cut" ]; }; }
+    keymesh-agent() { [ -e "$ROOT/agent" ] && if [ $2 = --help ]; then cat "$ROOT/agent"; else echo "keymesh-agent $*"; fi; }
+    apt-get() { echo "apt-get $*"; [ $1 != update ] && touch "$ROOT"/{cryptsetup,mkfs.ext4,curl}; }
+    dpkg() { echo "dpkg $*"; [ $1 != --install ] || { echo --mount > "$ROOT/agent"; [ ! -e "$ROOT/power-cut" ]; }; }
     curl() { printf %s "${@: -1}" > agent.deb; }
     chattr() { echo "chattr $*"; }
     systemctl() { echo "systemctl $*"; }
@@ -152,10 +154,70 @@ fn services_and_disks_follow_the_encryption_of_the_root() {
             let agent =
                 format!("keymesh-agent() {{ echo \"$* --encrypt-root\"; [ $2 = --help ] || return {status}; }}\n");
             let (is_done, calls) = run(root.path(), &(agent + &script));
+            assert_eq!(root.path().join("etc/growroot-disabled").exists(), !is_done, "the root must not grow earlier");
             (is_done, calls.contains(last), root.path().join("etc/keymesh/root-encrypted").exists())
         };
         assert_eq!([boot(5), boot(0)], [(false, false, false), (true, true, true)], "{script}");
     }
     let agent_options = vec!["--evidence=nitro-tpm".to_owned()];
     assert!(Template { encrypts_root: true, agent_options, ..template(&[]) }.user_data(&aws(), JOIN_FILE).is_err());
+}
+
+#[test]
+fn only_an_agent_that_knows_an_option_gets_it() {
+    let root = tempfile::tempdir().expect("a directory");
+    let with = |copies_files, help: &str| {
+        hook(root.path(), &Template { copies_files, ..template(&[("sdf", "/srv/data")]) });
+        fs::write(root.path().join("agent"), help).expect("written");
+        let (is_done, calls) = setup(root.path());
+        (is_done, ["--mount", "--grow", "--copy-files"].map(|option| calls.contains(option)))
+    };
+    assert_eq!(with(false, "--mount"), (true, [true, false, false]));
+    assert_eq!(with(true, "--mount"), (false, [false; 3]), "a disk without the files could never get them");
+    assert_eq!(with(true, "--mount --grow --copy-files"), (true, [true; 3]));
+}
+
+#[test]
+fn edited_user_data_gets_the_new_join_file() {
+    let text = template(&[("sdf", "/srv/data")]).user_data(&aws(), JOIN_FILE).expect("user data");
+    let (new, other) = ("{\"keymesh_join\":2}\n", "{\"keymesh_join\":2,\"fleet\":{\"name\":\"db\"}}\n");
+    let indented: String = text.lines().map(|line| format!("    {line}\n")).collect();
+    for (edited, is_hook) in [
+        (text.replacen('\n', "\n# Owner: the storage team\n", 2), true),
+        (format!("# Owner: the storage team\n{text}"), false),
+        (format!("#cloud-config-archive\n- type: text/cloud-boothook\n  content: |\n{indented}"), true),
+        (format!("{text}{other}"), true),
+    ] {
+        assert!(is_of(&aws(), &edited) && hides_boot_hook(&edited) != is_hook, "{edited}");
+        assert_eq!(with_join_file(&aws(), &edited, new).expect("user data"), edited.replace(JOIN_FILE, new));
+    }
+}
+
+#[test]
+fn each_dropped_option_is_named_once() {
+    let plain = template(&[("sdf", "/srv/data")]);
+    let full = Template {
+        encrypts_root: true,
+        new_disk: true,
+        package: Some((URL.to_owned(), "0".to_owned())),
+        agent_options: vec!["--zone=a b".to_owned()],
+        ..template(&[("sdf", "/srv/data"), ("sdg", "/srv/logs")])
+    };
+    let [plain, full] = [plain, full].map(|template| template.user_data(&aws(), JOIN_FILE).expect("user data"));
+    assert_eq!(
+        dropped_options(&full, &plain).join(", "),
+        "--encrypt-root, --agent-option=--zone=a b, --new-disk, --disk aws:sdg, --mount /srv/logs, --package-url"
+    );
+    assert!(dropped_options(&plain, &full).is_empty());
+}
+
+#[test]
+fn a_database_needs_its_directory_and_its_files() {
+    let doubts = |mount, copies_files| {
+        let services = vec!["postgresql".parse().expect("valid")];
+        Template { services, copies_files, ..template(&[("sdf", mount)]) }.doubts(&aws()).concat()
+    };
+    assert!(doubts("/srv/data", true).contains("stays unencrypted"));
+    assert!(doubts("/var/lib/postgresql", false).contains("hides"));
+    assert_eq!(doubts("/var/lib/postgresql", true), "");
 }

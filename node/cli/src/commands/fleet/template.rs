@@ -18,10 +18,10 @@ pub struct TemplateArgs {
     /// Mount the disk at this directory
     #[arg(long = "mount", value_name = "DIRECTORY", requires = "disks")]
     mounts: Vec<MountPoint>,
-    /// Also write user data with which each machine encrypts its root, and restarts once
+    /// Also write user data with which each machine encrypts its root, and restarts for that
     #[arg(long)]
     encrypt_root: bool,
-    /// Start this systemd service after the encryption, and let it run only while the mounts last; repeat it for more
+    /// Start this systemd service and its parts after the encryption, and let them run only while the mounts last; repeat it for more
     #[arg(long = "service", value_name = "NAME", requires = "volumes")]
     services: Vec<ServiceName>,
     /// Declare that the template creates the disks empty, so that each is formatted once even if it reads as random bytes, as
@@ -31,6 +31,9 @@ pub struct TemplateArgs {
     /// Accept disks that lose their data when the machine stops, and format them again each time
     #[arg(long, requires = "disks")]
     temporary_disk: bool,
+    /// Copy the files that the image has in each directory to its new disk, such as the data of a packaged database
+    #[arg(long, requires = "disks")]
+    copy_files: bool,
     /// Make this file system on new disks: ext4 or xfs
     #[arg(long, value_name = "TYPE", default_value_t, requires = "disks")]
     file_system: FileSystem,
@@ -58,7 +61,7 @@ impl TemplateArgs {
         (template.services, template.file_system) = (self.services, self.file_system);
         (template.new_disk, template.temporary_disk) = (self.new_disk, self.temporary_disk);
         (template.package, template.agent_options) = (self.package_url.zip(self.package_sha256), self.agent_options);
-        template.encrypts_root = self.encrypt_root;
+        (template.encrypts_root, template.copies_files) = (self.encrypt_root, self.copy_files);
         Ok(Some(template).filter(|template| template.encrypts_root || !template.disks.is_empty()))
     }
 }

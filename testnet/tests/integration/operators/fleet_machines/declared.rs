@@ -1,6 +1,8 @@
 //! Machines declare their disks. They are mount namespaces with their own `/etc`, in which a script records the calls of
 //! `systemctl`. The scenario `first-boot` has the real systemd.
 
+mod packaged;
+
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
