@@ -57,14 +57,20 @@ pub fn is_active(unit: &str) -> bool {
     is_running() && control(&["is-active", "--quiet", "--", unit]).is_ok()
 }
 
-/// Returns the units that match one of the patterns, and are in one of the comma-separated `states`.
+/// Returns the units that have one of these names or templates, and are in one of the comma-separated `states`.
 ///
 /// # Errors
 /// As [`control`].
-pub fn units_in(states: &str, patterns: &[String]) -> io::Result<Vec<String>> {
-    if patterns.is_empty() || !is_running() {
+pub fn units_in(states: &str, names: &[&str]) -> io::Result<Vec<String>> {
+    if names.is_empty() || !is_running() {
         return Ok(Vec::new());
     }
+    // `list-units` does not follow an alias, such as `mysql.service` for MariaDB.
+    let pattern = |name: &&str| match name.contains("@.") {
+        true => Ok(name.replace("@.", "@*.")),
+        false => output(&["show", "--property=Id", "--value", "--", name]),
+    };
+    let patterns: Vec<String> = names.iter().map(pattern).collect::<Result<_, _>>()?;
     let options = ["list-units", "--plain", "--no-legend", "--full", "--state", states, "--"];
     let listed = output(&options.into_iter().chain(patterns.iter().map(String::as_str)).collect::<Vec<_>>())?;
     Ok(listed.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())

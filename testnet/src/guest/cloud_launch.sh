@@ -3,7 +3,7 @@
 # than the image. The directory `files` is copied to the root.
 cp --sparse=always "$0" system.img
 # The unwritten blocks of an encrypted EBS volume read as random bytes.
-head -c 128M /dev/urandom >data.img
+head -c 96M /dev/urandom >data.img
 head -c 20M /dev/urandom >other.img
 mkdir root
 start=$(partx --raw --output START,UUID system.img | sed -n "s/ $2//p")

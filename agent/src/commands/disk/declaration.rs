@@ -20,9 +20,10 @@ use sha2::{Digest as _, Sha256};
 use crate::commands::failure::{Failure, Status};
 use crate::commands::files;
 use crate::commands::fleet::options::JoinEvidence;
-use crate::commands::join::target::{Purpose, Target};
+use crate::commands::join::target::{History, Purpose, Target};
 use crate::commands::options::Common;
 use crate::commands::report::path;
+use crate::commands::settings::Settings;
 
 const MAX_BYTES: usize = 64 * 1024;
 
@@ -125,6 +126,20 @@ impl Declaration {
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.to_owned());
         let kind = (self.file_system != FileSystem::default()).then(|| format!("--file-system {}", self.file_system));
         self.services.iter().map(|service| format!("--service {service}")).chain(kind).chain(flags).collect()
+    }
+
+    /// Returns the histories of the disk and of its mount point. The second one outlasts a change of the disk's name.
+    pub(super) fn histories(&self, settings: &Settings) -> Result<[History; 2], Failure> {
+        Ok([History::of(settings, &self.target())?, History::named(settings, format!("mount:{}", self.mount))])
+    }
+
+    /// Notes that the disk is no longer declared under this name. It may get data under another one.
+    pub(super) fn give_up_name(&self, common: &Common) -> Result<(), Failure> {
+        let Ok(settings) = Settings::read(common) else { return Ok(()) };
+        let [of_disk, of_mount] = self.histories(&settings)?;
+        of_disk.stop_formatting()?;
+        // Agents of 0.4.0 keep no history of the mount point.
+        if of_disk.was_completed() { of_mount.complete() } else { Ok(()) }
     }
 
     pub fn target(&self) -> Target {

@@ -69,6 +69,7 @@ pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Opt
     let (units, mut warnings) = (Units::of_system(mount), doubts(new, before.as_ref()));
     warnings.extend(mount_point::protect(mount)?);
     warnings.extend(first_files::warning(new));
+    before.iter().filter(|before| before.disk != new.disk).try_for_each(|before| before.give_up_name(common))?;
     let is_changed = new.write(common, join_file)?;
     if joined.is_some() {
         new.note_joined(common, join_file)?;
@@ -152,6 +153,7 @@ pub(super) fn forget(common: &Common, declared: &Declaration) -> CommandResult {
     }
     Units::of_system(mount).remove()?;
     mount_point::release(mount)?;
+    declared.give_up_name(common)?;
     declared.remove(common)?;
     systemd::is_running().then(|| systemd::control(&["daemon-reload"])).transpose().map_err(Failure::other)?;
     let text = format!(

@@ -18,6 +18,8 @@ use crate::commands::{files, programs};
 /// The parent of the temporary mount points. It is outside of the service's own directory, which systemd empties.
 const FOLDER: &str = "/run/keymesh-new";
 
+pub(super) const FIND_ORIGINALS: &str = "after `mount --bind / DIRECTORY`, they are visible below DIRECTORY";
+
 /// The content with which a new file system starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
@@ -49,7 +51,8 @@ pub(super) fn warning(declared: &Declaration) -> Option<String> {
     hides_files(mount).then(|| match declared.copy_files {
         true => format!("only the first disk gets a copy of the files in {mount}, if it is new; the originals {stay}"),
         false => format!(
-            "{mount} is not empty; the mount hides its files, which {stay}. With --copy-files, a new disk gets them"
+            "{mount} is not empty; the mount hides its files, which {stay}. --copy-files works only until the first \
+             disk has its file system; later, copy them yourself ({FIND_ORIGINALS})"
         ),
     })
 }
@@ -91,7 +94,14 @@ pub(super) fn fill(mount: &MountPoint, device: &Path, content: Content) -> Resul
             copy.push("--preserve=context");
         }
         if content == Content::Copy {
-            programs::run("cp", "coreutils", &[&copy[..], &[&mount.to_string(), &place]].concat())?;
+            programs::run("cp", "coreutils", &[&copy[..], &[&mount.to_string(), &place]].concat()).map_err(
+                |failure| {
+                    let cause = failure.text.lines().next().unwrap_or_default();
+                    Failure::other(format!(
+                        "cannot copy the files in {mount}: {cause}; if the disk is too small, enlarge it"
+                    ))
+                },
+            )?;
         }
         // Unlike `umount`, this reports a failed write.
         programs::run("sync", "coreutils", &["--file-system", &place])

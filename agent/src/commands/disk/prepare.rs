@@ -14,6 +14,7 @@ use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::{first_use, forget_interruption, read_token, root};
 use keymesh_agent::{device, systemd};
 use keymesh_wire::disks::CLAIM_INTERVAL;
+use keymesh_wire::error::Code;
 use keymesh_wire::time::Millis;
 use serde_json::json;
 
@@ -154,7 +155,8 @@ impl<'v> Service<'v> {
         }
         if first_use::is_marked(&Cryptsetup::find()?.header(&attached.device)?) {
             let content = Content::of(declared, !attached.is_temporary && had_disk(common, declared)?);
-            file_system::complete(common, declared, (&attached.device, content), |step| self.announce(step))?;
+            file_system::complete(common, declared, (&attached.device, content), |step| self.announce(step))
+                .map_err(|failure| claim_unfinished(common, declared, &attached.device, failure))?;
         }
         Ok(())
     }
@@ -177,7 +179,7 @@ impl<'v> Service<'v> {
         }
         // A system's disk that is full or read-only must not keep the volume closed.
         let noted = Settings::read(common)
-            .and_then(|settings| histories(&settings, declared)?.iter().try_for_each(History::complete));
+            .and_then(|settings| declared.histories(&settings)?.iter().try_for_each(History::complete));
         if let Err(failure) = noted {
             self.log_line(&format!("warning: {}", failure.text));
         }
@@ -253,10 +255,7 @@ impl<'v> Service<'v> {
     /// Asks for the key from time to time, in case the disk is from another member. Returns the decision that is missing.
     fn claim(&mut self, common: &Common, declared: &Declaration) -> Option<String> {
         if self.claimed.as_ref().is_none_or(|(at, _)| at.elapsed() >= Duration::from_millis(CLAIM_INTERVAL.0)) {
-            let device = self
-                .offered
-                .as_ref()
-                .filter(|_| Settings::read(common).is_ok_and(|settings| Fleet::of(&settings).is_some()));
+            let device = self.offered.as_ref().filter(|_| is_member(common));
             let waiting = device.and_then(|device| declared.target().claim(common, device));
             self.claimed = Some((Instant::now(), waiting.map(|waiting| waiting.describe())));
         }
@@ -297,16 +296,24 @@ impl<'v> Service<'v> {
     }
 }
 
-/// Returns the histories of a declared disk and of its mount point. The second one outlasts a change of the disk's name.
-fn histories(settings: &Settings, declared: &Declaration) -> Result<[History; 2], Failure> {
-    Ok([History::of(settings, &declared.target())?, History::named(settings, format!("mount:{}", declared.mount))])
+/// Asks for a key that the mesh has refused, because another member may have begun the volume.
+fn claim_unfinished(common: &Common, declared: &Declaration, device: &Path, failure: Failure) -> Failure {
+    let may_claim = failure.code == Some(Code::Refused) && is_member(common);
+    match may_claim.then(|| declared.target().claim(common, device)).flatten() {
+        Some(waiting) => Failure { text: waiting.describe(), reason: Some(waiting.reason()), ..failure },
+        None => failure,
+    }
+}
+
+fn is_member(common: &Common) -> bool {
+    Settings::read(common).is_ok_and(|settings| Fleet::of(&settings).is_some())
 }
 
 /// Returns true if this machine may have used a disk at the mount point before. A reinstallation loses the record of that.
 fn had_disk(common: &Common, declared: &Declaration) -> Result<bool, Failure> {
     let settings = Settings::read(common)?;
     let is_reinstalled = Source::read(&declared.join_file(common))?.is_reinstalled(&settings)?;
-    Ok(is_reinstalled || histories(&settings, declared)?.iter().any(History::was_completed))
+    Ok(is_reinstalled || declared.histories(&settings)?.iter().any(History::was_completed))
 }
 
 /// Adds to the refusal of a temporary disk that a cloud's own tools may have taken it.

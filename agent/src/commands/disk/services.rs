@@ -50,8 +50,7 @@ impl Services {
     }
 
     fn in_states(&self, states: &str) -> Result<Vec<String>, Failure> {
-        let patterns: Vec<String> = self.0.iter().map(|unit| unit.replace("@.", "@*.")).collect();
-        systemd::units_in(states, &patterns).map_err(Failure::other)
+        systemd::units_in(states, &Vec::from_iter(self.0.iter().map(String::as_str))).map_err(Failure::other)
     }
 }
 

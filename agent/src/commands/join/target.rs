@@ -182,10 +182,14 @@ impl History {
         files::update(&self.formatting, &self.disk).map(drop)
     }
 
+    pub fn stop_formatting(&self) -> Result<(), Failure> {
+        files::remove(&self.formatting)
+    }
+
     /// Notes that the disk has a volume that can be used. Call this before it gets data.
     pub fn complete(&self) -> Result<(), Failure> {
         // In the other order, a power cut would make a first disk look like a replacement.
-        files::remove(&self.formatting)?;
+        self.stop_formatting()?;
         files::update(&self.completed, &self.disk).map(drop)
     }
 }

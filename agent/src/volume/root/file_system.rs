@@ -47,6 +47,20 @@ pub(super) enum Kind {
     Xfs,
 }
 
+/// Returns the label of an ext4 or XFS file system. It is empty for any other content.
+///
+/// # Errors
+/// I/O errors of reading it.
+pub fn label(device: &Path) -> io::Result<Vec<u8>> {
+    let (at, mut bytes) = match FileSystem::read_with_kind(device)? {
+        Some((_, Kind::Ext)) => (1024 + 120, vec![0; 16]),
+        Some((_, Kind::Xfs)) => (108, vec![0; 12]),
+        None => return Ok(Vec::new()),
+    };
+    File::open(device)?.read_exact_at(&mut bytes, at)?;
+    Ok(bytes.into_iter().take_while(|byte| *byte != 0).collect())
+}
+
 /// Lets the file system on `device`, which is mounted at `place`, use all of that device. Returns false if it did already.
 ///
 /// # Errors

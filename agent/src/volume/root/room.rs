@@ -102,7 +102,7 @@ impl Request {
     /// # Errors
     /// The reason why there is no room. The machine can boot as before.
     pub fn carry_out(&self, say: fn(&str)) -> Result<(), String> {
-        let root = insist(say, || Partition::with_id(&self.partition));
+        let root = insist(say, || Partition::with_id(&self.partition).inspect_err(|_| let_udev_probe()));
         if root.bytes == self.to {
             return Ok(());
         }
@@ -110,6 +110,8 @@ impl Request {
             return Err(format!("its partition has {} bytes instead of the planned {}", root.bytes, self.from));
         }
         insist(say, || self.merge(&root.device, say));
+        // Without one of them, the last step would wait indefinitely.
+        ["sfdisk", "partx"].iter().try_for_each(|program| run(program, &["--version"], "").map(drop))?;
         if self.size_of_file_system(&root.device)? > self.to {
             say("shrinking the root, to make room for /boot");
             // The mark may be on the disk even if writing it has failed.

@@ -179,7 +179,10 @@ impl JoinFile {
         is_shared: bool,
     ) -> Result<Self, AdminError> {
         let out = self.out.with_extension("user-data");
-        let before = out.is_file().then(|| text::read(&out, JOIN_FILE_BYTES).ok()).flatten();
+        let read = out.is_file().then(|| text::read(&out, JOIN_FILE_BYTES)).transpose();
+        let why =
+            read.as_ref().map_or_else(ToString::to_string, |_| "it has no line with the fleet's join file".to_owned());
+        let before = read.ok().flatten();
         let (name, warn) = (out.display(), |text: String| env.warn(WarningKind::UserData, text));
         let text = match (template, before.filter(|before| existing::is_of(fleet, before))) {
             (Some(_), None) if out.exists() || out == self.out => {
@@ -204,7 +207,7 @@ impl JoinFile {
             (None, None) => {
                 if out.exists() && out != self.out {
                     warn(format!(
-                        "{name} is NOT updated, because this command cannot find the fleet's join file in it; put {} into it \
+                        "{name} is NOT updated ({why}); put {} into it \
                          yourself, or move it away and repeat this with --disk or --encrypt-root",
                         self.out.display()
                     ));
@@ -280,7 +283,10 @@ impl fmt::Display for WrittenFile {
             if !user_data_changed {
                 return write!(f, "{of_file}\n{user_data} is up to date");
             }
-            let kept = user_data_kept.iter().map(|kept| format!(" The earlier one is in {kept}.")).collect::<String>();
+            let kept = user_data_kept
+                .iter()
+                .map(|kept| format!(" The earlier one, with any edits of yours, is in {kept}."))
+                .collect::<String>();
             return write!(f, "{of_file}\nWrote {user_data}, which contains no secret.{kept}\n{}", advice.join("\n"));
         }
         if !file_changed {

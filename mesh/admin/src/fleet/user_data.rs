@@ -50,12 +50,14 @@ if [ $action = restart ]; then sync; systemctl daemon-reload; fi
 systemctl $action --no-block keymesh-setup.service
 "#;
 
+/// Tests whether the machine has an agent with an option.
+const KNOWS: &str = "knows() { keymesh-agent join --help 2> /dev/null | grep -q -e \"$1\"; }\n";
+
 /// The start of the service's script. `need` takes a test, and the package that makes it succeed for apt and for dnf.
 const SETUP: &str = r#"set -eu
 cd /etc/keymesh
 export DEBIAN_FRONTEND=noninteractive
 has() { command -v "$1" > /dev/null; }
-knows() { keymesh-agent join --help 2> /dev/null | grep -q -e "$1"; }
 debs= rpms=
 need() { $1 || { debs="$debs $2"; rpms="$rpms $3"; }; }
 need 'has cryptsetup' cryptsetup-bin cryptsetup
@@ -79,14 +81,18 @@ const INSTALL: &str = r#"if [ -n "$debs" ] || [ -e installing ]; then
 fi
 "#;
 
-/// Follows [`SETUP`] if the root is to be encrypted. dracut needs no further package.
+/// Follows [`SETUP`] if the root is to be encrypted. dracut needs no further package. An agent of 0.4.0 loses the link
+/// of a partition that it has grown, and its next attempt needs that link.
 const SETUP_OF_ROOT: &str = r#"need 'has sfdisk' fdisk util-linux
 tools=/usr/share/initramfs-tools
 [ ! -e $tools/hook-functions ] || need "test -e $tools/scripts/local-top/cryptroot" cryptsetup-initramfs ''
+knows --grow || udevadm trigger -s block || true
 "#;
 
 /// The file that exists once the root is encrypted. The services need it.
 const ROOT_IS_ENCRYPTED: &str = "/etc/keymesh/root-encrypted";
+/// The drop-in with that condition.
+const WAITS_FOR_ROOT: &str = "keymesh.root.conf";
 
 /// The disks of a fleet's machines, and the source of their agent.
 #[derive(Debug, Clone, Default)]
@@ -116,18 +122,11 @@ impl Template {
     pub(super) fn user_data(&self, fleet: &NewFleet, join_file: &str) -> Result<String, AdminError> {
         let mut text = format!("{}\n{HOOK}", title(fleet));
         text.extend((!self.services.is_empty()).then(|| self.list_units()));
-        if self.encrypts_root {
-            text +=
-                &format!("[ -e {ROOT_IS_ENCRYPTED} ] || [ -e {NO_GROWTH} ] || echo {GROWTH_WAITS} | put {NO_GROWTH}\n");
-            let held = format!(
-                "# keymesh: the service waits for the root's encryption.\n[Unit]\nConditionPathExists={ROOT_IS_ENCRYPTED}\n"
-            );
-            text.extend(self.put_drop_ins("keymesh.root.conf", &held));
-        }
+        text += &if self.encrypts_root { self.hold_for_root() } else { end_holds() };
         for (_, mount) in &self.disks {
             // Once the disk is declared, systemd may mount it at any time, and `chattr` would change the wrong directory.
             text += &format!(
-                "if [ ! -e /etc/keymesh/disks/{}.json ]; then\nmkdir -pZ {mount}\n\
+                "if [ ! -e /etc/keymesh/disks/{}.json ]; then\n[ -d {mount} ] || mkdir -pZ {mount}\n\
                  mountpoint -q {mount} || chattr +i {mount} || true\nfi\n",
                 mount.volume()
             );
@@ -150,6 +149,20 @@ impl Template {
             names.join("|").replace('.', "[.]"),
             UNIT_FOLDERS.join(" "),
         )
+    }
+
+    /// Returns the commands that keep the root from growing, and the services from starting, until the root is encrypted. An
+    /// image's agent of 0.4.0 would not grow it afterwards, so it gets a grown root.
+    fn hold_for_root(&self) -> String {
+        let growth = format!(
+            "if [ ! -e {ROOT_IS_ENCRYPTED} -a ! -e {NO_GROWTH} ] && {{ ! knows {} || knows --grow; }}; then\n\
+             echo {GROWTH_WAITS} | put {NO_GROWTH}\nfi\n",
+            self.needed_option()
+        );
+        let held = format!(
+            "# keymesh: the service waits for the root's encryption.\n[Unit]\nConditionPathExists={ROOT_IS_ENCRYPTED}\n"
+        );
+        format!("{KNOWS}{growth}{}", self.put_drop_ins(WAITS_FOR_ROOT, &held).unwrap_or_default())
     }
 
     /// Returns the commands that give each of these units a drop-in.
@@ -181,7 +194,7 @@ impl Template {
         let (maker, its_package) = self.file_system.maker();
         let option = self.needed_option();
         let mut text = format!("{SETUP}need 'has {maker}' {its_package} {its_package}\n");
-        text += &format!("has_agent() {{ knows {option}; }}\n");
+        text += &format!("{KNOWS}has_agent() {{ knows {option}; }}\n");
         text.extend(self.encrypts_root.then_some(SETUP_OF_ROOT));
         if matches!(fleet.cloud, FleetCloud::Aws(_))
             || self.package.as_ref().is_some_and(|(url, _)| url.starts_with("https"))
@@ -219,7 +232,7 @@ impl Template {
         let options: String = self.agent_options.iter().map(|option| format!(" {}", shell_word(option))).collect();
         let mut text =
             format!("keymesh-agent join {}.join --encrypt-root{options}\ntouch {ROOT_IS_ENCRYPTED}\n", fleet.name);
-        text += &format!("! grep -qsx '{GROWTH_WAITS}' {NO_GROWTH} || rm {NO_GROWTH}\n");
+        text += &let_root_grow();
         // Otherwise, the mounts start them.
         for service in self.services.iter().filter(|_| self.disks.is_empty()) {
             text += &format!("systemctl start --no-block -- {service}\n");
@@ -253,6 +266,15 @@ impl Template {
 /// The agent's option that lets it format random bytes.
 const NEW_DISK: &str = "--new-disk";
 const COPY_FILES: &str = "--copy-files";
+
+/// Returns the commands that undo [`Template::hold_for_root`], on a machine whose earlier user data had it.
+fn end_holds() -> String {
+    format!("! rm {UNITS}/*/{WAITS_FOR_ROOT} 2> /dev/null || action=restart\n{}", let_root_grow())
+}
+
+fn let_root_grow() -> String {
+    format!("! grep -qsx '{GROWTH_WAITS}' {NO_GROWTH} || rm {NO_GROWTH}\n")
+}
 
 fn title(fleet: &NewFleet) -> String {
     format!(

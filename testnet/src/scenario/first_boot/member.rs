@@ -13,7 +13,7 @@ use crate::guest::debian::Machine;
 use crate::report::Observed;
 
 /// Time limit for each event in a machine, on a busy emulator.
-const TIMEOUT: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The start and the end of the line that the small service prints.
 const READS: &str = "the service reads ";

@@ -92,8 +92,9 @@ pub(super) fn resume(common: &Common) -> CommandResult {
     // The header is complete now. Delete the plan only after the initramfs was rebuilt without it.
     withdraw(plan)?;
     initramfs::rebuild(tool)?;
-    delete()?;
+    // `join` continues once the plan is gone, and changes files that the inspection compares.
     let findings = images::inspect(&settings, tool);
+    delete()?;
     settings.warn(finding::warnings(&findings));
     let json = json!({ "encrypted": true, "header_copy": has_copy });
     if findings.iter().any(Finding::is_problem) {

@@ -95,7 +95,9 @@ fn needed_room(tool: Tool) -> Result<Option<room::Request>, Failure> {
 /// Counts a restart without progress, and fails if there were too many.
 fn allow_retry(failure: &str) -> Result<(), Failure> {
     if restart::count_failure(Path::new(FAILED_RESTARTS)).map_err(unwritten)? > RETRIES {
-        return Err(refused(format!("the root {failure}; {}", restart::REMEDY)));
+        return Err(refused(format!(
+            "the root {failure}; launch a new machine, or remove the cause and {FAILED_RESTARTS}, so that this one tries again"
+        )));
     }
     print_stderr(&format!("the root {failure}; trying again"));
     Ok(())

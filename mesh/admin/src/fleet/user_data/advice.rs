@@ -49,7 +49,8 @@ impl Template {
 
     /// Returns a warning if a database's usual directory stays unencrypted.
     fn misses_data(&self, service: &ServiceName) -> Option<String> {
-        let (_, folders) = DATABASES.iter().find(|(names, _)| names.contains(&service.stem()))?;
+        let name = service.stem().trim_end_matches(|last: char| last == '-' || last.is_ascii_digit());
+        let (_, folders) = DATABASES.iter().find(|(names, _)| names.contains(&name))?;
         let has_disk = |folder: &&str| self.disks.iter().any(|(_, mount)| mount.path().starts_with(Path::new(folder)));
         (!self.encrypts_root && !folders.iter().any(has_disk)).then(|| {
             format!(

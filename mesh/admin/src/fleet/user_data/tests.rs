@@ -24,6 +24,7 @@ const MACHINE: &str = r#"
     chattr() { echo "chattr $*"; }
     systemctl() { echo "systemctl $*"; }
     sync() { :; }
+    udevadm() { :; }
     test() { :; }
 "#;
 
@@ -220,4 +221,20 @@ fn a_database_needs_its_directory_and_its_files() {
     assert!(doubts("/srv/data", true).contains("stays unencrypted"));
     assert!(doubts("/var/lib/postgresql", false).contains("hides"));
     assert_eq!(doubts("/var/lib/postgresql", true), "");
+}
+
+#[test]
+fn nothing_waits_for_an_encryption_that_would_not_end_the_wait() {
+    let root = tempfile::tempdir().expect("a directory");
+    let holds = |encrypts_root, help: &str| {
+        fs::write(root.path().join("agent"), help).expect("written");
+        hook(root.path(), &Template { encrypts_root, ..template(&[("sdf", "/srv/data")]) });
+        ["etc/growroot-disabled", "etc/systemd/system/app.service.d/keymesh.root.conf"]
+            .map(|file| root.path().join(file).exists())
+    };
+    assert_eq!(holds(true, "--encrypt-root"), [false, true]);
+    assert_eq!(holds(true, "--encrypt-root --grow"), [true, true]);
+    assert_eq!(holds(false, ""), [false, false]);
+    fs::write(root.path().join("etc/growroot-disabled"), "").expect("the image's own file");
+    assert_eq!([holds(true, ""), holds(false, "")], [[true, true], [true, false]]);
 }

@@ -1,6 +1,7 @@
 //! Disks for services that a package has installed, with units and files of their own.
 
 use keymesh_testnet::loop_device::LoopDevice;
+use keymesh_testnet::packages;
 
 use super::*;
 
@@ -53,6 +54,9 @@ fn the_hook_and_the_agent_hold_the_same_parts_of_a_service() {
 
     machine.run(r#"sed -i '2i case "$*" in *failed*"db@*.service"*) echo db@1.service loaded failed ;; esac' /usr/sbin/systemctl"#);
     machine.refuses("keymesh-agent status", "db@1.service, which uses /srv/data, has failed");
+    let alias = r#"2i case "$*" in *=Id*db.service) exec echo real.service ;; *active*real.service*) echo real.service ;; esac"#;
+    machine
+        .run(&format!("sed -i '{alias}' /usr/sbin/systemctl; sh /etc/keymesh/setup; grep 'stop -- real' /run/calls"));
     machine.run("cp /usr/lib/systemd/system/{db@,later}.service");
     machine.refuses("keymesh-agent status", "later.service does not wait for /srv/data");
 
@@ -100,6 +104,30 @@ fn only_the_first_file_system_gets_the_files_of_the_image() {
         assert_eq!(machine.run("keymesh-agent status").contains("starts empty"), options.is_empty());
     }
     assert_eq!(machine.run("cat /srv/data/base/.rows"), "first\n");
+}
+
+#[test]
+fn a_successor_asks_for_a_disk_with_half_a_copy_and_repeats_the_copy() {
+    packages::ensure("mkfs.xfs", "xfsprogs").expect("installed");
+    let scene = Scene::new(Account::Gcp, "");
+    for (number, kind) in [(1, "ext4"), (3, "xfs")] {
+        let [first, successor] = [number, number + 1].map(|number| Machine::start(&scene, number));
+        let disk = empty_disk(&first, "disk");
+        for machine in [&first, &successor] {
+            machine.run(&format!("{OPENS_FILE}; truncate -s 300M {kind}; ln -sf $PWD/{kind} /dev/mapper/srv_data-new"));
+            declare(machine, &disk, &format!("--copy-files --file-system {kind}"));
+        }
+        first.run("ln -s /bin/false /usr/sbin/cp");
+        first.waits_because("cp failed");
+        successor.waits_because("keymesh approve");
+        scene.admin(&format!("approve {}", successor.cloud.instance));
+        successor.prepare_until(IS_OFFERED);
+        let found =
+            successor.run(&format!("blkid -p -o value -s LABEL {kind}; mount {kind} /mnt; cat /mnt/base/.rows"));
+        assert_eq!(found, "first\n");
+        first.run("ls /etc/keymesh/agent.disks/*.formatting; keymesh-agent disk forget /srv/data");
+        assert_eq!(first.run("ls /etc/keymesh/agent.disks"), "", "the disk has data if it returns");
+    }
 }
 
 #[test]
