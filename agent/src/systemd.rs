@@ -76,6 +76,11 @@ pub fn units_in(states: &str, names: &[&str]) -> io::Result<Vec<String>> {
     Ok(listed.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
 }
 
+/// Returns true if the last run of a unit has ended without an error.
+pub fn has_succeeded(unit: &str) -> bool {
+    output(&["show", "--property=Result", "--value", "--", unit]).is_ok_and(|result| result == "success")
+}
+
 /// Returns true if systemd says that it has no such unit.
 pub fn is_unknown(unit: &str) -> bool {
     is_running()

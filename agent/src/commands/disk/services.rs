@@ -46,7 +46,7 @@ impl Services {
 
     pub fn failed(&self) -> Result<Vec<String>, Failure> {
         // A service with `Restart=` can fail again and again without reaching the state `failed`.
-        self.in_states("failed,auto-restart")
+        Ok(self.in_states("failed,auto-restart")?.into_iter().filter(|unit| !systemd::has_succeeded(unit)).collect())
     }
 
     fn in_states(&self, states: &str) -> Result<Vec<String>, Failure> {

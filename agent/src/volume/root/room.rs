@@ -145,7 +145,7 @@ impl Request {
         }
     }
 
-    /// Shrinks a snapshot, and then writes the mark. Apart from the check, this changes only free blocks.
+    /// Shrinks a snapshot, and then writes the mark. Except for the check, this changes only free blocks.
     fn stage(&self, device: &Path) -> Result<(), String> {
         shrink::check(&device.to_string_lossy())?;
         let blocks = Blocks::read(device)?;

@@ -87,3 +87,13 @@ fn reports_an_unusable_plan_and_keeps_it_out_of_the_initramfs() {
     File::create(folder.path().join("plan.json")).and_then(|mut file| file.write_all(b"{")).expect("written");
     assert!(Plan::read(folder.path()).is_err_and(|why| why.contains("plan.json")));
 }
+
+#[test]
+fn each_boot_counts_as_one_failed_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("failed-restarts");
+    let count = || restart::count_failure(&file).expect("written");
+    assert_eq!([count(), count()], [1, 1]);
+    fs::write(&file, "an earlier boot\n").expect("written");
+    assert_eq!([count(), count()], [2, 2]);
+}

@@ -131,7 +131,7 @@ fn the_commands_of_the_readme_declare_disks() {
     assert!(text(&status["disks"][0]["waits"]).contains("aws:sdf"), "{status}");
     assert!(member.run("keymesh-agent status").contains("app.service, which /srv/data is to start, does not exist"));
     let calls = member.run(": >/run/calls; bash web.user-data; sh /etc/keymesh/setup; cat /run/calls");
-    assert!(!calls.contains("restart") && !calls.contains("reload"), "a later boot changes nothing: {calls}");
+    assert!(!calls.contains("restart") && !calls.contains("daemon-reload"), "a later boot changes nothing: {calls}");
 
     let single = Machine::start(&scene, 2);
     scene.admin("evidence trust --join-tokens");

@@ -54,6 +54,8 @@ fn the_hook_and_the_agent_hold_the_same_parts_of_a_service() {
 
     machine.run(r#"sed -i '2i case "$*" in *failed*"db@*.service"*) echo db@1.service loaded failed ;; esac' /usr/sbin/systemctl"#);
     machine.refuses("keymesh-agent status", "db@1.service, which uses /srv/data, has failed");
+    machine.run(r#"sed -i '2i case "$*" in *=Result*) exec echo success ;; esac' /usr/sbin/systemctl"#);
+    assert!(!machine.run("keymesh-agent status 2>&1 || true").contains("has failed"), "it only waits for its next run");
     let alias = r#"2i case "$*" in *=Id*db.service) exec echo real.service ;; *active*real.service*) echo real.service ;; esac"#;
     machine
         .run(&format!("sed -i '{alias}' /usr/sbin/systemctl; sh /etc/keymesh/setup; grep 'stop -- real' /run/calls"));
@@ -152,7 +154,7 @@ fn a_failed_growth_only_warns() {
 #[test]
 fn admins_hear_of_doubtful_options_and_of_user_data_that_stays_outdated() {
     let scene = Scene::new(Account::Azure, "--disk lun0 --new-disk --mount /srv/data");
-    let warnings = |options: &str| scene.admin(&format!("fleet file web {options}"))["warnings"].to_string();
+    let warnings = |options: &str| scene.admin(&format!("fleet file web {options}"))["command_warnings"].to_string();
     let said = warnings("--disk lun0 --mount /mnt --disk lun1 --mount /var/lib/cloud --service dbus");
     for part in ["temporary disk", "uses /var/lib/cloud", "needs dbus.service", "drops --mount /srv/data, --new-disk"] {
         assert!(said.contains(part), "{part}: {said}");
