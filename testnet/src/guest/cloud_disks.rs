@@ -178,7 +178,8 @@ impl Disks {
 
 impl Volume {
     fn controller(self) -> String {
-        let boots = if self.drive == SYSTEM.drive { ",bootindex=0" } else { "" };
+        // A kernel that QEMU loads has the index 0.
+        let boots = if self.drive == SYSTEM.drive { ",bootindex=1" } else { "" };
         format!("nvme,drive={},serial={}{boots}", self.drive, self.serial)
     }
 

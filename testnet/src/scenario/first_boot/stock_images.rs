@@ -92,6 +92,7 @@ fn keep_row(
     first.wait_until("cryptsetup luksDump /run/keymesh/disks/$volume/disk | grep keymesh-disk")?;
     mesh.net.kill(&mesh.net.all());
     first.run("systemctl stop $mount\nkeymesh-agent volume close $volume\nsystemctl start --no-block $mount")?;
+    first.wait_until("grep 'too few nodes answer' /run/keymesh/disks/$volume/state")?;
     first.wait_for("too few nodes answer")?;
     first.expect_waiting(report)?;
     first.shut_down(report)?;
