@@ -22,7 +22,7 @@
 //! any other node receives them.
 //!
 //! **Progress** needs q members that are up and reach each other within a ballot, an honest leader among them, and
-//! ballots that grow longer (see [`crate::resharing`]). Among the values that may be committed, a leader proposes the
+//! ballots that grow longer ([`crate::custody::ballots`]). Among the values that may be committed, a leader proposes the
 //! one that was prepared last. Every honest member may prepare it, because each lock is on such a value, prepared no
 //! later. A value that may be committed (enough recipients are ready) stays so. With more than n − q members away, the
 //! epoch stalls, but nothing else does.
@@ -42,6 +42,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::quorum::Quorum;
+
+use crate::mutant::{self, Mutant};
 
 /// The number of an attempt to agree, from 0.
 pub type Ballot = u32;
@@ -289,8 +291,15 @@ impl<M: Copy + Ord, V: Copy + Ord> Agreement<M, V> {
     /// when the others arrive. They follow only more than f members, so a smaller group waits for them instead.
     ///
     /// If members propose whenever they lead, at most f of a committee wait, and the others reach them within one round.
-    pub(crate) fn has_to_wait(&self, member: M, ballot: Ballot) -> bool {
+    pub fn has_to_wait(&self, member: M, ballot: Ballot) -> bool {
         self.shown_ballot(member) > self.reached() || self.is_ahead(ballot)
+    }
+
+    /// Returns true if a quorum has entered `ballot` or a later one, according to its votes or to what it has `announced`.
+    pub(crate) fn has_quorum_in(&self, ballot: Ballot, announced: impl Fn(M) -> Option<Ballot>) -> bool {
+        let has_entered = |member: &M| announced(*member) >= Some(ballot) || self.shown_ballot(*member) >= Some(ballot);
+        let entered: BTreeSet<M> = self.members.iter().copied().filter(has_entered).collect();
+        self.suffice(&entered) || mutant::is(Mutant::OneAnnouncementEnough) && entered.len() > 1
     }
 
     /// Returns the ballots in which `member` can still vote once it has reached `current`, latest first: those with a

@@ -110,10 +110,14 @@ pub enum Mutant {
     MarkSurvivesRestore,
     /// I11: a disk cannot move again until its successor has marked it.
     TransferDropsMark,
+    /// I3: a voter ignores the ballots that others announce.
+    AnnouncementsIgnored,
+    /// I3: a voter that is ahead continues as soon as one other voter claims to have arrived.
+    OneAnnouncementEnough,
 }
 
 impl Mutant {
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 48] = [
         Self::PlacementNotAsked,
         Self::RemovedAdminStays,
         Self::ReconciliationEndsEarly,
@@ -160,10 +164,12 @@ impl Mutant {
         Self::MarkSurvivesAssignment,
         Self::MarkSurvivesRestore,
         Self::TransferDropsMark,
+        Self::AnnouncementsIgnored,
+        Self::OneAnnouncementEnough,
     ];
 
     /// Mutants whose situation random scenarios hardly ever contain. Tests with `detected` in their names cover them.
-    pub const RARE: [Self; 25] = [
+    pub const RARE: [Self; 27] = [
         Self::OneWitnessEnough,
         Self::OmissionAccepted,
         Self::SeatLostByFew,
@@ -189,6 +195,8 @@ impl Mutant {
         Self::MarkSurvivesAssignment,
         Self::MarkSurvivesRestore,
         Self::TransferDropsMark,
+        Self::AnnouncementsIgnored,
+        Self::OneAnnouncementEnough,
     ];
 
     /// Returns the name for command lines and reports.
@@ -240,6 +248,8 @@ impl Mutant {
             Self::MarkSurvivesAssignment => "mark-survives-assignment",
             Self::MarkSurvivesRestore => "mark-survives-restore",
             Self::TransferDropsMark => "transfer-drops-mark",
+            Self::AnnouncementsIgnored => "announcements-ignored",
+            Self::OneAnnouncementEnough => "one-announcement-enough",
         }
     }
 }

@@ -138,13 +138,21 @@ fn number_of(channel: Channel) -> Option<u8> {
     match channel {
         Channel::Custody => Some(0),
         Channel::Repair => Some(1),
+        Channel::Ballots => Some(2),
         // Gossip reaches every node by itself.
         Channel::Spread | Channel::Compare | Channel::Relay => None,
     }
 }
 
+/// Returns true if peers pass on the frames of a channel.
+pub fn is_relayed(channel: Channel) -> bool {
+    number_of(channel).is_some()
+}
+
 fn channel_of(number: u8) -> Option<Channel> {
-    [Channel::Custody, Channel::Repair].into_iter().find(|channel| number_of(*channel) == Some(number))
+    [Channel::Custody, Channel::Repair, Channel::Ballots]
+        .into_iter()
+        .find(|channel| number_of(*channel) == Some(number))
 }
 
 /// A frame for a connected peer on the relay channel.

@@ -176,6 +176,9 @@ pub enum Channel {
     /// Messages that a common peer passes on, which the caller handles itself: see [`crate::relay`]. Peers of earlier
     /// versions do not support it.
     Relay,
+    /// The ballots that voters announce, which the core accepts as [`Input::Spread`]. Peers of earlier versions do not
+    /// support it.
+    Ballots,
 }
 
 /// An action for the caller.

@@ -406,7 +406,7 @@ impl ByzantineNode {
                 }
                 Err(_) => Some(frame),
             },
-            Channel::Relay => {
+            Channel::Relay | Channel::Ballots => {
                 let mut frame = frame;
                 if self.does(Attack::AltersRequests) {
                     self.alter(&mut frame);
@@ -476,7 +476,7 @@ impl ByzantineNode {
                 Ok(message) => self.receive_custody(&message),
                 Err(_) => true,
             },
-            Channel::Compare | Channel::Relay => true,
+            Channel::Compare | Channel::Relay | Channel::Ballots => true,
             Channel::Repair => {
                 self.note_keys(frame);
                 true

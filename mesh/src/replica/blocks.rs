@@ -21,13 +21,14 @@ use keymesh_wire::ids::{DocumentId, NodeId, StatementId};
 use keymesh_wire::suite::{LEVEL, Level};
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
+use super::announcement::Announcement;
 use crate::agreement::{Agreement, Ballot};
 use crate::custody::ballots::BallotTimer;
 use crate::local_node::LocalNode;
 use crate::mutant::{self, Mutant};
 use crate::state::authority::{EVERY_DOCUMENT, Rule};
 use crate::state::{Document, TenantState};
-use crate::step::Context;
+use crate::step::{Channel, Context, Effect};
 
 /// The first level of software that supports blocks, in tenants with a root.
 const KNOWS_BLOCKS: Level = Level(2);
@@ -63,6 +64,8 @@ struct BlockSession {
     since: BootTime,
     /// The ballot, once there is something to vote on.
     timer: Option<BallotTimer>,
+    /// The ballot that each other voter announced last.
+    announced: BTreeMap<NodeId, Ballot>,
     wake: Option<BootTime>,
     /// The statements that wait for this block, with the time at which this node first had them.
     awaited: BTreeMap<StatementId, BootTime>,
@@ -70,7 +73,7 @@ struct BlockSession {
 
 impl BlockSession {
     fn new(number: u32, now: BootTime) -> Self {
-        Self { number, since: now, timer: None, wake: None, awaited: BTreeMap::new() }
+        Self { number, since: now, timer: None, announced: BTreeMap::new(), wake: None, awaited: BTreeMap::new() }
     }
 
     /// Updates the statements that wait for this block.
@@ -112,6 +115,24 @@ impl Blocks {
         }
         if node.config.blocks_after.is_some() {
             node.refolded.extend(node.document_store.all().map(Document::id));
+        }
+    }
+
+    /// Records the ballot that a voter announced for the next block.
+    pub(crate) fn on_announcement(
+        &mut self,
+        node: &LocalNode,
+        from: NodeId,
+        announcement: Announcement,
+        now: BootTime,
+    ) {
+        let Announcement { document, number, ballot } = announcement;
+        let Some(session) = self.sessions.get_mut(&document).filter(|session| session.number == number) else { return };
+        let voters = node.document_store.document(&document).map(Document::voters).unwrap_or_default();
+        if voters.iter().any(|committee| committee.members.contains(&from)) {
+            session.announced.insert(from, ballot);
+            // The delay limits the work that many announcements cause.
+            session.wake = session.wake.map(|wake| wake.min(now.plus(MIN_INTERVAL)));
         }
     }
 
@@ -177,12 +198,12 @@ impl Blocks {
             session.wake = at.map(|at| at.min(cx.now.boot.plus(MAX_SLEEP)));
             return;
         }
-        let timer = session.timer.get_or_insert_with(|| BallotTimer::of_block(cx.now.boot));
-        if cx.now.boot >= timer.ends() && agreement.has_to_wait(node.me, timer.ballot()) {
-            timer.restart(cx.now.boot);
+        let before = session.timer.unwrap_or_else(|| BallotTimer::of_block(cx.now.boot));
+        let timer = before.paced(&agreement, node.me, &session.announced, cx.now.boot);
+        (session.timer, session.wake) = (Some(timer), Some(timer.ends()));
+        if let Some(ballot) = timer.to_announce(&before) {
+            announce(Announcement { document: id, number, ballot }, &voters, node.me, cx);
         }
-        timer.follow(&agreement, node.me, cx.now.boot);
-        session.wake = Some(timer.ends());
         let ballot = timer.ballot();
         let vote = VoteContext { document, session, agreement: &agreement, raise, now: cx.now };
         if let Some(act) = vote.next_message(node, ballot) {
@@ -277,6 +298,14 @@ impl Blocks {
         };
         let due = after.map(|after| since.plus(after));
         (due.into_iter().chain(raised_at.map(|at| at.max(since.plus(MIN_INTERVAL)))).min(), raise)
+    }
+}
+
+/// Sends an announcement to the other voters.
+fn announce(announcement: Announcement, voters: &[CommitteeSpec], me: NodeId, cx: &mut Context<'_>) {
+    let voters: BTreeSet<NodeId> = voters.iter().flat_map(|committee| &committee.members).copied().collect();
+    for to in voters.into_iter().filter(|voter| *voter != me) {
+        cx.step.effects.push(Effect::Send { to, channel: Channel::Ballots, frame: announcement.to_frame() });
     }
 }
 

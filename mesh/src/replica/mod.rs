@@ -14,6 +14,7 @@
 //! `reactions` has what the core does without a request, `blocks` this node's votes, and `erasure` the end of destroyed
 //! keys.
 
+mod announcement;
 mod blocks;
 mod erasure;
 mod reactions;
@@ -43,6 +44,7 @@ use crate::state::{Document, DocumentState, Fold};
 use crate::step::Context;
 use crate::view::View;
 
+use announcement::Announcement;
 use blocks::Blocks;
 use erasure::Erasures;
 use witness::Witness;
@@ -144,6 +146,10 @@ impl Replica {
             }
             Input::Repair { from, frame } => self.repairs.receive_frame(&mut self.node, from, &frame, cx),
             Input::Spread { from, frame } => {
+                if let Some(announcement) = Announcement::from_frame(&frame) {
+                    self.blocks.on_announcement(&self.node, from, announcement, cx.now.boot);
+                    return None;
+                }
                 let actions =
                     self.node.gossip.receive(from, &frame, &self.node.document_store, cx.now.boot, &mut cx.rng);
                 self.node.carry_out(actions, cx);

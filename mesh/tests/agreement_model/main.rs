@@ -31,7 +31,7 @@
 //!
 //! [`endless`] extends this. It searches any number of ballots, in their order, to the end, and is compared with the
 //! search over all interleavings where that is feasible. [`random`] tries larger committees and tracks what each member
-//! has received.
+//! has received. [`in_step`] and [`live`] check progress.
 //!
 //! # What is bounded
 //!
@@ -41,8 +41,10 @@
 //! run, it is still a run after all values except the first are renamed to the second.
 
 mod endless;
+mod in_step;
 mod live;
 mod moves;
+mod paced_voters;
 mod random;
 mod search;
 
@@ -57,7 +59,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 
 use endless::{Remains, ballot_by_ballot};
-use live::{Heard, settles};
+use in_step::{Heard, settles};
 use moves::{BALLOTS, Case, Rules, VALUES, at, claim, number};
 use random::Run;
 use search::{Found, Leaders, search};

@@ -266,7 +266,7 @@ impl Node {
     /// Queues a frame for a node. Without a connection, other nodes pass on what custodians write to each other. A
     /// frame that cannot be queued is lost and counted, and is sent again if it is still needed.
     pub fn send(&self, to: NodeId, channel: replica::Channel, frame: Vec<u8>) -> bool {
-        if matches!(channel, replica::Channel::Custody | replica::Channel::Repair)
+        if keymesh_mesh::relay::is_relayed(channel)
             && !self.transport.is_connected(&to)
             && self.send_through_peers(&to, channel, &frame)
         {
@@ -278,6 +278,7 @@ impl Node {
             replica::Channel::Repair => Channel::Repair,
             replica::Channel::Compare => Channel::Compare,
             replica::Channel::Relay => Channel::Relay,
+            replica::Channel::Ballots => Channel::Ballots,
         };
         match self.transport.send(to, channel, frame) {
             Ok(()) => true,

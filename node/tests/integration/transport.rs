@@ -72,7 +72,12 @@ async fn exchange(adapt: impl Fn(&mut TransportConfig)) {
                 match channel {
                     Channel::Spread => spread.push(bytes),
                     Channel::Custody => custody.push(bytes),
-                    Channel::Addresses | Channel::Repair | Channel::Compare | Channel::Relay | Channel::Console => {
+                    Channel::Addresses
+                    | Channel::Repair
+                    | Channel::Compare
+                    | Channel::Relay
+                    | Channel::Console
+                    | Channel::Ballots => {
                         panic!("nothing was sent there")
                     }
                 }

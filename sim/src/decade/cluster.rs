@@ -249,7 +249,7 @@ fn describe((node, replica): (NodeId, &Replica)) -> String {
 
 fn input(from: NodeId, channel: Channel, frame: Vec<u8>) -> Option<Input> {
     match channel {
-        Channel::Spread | Channel::Compare => Some(Input::Spread { from, frame }),
+        Channel::Spread | Channel::Compare | Channel::Ballots => Some(Input::Spread { from, frame }),
         Channel::Custody => CustodyMessage::from_frame(&frame).ok().map(|message| Input::Custody { from, message }),
         Channel::Repair => Some(Input::Repair { from, frame }),
         Channel::Relay => None,

@@ -1,6 +1,6 @@
 //! Frames and connections between nodes.
 
-use keymesh_mesh::relay::{Outgoing, Received};
+use keymesh_mesh::relay::{Outgoing, Received, is_relayed};
 use keymesh_mesh::repair::RepairFrame;
 
 use super::*;
@@ -49,9 +49,11 @@ impl World {
         let sender = self.nodes[from].id();
         match channel {
             // Nodes of an earlier version do not support these protocols.
-            Channel::Repair | Channel::Compare | Channel::Relay
+            Channel::Repair | Channel::Compare | Channel::Relay | Channel::Ballots
                 if self.earlier.contains(&from) || self.earlier.contains(&to) => {}
-            Channel::Spread | Channel::Compare => self.pass_input(to, Input::Spread { from: sender, frame: bytes }),
+            Channel::Spread | Channel::Compare | Channel::Ballots => {
+                self.pass_input(to, Input::Spread { from: sender, frame: bytes })
+            }
             Channel::Custody => match CustodyMessage::from_frame(&bytes) {
                 Ok(message) => self.custody(to, sender, message),
                 Err(_) if self.is_byzantine(from) => {}
@@ -69,7 +71,7 @@ impl World {
 
     /// Sends a frame through peers of both nodes, because there is no connection.
     fn detour(&mut self, from: usize, to: usize, channel: Channel, frame: &[u8]) {
-        if !self.has_relays || !matches!(channel, Channel::Custody | Channel::Repair) {
+        if !self.has_relays || !is_relayed(channel) {
             return;
         }
         let (card, now) = (self.nodes[to].card.clone(), self.nodes[from].now(self.at));

@@ -269,3 +269,32 @@ fn voters_that_were_cut_off_agree_on_a_block_with_exactly_a_quorum() {
         assert!(fixture.world.run_until(200_000, has_role), "no block after nodes {one} and {other} were cut off");
     }
 }
+
+/// With 3 of 5 and two faults, two pairs of voters passed each other indefinitely, because neither has more than f members.
+#[test]
+fn two_pairs_of_voters_that_start_at_different_times_agree_on_a_block() {
+    // The places decide in which ballots the pairs lead.
+    for first in 0..5 {
+        let mut fixture = Fixture::at_level_3(3, Plan::calm(5), 3, 2);
+        let [late, also_late, early, _, down] = [0, 1, 2, 3, 4].map(|place| (first + place) % 5);
+        [late, also_late, down].into_iter().for_each(|node| fixture.world.crash(node));
+        let principal = Signer::new("eve", &mut fixture.world.rng).identity.principal();
+        let role = RoleGrant { principal, name: "eve".into(), role: Role::Auditor, scope: Scope::Tenant };
+        fixture.admins_submit(early, &Body::Grant(role));
+        fixture.world.run(90_000);
+        [late, also_late].into_iter().for_each(|node| fixture.world.start(node));
+        let tenant = fixture.tenant;
+        let has_role = |world: &World| {
+            world.tenant(early, tenant).is_some_and(|state| state.grants.iter().any(|one| one.principal == principal))
+        };
+        assert!(fixture.world.run_until(120_000, has_role), "no block after nodes {late} and {also_late} returned");
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn voters_that_ignore_announcements_are_detected() {
+    use keymesh_mesh::mutant::{Mutant, with};
+    let test = two_pairs_of_voters_that_start_at_different_times_agree_on_a_block;
+    assert!(std::panic::catch_unwind(|| with(Some(Mutant::AnnouncementsIgnored), test)).is_err());
+}

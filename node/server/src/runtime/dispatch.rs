@@ -49,7 +49,7 @@ pub async fn events(node: Arc<Node>, mut events: Events) {
                 node.addresses.set_knows_own_record(&peer, false);
                 node.input(Input::PeerDown(peer)).await;
             }
-            Event::Frame { from, channel: Channel::Spread | Channel::Compare, bytes } => {
+            Event::Frame { from, channel: Channel::Spread | Channel::Compare | Channel::Ballots, bytes } => {
                 node.input(Input::Spread { from, frame: bytes }).await;
             }
             Event::Frame { from, channel: Channel::Repair, bytes } => {
@@ -74,6 +74,9 @@ pub async fn events(node: Arc<Node>, mut events: Events) {
 async fn receive(node: &Arc<Node>, from: NodeId, channel: replica::Channel, bytes: Vec<u8>) {
     if channel == replica::Channel::Repair {
         return node.input(Input::Repair { from, frame: bytes }).await;
+    }
+    if channel == replica::Channel::Ballots {
+        return node.input(Input::Spread { from, frame: bytes }).await;
     }
     match CustodyMessage::from_frame(&bytes) {
         Ok(message) => custody(node, from, message).await,

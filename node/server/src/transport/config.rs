@@ -30,12 +30,22 @@ pub enum Channel {
     Relay,
     /// Queries of web consoles, and their answers. Optional.
     Console,
+    /// The ballots that voters announce. Optional.
+    Ballots,
 }
 
 impl Channel {
     /// Every channel, in the order of `Channel::index`.
-    pub const ALL: [Self; 7] =
-        [Self::Spread, Self::Custody, Self::Addresses, Self::Repair, Self::Compare, Self::Relay, Self::Console];
+    pub const ALL: [Self; 8] = [
+        Self::Spread,
+        Self::Custody,
+        Self::Addresses,
+        Self::Repair,
+        Self::Compare,
+        Self::Relay,
+        Self::Console,
+        Self::Ballots,
+    ];
 
     pub(super) const COUNT: usize = Self::ALL.len();
 
@@ -49,6 +59,7 @@ impl Channel {
             Self::Compare => "/keymesh/compare/1",
             Self::Relay => "/keymesh/relay/1",
             Self::Console => "/keymesh/console/1",
+            Self::Ballots => "/keymesh/ballots/1",
         }
     }
 
@@ -57,7 +68,7 @@ impl Channel {
     pub const fn is_optional(self) -> bool {
         match self {
             Self::Spread | Self::Custody => false,
-            Self::Addresses | Self::Repair | Self::Compare | Self::Relay | Self::Console => true,
+            Self::Addresses | Self::Repair | Self::Compare | Self::Relay | Self::Console | Self::Ballots => true,
         }
     }
 
@@ -70,6 +81,7 @@ impl Channel {
             Self::Compare => 4,
             Self::Relay => 5,
             Self::Console => 6,
+            Self::Ballots => 7,
         }
     }
 }
@@ -84,6 +96,7 @@ impl fmt::Display for Channel {
             Self::Compare => "compare",
             Self::Relay => "relay",
             Self::Console => "console",
+            Self::Ballots => "ballots",
         })
     }
 }
