@@ -97,7 +97,7 @@ sweep FROM="0" TO="500" *ARGS:
 # Check that the simulator detects every seeded bug of the core and the clients
 mutants JSON="target/mutants.json" *ARGS:
     cargo run --release -p keymesh-sim --features mutants -- sweep --mutant all --jobs "$(nproc)" --json {{JSON}} {{ARGS}}
-    cargo test -p keymesh-mesh -p keymesh-sim --features keymesh-sim/mutants,keymesh-mesh/mutants -- detect
+    cargo test -p keymesh-mesh -p keymesh-client -p keymesh-sim --features keymesh-sim/mutants,keymesh-mesh/mutants -- detect
 
 # Check that the core's tests detect small changes to the rules of authority, policy and leases; takes hours
 cargo-mutants *ARGS:

@@ -1,5 +1,6 @@
 //! The keys of recovery holders, and their answers to requests. None of this needs a node.
 
+pub mod confirm;
 pub mod open;
 
 use std::fs;

@@ -1,5 +1,6 @@
 //! Creates tenants, places them on nodes, describes them, and reports who could open their keys.
 
+pub mod confirm;
 pub mod displace;
 pub mod placement;
 pub mod post_quantum;

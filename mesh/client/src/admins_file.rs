@@ -1,7 +1,7 @@
-//! The file in which a client remembers the admins of its tenants, so that removed ones cannot show it another history
-//! ([`crate::committee_proof`]). Recovery holders, gateways and the command line each have one.
+//! The file in which a client remembers the admins and roots of its tenants ([`crate::known_history`]). Recovery holders,
+//! gateways and the command line each have one.
 //!
-//! An entry only advances, even if several processes write the file. A damaged file is an error, because the client would
+//! A slow process never overwrites what a faster one has learned. A damaged file is an error, because the client would
 //! otherwise trust removed admins again.
 
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, AtomicFile};
 use crate::committee_proof::KnownAdmins;
+use crate::known_history::KnownHistory;
 
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 
@@ -27,15 +28,15 @@ pub struct AdminsFile {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Content {
-    tenants: BTreeMap<TenantId, KnownAdmins>,
+    tenants: BTreeMap<TenantId, KnownHistory>,
 }
 
 /// An error of an [`AdminsFile`].
 #[derive(Debug, thiserror::Error)]
 pub enum AdminsFileError {
-    #[error("cannot read the list of admins in {}: {source}; correct its permissions, or delete it", .path.display())]
+    #[error("cannot read the list of admins in {}: {source}; correct its permissions", .path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} is not a list of admins; delete it if it is a damaged one", .path.display())]
+    #[error("{} is not a list of admins; if it is a damaged one, move it away, and confirm the admins as `keymesh tenant confirm --help` describes", .path.display())]
     Damaged { path: PathBuf },
     #[error("cannot write the list of admins to {}: {source}", .path.display())]
     Write { path: PathBuf, source: io::Error },
@@ -55,6 +56,12 @@ impl AdminsFile {
     /// # Errors
     /// [`AdminsFileError::Read`], [`AdminsFileError::Damaged`].
     pub fn read(&self, tenant: &TenantId) -> Result<Option<KnownAdmins>, AdminsFileError> {
+        Ok(self.history(tenant)?.map(|history| history.admins))
+    }
+
+    /// Like [`AdminsFile::read`], with the roots.
+    #[doc(hidden)]
+    pub fn history(&self, tenant: &TenantId) -> Result<Option<KnownHistory>, AdminsFileError> {
         Ok(self.content()?.tenants.remove(tenant))
     }
 
@@ -63,14 +70,44 @@ impl AdminsFile {
     /// # Errors
     /// [`AdminsFileError`].
     pub fn advance(&self, tenant: TenantId, admins: &KnownAdmins) -> Result<(), AdminsFileError> {
+        self.update(tenant, |stored| match stored.cloned() {
+            Some(mut history) => admins.is_later_than(&history.admins).then(|| {
+                history.admins = admins.clone();
+                history
+            }),
+            None => Some(admins.clone().into()),
+        })
+    }
+
+    /// Stores a history that was counted from `before`, unless another process has stored a different one since.
+    #[doc(hidden)]
+    pub fn follow(
+        &self,
+        tenant: TenantId,
+        before: Option<&KnownHistory>,
+        after: &KnownHistory,
+    ) -> Result<(), AdminsFileError> {
+        self.update(tenant, |stored| (stored.is_none() || stored == before).then(|| after.clone()))
+    }
+
+    /// Stores a history that a person has confirmed, even an older one.
+    #[doc(hidden)]
+    pub fn overrule(&self, tenant: TenantId, history: &KnownHistory) -> Result<(), AdminsFileError> {
+        self.update(tenant, |_| Some(history.clone()))
+    }
+
+    fn update(
+        &self,
+        tenant: TenantId,
+        change: impl FnOnce(Option<&KnownHistory>) -> Option<KnownHistory>,
+    ) -> Result<(), AdminsFileError> {
         // On a file system without locks, a parallel change can be lost until the next call.
         let folder = File::open(atomic_file::folder(&self.path));
         let _lock = folder.and_then(|folder| folder.lock().map(|()| folder)).ok();
         let mut content = self.content()?;
-        if content.tenants.get(&tenant).is_some_and(|stored| !admins.is_later_than(stored)) {
-            return Ok(());
-        }
-        content.tenants.insert(tenant, admins.clone());
+        let stored = content.tenants.get(&tenant);
+        let Some(new) = change(stored).filter(|new| Some(new) != stored) else { return Ok(()) };
+        content.tenants.insert(tenant, new);
         self.replace(&content).map_err(|source| AdminsFileError::Write { path: self.path.clone(), source })
     }
 
@@ -123,6 +160,19 @@ mod tests {
         for tenant in tenants {
             assert_eq!(file.read(&tenant).expect("read"), Some(after(3)));
         }
+    }
+
+    #[test]
+    fn only_a_confirmation_overwrites_what_another_process_has_learned() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (file, tenant) = (AdminsFile::new(folder.path().join("ann.admins")), TenantId::from_bytes([1; 32]));
+        let [first, slow, fast] = [1, 2, 3].map(|changes| KnownHistory::from(after(changes)));
+        for (before, new) in [(None, &first), (Some(&first), &fast), (Some(&first), &slow), (None, &slow)] {
+            file.follow(tenant, before, new).expect("written or ignored");
+        }
+        assert_eq!(file.history(&tenant).expect("read"), Some(fast));
+        file.overrule(tenant, &first).expect("written");
+        assert_eq!(file.history(&tenant).expect("read"), Some(first));
     }
 
     #[test]

@@ -17,26 +17,25 @@
 //! is removed, but later changes need as many signatures as before.
 //!
 //! Admins who were once the majority can also sign another history from then on. Only a client that remembers later admins
-//! ([`KnownAdmins`]) is safe from them.
+//! ([`KnownAdmins`]) is safe from them. [`crate::known_history`] decides when a client remembers them.
+
+mod counting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_wire::body::{Body, CommitteeSpec, RootSpec};
+use keymesh_wire::body::{Body, CommitteeSpec, RootReplacement, RootSpec};
 use keymesh_wire::entries::{RootEntry, TenantOverview};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId, TenantId};
-use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::counting::SignedProof;
 use crate::custodian_answers::RootQuorums;
+use crate::mutant::{self, Mutant};
 
 /// Maximum number of statements in a proof.
 pub const STATEMENTS: usize = 4096;
-
-/// Time within which equal changes of admins count together. The fold adds up those whose authors saw the same state, which a
-/// proof does not show, for as long as signatures last.
-const PARALLEL: Millis = Millis::seconds(30 * 24 * 3600);
 
 /// Returns true for a proposal that changes who the admins or custodians are.
 pub fn is_proposal(body: &Body) -> bool {
@@ -57,7 +56,8 @@ pub fn count_named_by(signature: &CheckedStatement) -> Option<StatementId> {
 /// The committees on which a tenant's admins agreed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndorsedCommittees {
-    committees: BTreeMap<(RootId, u8), Vec<CommitteeSpec>>,
+    /// The members of each committee, with the epoch for which they were chosen.
+    committees: BTreeMap<(RootId, u8), Vec<(u32, CommitteeSpec)>>,
     /// The roots as they were proposed. Later changes replace committees, but neither add nor remove any.
     roots: BTreeMap<RootId, RootSpec>,
     /// The reshares among the proposals, with the admins who signed them.
@@ -67,6 +67,30 @@ pub struct EndorsedCommittees {
     counts: BTreeMap<StatementId, u32>,
     /// The signatures that changes need at least, because the proof may lack additions.
     least_required: usize,
+    /// True if the count takes the proof to have all additions.
+    ignores_counts: bool,
+    /// True if a round after the known changes lacks statements.
+    has_hole: bool,
+    /// The proposals in the proof that led to the admins, with their times.
+    pub(crate) admin_decisions: BTreeMap<StatementId, WallTime>,
+    /// The same for the committees.
+    pub(crate) committee_decisions: BTreeMap<StatementId, WallTime>,
+    /// The restores and replacements on which the admins agreed, in order.
+    pub(crate) turns: Vec<Turn>,
+}
+
+/// A decision that can lead back to an earlier state: a restore, or the replacement of a root, perhaps by a former one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Turn {
+    /// The equal proposals.
+    pub(crate) ids: Vec<StatementId>,
+    /// `None` for a restore.
+    pub(crate) replacement: Option<RootReplacement>,
+    /// The time of the oldest signature of a restore, or of the newest one of a replacement, which may have waited.
+    pub(crate) time: WallTime,
+    signers: BTreeSet<PrincipalId>,
+    /// The admins who decided it.
+    before: KnownAdmins,
 }
 
 /// The admins of a tenant after some changes.
@@ -121,47 +145,6 @@ pub enum CommitteeProofError {
     NoGenesis(TenantId),
 }
 
-/// A proposal, or several equal ones, with the signatures so far.
-struct Proposal<'s> {
-    ids: Vec<StatementId>,
-    body: &'s Body,
-    time: WallTime,
-    required: usize,
-    /// The admins who signed it, with their statements. Further ones are left out once these are enough.
-    voices: BTreeMap<PrincipalId, StatementId>,
-    /// The signers who know of no addition that the proof lacks.
-    witnesses: BTreeSet<PrincipalId>,
-}
-
-impl<'s> Proposal<'s> {
-    fn new(statement: &CheckedStatement, body: &'s Body, required: usize) -> Self {
-        let (voices, witnesses) = Default::default();
-        Self { ids: vec![statement.id()], body, time: statement.time(), required, voices, witnesses }
-    }
-
-    fn changes_admins(&self) -> bool {
-        matches!(self.body, Body::AddAdmin(_) | Body::RemoveAdmin(_))
-    }
-
-    /// Returns true if the signatures under another proposal of its round count for this one.
-    fn includes(&self, other: &Self) -> bool {
-        self.changes_admins() && self.body == other.body && self.time.distance(other.time) <= PARALLEL
-    }
-
-    fn sign(&mut self, signature: &CheckedStatement, proof: &EndorsedCommittees) {
-        if proof.has_additions_before(signature) {
-            self.witnesses.insert(signature.author());
-        }
-        if !self.is_agreed() {
-            self.voices.insert(signature.author(), signature.id());
-        }
-    }
-
-    fn is_agreed(&self) -> bool {
-        self.voices.len() >= self.required
-    }
-}
-
 impl EndorsedCommittees {
     /// Counts the endorsements of each proposal. `envelopes` must be in the order in which nodes return them.
     ///
@@ -181,149 +164,13 @@ impl EndorsedCommittees {
         envelopes: &[Vec<u8>],
         known: Option<&KnownAdmins>,
     ) -> Result<Self, CommitteeProofError> {
-        if envelopes.len() > STATEMENTS {
-            return Err(CommitteeProofError::TooMany);
-        }
-        let checked = envelopes.iter().enumerate();
-        let checked = checked.map(|(place, bytes)| {
-            CheckedStatement::from_bytes(bytes).map_err(|_| CommitteeProofError::Statement(place))
-        });
-        let statements: Vec<CheckedStatement> = checked.collect::<Result<_, _>>()?;
-        let genesis = statements.first().filter(|first| TenantId::from(first.id()) == tenant);
-        let Some(Body::TenantGenesis(genesis)) = genesis.and_then(CheckedStatement::body) else {
-            return Err(CommitteeProofError::NoGenesis(tenant));
-        };
-        let first = genesis.admins.iter().map(|admin| (admin.principal, admin.name.clone())).collect();
-        let admins = known.cloned().unwrap_or(KnownAdmins { admins: first, ..KnownAdmins::default() });
-        let mut endorsed = Self { admins, ..Self::default() };
-        let own: Vec<_> = statements[1..].iter().filter(|statement| statement.document() == tenant.into()).collect();
-        let mut added = BTreeSet::new();
-        for statement in &own {
-            let id = statement.id();
-            match statement.body() {
-                Some(Body::CountAdditions(count)) => _ = endorsed.counts.insert(id, *count),
-                Some(Body::AddAdmin(new)) if endorsed.admins.changes.contains(&id) => _ = added.insert(new.principal),
-                Some(body) if endorsed.admins.committees.contains(&id) => endorsed.add_committees(id, body),
-                _ => {}
-            }
-        }
-        // Released clients remembered admins without this number.
-        endorsed.admins.additions = endorsed.admins.additions.max(added.len() as u32);
-        let mut parts = own.split(|statement| TenantId::from(statement.id()) == tenant);
-        endorsed.count_in_order(parts.next().unwrap_or_default());
-        parts.for_each(|round| endorsed.count_round(round));
-        Ok(endorsed)
+        Ok(SignedProof::read(tenant, envelopes)?.count(known))
     }
 
-    /// Returns the number of signatures that a change needs now.
-    fn required(&self) -> usize {
-        majority(self.admins.admins.len()).max(self.least_required)
-    }
-
-    /// Returns false if a signature names a count that is missing, or higher than the additions so far.
-    fn has_additions_before(&self, signature: &CheckedStatement) -> bool {
-        count_named_by(signature)
-            .is_none_or(|id| self.counts.get(&id).is_some_and(|count| *count <= self.admins.additions))
-    }
-
-    /// Carries each proposal out as soon as it has the majority of the admins that there were when the first of them signed it.
-    fn count_in_order(&mut self, statements: &[&CheckedStatement]) {
-        let too_few = self.admins.waiting.clone();
-        let mut waiting: BTreeMap<StatementId, Proposal<'_>> = BTreeMap::new();
-        for statement in statements {
-            let about = match statement.body() {
-                Some(Body::Endorse(target)) => *target,
-                // Its author may have been an admin only before the known changes, so that only the endorsements count.
-                Some(body) if is_proposal(body) && !self.admins.changes.contains(&statement.id()) => {
-                    waiting.insert(statement.id(), Proposal::new(statement, body, self.required()));
-                    statement.id()
-                }
-                _ => continue,
-            };
-            let is_admin = self.admins.admins.contains_key(&statement.author());
-            let Some(proposal) = waiting.get_mut(&about).filter(|_| is_admin) else { continue };
-            // Otherwise, a node could put a later admin's proposal where fewer signatures were enough.
-            if proposal.voices.is_empty() {
-                proposal.required = self.required();
-            }
-            proposal.sign(statement, self);
-            if proposal.is_agreed() && !too_few.contains(&statement.id()) {
-                self.carry_out(proposal);
-                waiting.remove(&about);
-            } else if proposal.changes_admins() {
-                self.admins.waiting.insert(statement.id());
-            }
-        }
-    }
-
-    /// Carries out all proposals that more than half of the present admins have signed.
-    fn count_round(&mut self, statements: &[&CheckedStatement]) {
-        let (mut proposals, mut places, mut signed) = (Vec::<Proposal<'_>>::new(), BTreeMap::new(), BTreeSet::new());
-        for statement in statements {
-            let about = match statement.body() {
-                Some(Body::Endorse(target)) => *target,
-                Some(body) if is_proposal(body) => {
-                    let new = Proposal::new(statement, body, self.required());
-                    let place = proposals.iter().position(|earlier| earlier.includes(&new));
-                    places.insert(statement.id(), place.unwrap_or(proposals.len()));
-                    match place {
-                        Some(place) => proposals[place].ids.extend(new.ids),
-                        None => proposals.push(new),
-                    }
-                    statement.id()
-                }
-                _ => continue,
-            };
-            if let Some(place) = places.get(&about).filter(|_| self.admins.admins.contains_key(&statement.author())) {
-                proposals[*place].sign(statement, self);
-                signed.insert(about);
-            }
-        }
-        proposals.retain(|one| one.is_agreed() && !one.ids.iter().any(|id| self.admins.changes.contains(id)));
-        for mut proposal in proposals {
-            // A node could add an equal proposal of its own, which the client would then miss in every honest history.
-            proposal.ids.retain(|id| signed.contains(id));
-            self.carry_out(&proposal);
-        }
-    }
-
-    fn carry_out(&mut self, proposal: &Proposal<'_>) {
-        let Proposal { ids, body, voices, .. } = proposal;
-        match body {
-            Body::AddAdmin(person) => {
-                let is_new = self.admins.admins.insert(person.principal, person.name.clone()).is_none();
-                self.admins.additions += u32::from(is_new);
-            }
-            Body::RemoveAdmin(gone) => {
-                if proposal.witnesses.len() < proposal.required {
-                    self.least_required = self.required();
-                }
-                self.admins.admins.remove(gone);
-            }
-            Body::ReshareRoot(_) => _ = self.reshares.insert(ids[0], voices.keys().copied().collect()),
-            _ => {}
-        }
-        if proposal.changes_admins() {
-            self.admins.changes.extend(ids.iter().chain(voices.values()));
-        } else if self.admins.committees.insert(ids[0]) {
-            self.add_committees(ids[0], body);
-        }
-    }
-
-    fn add_committees(&mut self, id: StatementId, body: &Body) {
-        match body {
-            Body::ProposeRoot(root) => {
-                for (place, committee) in (0u8..).zip(&root.committees) {
-                    self.committees.entry((id.into(), place)).or_default().push(committee.clone());
-                }
-                self.roots.insert(id.into(), root.clone());
-            }
-            Body::ReshareRoot(change) => {
-                let place = (change.sharing.root, change.sharing.committee);
-                self.committees.entry(place).or_default().push(change.spec.clone());
-            }
-            _ => {}
-        }
+    /// Returns true if the proof visibly lacks statements about admins. Not every omission is visible.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.least_required > 0 && !mutant::is(Mutant::MissingAdditionsIgnored)
+            || self.has_hole && !mutant::is(Mutant::HolesIgnored)
     }
 
     /// Returns true if the count led to exactly these admins, and to all of these roots that are live. A client remembers
@@ -375,8 +222,14 @@ impl EndorsedCommittees {
             && committees.all(|(place, known)| self.knows(root.root, place, &known.spec))
     }
 
-    /// Returns true if the admins agreed on a committee, originally or in a later change.
+    /// Returns true if the admins agreed on a committee, originally or in a later change. It may not be the present one.
     pub fn knows(&self, root: RootId, committee: u8, spec: &CommitteeSpec) -> bool {
-        self.committees.get(&(root, committee)).is_some_and(|known| known.contains(spec))
+        self.last_epoch_of(root, committee, spec).is_some()
+    }
+
+    /// Returns the latest epoch for which the admins chose a committee.
+    pub(crate) fn last_epoch_of(&self, root: RootId, committee: u8, spec: &CommitteeSpec) -> Option<u32> {
+        let all = self.committees.get(&(root, committee))?;
+        all.iter().filter(|(_, chosen)| chosen == spec).map(|(epoch, _)| *epoch).max()
     }
 }

@@ -64,6 +64,10 @@ impl RootQuorums {
         self.0.iter().flat_map(|committee| &committee.members).copied().collect()
     }
 
+    pub fn committees(&self) -> &[CommitteeSpec] {
+        &self.0
+    }
+
     /// Returns the first committee.
     pub fn first(&self) -> &CommitteeSpec {
         &self.0[0]

@@ -8,7 +8,7 @@
 //!
 //! [`committee_proof`] determines who the custodians are, and [`custodian_answers`] whether enough of them agree.
 //! [`pins`] is the file in which an admin names the roots and lessees for agents, and [`admins_file`] the one in which other
-//! clients remember the admins.
+//! clients remember admins and roots.
 //! [`holder`] has the keys of recovery holders, and [`recovery`] the passphrases that open volumes without the mesh.
 //! [`disks`] has the names with which machines declare their disks.
 //! [`web_tls`] and [`sigv4`] are for requests to a cloud's own services.
@@ -33,6 +33,8 @@ pub mod holder;
 pub mod http;
 pub mod https_url;
 pub mod keyfile;
+#[doc(hidden)]
+pub mod known_history;
 #[doc(hidden)]
 pub mod mutant;
 pub mod names;

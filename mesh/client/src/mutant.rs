@@ -39,9 +39,44 @@ pub enum Mutant {
     OneClockEnough,
     /// An approver trusts the machine's name that one node gives to a request.
     RequestNotConfirmed,
+    /// A holder remembers the admins of a proof that lacks additions.
+    MissingAdditionsIgnored,
+    /// A holder remembers the admins of a proof with an incomplete round.
+    HolesIgnored,
+    /// A holder remembers admins although the proof claims others.
+    OtherAdminsIgnored,
+    /// A client seals to a root that it knows was replaced.
+    ReplacedRootUsed,
+    /// A client accepts a committee that the admins chose for an epoch that has passed.
+    EarlierCommitteeUsed,
+    /// A client remembers what only one custodian's proof says.
+    ProofsNotCompared,
+    /// A client remembers the state of a root that only the custodians of another one confirm.
+    UnconfirmedRootRemembered,
+    /// A client goes back twice for one restore or replacement.
+    KnownTurnRepeated,
+    /// A client goes back for a restore that is older than what it knows.
+    OldTurnCounts,
+    /// A client accepts any history that ends with a true restore.
+    AnyHistoryRestored,
 }
 
 impl Mutant {
+    /// The mutants of [`crate::known_history`], which its own tests detect.
+    pub const OF_MEMORY: [Self; 10] = [
+        Self::MissingAdditionsIgnored,
+        Self::HolesIgnored,
+        Self::OtherAdminsIgnored,
+        Self::ReplacedRootUsed,
+        Self::EarlierCommitteeUsed,
+        Self::ProofsNotCompared,
+        Self::UnconfirmedRootRemembered,
+        Self::KnownTurnRepeated,
+        Self::OldTurnCounts,
+        Self::AnyHistoryRestored,
+    ];
+
+    /// The mutants that the simulator detects.
     pub const ALL: [Self; 15] = [
         Self::OneLesseeEnough,
         Self::ClassNotChecked,

@@ -3,6 +3,8 @@
 //! A client counts signatures, and sees neither blocks, withdrawals nor expiry. It would go wrong permanently if it counted one
 //! change of admins differently from the fold. So the proof has only final changes that did what they say, in the rounds in
 //! which they took effect. The tests compare both counts for random histories.
+//!
+//! The proof also has the restores and the replacements of roots, after which clients may return to an earlier state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +13,7 @@ use keymesh_client::committee_proof::{STATEMENTS, count_named_by, is_proposal};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::graph::Index;
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, Restore};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
@@ -43,7 +45,8 @@ pub fn custody_proof(document: &Document) -> Vec<Vec<u8>> {
             let mut round = admins.take_agreed(&mut proposals);
             admins.change(&round);
             round.retain(|proposal| !admins.contradict(*proposal));
-            proof.push(GENESIS);
+            // Recovery holders take an empty round as a sign of omissions.
+            proof.extend(round.first().map(|_| GENESIS));
             proof.extend(with_endorsements(&round));
         }
     }
@@ -67,21 +70,32 @@ pub fn count_before(document: &Document, signature: &Body) -> Option<Body> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     UntilFirstBlock,
-    /// A block counts removals first.
-    InBlock {
-        number: u32,
-        widens: bool,
-    },
+    Block(u32, Phase),
     Open,
+}
+
+/// The order of the decisions from one block to the next.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Restrictions,
+    Others,
+    Restores,
 }
 
 /// Returns the proposals for the proof.
 fn stages(document: &Document) -> BTreeMap<Stage, Vec<Index>> {
     let (authority, has_blocks) = (document.authority(), document.blocks().number() > 0);
     let staged = document.graph().frame().iter().copied().filter_map(|index| {
-        let body = statement(document, index).body().filter(|body| is_proposal(body))?;
+        let body = statement(document, index).body()?;
+        match body {
+            Body::Restore(restore) => return Some((stage_of_restore(document, index, restore)?, index)),
+            Body::ReplaceRoot(_) if authority.is_effective(index) => {}
+            _ if is_proposal(body) => {}
+            _ => return None,
+        }
         let stage = match authority.block_of_effect(index) {
-            Some(number @ 2..) => Stage::InBlock { number, widens: body.waits_for_block() },
+            Some(number @ 2..) if body.waits_for_block() => Stage::Block(number, Phase::Others),
+            Some(number @ 2..) => Stage::Block(number, Phase::Restrictions),
             None if has_blocks => Stage::Open,
             Some(_) | None => Stage::UntilFirstBlock,
         };
@@ -95,6 +109,14 @@ fn stages(document: &Document) -> BTreeMap<Stage, Vec<Index>> {
     let mut stages: BTreeMap<Stage, Vec<Index>> = BTreeMap::new();
     staged.for_each(|(stage, index)| stages.entry(stage).or_default().push(index));
     stages
+}
+
+/// Returns the stage of a restore, if the document has followed it or an equal one.
+fn stage_of_restore(document: &Document, index: Index, restore: &Restore) -> Option<Stage> {
+    let body = |id| document.graph().get(&id).and_then(CheckedStatement::body);
+    let Body::Block(block) = body(restore.block)? else { return None };
+    let is_followed = document.followed_restores().any(|id| body(id) == statement(document, index).body());
+    (is_followed && document.authority().is_valid(index)).then_some(Stage::Block(block.number, Phase::Restores))
 }
 
 fn statement(document: &Document, index: Index) -> &CheckedStatement {

@@ -91,7 +91,13 @@ fn voters_of_two_versions_make_a_block_where_released_ones_do() {
 
 #[test]
 fn voters_without_announcements_stall_in_two_groups_of_f() {
-    assert!(stalls([Quorum { members: 5, threshold: 3, faults: 2 }], Rule::WaitsAfterVote));
+    assert!(stalls(layouts().filter(|layout| !has_large_quorum(layout)), Rule::WaitsAfterVote));
+    let two_pairs = |rule| {
+        let voters = [0, 0, 2, 2].map(|ballot| Start::Honest { rule, ballot, elapsed: 0 });
+        let (layout, voters) = (Quorum { members: 5, threshold: 3, faults: 2 }, [&voters[..], &[Start::Down]].concat());
+        Setting { layout, voters, latency: Millis(1), tolerance: TOLERANCE }
+    };
+    assert!(!two_pairs(Rule::WaitsAfterVote).makes_block(STALLED) && two_pairs(Rule::Announces).makes_block(1));
 }
 
 #[test]

@@ -183,6 +183,8 @@ fn documented_commands_are_accepted() {
         "holder upgrade ann.holder --holder ann.holder-key",
         "holder open drill.request --holder ann.holder-key",
         "holder open drill.request --key -",
+        "holder confirm drill.request --admins ann.admins",
+        "tenant confirm acme --fingerprint 51f0-9c2e-77ab-03d4-e816-4b5a-c09f-2d31 --yes",
         "root status --wait=2m",
         "root create --custodians n1 n2 n3 --threshold 2 --hardware bank=bank.pem --as ann.key",
         "root hardware show --tenant acme",

@@ -13,6 +13,7 @@ use keymesh_access::{AddressCache, NodePool, Times};
 use keymesh_agent::machine_key::{CheckError, MachineKey};
 use keymesh_client::client::Trust;
 use keymesh_client::keyfile::KeyFileError;
+use keymesh_client::known_history::Fingerprint;
 use keymesh_client::system::wall;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -83,28 +84,61 @@ pub fn run(config: &Config, files: u64) -> Result<(), GatewayError> {
     })
 }
 
-/// Checks the configuration, its files, and whether custodians serve this gateway. Returns a summary.
+/// Replaces the admins and roots that the gateway remembers by those that the custodians show, if they have this fingerprint.
 ///
 /// # Errors
 /// [`GatewayError`].
-pub fn check(config: &Config) -> Result<String, GatewayError> {
+#[doc(hidden)]
+pub fn confirm(config: &Config, fingerprint: Fingerprint) -> Result<String, GatewayError> {
+    let folder = temporary_state(config)?;
+    let without_memory = Config { state: folder.path().to_owned(), ..config.clone() };
+    let refused = |reason: &str| GatewayError::NotServed(format!("nothing was changed: {reason}"));
+    let shown = block_on(async {
+        open_service(&without_memory)?.learn_history().await.map_err(|error| {
+            refused(&format!("the custodians cannot be read ({error}); `keymesh-gateway check` tells more"))
+        })
+    })?;
+    let shown = shown
+        .ok_or_else(|| refused("too few custodians of this gateway's keyrings show the same history; try again"))?;
+    if shown.fingerprints.history != fingerprint {
+        return Err(refused(
+            "the history that the nodes show has another fingerprint; ask again for the fingerprint for gateways. If it still \
+             differs, this gateway and that admin see different histories",
+        ));
+    }
+    let unusable = |error| GatewayError::File { path: config.state.clone(), source: io::Error::other(error) };
+    admins_file(&config.state).overrule(config.tenant, &shown.history).map_err(unusable)?;
+    Ok(format!("The gateway now follows the history {fingerprint}. If it is running, that takes up to a minute."))
+}
+
+/// Creates a state directory for a command that runs next to the service.
+fn temporary_state(config: &Config) -> Result<tempfile::TempDir, GatewayError> {
     // Files that root creates in the state directory would be unreadable for the service.
     let folder = tempfile::tempdir();
     let folder = folder.map_err(|source| GatewayError::File { path: std::env::temp_dir(), source })?;
-    let names = certified_names(config);
-    let ending = if names.is_empty() { None } else { authority::check_end(&config.state, wall())? };
-    let warnings = authority::warning_about(&config.state, &names).into_iter().chain(ending);
     // The service trusts only nodes that follow from the roster that it remembers.
     let [remembered, copy] =
         [config.state.as_path(), folder.path()].map(|state| address_cache(config, state).roster_file());
     if let Some(pin) = remembered.read() {
         copy.write(&pin);
     }
-    // It also accepts only custodians that the admins whom it remembers have chosen.
+    Ok(folder)
+}
+
+/// Checks the configuration, its files, and whether custodians serve this gateway. Returns a summary.
+///
+/// # Errors
+/// [`GatewayError`].
+pub fn check(config: &Config) -> Result<String, GatewayError> {
+    let folder = temporary_state(config)?;
+    let names = certified_names(config);
+    let ending = if names.is_empty() { None } else { authority::check_end(&config.state, wall())? };
+    let warnings = authority::warning_about(&config.state, &names).into_iter().chain(ending);
+    // The service accepts only custodians that follow from the history that it remembers.
     let [admins, copy_of_admins] = [config.state.as_path(), folder.path()].map(admins_file);
     let unusable = |error| GatewayError::File { path: config.state.clone(), source: io::Error::other(error) };
-    if let Some(known) = admins.read(&config.tenant).map_err(unusable)? {
-        copy_of_admins.advance(config.tenant, &known).map_err(unusable)?;
+    if let Some(known) = admins.history(&config.tenant).map_err(unusable)? {
+        copy_of_admins.overrule(config.tenant, &known).map_err(unusable)?;
     }
     let state = config.state.display().to_string();
     let config = Config { state: folder.path().to_owned(), ..config.clone() };
@@ -129,7 +163,7 @@ pub fn check(config: &Config) -> Result<String, GatewayError> {
                 format!("The configuration is valid and custodians serve this gateway.\nClients: {}", names.join(", "))
             }
         };
-        let warnings = warnings.chain(check_issuers(&*service, &config.issuers).await);
+        let warnings = warnings.chain(service.doubt().await).chain(check_issuers(&*service, &config.issuers).await);
         Ok(warnings.map(|warning| format!("WARNING: {warning}")).chain([summary]).collect::<Vec<_>>().join("\n"))
     })
 }

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use keymesh_client::known_history::Fingerprint;
 use keymesh_gateway::config::{self, Config, LogLevel};
 use keymesh_gateway::gateway::{self, GatewayError};
 use keymesh_manual::guesses::Guesses;
@@ -61,6 +62,18 @@ enum Command {
     /// Check the configuration, and whether custodians serve this gateway
     #[command(after_help = "Example:\n  keymesh-gateway check --config /etc/keymesh/gateway.toml")]
     Check,
+    /// Accept a history of the tenant that contradicts the admins or roots that this gateway remembers
+    #[command(after_help = "\
+Example:
+  keymesh-gateway confirm --fingerprint 51f0-9c2e-77ab-03d4-e816-4b5a-c09f-2d31
+
+Ask two admins for the fingerprint; `keymesh tenant confirm` shows it to them. The gateway then forgets what it knew, and
+seals new keys to the roots of that history.")]
+    Confirm {
+        /// Accept the history that the nodes show, if it has this fingerprint
+        #[arg(long)]
+        fingerprint: Fingerprint,
+    },
     /// Copy secrets or transit keys from a Vault server to a gateway, and compare them
     #[command(after_help = import_vault::HELP)]
     ImportVault(Box<import_vault::ImportVault>),
@@ -80,7 +93,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let Cli { config, command } = Cli::try_parse().unwrap_or_else(|error| GUESSES.exit(Cli::command(), &error));
-    let is_check = match command {
+    let (is_check, fingerprint) = match command {
         Some(Command::Completions { shell }) => return print(&keymesh_manual::completions(&Cli::command(), shell)),
         Some(Command::Man { folder }) => {
             return match keymesh_manual::write(&Cli::command(), &folder) {
@@ -89,8 +102,9 @@ fn main() -> ExitCode {
             };
         }
         Some(Command::ImportVault(import)) => return import.run(),
-        Some(Command::Check) => true,
-        None => false,
+        Some(Command::Check) => (true, None),
+        Some(Command::Confirm { fingerprint }) => (true, Some(fingerprint)),
+        None => (false, None),
     };
     let hardening = keymesh_wire::hardening::harden();
     let config = match Config::read(&config) {
@@ -103,12 +117,12 @@ fn main() -> ExitCode {
     } else {
         tracing::warn!("this process is not fully protected: {hardening}");
     }
-    let done = match is_check {
-        true => gateway::check(&config).map(|summary| {
-            // A reader such as `head` may close the pipe early.
-            let _ = writeln!(io::stdout(), "{summary}");
-        }),
-        false => gateway::run(&config, hardening.open_files.unwrap_or(1024)),
+    // A reader such as `head` may close the pipe early.
+    let show = |summary: String| drop(writeln!(io::stdout(), "{summary}"));
+    let done = match fingerprint {
+        Some(fingerprint) => gateway::confirm(&config, fingerprint).map(show),
+        None if is_check => gateway::check(&config).map(show),
+        None => gateway::run(&config, hardening.open_files.unwrap_or(1024)),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

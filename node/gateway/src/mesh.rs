@@ -51,6 +51,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keymesh_access::{NodePool, RootPin};
+use keymesh_client::known_history::ConfirmedHistory;
 use keymesh_wire::body::{ClientOperation, ClientProtocol, KeyState};
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, TenantId, VersionId};
 use keymesh_wire::secret::SecretBytes;
@@ -145,6 +146,16 @@ impl MeshService {
             health: Mutex::new(HealthState::new()),
             turns: Semaphore::new(MAX_CALLS),
         })
+    }
+
+    /// Reads the custodians, and returns the history that they have confirmed to this process, if any.
+    pub(crate) async fn learn_history(&self) -> Result<Option<ConfirmedHistory>, ServiceError> {
+        self.custodians.all().await.map(|_| self.custodians.learned())
+    }
+
+    /// Returns the reason why the gateway seals no new keys, if the nodes show an outdated root.
+    pub(crate) async fn doubt(&self) -> Option<String> {
+        self.custodians.all().await.ok()?.doubt()
     }
 
     /// Reads the list of clients every few seconds, and forgets the secrets of those that have ended. Never returns.

@@ -109,6 +109,7 @@ fn every_mutant_of_the_clients_is_detected() {
             Mutant::ParentsNotConfirmed => Lie::FalseParents,
             Mutant::OneClockEnough => Lie::FalseTime,
             Mutant::RequestNotConfirmed => Lie::FalseRequest,
+            other => panic!("no lie is meant for {other:?}"),
         });
         activate(Some(*mutant));
         let found = (0..50).find_map(|seed| Some((seed, story(seed, 6, lie).violations.into_iter().next()?)));

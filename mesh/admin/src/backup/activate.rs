@@ -13,7 +13,7 @@ use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
-use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, TenantId};
+use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::limits;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
@@ -32,7 +32,7 @@ use crate::session::env::{Door, Env};
 use crate::session::equal_proposal;
 use crate::session::names::principal_names;
 use crate::session::node_levels::common_level;
-use crate::session::saved::{forget_voters_and_admins, remember_card};
+use crate::session::saved::{forget_voters, remember_card};
 use crate::tenant::placement::placement;
 use crate::text::names::Names;
 use crate::upgrade;
@@ -95,7 +95,7 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
         env.context.nodes.clear();
         cards.iter().for_each(|card| remember_card(env, card));
         env.save()?;
-        forget_voters_and_admins(env);
+        forget_voters(env);
         let notes = upgraded.values().cloned().collect();
         let mut report =
             ActivationReport { unrecoverable, unchecked, upgraded: notes, ..ActivationReport::new(&cards) };
@@ -278,6 +278,15 @@ fn continue_on(
     }
 }
 
+/// Returns a tenant's last restore, if `me` is an active admin from its backup and has not signed it.
+fn unsigned_restore(document: &Document, me: &PrincipalId) -> Option<StatementId> {
+    let (graph, restore) = (document.graph(), document.followed_restores().last()?);
+    let (authority, index) = (document.authority(), graph.index(&restore)?);
+    let mut signatures = authority.endorsements_of(index).chain([index]);
+    let may_sign = !document.tenant()?.admins.get(me)?.suspended && document.blocks().restores().admins().contains(me);
+    (may_sign && signatures.all(|one| graph.entries()[one].statement.author() != *me)).then_some(restore)
+}
+
 fn sign(
     env: &Env,
     mut changes: ChangeSet,
@@ -298,12 +307,15 @@ fn sign(
         (None, None) => BTreeSet::new(),
     };
     // Another admin may have completed this already.
-    let is_done = continues_on(document, cards);
+    let (is_done, unsigned) = (continues_on(document, cards), unsigned_restore(document, &changes.signer.principal()));
     for card in cards.iter().filter(|card| !members.contains(&card.node)) {
         changes.add(env, &add(card))?;
     }
     if !is_done {
         changes.add(env, &Body::Restore(restore))?;
+    } else if let Some(restore) = unsigned {
+        // Clients that remember more admins than the backup has need more signatures than the nodes.
+        changes.add(env, &Body::Endorse(restore))?;
     }
     Ok(ContinuedDocument { name, sent: changes.send_everything(env)?.report() })
 }

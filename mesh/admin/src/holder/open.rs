@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use keymesh_client::admins_file::AdminsFile;
 use keymesh_client::committee_proof::{EndorsedCommittees, KnownAdmins};
 use keymesh_client::holder::HolderSecret;
+use keymesh_client::known_history::admins_after_drill;
 use keymesh_mesh::recovery::{AnswerPart, HolderRequest, HolderTask, VerifiedCall};
 use keymesh_wire::ids::{PrincipalId, TenantId};
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use crate::error::{AdminError, ErrorKind};
@@ -65,7 +67,8 @@ pub fn answer(
         let has_share = !answer.parts.iter().any(|part| matches!(part, AnswerPart::FalseDeal { .. }));
         if !shown.is_empty() {
             notes.push(
-                remember(file.as_ref(), request.tenant, &shown).unwrap_or_else(|error| format!("WARNING: {error}")),
+                remember(path, file.as_ref(), request.tenant, &shown)
+                    .unwrap_or_else(|error| format!("WARNING: {error}")),
             );
         }
         let (tenant, answer) = (request.tenant, path_text(&out));
@@ -86,25 +89,36 @@ fn answer_path(request: &Path, holder: &str) -> PathBuf {
     request.with_file_name(format!("{stem}-{holder}.answer"))
 }
 
-/// Stores the admins that a drill shows, as far as the known ones signed the changes. Returns a line about them.
-fn remember(file: Option<&AdminsFile>, tenant: TenantId, proof: &[Vec<u8>]) -> Result<String, AdminError> {
+/// Stores the admins that a drill shows, if they follow from the known ones. Returns a line about them.
+fn remember(
+    request: &Path,
+    file: Option<&AdminsFile>,
+    tenant: TenantId,
+    proof: &[Vec<u8>],
+) -> Result<String, AdminError> {
     let Some(file) = file else {
         return Ok(
             "NOTE: pass --admins FILE at drills and recoveries, so that former admins cannot deceive you".to_owned()
         );
     };
     let known = file.read(&tenant)?;
-    let verify = |known| EndorsedCommittees::verify_after(tenant, proof, known).map_err(AdminError::usage);
-    let (claimed, endorsed) = (verify(None)?, verify(known.as_ref())?);
-    file.advance(tenant, endorsed.admins())?;
-    let (path, admins) = (path_text(file.path()), described(endorsed.admins(), endorsed.admins().admins.keys()));
-    Ok(match claimed.admins().admins == endorsed.admins().admins {
-        true => format!("Keep {path} with your key. It lists the admins: {admins}"),
-        false => format!(
-            "WARNING: the request names other admins than {path}, which stays at {admins}. Telephone two of them, and delete \
-             the file only if they confirm that it is wrong"
-        ),
-    })
+    let (path, all) = (path_text(file.path()), |known: &KnownAdmins| described(known, known.admins.keys()));
+    match admins_after_drill(tenant, proof, known.as_ref()) {
+        Ok(admins) => {
+            file.advance(tenant, &admins)?;
+            Ok(format!("Keep {path} with your key. It lists the admins: {}", all(&admins)))
+        }
+        Err(reason) => {
+            let kept =
+                known.map_or_else(|| "lists no admins yet".to_owned(), |known| format!("stays at {}", all(&known)));
+            Ok(format!("WARNING: {reason}, so {path} {kept}. {}", how_to_confirm(request, file.path())))
+        }
+    }
+}
+
+fn how_to_confirm(request: &Path, list: &Path) -> String {
+    let [request, list] = [request, list].map(|path| shell_word(&path_text(path)));
+    format!("Compare the request with two admins: keymesh holder confirm {request} --admins {list}")
 }
 
 /// Describes who chose the new custodians. Returns an error unless these are more than half of the tenant's admins, starting
@@ -125,8 +139,8 @@ fn signatures(
         let admins = described(known, known.admins.keys());
         let what = format!("{} is not signed by more than half of the admins that you know: {admins}", path_text(path));
         return Err(AdminError::new(ErrorKind::Refused, what).hint(format!(
-            "a former admin may have sent it, or the restored backup is older than your last drill. Telephone two of them, and only if they confirm it, delete {} and try again",
-            path_text(file)
+            "a former admin may have sent it, or the restored backup is older than your last drill. {}",
+            how_to_confirm(path, file)
         )));
     }
     let signers: BTreeSet<&PrincipalId> = calls.iter().flat_map(|call| endorsed.signers(&call.change)).collect();

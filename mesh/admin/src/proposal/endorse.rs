@@ -85,6 +85,7 @@ fn endorse_in_documents(
         for (target, _) in mine {
             ensure_endorsable(env, &changes.held.document, target)?;
             ensure_not_overridden(&changes.held.document, target)?;
+            ensure_not_overtaken(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
@@ -132,7 +133,7 @@ fn endorse_chosen(
 }
 
 /// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin, a fleet or an
-/// owner, for a replaced policy, or because a proposal or its author has changed since it was listed.
+/// owner, for a replaced policy or a reshare, or because a proposal or its author has changed since it was listed.
 fn endorse_routine(
     env: &Env,
     listed: &[&PendingProposal],
@@ -153,7 +154,7 @@ fn endorse_routine(
                     !restores_admin(body)
                         && impact::permanent_effect(body).is_none()
                         && !replay::has_background(body)
-                        && !matches!(body, Body::SetFleet(_) | Body::SetOwner(_))
+                        && !matches!(body, Body::SetFleet(_) | Body::SetOwner(_) | Body::ReshareRoot(_))
                 }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
                     && one.order.later.is_empty()
@@ -192,6 +193,17 @@ fn ensure_not_overridden(document: &Document, id: &StatementId) -> Result<(), Ad
         "{id} would have no effect, because that person was removed or suspended since it was made"
     ))
     .hint(format!("propose it again, or let its author run: keymesh pending withdraw {id}")))
+}
+
+/// Returns an error for a reshare whose epoch has passed. Clients without a memory of that epoch would trust its committee.
+fn ensure_not_overtaken(document: &Document, id: &StatementId) -> Result<(), AdminError> {
+    let body = document.graph().get(id).and_then(CheckedStatement::body);
+    if !body.zip(document.tenant()).is_some_and(|(body, tenant)| is_overtaken(body, tenant)) {
+        return Ok(());
+    }
+    let id = short(id);
+    Err(AdminError::usage(format!("{id} would move no share, because another change of its root came first"))
+        .hint(format!("propose it again if it is still needed, and let its author run: keymesh pending withdraw {id}")))
 }
 
 /// Returns a warning if a fleet's definition or a key's owner has changed in a way that the author of this proposal had not seen.

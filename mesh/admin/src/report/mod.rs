@@ -32,6 +32,7 @@ pub mod plan;
 pub mod post_quantum;
 pub mod proposal;
 pub mod recovery_sets;
+pub(crate) mod remembered_admins;
 pub mod removed_nodes;
 pub mod replaced_roots;
 pub mod restore_test;

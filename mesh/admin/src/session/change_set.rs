@@ -289,9 +289,10 @@ impl<G: BaseState> ChangeSet<G> {
         }
         self.wait_until_usable(env, &delivery);
         self.record_applied_steps(env);
-        // The next command may already meet the history of the removed admin. The removal is remembered only if it is final.
-        let removes_admin = self.proposals().any(|made| matches!(made.body(), Some(Body::RemoveAdmin(_))));
-        if let Some(document) = self.held.whole_document().filter(|_| removes_admin) {
+        // The next command may already meet the history of a removed admin or a replaced root. Only final changes are remembered.
+        let ends_trust =
+            self.proposals().any(|made| matches!(made.body(), Some(Body::RemoveAdmin(_) | Body::ReplaceRoot(_))));
+        if let Some(document) = self.held.whole_document().filter(|_| ends_trust) {
             known_admins::examine(env, document);
         }
         confirmation.complete(&mut delivery, &self.doors, send);

@@ -5,8 +5,8 @@
 //! can open the root anyway, so trusting them adds no risk.
 //!
 //! Guarantees: every member belongs to the mesh by its signed membership, and is a custodian by statements that more
-//! than half of the tenant's admins signed ([`EndorsedCommittees`]), starting with those [known here](known_admins).
-//! Members have `TIMEOUT` to agree on a result.
+//! than half of the tenant's admins signed ([`CountedProof`]), starting with those [known here](super::known_admins).
+//! No member shows an earlier root or committee than this context knows. Members have `TIMEOUT` to agree on a result.
 //!
 //! Not here: what to do without a quorum, because nodes are down or run an earlier version ([`super::partial_tenant`]).
 
@@ -19,9 +19,9 @@ use std::time::Duration;
 use keymesh_client::client::Session;
 use keymesh_client::custodian_answers::{RootQuorums, undisputed};
 use keymesh_client::error::ClientError;
+use keymesh_client::known_history::{ConfirmedHistory, CountedProof, KnownHistory, View};
 use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::platform::Platform;
-use keymesh_entries::custody::EndorsedCommittees;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::entries::{
     Clients, CustodyProof, Entry, Page, Parents, RootEntry, Stage, StatementProgress, TenantOverview, Usage,
@@ -31,10 +31,11 @@ use keymesh_wire::limits::PARENTS;
 use keymesh_wire::sign::Signer;
 use serde::de::DeserializeOwned;
 
+use super::connect;
 use super::env::{Door, Env};
+use super::known_admins::Memory;
 use super::merged_page::{MergedPage, Pace, dissenters, most_common};
 use super::vouching::nodes_to_vouch;
-use super::{connect, known_admins};
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
 
@@ -57,6 +58,10 @@ struct QuorumMember {
 }
 
 impl QuorumMember {
+    fn view<'v>(&'v self, proof: &'v CountedProof) -> (NodeId, View<'v>) {
+        (self.node, View { proof, admins: &self.overview.admins, roots: &self.overview.roots })
+    }
+
     /// Returns true if the node says that it has a statement.
     fn stores(&mut self, document: DocumentId, statement: &StatementId) -> bool {
         let progress = self.session.get_json(&format!("/v1/documents/{document}/statements/{statement}"));
@@ -88,6 +93,7 @@ struct QuorumBuilder<'e> {
     members: &'e MeshState,
     tenant: TenantId,
     signer: &'e dyn Signer,
+    memory: &'e Memory,
 }
 
 impl QuorumBuilder<'_> {
@@ -99,19 +105,20 @@ impl QuorumBuilder<'_> {
         format!("/v1/documents/{}", DocumentId::from(self.tenant))
     }
 
-    /// Returns the custodians that a node names, if the tenant's admins endorsed each committee.
-    fn custodians(&self, door: &Door) -> Option<(EndorsedCommittees, BTreeSet<NodeId>)> {
+    /// Returns the custodians that a node names, if the tenant's admins endorsed each committee and none is outdated.
+    fn custodians(&self, door: &Door) -> Option<(Option<CountedProof>, BTreeSet<NodeId>)> {
         let mut session = self.open(door).ok()?;
         let overview: TenantOverview = session.get_json(&format!("{}/frame", self.path())).ok()?;
-        if in_use(&overview).next().is_none() {
+        if in_use(&overview).next().is_none() && !self.memory.known.as_ref().is_some_and(KnownHistory::has_root) {
             // A new tenant has no custodians, so there is no need to query other nodes.
-            return Some((EndorsedCommittees::default(), BTreeSet::new()));
+            return Some((None, BTreeSet::new()));
         }
         let shown: CustodyProof = session.get_json(&format!("{}/custody", self.path())).ok()?;
-        let endorsed = known_admins::count(self.env, self.tenant, &shown.statements)?;
+        let proof = self.memory.count(self.tenant, &shown.statements)?;
         let members = in_use(&overview).flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members);
         let custodians = members.copied().filter(|node| self.members.nodes.contains_key(node)).collect();
-        is_endorsed(&overview, &endorsed).then_some((endorsed, custodians))
+        (is_endorsed(&overview, &proof) && proof.setback(&overview.roots).is_none())
+            .then_some((Some(proof), custodians))
     }
 
     fn join(&self, door: &Door) -> Result<QuorumMember, ClientError> {
@@ -128,9 +135,9 @@ fn in_use(overview: &TenantOverview) -> impl Iterator<Item = &RootEntry> {
 }
 
 /// Returns true if the admins endorsed every committee of the roots in use, and there is at least one such root.
-fn is_endorsed(overview: &TenantOverview, endorsed: &EndorsedCommittees) -> bool {
+fn is_endorsed(overview: &TenantOverview, proof: &CountedProof) -> bool {
     in_use(overview).next().is_some()
-        && in_use(overview).all(|root| endorsed.knows_root(root) || mutant::is(Mutant::CommitteeNotChecked))
+        && in_use(overview).all(|root| proof.endorsed.knows_root(root) || mutant::is(Mutant::CommitteeNotChecked))
 }
 
 /// Returns true if these nodes could open every root in use.
@@ -148,10 +155,17 @@ impl CustodianQuorum {
 
     /// Like [`CustodianQuorum::connect`], for the custodians behind these doors.
     pub fn connect_among(env: &Env, tenant: TenantId, doors: Vec<Door>) -> Option<Self> {
+        Self::connect_with(env, tenant, doors, &Memory::read(env, &tenant).ok()?)
+    }
+
+    /// Like [`CustodianQuorum::connect_among`], with this memory instead of the context's.
+    pub(crate) fn connect_with(env: &Env, tenant: TenantId, doors: Vec<Door>, memory: &Memory) -> Option<Self> {
         let (mesh, signer) = (env.mesh().ok()?, env.signer().ok()?);
         let held = env.mesh_document().ok()?;
-        let builder = QuorumBuilder { env, mesh, members: held.mesh(), tenant, signer: &*signer };
-        let (endorsed, custodians) = doors.iter().find_map(|door| builder.custodians(door))?;
+        let builder = QuorumBuilder { env, mesh, members: held.mesh(), tenant, signer: &*signer, memory };
+        let (Some(mut proof), custodians) = doors.iter().find_map(|door| builder.custodians(door))? else {
+            return None;
+        };
         let asked: Vec<Door> =
             doors.into_iter().filter(|door| door.node.is_none_or(|node| custodians.contains(&node))).collect();
         let (mut members, mut failed): (Vec<QuorumMember>, Vec<ClientError>) = (Vec::new(), Vec::new());
@@ -177,31 +191,39 @@ impl CustodianQuorum {
             pace: Pace::new(TIMEOUT),
         };
         quorum.wait_for_agreement();
+        if let Some(learned) = quorum.learn(memory, &proof) {
+            proof.update(&learned);
+        }
+        // Custodians that are behind do not count. Those with an unknown committee are ahead, or dishonest.
+        quorum
+            .members
+            .retain(|member| !is_endorsed(&member.overview, &proof) || proof.setback(&member.overview.roots).is_none());
         let is_sound = |member: &QuorumMember| {
-            is_endorsed(&member.overview, &endorsed) && member.overview.tenant == tenant && member.overview.mesh == mesh
+            is_endorsed(&member.overview, &proof) && member.overview.tenant == tenant && member.overview.mesh == mesh
         };
         let all = (0..quorum.members.len()).collect();
-        if !quorum.members.iter().all(is_sound) || !quorum.is_enough(&all) {
-            return None;
-        }
-        quorum.remember_admins(env, endorsed);
-        Some(quorum)
+        (quorum.members.iter().all(is_sound) && quorum.is_enough(&all)).then_some(quorum)
     }
 
-    /// Remembers the admins that the members show. If the first node's proof leads to others, asks the members for theirs,
-    /// because one node could otherwise hide a removal indefinitely.
-    fn remember_admins(&mut self, env: &Env, first: EndorsedCommittees) {
-        let (tenant, path) = (self.document.into(), format!("/v1/documents/{}/custody", self.document));
-        let shown: Vec<_> = self.members.iter().map(|member| (member.node, member.overview.clone())).collect();
-        let others = self.members.iter_mut().filter_map(|member| {
-            let proof: CustodyProof = member.session.get_json(&path).ok()?;
-            known_admins::count(env, tenant, &proof.statements)
-        });
-        let is_confirmed =
-            |endorsed: &EndorsedCommittees| endorsed.is_confirmed_by(shown.iter().map(|(node, shown)| (*node, shown)));
-        if let Some(endorsed) = [first].into_iter().chain(others).find(is_confirmed) {
-            known_admins::remember(env, tenant, endorsed.admins());
+    /// Remembers and returns the history that the members confirm, unless they show nothing new.
+    fn learn(&mut self, memory: &Memory, first: &CountedProof) -> Option<KnownHistory> {
+        let views = self.members.iter().map(|member| member.view(first));
+        if !memory.can_learn() || memory.known.as_ref().is_some_and(|known| known.is_shown_by(views)) {
+            return None;
         }
+        let history = self.confirmed_history(memory)?.history;
+        memory.remember(self.document.into(), &history);
+        Some(history)
+    }
+
+    /// Asks all members for their proofs, and returns the history on which enough of them agree.
+    pub(crate) fn confirmed_history(&mut self, memory: &Memory) -> Option<ConfirmedHistory> {
+        let (tenant, path) = (self.document.into(), format!("/v1/documents/{}/custody", self.document));
+        let proofs: Vec<Option<CountedProof>> = self.platform.map_all(&mut self.members, |member| {
+            memory.count(tenant, &member.session.get_json::<CustodyProof>(&path).ok()?.statements)
+        });
+        let views = self.members.iter().zip(&proofs).filter_map(|(member, proof)| Some(member.view(proof.as_ref()?)));
+        KnownHistory::confirmed(views)
     }
 
     /// Returns true if the members at these places could open every live root, according to each of them.

@@ -1,18 +1,18 @@
-//! The admins of each tenant as this context remembers them, so that removed ones cannot show it another history (I12).
+//! The admins and roots of each tenant as this context remembers them, so that no one can show it an older or a forged
+//! history (I12). [`keymesh_client::known_history`] has the rules.
 //!
-//! Custodians count only if these admins or their successors chose them. A whole document must also contain the changes that
-//! led to them, because a removal voids only what it is compared with. Any other document is *doubted*: commands warn, and
-//! neither seal to its roots nor pass them on. Revocations and halts still work.
+//! A whole document must also contain the changes that led to the known admins, because a removal voids only what it is
+//! compared with. Any other document is *doubted*: commands warn, and neither seal to its roots nor pass them on. Revocations
+//! and halts still work.
 //!
 //! The file is next to the context, because released programs reject unknown fields in it. If it cannot be written, or the
 //! environment has no files, commands learn nothing new.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keymesh_client::admins_file::AdminsFile;
-use keymesh_client::committee_proof::{EndorsedCommittees, KnownAdmins};
+use keymesh_client::known_history::{CountedProof, KnownHistory, View};
 use keymesh_entries::custody::custody_proof;
 use keymesh_entries::overview;
 use keymesh_mesh::state::Document;
@@ -20,7 +20,7 @@ use keymesh_wire::ids::TenantId;
 
 use super::env::Env;
 use crate::error::{AdminError, ErrorKind};
-use crate::text::format::{list_words, path_text, printable};
+use crate::text::format::{list_words, printable};
 use crate::warning::WarningKind;
 
 /// The tenants of which a command has read a doubted document, each with the reason.
@@ -38,34 +38,85 @@ pub fn ensure_undoubted(env: &Env, tenant: &TenantId) -> Result<(), AdminError> 
     env.doubts.lock().get(tenant).cloned().map_or(Ok(()), Err)
 }
 
-/// Forgets the admins of all tenants, after a restore. The backup may be older than their last change.
-pub fn forget(env: &Env) {
-    let _ = file(env).map(|file| fs::remove_file(file.path()));
-    env.doubts.lock().clear();
+/// A tenant's entry in the context's file, as it was at one moment. The default knows and learns nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Memory {
+    file: Option<AdminsFile>,
+    pub(crate) known: Option<KnownHistory>,
 }
 
-/// Counts a node's proof of the custodians, starting with the known admins.
-pub(super) fn count(env: &Env, tenant: TenantId, proof: &[Vec<u8>]) -> Option<EndorsedCommittees> {
-    EndorsedCommittees::verify_after(tenant, proof, known(env, &tenant).ok()?.as_ref()).ok()
-}
+impl Memory {
+    pub(crate) fn read(env: &Env, tenant: &TenantId) -> Result<Self, AdminError> {
+        let Ok(file) = file(env) else { return Ok(Self::default()) };
+        Ok(Self { known: file.history(tenant)?, file: Some(file) })
+    }
 
-/// Stores admins that a whole document or its custodians have confirmed.
-pub(super) fn remember(env: &Env, tenant: TenantId, admins: &KnownAdmins) {
-    // A context on a read-only file system has to work, without a warning for every command.
-    let _ = file(env).map(|file| file.advance(tenant, admins));
+    pub(super) fn can_learn(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Counts a proof of the custodians, starting with the known admins.
+    pub(crate) fn count(&self, tenant: TenantId, proof: &[Vec<u8>]) -> Option<CountedProof> {
+        CountedProof::new(tenant, proof, self.known.as_ref()).ok()
+    }
+
+    /// Stores a history that a whole document or its custodians have confirmed.
+    pub(super) fn remember(&self, tenant: TenantId, history: &KnownHistory) {
+        // A context on a read-only file system has to work, without a warning for every command.
+        let _ = self.file.as_ref().map(|file| file.follow(tenant, self.known.as_ref(), history));
+    }
+
+    /// Returns true if a document continues the history in this memory.
+    pub(crate) fn leads_to(&self, env: &Env, document: &Document) -> bool {
+        matches!(self.compare(env, document), Ok(Some(_)))
+    }
+
+    /// Compares a document with this memory. Returns the history to remember, if the document confirms the count.
+    fn compare(&self, env: &Env, document: &Document) -> Result<Option<KnownHistory>, AdminError> {
+        let Some(state) = document.tenant().filter(|_| self.can_learn()) else { return Ok(None) };
+        let ((admins, roots), proof) = (overview::trust(state), self.count(state.tenant, &custody_proof(document)));
+        if let Some(known) = self.known.as_ref().map(|known| &known.admins) {
+            let doubt = |what: &str| {
+                let names: Vec<_> = known.admins.values().map(|name| printable(name)).collect();
+                let (tenant, names) = (&state.name, list_words(&names));
+                let message = format!("the nodes show a history of tenant {tenant} {what} (as known here: {names})");
+                AdminError::new(ErrorKind::FalseDocument, message).hint(format!(
+                    "removed admins may have forged it, or it comes from an older backup; {}",
+                    how_to_confirm(&state.tenant)
+                ))
+            };
+            let is_chosen = |root| proof.as_ref().is_some_and(|proof| proof.endorsed.knows_root(root));
+            if !roots.iter().all(|root| !root.live || is_chosen(root)) {
+                return Err(doubt("with custodians that its admins did not choose"));
+            }
+            if let Some(setback) = proof.as_ref().and_then(|proof| proof.setback(&roots)) {
+                return Err(outdated(&state.tenant, &state.name, &format!("this context knows that {setback}")));
+            }
+            let is_restored = proof.as_ref().is_some_and(CountedProof::has_new_restore);
+            if !is_restored && known.changes().any(|change| document.graph().index(change).is_none()) {
+                return match env.has_node_flag() {
+                    true => Ok(None),
+                    false => Err(doubt("without the last change of its admins")
+                        .hint("in a partition, you can rely on nodes that are behind with --node IP:PORT")),
+                };
+            }
+        }
+        let proven = proof.and_then(|proof| View { proof: &proof, admins: &admins, roots: &roots }.proven());
+        Ok(proven.map(|proven| proven.history))
+    }
 }
 
 /// Returns true if a document would be doubted.
 pub(super) fn is_doubtful(env: &Env, document: &Document) -> bool {
-    compare(env, document).is_err()
+    Memory::read(env, &document.id().into()).and_then(|memory| memory.compare(env, document)).is_err()
 }
 
-/// Remembers the admins of a document that a command uses, or doubts it.
+/// Remembers the history of a document that a command uses, or doubts it.
 pub(super) fn examine(env: &Env, document: &Document) {
-    let tenant = document.id().into();
-    match compare(env, document) {
-        Ok(Some(admins)) => remember(env, tenant, &admins),
-        Ok(None) => {}
+    let Some(tenant) = document.tenant().map(|state| state.tenant) else { return };
+    match Memory::read(env, &tenant).and_then(|memory| Ok((memory.compare(env, document)?, memory))) {
+        Ok((Some(history), memory)) => memory.remember(tenant, &history),
+        Ok((None, _)) => {}
         Err(doubt) => {
             env.warn(
                 WarningKind::DoubtedHistory,
@@ -76,40 +127,18 @@ pub(super) fn examine(env: &Env, document: &Document) {
     }
 }
 
-/// Compares a document with the known admins. Returns the admins to remember, if the document confirms the count.
-fn compare(env: &Env, document: &Document) -> Result<Option<KnownAdmins>, AdminError> {
-    let (Some(state), Some(file)) = (document.tenant(), file(env)) else { return Ok(None) };
-    let (known, (_, roots)) = (known(env, &state.tenant)?, overview::trust(state));
-    let endorsed = EndorsedCommittees::verify_after(state.tenant, &custody_proof(document), known.as_ref()).ok();
-    if let Some(known) = &known {
-        let doubt = |what: &str| {
-            let names: Vec<_> = known.admins.values().map(|name| printable(name)).collect();
-            let (tenant, names, path) = (&state.name, list_words(&names), path_text(file.path()));
-            let message = format!("the nodes show a history of tenant {tenant} {what} (as known here: {names})");
-            AdminError::new(ErrorKind::FalseDocument, message).hint(format!(
-                "removed admins may have forged it, or it comes from an older backup; only if two admins confirm that it is \
-                 right, delete {path}"
-            ))
-        };
-        if !roots.iter().all(|root| !root.live || endorsed.as_ref().is_some_and(|endorsed| endorsed.knows_root(root))) {
-            return Err(doubt("with custodians that its admins did not choose"));
-        }
-        if known.changes().any(|change| document.graph().index(change).is_none()) {
-            return match env.has_node_flag() {
-                true => Ok(None),
-                false => Err(doubt("without the last change of its admins")
-                    .hint("in a partition, you can rely on nodes that are behind with --node IP:PORT")),
-            };
-        }
-    }
-    let confirmed = endorsed.filter(|endorsed| endorsed.leads_to(state.admins.keys(), &roots));
-    Ok(confirmed.map(|endorsed| endorsed.admins().clone()))
+/// Returns the error for nodes that show an earlier state of a root than this context has seen.
+pub(super) fn outdated(tenant: &TenantId, name: &str, reason: &str) -> AdminError {
+    let message = format!("the nodes show an older state of tenant {}: {reason}", printable(name));
+    AdminError::new(ErrorKind::FalseDocument, message)
+        .hint("they may be behind, or old copies; check with `keymesh status` that the present custodians answer")
+        .hint(format!("if the tenant has gone back for good, {}", how_to_confirm(tenant)))
 }
 
-fn known(env: &Env, tenant: &TenantId) -> Result<Option<KnownAdmins>, AdminError> {
-    file(env).map_or(Ok(None), |file| Ok(file.read(tenant)?))
+fn how_to_confirm(tenant: &TenantId) -> String {
+    format!("compare it with two admins: keymesh tenant confirm {tenant}")
 }
 
-fn file(env: &Env) -> Option<AdminsFile> {
-    env.context_path().ok().map(|context| AdminsFile::new(context.with_extension("known-admins")))
+pub(crate) fn file(env: &Env) -> Result<AdminsFile, AdminError> {
+    Ok(AdminsFile::new(env.context_path()?.with_extension("known-admins")))
 }

@@ -24,10 +24,8 @@ pub fn context_text(env: &Env) -> String {
     env.context_path().map(path_text).unwrap_or_default()
 }
 
-/// Deletes the records of the mesh's voters and of the tenants' admins. After a restore, the voters can no longer confirm who
-/// follows them, and the backup may be older than the admins.
-pub fn forget_voters_and_admins(env: &Env) {
-    crate::session::known_admins::forget(env);
+/// Deletes the record of the mesh's voters. After a restore, they can no longer confirm who follows them.
+pub fn forget_voters(env: &Env) {
     let _ = env.context_path().map(|context| fs::remove_file(context.with_extension("roster")));
 }
 

@@ -1,6 +1,8 @@
 //! Compares the clients' count of admins with the fold's.
 
 use keymesh_client::committee_proof::KnownAdmins;
+use keymesh_client::known_history::{CountedProof, DrillError, View, admins_after_drill};
+use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{
     BlockMessage, BlockStatement, CommitteeSpec, HardwareTerm, Person, Placement, RootSpec, TenantGenesis,
 };
@@ -165,6 +167,8 @@ impl Tenant {
                 "{counted:?}, {real:?}: {:#?}",
                 self.story
             );
+            let of_holder = admins_after_drill(state.tenant, &proof, known);
+            assert_eq!(of_holder.as_ref(), Ok(endorsed.admins()), "{:#?}", self.story);
             endorsed.admins().clone()
         };
         let mut counts: Vec<KnownAdmins> =
@@ -304,6 +308,45 @@ fn removals_without_the_additions_give_a_minority_no_majority() {
     let without_counts = tenant.count_without(|body| matches!(body, Body::AddAdmin(_) | Body::CountAdditions(_)));
     for shown in [without_additions, without_counts] {
         assert_eq!((shown.admins().admins.len(), shown.first(root.into(), 0)), (3, None));
+    }
+}
+
+#[test]
+fn a_holder_keeps_its_admins_if_a_proof_lacks_any_one_change() {
+    let mut tenant = Tenant::at_newest_level(3);
+    let known = tenant.remembered.last().expect("admins").clone();
+    let changes = [(&[0, 1][..], add(3)), (&[0, 1, 2], add(4)), (&[0, 2, 3], remove(1)), (&[0, 2, 3], remove(2))];
+    let changes = changes.map(|(signers, body)| {
+        let change = tenant.agree(signers, &body);
+        tenant.make_block();
+        change
+    });
+    for hidden in changes {
+        let is_hidden = |one: CheckedStatement| one.id() == hidden || one.body() == Some(&Body::Endorse(hidden));
+        let mut proof = custody_proof(&tenant.document);
+        proof.retain(|bytes| !is_hidden(CheckedStatement::from_bytes(bytes).expect("valid")));
+        assert_eq!(admins_after_drill(tenant.document.id().into(), &proof, Some(&known)), Err(DrillError::Incomplete));
+    }
+}
+
+#[test]
+fn a_restore_leads_a_client_back_to_the_admins_of_the_backup() {
+    let mut tenant = Tenant::at_newest_level(3);
+    let backup = tenant.document.clone();
+    let learn = |document: &Document, known| {
+        let proof = CountedProof::new(document.id().into(), &custody_proof(document), known).expect("a proof");
+        let (admins, roots) = crate::overview::trust(document.tenant().expect("a tenant"));
+        View { proof: &proof, admins: &admins, roots: &roots }.proven().map(|proven| proven.history)
+    };
+    tenant.agree(&[0, 1], &remove(2));
+    tenant.make_block();
+    let known = learn(&tenant.document, None);
+    let nodes = [21, 22, 23].map(|node| key(node).principal()).into();
+    let restore = Body::Restore(backup.restore_on(&nodes, RestoreRules::Present).expect("a block"));
+    for (signers, admins) in [(&[0][..], None), (&[0, 2], None), (&[0, 1], Some(3))] {
+        tenant.document = backup.clone();
+        tenant.agree(signers, &restore);
+        assert_eq!(learn(&tenant.document, known.as_ref()).map(|after| after.admins.admins.len()), admins);
     }
 }
 

@@ -10,9 +10,7 @@ use invitation::Invitation;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::context::ContextNode;
 use keymesh_admin::session::env::{Door, DoorFlag, Env};
-use keymesh_admin::session::saved::{
-    absolute, context_text, forget_voters_and_admins, kept_context_note, remember_card,
-};
+use keymesh_admin::session::saved::{absolute, context_text, forget_voters, kept_context_note, remember_card};
 use keymesh_admin::session::{connect, signer, tenant_lookup};
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::{path_text, to_json};
@@ -212,7 +210,7 @@ fn accept(env: &mut Env, invitation: &Invitation, key: Option<PrincipalId>, note
         Ok(held) => {
             let is_replaced = |node: &ContextNode| held.mesh().replaced.contains_key(&node.node);
             if env.context.nodes.extract_if(.., |node| is_replaced(node)).count() > 0 {
-                forget_voters_and_admins(env);
+                forget_voters(env);
             }
             let expected: BTreeSet<NodeId> =
                 connect::expected_nodes(&held.document).iter().map(|card| card.node).collect();

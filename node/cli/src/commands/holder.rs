@@ -10,7 +10,9 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::holder;
 use keymesh_admin::session::env::Env;
 use keymesh_client::holder::HolderSecret;
+use keymesh_client::known_history::Fingerprint;
 
+use crate::input::confirm::Consent;
 use crate::input::holder::read_secret;
 use crate::output::Output;
 
@@ -74,6 +76,27 @@ Examples:
 
 Take the request to a machine without a network, and only the answer back. The answer is not secret.")]
     Open(open::Open),
+    /// Compare the admins in a request with a holder's list, or accept them; works offline
+    #[command(after_help = "\
+Examples:
+  keymesh holder confirm drill.request --admins ann.admins
+  keymesh holder confirm drill.request --admins ann.admins --fingerprint 51f0-9c2e-77ab-03d4-e816-4b5a-c09f-2d31
+
+Ask two admins for the fingerprint, for example by telephone. `keymesh tenant confirm` shows it to them. Never use one that
+came with the request.")]
+    Confirm {
+        /// The request, as `keymesh root drill` or `keymesh root recover` wrote it
+        #[arg(value_name = "REQUEST")]
+        request: PathBuf,
+        /// Use the list of admins in this file, which `holder open` keeps next to the key
+        #[arg(long, value_name = "FILE")]
+        admins: PathBuf,
+        /// Replace the list by the request's admins, if they have this fingerprint
+        #[arg(long)]
+        fingerprint: Option<Fingerprint>,
+        #[command(flatten)]
+        consent: Consent,
+    },
 }
 
 pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
@@ -87,6 +110,9 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
             Ok(Output::summary(&holder::upgrade(&card, || read_secret(holder.as_deref()))?))
         }
         Command::Open(open) => open::run(env, open),
+        Command::Confirm { request, admins, fingerprint, consent } => {
+            consent.apply(env, holder::confirm::confirm(&request, &admins, fingerprint)?)
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::tenant::{self, NewTenant};
 use keymesh_admin::upgrade;
+use keymesh_client::known_history::Fingerprint;
 use keymesh_wire::body::EditOp;
 use keymesh_wire::name::new_name;
 
@@ -112,6 +113,24 @@ found.")]
         #[arg(long, value_name = "FILE", num_args = 1.., requires = "keys")]
         pins: Vec<std::path::PathBuf>,
     },
+    /// Show the fingerprints of the tenant's admins and roots, or accept a history that this context doubts
+    #[command(after_help = "\
+Examples:
+  keymesh tenant confirm acme
+  keymesh tenant confirm acme --fingerprint 51f0-9c2e-77ab-03d4-e816-4b5a-c09f-2d31
+
+Clients remember admins and roots, and refuse an older or forged history. If a tenant has really gone back, ask two admins
+for the fingerprint that this command shows them. Gateways take it with `keymesh-gateway confirm`, and recovery holders
+with `keymesh holder confirm`.")]
+    Confirm {
+        /// Tenant, by name or id [default: that of --tenant or the context]
+        name: Option<String>,
+        /// Accept the history that the nodes show, if it has this fingerprint
+        #[arg(long)]
+        fingerprint: Option<Fingerprint>,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Propose to place the tenant on a node, or to change whether the node leases keyrings or is your own
     #[command(after_help = "\
 Examples:
@@ -189,6 +208,9 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
             Ok(Output::summary(&tenant::sealing_check::check(env, name.as_deref(), &pins)?))
         }
         Command::Check { name, .. } => Ok(Output::summary(&tenant::check(env, name.as_deref())?)),
+        Command::Confirm { name, fingerprint, consent } => {
+            consent.apply(env, tenant::confirm::confirm(env, name.as_deref(), fingerprint)?)
+        }
         Command::Place { who, no_lease, own } => apply(env, tenant::place(env, &who, !no_lease, own)?),
         Command::Displace(command) => displace::run(env, &command),
     }

@@ -214,6 +214,7 @@ impl Objects {
         value: &NewValue,
     ) -> Result<WrappedVersion, ServiceError> {
         let root = &keyring.root;
+        root.ensure_present()?;
         let wanted = WantedVersion { keyring: keyring.id, key, version, root: root.clone(), capsule: None };
         let purpose = match value {
             NewValue::Secret(_) if keyring.knows_secrets => CapsulePurpose::Secret { key, version },

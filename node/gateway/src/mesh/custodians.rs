@@ -1,34 +1,37 @@
 //! The custodians of the keyrings that this gateway uses, and the public keys of their roots.
 //!
 //! A node that returns a false public key could read what is sealed to it. So the admins' signed statements say who the
-//! custodians are ([`EndorsedCommittees`]), and a public key counts if custodians that can open the root return it. If all
+//! custodians are ([`CountedProof`]), and a public key counts if custodians that can open the root return it. If all
 //! of these are dishonest, they can open the root anyway. The statements count from the admins that the gateway remembers
 //! ([`AdminsPin`]).
+//!
+//! If all nodes that answer show an earlier root or committee than it remembers, keys still open, but nothing is sealed.
+
+mod candidates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use keymesh_access::RootPin;
-use keymesh_access::quorum::decode_committees;
 use keymesh_client::client::Session;
-use keymesh_client::committee_proof::EndorsedCommittees;
-use keymesh_client::custodian_answers::{RootQuorums, agreed, agreed_by};
+use keymesh_client::custodian_answers::RootQuorums;
+use keymesh_client::error::ClientError;
+use keymesh_client::known_history::{ConfirmedHistory, CountedProof, KnownHistory, Setback, View};
 use keymesh_client::system::wall;
 use keymesh_custody::hardware::TermKey;
 use keymesh_custody::seats::SeatPlan;
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_opening::Authors;
-use keymesh_wire::body::{CommitteeSpec, CustodyClass, HardwareTerm, MaskScope};
-use keymesh_wire::entries::{KeyringEntry, RootEntry, TenantOverview};
-use keymesh_wire::gateway::TaskConsent;
+use keymesh_wire::body::CustodyClass;
+use keymesh_wire::entries::TenantOverview;
 use keymesh_wire::ids::{DocumentId, KeyringId, NodeId, RootId, TenantId};
-use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::masks::SetKeys;
 use tokio::sync::Mutex;
 
-use super::admins::AdminsPin;
+use self::candidates::{Candidates, used_roots};
+use super::admins::{AdminsPin, HOW_TO_CONFIRM};
 use super::connections::{Answers, Connections};
 use crate::service::ServiceError;
 
@@ -54,7 +57,22 @@ pub struct Root {
     pub seats: Option<SeatPlan>,
     /// The keys for the masks of new versions, if these get one.
     pub sets: Option<SetKeys>,
+    setback: Option<Setback>,
     _agreed: Agreed,
+}
+
+impl Root {
+    /// Returns an error if the gateway knows a later root or committee, so that nothing new may depend on this one.
+    pub fn ensure_present(&self) -> Result<(), ServiceError> {
+        self.doubt().map_or(Ok(()), |doubt| Err(ServiceError::Unavailable(doubt)))
+    }
+
+    fn doubt(&self) -> Option<String> {
+        Some(format!(
+            "the gateway seals no new keys, because the nodes show an older state of the tenant: it knows that {}. {HOW_TO_CONFIRM}",
+            self.setback?
+        ))
+    }
 }
 
 /// Keeps other modules from building a [`Root`].
@@ -69,7 +87,7 @@ pub struct Keyring {
     pub root: Arc<Root>,
     /// The root that the keyring was created under.
     pub first_root: RootId,
-    /// True if all nodes know capsules with [`CapsulePurpose::Secret`].
+    /// True if all nodes know capsules with [`keymesh_wire::label::CapsulePurpose::Secret`].
     pub knows_secrets: bool,
 }
 
@@ -89,7 +107,7 @@ pub struct Custody {
     pub unconfirmed: BTreeSet<KeyringId>,
     /// The nodes of the tenant, each of which forwards requests to the custodians.
     pub nodes: BTreeSet<NodeId>,
-    /// True if all nodes know [`TaskConsent`].
+    /// True if all nodes know [`keymesh_wire::gateway::TaskConsent`].
     pub knows_task_consent: bool,
 }
 
@@ -99,7 +117,11 @@ impl Custody {
         for (id, root) in other.roots {
             self.roots.entry(id).or_insert(root);
         }
-        for (id, keyring) in other.keyrings {
+        for (id, mut keyring) in other.keyrings {
+            // `other` may be from before the replacement of this root.
+            if let Some(root) = self.roots.get(&keyring.root.id) {
+                Arc::make_mut(&mut keyring).root = root.clone();
+            }
             self.keyrings.entry(id).or_insert(keyring);
         }
         self.unconfirmed.extend(other.unconfirmed);
@@ -121,6 +143,11 @@ impl Custody {
             }
             None => Err(ServiceError::Refused),
         }
+    }
+
+    /// Returns the reason why a keyring gets no new keys, if its root is outdated.
+    pub fn doubt(&self) -> Option<String> {
+        self.keyrings.values().find_map(|keyring| keyring.root.doubt())
     }
 
     /// Returns true if it has all keyrings of `other`.
@@ -149,7 +176,11 @@ pub struct Custodians {
 #[derive(Debug)]
 struct First {
     overview: TenantOverview,
-    endorsed: EndorsedCommittees,
+    proof: CountedProof,
+}
+
+fn view<'v>(overview: &'v TenantOverview, proof: &'v CountedProof) -> View<'v> {
+    View { proof, admins: &overview.admins, roots: &overview.roots }
 }
 
 impl Custodians {
@@ -217,6 +248,11 @@ impl Custodians {
         newer.roots.get(id).cloned().ok_or_else(unknown)
     }
 
+    /// Returns the last history that custodians confirmed to this process.
+    pub fn learned(&self) -> Option<ConfirmedHistory> {
+        self.admins.learned()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, Arc<Custody>)>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -230,7 +266,9 @@ impl Custodians {
         {
             return Ok(custody.clone());
         }
+        self.admins.reload();
         let before = known.map(|(_, custody)| custody);
+        let was_doubted = before.as_ref().is_some_and(|before| before.doubt().is_some());
         let custody = match (self.read(None).await, before) {
             (Ok((_, custody)), Some(before)) if custody.has_keyrings_of(&before) => Arc::new(custody),
             (Ok((node, custody)), before) => {
@@ -246,6 +284,12 @@ impl Custodians {
             }
             (Err(error), _) => return Err(error),
         };
+        if let Some(doubt) = custody.doubt() {
+            if !was_doubted {
+                tracing::warn!("{doubt}");
+            }
+            self.doubt();
+        }
         *self.lock() = Some((Instant::now(), custody.clone()));
         Ok(custody)
     }
@@ -262,13 +306,29 @@ impl Custodians {
 
     /// Reads the custodians, starting with the nearest node other than `except`, and returns that node, too.
     async fn read(&self, except: Option<NodeId>) -> Result<(NodeId, Custody), ServiceError> {
-        let (node, First { overview, endorsed }) = self.first(except).await?;
-        let candidates = Candidates::new(&overview, &endorsed);
+        let (node, First { overview, mut proof }) = self.first(except).await?;
+        let candidates = Candidates::new(&overview, &proof.endorsed);
         let path = format!("/v1/documents/{}/frame", DocumentId::from(self.tenant));
         let read = move |session: &mut Session| session.get_json::<TenantOverview>(&path);
         let answers =
             self.connections.gather(candidates.members(), TIMEOUT, |nodes| candidates.are_read_by(nodes), read).await;
-        let mut custody = candidates.agreed(&answers);
+        let custody = self.agreed(&overview, &candidates, &answers, &proof)?;
+        let Some(learned) = self.learn(&proof, &answers, candidates.members()).await else {
+            return Ok((node, custody));
+        };
+        proof.update(&learned);
+        Ok((node, self.agreed(&overview, &candidates, &answers, &proof)?))
+    }
+
+    /// Returns what enough custodians confirm of the first node's `overview`.
+    fn agreed(
+        &self,
+        overview: &TenantOverview,
+        candidates: &Candidates,
+        answers: &Answers<TenantOverview>,
+        proof: &CountedProof,
+    ) -> Result<Custody, ServiceError> {
+        let mut custody = candidates.agreed(answers, proof);
         let placed = |overview: &TenantOverview| overview.nodes.iter().map(|placement| placement.node).collect();
         custody.nodes =
             candidates.forwarders(answers.shown.iter().map(|(node, shown)| (*node, placed(shown))).collect());
@@ -288,52 +348,54 @@ impl Custodians {
             );
             return Err(ServiceError::Refused);
         }
-        self.remember_admins(endorsed, &answers, candidates.members()).await;
-        Ok((node, custody))
+        Ok(custody)
     }
 
-    /// Remembers the admins that these custodians show. If the first node's proof leads to others, asks all `members` for their
-    /// admins and proofs, because one node could otherwise hide a removal indefinitely.
-    async fn remember_admins(
+    /// Remembers and returns the history that the `members` confirm, unless the first proof and the answers show nothing new.
+    async fn learn(
         &self,
-        first: EndorsedCommittees,
+        first: &CountedProof,
         answers: &Answers<TenantOverview>,
         members: BTreeSet<NodeId>,
-    ) {
-        let mut confirmed =
-            Some(first).filter(|first| first.is_confirmed_by(answers.shown.iter().map(|(node, one)| (*node, one))));
-        if confirmed.is_none() {
-            let (admins, path) =
-                (self.admins.clone(), format!("/v1/documents/{}/frame", DocumentId::from(self.tenant)));
-            let read = move |session: &mut Session| {
-                Ok(First { overview: session.get_json(&path)?, endorsed: admins.read_proof(session, &[])? })
-            };
-            let all = self
-                .connections
-                .gather(members.clone(), CONFIRMATION_TIMEOUT, |read| *read == members, read)
-                .await
-                .shown;
-            let overviews = || all.iter().map(|(node, shown)| (*node, &shown.overview));
-            confirmed = all.values().map(|shown| &shown.endorsed).find(|one| one.is_confirmed_by(overviews())).cloned();
+    ) -> Option<KnownHistory> {
+        let views: Vec<_> = answers.shown.iter().map(|(node, overview)| (*node, view(overview, first))).collect();
+        if self.admins.known().is_some_and(|known| known.is_shown_by(views.clone())) {
+            return None;
         }
-        if let Some(endorsed) = confirmed {
-            self.admins.advance(endorsed.admins());
+        let (admins, path) = (self.admins.clone(), format!("/v1/documents/{}/frame", DocumentId::from(self.tenant)));
+        let read = move |session: &mut Session| {
+            Ok(First { overview: session.get_json(&path)?, proof: admins.read_proof(session, &[])? })
+        };
+        // Those that have just answered are usually enough, and a silent member then causes no delay.
+        for nodes in [answers.nodes(), members] {
+            let all =
+                self.connections.gather(nodes.clone(), CONFIRMATION_TIMEOUT, |read| *read == nodes, read.clone()).await;
+            let views = all.shown.iter().map(|(node, shown)| (*node, view(&shown.overview, &shown.proof)));
+            if let Some(confirmed) = KnownHistory::confirmed(views) {
+                self.admins.advance(confirmed);
+                return self.admins.known();
+            }
         }
+        None
     }
 
-    /// Returns the nearest node that serves the tenant, with its overview and the committees that the admins endorsed.
+    /// Returns the nearest node that serves the tenant, with its overview and its proof. One that is behind this gateway's
+    /// memory counts only if no other one answers.
     async fn first(&self, except: Option<NodeId>) -> Result<(NodeId, First), ServiceError> {
         let within = if except.is_some() { CONFIRMATION_TIMEOUT } else { TIMEOUT };
         let members = self.connections.members(TIMEOUT).await?;
         let nodes = members.nodes().map(|card| card.node).filter(|node| Some(*node) != except).collect();
         let (admins, path) = (self.admins.clone(), format!("/v1/documents/{}", DocumentId::from(self.tenant)));
+        let (keep, behind) = mpsc::channel();
         let read = move |session: &mut Session| {
             let overview = session.get_json(&format!("{path}/frame"))?;
-            let endorsed = admins.read_proof(session, &used_roots(&overview))?;
-            Ok(First { overview, endorsed })
+            let proof = admins.read_proof(session, &used_roots(&overview))?;
+            let Some(setback) = proof.setback(&overview.roots) else { return Ok(First { overview, proof }) };
+            let _ = keep.send((session.client().node(), First { overview, proof }));
+            Err(ClientError::Useless { address: session.client().address(), what: setback.to_string(), passing: false })
         };
         let mut answers = self.connections.gather(nodes, within, |nodes| !nodes.is_empty(), read).await;
-        match answers.shown.pop_first() {
+        match answers.shown.pop_first().or_else(|| behind.try_recv().ok()) {
             Some(first) => Ok(first),
             // Nodes that do not serve the tenant refuse, too, so one that cannot be reached may be the one that does.
             None if !answers.failed.is_empty() && answers.refusing().len() == answers.failed.len() => {
@@ -344,164 +406,11 @@ impl Custodians {
     }
 }
 
-/// The roots in a node's overview whose committees the admins endorsed.
-struct Candidates {
-    quorums: BTreeMap<RootId, RootQuorums>,
-    seats: BTreeMap<RootId, SeatPlan>,
-}
-
-impl Candidates {
-    fn new(overview: &TenantOverview, endorsed: &EndorsedCommittees) -> Self {
-        let mut roots = used_roots(overview);
-        roots.retain(|root| endorsed.knows_root(root));
-        let quorums = roots.iter().filter_map(|root| Some((root.root, RootQuorums::of(root)?))).collect();
-        // The committee that generated the root determines its seats, whatever changed since.
-        let seats = roots.iter().filter(|root| root.committees.len() == 1 && root.hardware.is_empty());
-        let seats = seats.filter_map(|root| {
-            let first = endorsed.first(root.root, 0)?;
-            Some((root.root, SeatPlan::new(first.threshold.into(), first.members.len())?))
-        });
-        Self { quorums, seats: seats.collect() }
-    }
-
-    fn members(&self) -> BTreeSet<NodeId> {
-        self.quorums.values().flat_map(RootQuorums::members).collect()
-    }
-
-    fn are_read_by(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        self.quorums.values().all(|quorums| quorums.can_open(nodes))
-    }
-
-    /// Returns the nodes that may forward requests: the custodians, and the nodes that an honest one of them lists. One node
-    /// alone could list only itself, and then drop every request.
-    fn forwarders(&self, lists: BTreeMap<NodeId, Vec<NodeId>>) -> BTreeSet<NodeId> {
-        let mut listed_by: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
-        for (custodian, list) in &lists {
-            list.iter().for_each(|node| _ = listed_by.entry(*node).or_default().insert(*custodian));
-        }
-        listed_by.retain(|_, by| self.quorums.values().any(|quorums| quorums.can_vouch(by)));
-        listed_by.into_keys().chain(lists.into_keys()).collect()
-    }
-
-    /// Returns the roots and keyrings on which enough custodians agree.
-    fn agreed(&self, answers: &Answers<TenantOverview>) -> Custody {
-        let mut custody = Custody::default();
-        for (id, quorums) in &self.quorums {
-            let shown = answers.shown.iter().filter_map(|(node, overview)| {
-                let root = overview.roots.iter().find(|root| root.root == *id && root.live)?;
-                let sets = overview.masks.as_ref().and_then(|masks| masks.keys_for(id, MaskScope::All));
-                Some((*node, RootFacts::of(root, sets.cloned())?))
-            });
-            let agreed = agreed(shown.collect(), |nodes| quorums.can_open(nodes));
-            if let Some(root) = agreed.and_then(|facts| facts.into_root(*id, self.seats.get(id).copied())) {
-                custody.roots.insert(*id, Arc::new(root));
-            }
-        }
-        // The custodians raise a document's level only once all of its nodes support it.
-        let showing = |level| -> BTreeSet<NodeId> {
-            answers.shown.iter().filter(|(_, overview)| overview.level >= Some(level)).map(|(node, _)| *node).collect()
-        };
-        let (raised, newest) = (showing(CapsulePurpose::SECRET_LEVEL), showing(TaskConsent::LEVEL));
-        custody.knows_task_consent = self.quorums.values().any(|quorums| quorums.can_open(&newest));
-        let known = answers.shown.values().flat_map(|overview| &overview.keyrings).map(|keyring| keyring.keyring);
-        for id in known.collect::<BTreeSet<KeyringId>>() {
-            let shown = answers.shown.iter().filter_map(|(node, overview)| {
-                let keyring = overview.keyrings.iter().find(|keyring| keyring.keyring == id)?;
-                let facts = (keyring.root, keyring.first_root, keyring.class == CustodyClass::Quorum);
-                Some((*node, facts))
-            });
-            let is_enough = |nodes: &BTreeSet<NodeId>, root: &RootId| {
-                self.quorums.get(root).is_some_and(|quorums| quorums.can_open(nodes))
-            };
-            let Some((root, first_root, true)) = agreed_by(shown.collect(), |nodes, facts| is_enough(nodes, &facts.0))
-            else {
-                continue;
-            };
-            if let Some(known) = custody.roots.get(&root) {
-                let knows_secrets = known.quorums.can_vouch(&raised);
-                let first_root = first_root.unwrap_or(root);
-                let keyring = Keyring { id, root: known.clone(), first_root, knows_secrets };
-                custody.keyrings.insert(id, Arc::new(keyring));
-            }
-        }
-        custody
-    }
-}
-
-/// Returns the live roots that versions in the overview's keyrings can be sealed to.
-fn used_roots(overview: &TenantOverview) -> Vec<&RootEntry> {
-    let mut used: BTreeSet<RootId> = overview.keyrings.iter().flat_map(roots_of).collect();
-    // Older versions can be sealed to roots that were replaced since.
-    let is_older = |root: &&RootEntry, used: &BTreeSet<RootId>| {
-        !used.contains(&root.root) && root.replaced_by.is_some_and(|by| used.contains(&by))
-    };
-    while let Some(older) = overview.roots.iter().find(|root| is_older(root, &used)) {
-        used.insert(older.root);
-    }
-    overview.roots.iter().filter(|root| root.live && used.contains(&root.root)).collect()
-}
-
-fn roots_of(keyring: &KeyringEntry) -> impl Iterator<Item = RootId> {
-    [Some(keyring.root), keyring.first_root].into_iter().flatten()
-}
-
-fn specs(root: &RootEntry) -> Vec<CommitteeSpec> {
-    root.committees.iter().map(|committee| committee.spec.clone()).collect()
-}
-
-/// What custodians must agree on about a root. A refresh changes the rest of its public keys.
-#[derive(Debug, PartialEq)]
-struct RootFacts {
-    specs: Vec<CommitteeSpec>,
-    terms: Vec<HardwareTerm>,
-    committees: PublicKeys,
-    sets: Option<SetKeys>,
-}
-
-/// Public keys that are equal if they seal to the same root, whatever their epochs.
-#[derive(Debug)]
-struct PublicKeys(Vec<RootPublic<Ristretto>>);
-
-impl PartialEq for PublicKeys {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.iter().map(RootPublic::group_key).eq(other.0.iter().map(RootPublic::group_key))
-    }
-}
-
-impl RootFacts {
-    fn of(root: &RootEntry, sets: Option<SetKeys>) -> Option<Self> {
-        let publics: Vec<Vec<u8>> = root.committees.iter().map(|committee| committee.public.clone()).collect();
-        let committees = PublicKeys(decode_committees(&publics).ok()?);
-        Some(Self { specs: specs(root), terms: root.hardware.clone(), committees, sets })
-    }
-
-    fn into_root(self, id: RootId, seats: Option<SeatPlan>) -> Option<Root> {
-        let terms: Option<Vec<TermKey>> = self.terms.iter().map(|term| TermKey::from_bytes(&term.key).ok()).collect();
-        Some(Root {
-            id,
-            quorums: RootQuorums::new(self.specs)?,
-            committees: self.committees.0,
-            terms: terms?,
-            seats,
-            sets: self.sets,
-            _agreed: Agreed,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use keymesh_wire::body::CommitteeSpec;
 
-    #[test]
-    fn one_node_can_neither_hide_nor_add_a_forwarder() {
-        let nodes = |numbers: &[u8]| numbers.iter().map(|number| NodeId::from_bytes([*number; 32])).collect::<Vec<_>>();
-        let committee = CommitteeSpec { members: nodes(&[1, 2, 3, 4, 5]), threshold: 3, faults: 1 };
-        let quorums = [(RootId::from_bytes([2; 32]), RootQuorums::new(vec![committee]).expect("sound"))].into();
-        let lists = nodes(&[1, 2, 3]).into_iter().zip([&[1, 9][..], &[1, 2, 3, 6], &[1, 2, 3, 6]].map(nodes)).collect();
-        let forwarders = Candidates { quorums, seats: BTreeMap::new() }.forwarders(lists);
-        assert_eq!(Vec::from_iter(forwarders), nodes(&[1, 2, 3, 6]));
-    }
+    use super::*;
 
     #[test]
     fn one_node_cannot_hide_a_keyring_that_another_one_shows() {
@@ -517,6 +426,7 @@ mod tests {
                 terms: Vec::new(),
                 seats: None,
                 sets: None,
+                setback: None,
                 _agreed: Agreed,
             });
             let keyring = |byte: &u8| {

@@ -17,7 +17,7 @@ use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::body::{
     Body, CommitteeSpec, CustodyClass, NodeCard, Person, Placement, Role, RootSpec, Scope, TenantGenesis,
 };
-use keymesh_wire::entries::{CustodyProof, KeyEntry, KeyQuery, Page};
+use keymesh_wire::entries::{CommitteeEntry, CustodyProof, KeyEntry, KeyQuery, Page};
 use keymesh_wire::error::Code;
 use keymesh_wire::gateway::GatewayTask;
 use keymesh_wire::ids::{BlobHash, NamespaceId, Nonce, RootId, StatementId};
@@ -80,6 +80,8 @@ struct History {
     statements: Vec<CheckedStatement>,
     admin: u8,
     root: Option<(RootId, CommitteeSpec, Vec<u8>)>,
+    /// The root that `root` has replaced.
+    former: Option<(RootId, CommitteeSpec, Vec<u8>)>,
     capsule: &'static [u8],
 }
 
@@ -91,7 +93,7 @@ impl History {
         let (name, admins, salt) = ("acme".into(), vec![person(ANN)], Nonce::from_bytes([0; 16]));
         let genesis = Body::TenantGenesis(TenantGenesis { mesh, name, admins, endorsements: 1, nodes, salt });
         let genesis = CheckedStatement::sign(&genesis, None, Vec::new(), WallTime(0), &identity(ANN)).expect("valid");
-        Self { statements: vec![genesis], admin: ANN, root: None, capsule: CAPSULE }
+        Self { statements: vec![genesis], admin: ANN, root: None, former: None, capsule: CAPSULE }
     }
 
     fn tenant(&self) -> TenantId {
@@ -137,12 +139,17 @@ impl History {
                 Reply::ok(&CustodyProof { statements })
             }
             Some("frame") => {
-                let committee = keymesh_wire::entries::CommitteeEntry { spec, epoch: 1, public };
+                let entry = |(id, spec, public)| {
+                    let (committee, by) = (CommitteeEntry { spec, epoch: 1, public }, (id != root).then_some(root));
+                    json!({ "root": id, "live": true, "committees": [committee], "replaced_by": by })
+                };
+                let roots: Vec<Value> =
+                    self.former.clone().into_iter().chain([(root, spec, public)]).map(entry).collect();
                 let none: [Value; 0] = [];
                 Reply::ok(&json!({
                     "tenant": self.tenant(), "mesh": mesh, "name": "acme", "endorsements": 1,
                     "admins": [{ "person": person(self.admin), "suspended": false }],
-                    "roots": [{ "root": root, "live": true, "committees": [committee] }],
+                    "roots": roots,
                     "keyrings": [{
                         "keyring": KEYRING, "namespace": NamespaceId::from_bytes([1; 32]), "names": ["app"], "root": root,
                         "class": CustodyClass::Quorum, "creator": person(ANN).principal, "generations": none,
@@ -253,11 +260,29 @@ async fn a_removed_admin_with_two_nodes_cannot_show_a_false_root() {
 
     scene.show(None, Some(&forged));
     let (refused, file) = (scene.root_after_start(state.path()).await, admins_file(state.path()));
-    let way_out = format!("delete {}", file.path().file_name().expect("a name").display());
-    assert!(matches!(&refused, Err(ServiceError::Unavailable(reason)) if reason.contains(&way_out)), "{refused:?}");
-    // This is what a restore from before Bob's time looks like, too.
+    let way_out = "keymesh-gateway confirm";
+    assert!(matches!(&refused, Err(ServiceError::Unavailable(reason)) if reason.contains(way_out)), "{refused:?}");
+    // A new gateway cannot know.
     std::fs::remove_file(file.path()).expect("removed");
     assert_eq!(scene.root_after_start(state.path()).await, Ok(forged.root()));
+}
+
+#[tokio::test]
+async fn old_copies_of_custodians_open_keys_but_get_no_new_ones() {
+    let (scene, state) = (Scene::new(), tempfile::tempdir().expect("a folder"));
+    let old = History::begin(scene.mesh).with_root(&[4, 5]);
+    let new = History { former: old.root.clone(), ..old.clone().with_root(&[1, 2, 3]) };
+    let used = async |far, near| {
+        scene.show(far, Some(near));
+        let keyring = scene.start_gateway(state.path()).custodians.keyring(&KEYRING).await.ok()?;
+        Some((keyring.root.id, keyring.root.ensure_present().is_ok()))
+    };
+    assert_eq!(used(Some(&old), &old).await, Some((old.root(), true)));
+    assert_eq!(used(Some(&new), &new).await, Some((new.root(), true)));
+    assert_eq!(used(Some(&new), &old).await, Some((new.root(), true)), "other nodes are asked");
+    assert_eq!(used(None, &old).await, Some((old.root(), false)));
+    let with_other_key = History::begin(scene.mesh).with_root(&[4, 5]);
+    assert_eq!(used(None, &with_other_key).await, None);
 }
 
 #[tokio::test]

@@ -138,6 +138,7 @@ impl Encryption {
 
     /// Forgets the present version of a key, which a survey did not show, if no custodian has it.
     async fn leave_if_lost(&self, keyring: &Keyring, key: KeyId, version: VersionId) -> Result<(), ServiceError> {
+        keyring.root.ensure_present()?;
         if !self.objects.is_lost(keyring, key, version).await {
             return Err(ServiceError::Unavailable(format!(
                 "some custodians lack {version}, which encrypts new data; retry when all custodians answer and agree"

@@ -183,9 +183,6 @@ fn recover(life: &mut Life) -> Result<(), Fault> {
     }
     life.model.awaits_recovery = false;
     nodes::configure_machines(life)?;
-    if let Some(machine) = life.gateway.as_ref().map(|gateway| gateway.machine.clone()) {
-        life.remove(&format!("instances/{machine}/state/gateway.known-admins"));
-    }
     fleets::reconnect(life)?;
     life.restart_gateway()?;
     // In doubt, a refusal that was lifted or only proposed returns.

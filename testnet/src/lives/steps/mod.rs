@@ -11,6 +11,7 @@ pub mod answers;
 pub mod backups;
 mod clients;
 mod confidential;
+mod confirmations;
 mod evidence;
 pub mod fleets;
 pub mod keys;
@@ -53,6 +54,7 @@ static TOPICS: &[&[Step]] = &[
     nodes::STEPS,
     roots::STEPS,
     backups::STEPS,
+    confirmations::STEPS,
     reports::STEPS,
     time::STEPS,
     answers::STEPS,

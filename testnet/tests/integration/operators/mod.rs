@@ -15,6 +15,7 @@ mod headers;
 mod health;
 mod lifetimes;
 mod memory;
+mod old_copies;
 mod owners;
 mod partition;
 mod people;

@@ -294,12 +294,20 @@ fn nothing_is_sealed_in_a_history_without_the_known_admins() {
 
     let path = scene.admins_file().display().to_string();
     let doubt = read(&forged, &NOTHING).1.expect_err("another history");
-    assert!(doubt.kind == ErrorKind::FalseDocument && doubt.hints[0].contains(&path), "{doubt:?}");
+    assert!(doubt.kind == ErrorKind::FalseDocument && doubt.hints[0].contains("keymesh tenant confirm"), "{doubt:?}");
+    // A restore from an older backup can look like the forged history.
+    let env = scene.command(Some(&scene.tenant(&["ann"])));
+    let confirm = |fingerprint: Option<&str>| {
+        let fingerprint = fingerprint.map(|text| text.parse().expect("a fingerprint"));
+        crate::tenant::confirm::confirm(&env, Some("acme"), fingerprint)?.apply(&env).map(|report| json!(report))
+    };
+    let shown = confirm(None).expect("a history");
+    assert_eq!(shown["follows_memory"], false);
+    assert!(confirm(shown["fingerprints"]["admins"].as_str()).is_err() && read(&forged, &NOTHING).1.is_err());
+    confirm(shown["fingerprints"]["history"].as_str()).expect("the right fingerprint");
+    assert_eq!(read(&forged, &NOTHING), (1, Ok(())));
     fs::write(&path, "{").expect("written");
     assert!(read(&real, &real).1.expect_err("a damaged file").message.contains(&path));
-    // A restore from an older backup looks like the forged history.
-    known_admins::forget(&scene.command(None));
-    assert_eq!(read(&forged, &NOTHING), (1, Ok(())));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::error::AdminError;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::custodian_quorum::CustodianQuorum;
 use crate::session::env::Env;
+use crate::session::known_admins::{self, Memory};
 use crate::session::tenant_lookup;
 
 impl PartialTenant {
@@ -37,10 +38,27 @@ impl PartialTenant {
         if let Some(part) = env.has_node_flag().then(with_others).flatten() {
             return Ok(Self { doors: env.doors(), ..part }.noted(env));
         }
+        if let Some(doubt) = doubt_about_part(env, tenant) {
+            return Err(doubt);
+        }
         let message = "your roles show only a part of the tenant, and too few custodians confirm that part".to_owned();
         let error = AdminError { message, hints: Vec::new(), ..refusal };
         Err(error.hint("try again later, or ask an admin, who needs only one node"))
     }
+}
+
+/// Returns an error if custodians confirm a history, and only this context's memory contradicts it.
+fn doubt_about_part(env: &Env, tenant: TenantId) -> Option<AdminError> {
+    let memory = match Memory::read(env, &tenant) {
+        Ok(memory) => Some(memory).filter(|memory| memory.known.is_some())?,
+        Err(damage) => return Some(damage),
+    };
+    let doors = connect::all_doors(env, &env.mesh_document().ok()?.document);
+    let mut quorum = CustodianQuorum::connect_with(env, tenant, doors, &Memory::default())?;
+    let is_doubted =
+        quorum.confirmed_history(&Memory::default()).is_some() && quorum.confirmed_history(&memory).is_none();
+    let reason = "this context remembers later roots or other admins";
+    is_doubted.then(|| known_admins::outdated(&tenant, &quorum.overview().name, reason))
 }
 
 /// Returns true if one of the selected nodes shows the signer anything of the tenant.
