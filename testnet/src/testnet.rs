@@ -82,6 +82,8 @@ pub struct Testnet {
     pub nodes: Vec<Node>,
     /// The mesh's id, once the mesh is founded.
     pub mesh: Option<MeshId>,
+    /// The [`Node::options`] of the nodes that are added or restored from now on.
+    pub node_options: Vec<String>,
     cli: Tool,
     words: Tool,
     /// Additional environment variables of commands and nodes.
@@ -148,6 +150,7 @@ impl Testnet {
             extent: CaseSelection::Whole,
             nodes,
             mesh: None,
+            node_options: Vec::new(),
             cli,
             words,
             variables,
@@ -322,7 +325,7 @@ impl Testnet {
     ) -> Result<(), TestnetError> {
         let old = &self.nodes[index];
         fs::remove_dir_all(&old.dir).map_err(TestnetError::io("remove", &old.dir))?;
-        self.nodes[index] = Node::new(place, old.addresses, &self.dir);
+        self.nodes[index] = Node { options: self.node_options.clone(), ..Node::new(place, old.addresses, &self.dir) };
         self.restore_node(index, backup, holder)
     }
 
@@ -338,7 +341,7 @@ impl Testnet {
     fn add(&mut self, place: Place) -> Result<usize, TestnetError> {
         let index = self.nodes.len();
         let addresses = topology::addresses_of(index)?;
-        self.nodes.push(Node::new(place, addresses, &self.dir));
+        self.nodes.push(Node { options: self.node_options.clone(), ..Node::new(place, addresses, &self.dir) });
         Ok(index)
     }
 

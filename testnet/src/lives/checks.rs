@@ -3,7 +3,7 @@
 use super::fault::{Check, Fault};
 use super::life::{Life, list, text};
 use super::model::{Data, FIRST_KEY, FIRST_MACHINE, KeyState, NodeState};
-use super::steps::{answers, fleets};
+use super::steps::{answers, disaster, fleets};
 use crate::tool::Json;
 
 /// Days after which `status` has to ask for a new backup.
@@ -11,7 +11,13 @@ const BACKUP_DAYS: u64 = 7;
 
 pub fn all(life: &mut Life) -> Result<(), Fault> {
     nothing_crashed(life)?;
+    if life.model.has_ended {
+        return nothing_is_lost(life).and_then(|()| fleets::check(life));
+    }
     life.read_roots()?;
+    if life.model.is_production {
+        life.soon(|| disaster::merge(life))?;
+    }
     if !life.model.awaits_recovery {
         nothing_is_lost(life)?;
         fleets::check(life)?;

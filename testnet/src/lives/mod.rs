@@ -9,7 +9,7 @@
 //! | What do the people expect of the mesh? | `model` |
 //! | What is checked after each step? | `checks` |
 //! | How do people run commands, and follow their advice? | `commands`, `advice` |
-//! | What exists before the first step? | `founding` |
+//! | What exists before the first step? | `founding`, and `steps::production` for even seeds |
 
 mod advice;
 mod checks;
@@ -77,7 +77,7 @@ impl fmt::Display for Failure {
 /// # Errors
 /// [`TestnetError`] if a program is missing, or the directory cannot be used.
 pub fn run(settings: &Settings, seed: u64, steps: usize) -> Result<Option<Failure>, TestnetError> {
-    live(settings, Role::First, |model, done| (done.0.len() < steps).then(|| Action::choose(seed, model, done)))
+    live(settings, Role::First, |model, done| Action::next(seed, steps, model, done))
 }
 
 /// Runs and prints a script, without the steps that are impossible at their turn.
@@ -125,7 +125,7 @@ fn live(
     let mut life = Life::new(settings, role)?;
     let mut script = Script::default();
     let mut result = founding::found(&mut life).and_then(|()| checks::all(&mut life));
-    while result.is_ok() {
+    while result.is_ok() && !life.model.has_ended {
         let Some(action) = next(&life.model, &script) else { break };
         script.0.push(action);
         life.begin(script.0.len(), action);

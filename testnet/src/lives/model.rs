@@ -26,6 +26,10 @@ pub struct Model {
     pub nodes: BTreeMap<String, NodeState>,
     /// The roots as `root status` showed them last, the oldest first.
     pub roots: Vec<Root>,
+    /// True in the guide's production set-up, where disks wait for continuous backups.
+    pub is_production: bool,
+    /// True after the disaster that ends a life in that set-up.
+    pub has_ended: bool,
     pub has_clients: bool,
     /// True if admins gave up the clients' keys, so that their keyrings cannot be used again.
     pub gave_up_clients: bool,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use sha2::{Digest as _, Sha256};
 
 use super::model::Model;
-use super::steps::{self, Step};
+use super::steps::{self, Step, disaster, production};
 
 /// The source of a step's choices. A choice depends only on the number and the question, so it stays the same when
 /// shrinking removes other steps.
@@ -54,14 +54,42 @@ pub struct Action {
 }
 
 impl Action {
-    /// Chooses the action that follows `done` in the life of a seed.
-    pub fn choose(seed: u64, model: &Model, done: &Script) -> Self {
-        let (dice, position) = (Dice(seed), done.0.len() as u64);
-        let tickets: Vec<&Step> = steps::all().flat_map(|step| (0..(step.weight)(model)).map(move |_| step)).collect();
+    /// Chooses the action that follows `done` in the life of a seed, which has `steps` random ones.
+    ///
+    /// A life with an even seed begins with the production set-up, and ends with a disaster.
+    pub fn next(seed: u64, steps: usize, model: &Model, done: &Script) -> Option<Self> {
+        let name = match done.0.len() {
+            0 if seed.is_multiple_of(2) => production::SET_UP,
+            taken if taken < steps + usize::from(model.is_production) => return Some(Self::choose(seed, model, done)),
+            _ if model.is_production => disaster::LAST_STEP,
+            _ => return None,
+        };
+        Some(Self::numbered(steps::named(name)?, seed, done))
+    }
+
+    fn choose(seed: u64, model: &Model, done: &Script) -> Self {
+        let (dice, position) = (Dice(seed), done.0.len());
+        let enabled = steps::all().filter(|step| is_enabled(dice, step));
+        let tickets: Vec<&Step> = enabled.flat_map(|step| (0..(step.weight)(model)).map(move |_| step)).collect();
         let drawn = dice.below(tickets.len() as u64, &format!("step {position}"));
+        Self::numbered(tickets[usize::try_from(drawn).unwrap_or_default()], seed, done)
+    }
+
+    fn numbered(step: &'static Step, seed: u64, done: &Script) -> Self {
+        let (dice, position) = (Dice(seed), done.0.len() as u64);
         // The position makes the number unique, and with it the names that follow from it.
         let number = (position + 1) * 100 + dice.below(100, &format!("choices {position}"));
-        Self { step: tickets[usize::try_from(drawn).unwrap_or_default()], dice: Dice(number) }
+        Self { step, dice: Dice(number) }
+    }
+}
+
+/// Returns true if a seed may choose a step. Each seed has only half of the steps, so that rare ones meet.
+fn is_enabled(seed: Dice, step: &Step) -> bool {
+    match step.name {
+        production::SET_UP | disaster::LAST_STEP => false,
+        // One is always possible, and a life could not continue without the others.
+        "restart-node" | "recover-roots" | "replace-node" => true,
+        name => seed.one_in(2, name),
     }
 }
 
@@ -101,7 +129,7 @@ impl FromStr for Script {
         for word in text.split_whitespace() {
             let parts = word.split_once(':').and_then(|(name, number)| Some((name, Dice(number.parse().ok()?))));
             let (name, dice) = parts.ok_or_else(|| format!("`{word}` has no number; write it as in `back-up:12`"))?;
-            let step = steps::all().find(|step| step.name == name).ok_or_else(|| {
+            let step = steps::named(name).ok_or_else(|| {
                 let names: Vec<&str> = steps::all().map(|step| step.name).collect();
                 format!("there is no step `{name}`; use one of {}", names.join(", "))
             })?;
@@ -132,6 +160,14 @@ mod tests {
         for text in ["dance:1", "back-up", "back-up:x", "back-up:1 create-key:1"] {
             assert!(text.parse::<Script>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn even_seeds_begin_with_the_production_set_up_and_end_with_a_disaster() {
+        let first = Action::next(2, 0, &Model::default(), &Script::default()).expect("a step");
+        let last = Action::next(2, 0, &Model { is_production: true, ..Model::default() }, &Script(vec![first]));
+        assert_eq!((first.step.name, last.map(|last| last.step.name)), (production::SET_UP, Some(disaster::LAST_STEP)));
+        assert!(Action::next(3, 0, &Model::default(), &Script::default()).is_none());
     }
 
     #[test]

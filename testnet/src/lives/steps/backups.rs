@@ -39,7 +39,7 @@ pub const STEPS: &[Step] = &[
         name: "lose-everything",
         weight: |model| {
             let earlier = model.backup.as_ref().map_or(0, |backup| backup.model.unfinished());
-            model.weight(model.backup.is_some(), 5 + 3 * (model.unfinished() + earlier))
+            model.weight(model.backup.is_some() && !model.is_production, 5 + 3 * (model.unfinished() + earlier))
         },
         run: |life| restore(life, None),
     },
@@ -47,14 +47,14 @@ pub const STEPS: &[Step] = &[
         name: "lose-all-but-one",
         weight: |model| {
             let is_recoverable = model.roots.iter().all(|root| root.holders.is_some());
-            model.weight(model.backup.is_some() && is_recoverable && model.unfinished() == 0, 4)
+            model.weight(model.backup.is_some() && is_recoverable && !model.is_production && model.unfinished() == 0, 4)
         },
         run: restore_with_survivor,
     },
     Step {
         name: "require-backup",
-        weight: |model| model.weight(model.backup.is_some() && !model.has_lost_node(), 1),
-        // These nodes have no continuous backups, so new key slots would wait. The scenario `continuous-backup` covers that.
+        weight: |model| model.weight(model.backup.is_some() && !model.has_lost_node() && !model.is_production, 1),
+        // These nodes have no continuous backups, so new key slots would wait. The production set-up leaves it on.
         run: |life| match life.may_agree("backup require safe.holder")? {
             Some(_) => life.must_agree("backup require --off").map(drop),
             None => Ok(()),

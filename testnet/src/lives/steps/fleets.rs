@@ -5,7 +5,7 @@ use std::fs;
 
 use keymesh_wire::time::Millis;
 
-use super::Step;
+use super::{Step, production};
 use crate::error::TestnetError;
 use crate::fleet::{Account, FleetMachine};
 use crate::lives::commands::words;
@@ -14,7 +14,7 @@ use crate::lives::life::Life;
 use crate::lives::model::{Member, Model};
 use crate::metadata::wall_now;
 
-const FLEET: &str = "web";
+pub const FLEET: &str = "web";
 const TEST: &str = "volume unlock --test --file data.img";
 
 pub const STEPS: &[Step] = &[
@@ -24,6 +24,7 @@ pub const STEPS: &[Step] = &[
         weight: |model| model.weight(!rotatable(model).is_empty(), 2 + model.unfinished()),
         run: |life| {
             let number = pick(life, &rotatable(&life.model));
+            production::ensure_holders(life)?;
             let before = life.model.members[&number].version.clone();
             join(life, number)?;
             // If a key-maker has added a version, the volume only changes to that.
@@ -136,6 +137,7 @@ fn launch(life: &mut Life) -> Result<(), Fault> {
         }
         life.model.has_fleet = true;
     }
+    production::ensure_holders(life)?;
     join(life, life.dice.below(1 << 30, "instance") as u32)
 }
 
@@ -144,6 +146,7 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     let (old, event) =
         (pick(life, &numbers(&life.model, |_| true)), life.dice.pick(["reinstall", "succeed", "borrow"]));
     let new = if event == "reinstall" { old } else { life.dice.below(1 << 30, "successor") as u32 };
+    production::ensure_holders(life)?;
     // The owner's membership may have ended.
     join(life, old)?;
     let (from, FleetMachine { agent, instance, dir, .. }) = (start(life, old)?.dir, &start(life, new)?);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::Step;
+use super::{Step, production};
 use crate::error::TestnetError;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::Life;
@@ -92,6 +92,7 @@ pub fn revoke(life: &mut Life, person: &str, machine: &str) -> Result<(), Fault>
 }
 
 pub fn format_volume(life: &mut Life, file: &str, machine: &str, key: &str) -> Result<(), Fault> {
+    production::ensure_holders(life)?;
     let (version, id) = (life.newest(key)?, life.model.keys[key].id.clone());
     life.on_machine(machine, &format!("volume format --file {file} --size 20M --key {id}"))?;
     let (machine, key) = (machine.to_owned(), key.to_owned());
@@ -100,6 +101,7 @@ pub fn format_volume(life: &mut Life, file: &str, machine: &str, key: &str) -> R
 
 pub fn rotate_volume(life: &mut Life, file: &str) -> Result<(), Fault> {
     let Data::Machine(before) = life.model.data[file].clone() else { unreachable!("only machines have volumes") };
+    production::ensure_holders(life)?;
     let version = life.newest(&before.key)?;
     let other_root = version.root.as_ref().filter(|_| version.root != before.version.root);
     let accept = other_root.map(|hash| format!(" --root-public {hash}")).unwrap_or_default();

@@ -12,6 +12,7 @@ pub mod backups;
 mod clients;
 mod confidential;
 mod confirmations;
+pub mod disaster;
 mod evidence;
 pub mod fleets;
 pub mod keys;
@@ -20,6 +21,7 @@ pub mod machines;
 pub mod nodes;
 mod owners;
 pub mod people;
+pub mod production;
 mod reinstallation;
 mod reports;
 pub mod roots;
@@ -54,6 +56,8 @@ static TOPICS: &[&[Step]] = &[
     nodes::STEPS,
     roots::STEPS,
     backups::STEPS,
+    production::STEPS,
+    disaster::STEPS,
     confirmations::STEPS,
     reports::STEPS,
     time::STEPS,
@@ -63,4 +67,8 @@ static TOPICS: &[&[Step]] = &[
 
 pub fn all() -> impl Iterator<Item = &'static Step> {
     TOPICS.iter().copied().flatten()
+}
+
+pub fn named(name: &str) -> Option<&'static Step> {
+    all().find(|step| step.name == name)
 }

@@ -1,6 +1,6 @@
 //! Roots get recovery holders, and are refreshed, replaced and retired.
 
-use super::{Step, backups, keys, machines, nodes};
+use super::{Step, backups, keys, machines, nodes, production};
 use crate::lives::commands::output;
 use crate::lives::fault::Fault;
 use crate::lives::gateway::CLIENTS;
@@ -62,6 +62,7 @@ pub fn name_holders(life: &mut Life) -> Result<(), Fault> {
 
 /// Replaces the root with one on the same custodians, or on new nodes as when a tenant leaves a cloud.
 fn replace(life: &mut Life) -> Result<(), Fault> {
+    production::ensure_holders(life)?;
     let old = life.model.root().clone();
     let moves = life.dice.one_in(3, "move") && nodes::has_room(&life.model, 3);
     let custodians = if moves { nodes::add(life, 3)? } else { old.custodians };

@@ -1,0 +1,122 @@
+//! The guide's production set-up, and what happens to the destinations of its continuous backups.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{Step, disaster, fleets, keys, machines, roots};
+use crate::error::TestnetError;
+use crate::lives::fault::Fault;
+use crate::lives::life::Life;
+use crate::lives::model::{FIRST_MACHINE, Model};
+
+pub const SET_UP: &str = "set-up-production";
+/// The directories to which all nodes back up.
+pub const DESTINATIONS: [&str; 2] = ["east", "west"];
+
+pub const STEPS: &[Step] = &[
+    Step { name: SET_UP, weight: |model| model.weight(!model.is_production && !model.has_clients, 1), run: set_up },
+    Step {
+        name: "prune-backups",
+        weight: |model| model.weight(model.is_production, 5 + model.unfinished()),
+        run: |life| {
+            let lines = DESTINATIONS.map(|destination| format!("backup prune {destination} --holder safe.holder-key"));
+            lines.iter().try_for_each(|line| life.must("ann", line).map(drop))
+        },
+    },
+    Step {
+        name: "add-recipient",
+        weight: |model| model.weight(model.is_production, 2),
+        run: |life| {
+            let name = life.dice.name("recipient");
+            life.must("ann", &format!("holder new {name} --out {name}.holder-key"))?;
+            back_up_to(life, &["safe", &name])?;
+            life.must_agree(&format!("backup require {name}.holder")).map(drop)
+        },
+    },
+    Step {
+        name: "unmount-destination",
+        weight: |model| model.weight(can_add_volume(model), 4),
+        run: |life| {
+            let name = life.dice.pick(DESTINATIONS);
+            life.say(format!("{name} is absent for a while"));
+            let (path, away) = (life.net.dir.join(name), life.net.dir.join("unmounted"));
+            fs::rename(&path, &away).map_err(TestnetError::io("move", &path))?;
+            add_volume(life, "pay/disks")?;
+            // A write that was in progress may have created the directory again.
+            let _ = fs::remove_dir_all(&path);
+            Ok(fs::rename(&away, &path).map_err(TestnetError::io("move", &away))?)
+        },
+    },
+    Step { name: "roll-back-destinations", weight: |model| model.weight(can_add_volume(model), 5), run: roll_back },
+];
+
+/// Names recovery holders if new key slots would wait for them.
+pub fn ensure_holders(life: &mut Life) -> Result<(), Fault> {
+    if life.model.is_production && life.model.root().holders.is_none() { roots::name_holders(life) } else { Ok(()) }
+}
+
+/// Adds continuous backups, `backup require`, a leased key, a fleet with the rule, a CI with a file, and a gateway.
+fn set_up(life: &mut Life) -> Result<(), Fault> {
+    for path in DESTINATIONS.map(|name| life.net.dir.join(name)) {
+        fs::create_dir(&path).map_err(TestnetError::io("make", &path))?;
+    }
+    back_up_to(life, &["safe"])?;
+    life.model.is_production = true;
+    life.must_agree("backup require safe.holder")?;
+    add_volume(life, "pay/fast")?;
+    for name in ["launch-fleet-machine", "propose-file", "add-gateway"] {
+        (super::named(name).expect("a step").run)(life)?;
+    }
+    life.must_agree(&format!("fleet add {} --inherit-after 10m", fleets::FLEET)).map(drop)
+}
+
+/// Lets present and later nodes back up for these recipients.
+fn back_up_to(life: &mut Life, recipients: &[&str]) -> Result<(), Fault> {
+    life.say(format!("the nodes restart, and back up for {}", recipients.join(" and ")));
+    let path = |name: &str| life.net.dir.join(name).display().to_string();
+    let cards: Vec<String> = recipients.iter().map(|name| path(&format!("{name}.holder"))).collect();
+    let destinations = DESTINATIONS.map(path);
+    let options = cards.iter().map(|card| format!("--backup-to={card}"));
+    life.net.node_options = options.chain(destinations.iter().map(|path| format!("--backup={path}"))).collect();
+    for node in life.model.running_nodes() {
+        let (config, index) = (format!("{node}/node.toml"), [life.net.at(&node)]);
+        let (text, is_other) = (life.read(&config)?, |part: &&str| !part.starts_with("backup]"));
+        let others = text.split("\n[").filter(is_other).collect::<Vec<_>>().join("\n[");
+        life.write(&config, &format!("{others}\n[backup]\nto = {cards:?}\ndestinations = {destinations:?}\n"))?;
+        life.net.stop(&index, life.patience);
+        life.net.start(&index)?;
+    }
+    Ok(())
+}
+
+/// The file server returns from a snapshot that lacks a key, while the nodes keep running. A new disk follows.
+fn roll_back(life: &mut Life) -> Result<(), Fault> {
+    let all =
+        |life: &Life| -> BTreeSet<_> { DESTINATIONS.iter().flat_map(|name| files(&life.net.dir.join(name))).collect() };
+    let snapshot = all(life);
+    keys::create(life, "ann", &format!("pay/disks/{}", life.dice.name("spare")), 32)?;
+    life.soon(|| disaster::merge(life))?;
+    std::thread::sleep(disaster::WRITING_TIME);
+    life.say("both destinations return from a snapshot without that key");
+    all(life).difference(&snapshot).for_each(|file| _ = fs::remove_file(file));
+    add_volume(life, "pay/disks")
+}
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().flat_map(|entry| files(&entry.path())).collect(),
+        Err(_) => vec![path.to_owned()],
+    }
+}
+
+fn can_add_volume(model: &Model) -> bool {
+    model.is_production && model.has_room()
+}
+
+/// Formats a volume with a new key.
+fn add_volume(life: &mut Life, keyring: &str) -> Result<(), Fault> {
+    let key = format!("{keyring}/{}", life.dice.name("key"));
+    keys::create(life, "ann", &key, 32)?;
+    machines::format_volume(life, &life.dice.name("volume"), FIRST_MACHINE, &key)
+}
