@@ -51,7 +51,7 @@ use keymesh_wire::time::{Millis, WallTime};
 pub use backups::BackupProgress;
 pub use custody::{CommitteeHealth, committees};
 pub use hindrance::Hindrance;
-pub use list::CONDITIONS;
+pub use list::{CONDITIONS, LOST_ROOT};
 pub use node::{DiskFacts, NodeFacts, is_cut_off};
 pub use node_custody::{NodeCustody, lacks_a_share, missing_shares};
 pub use releases::{Releases, Stops, answer};
@@ -332,7 +332,10 @@ pub fn of_keys(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
 /// Returns the condition under which the custodians of one root do not open it. It ignores hardware terms.
 pub fn of_root(tenant: &TenantState, root: &Root, around: &Surroundings) -> Option<Finding> {
     let frozen = || Finding::about(tenant, list::SUSPENDED_CUSTODY, tenant::frozen(root, around)?);
-    frozen().or_else(|| Finding::about(tenant, list::TOO_FEW_CUSTODIANS, custody::shortfall(tenant, root, around)?))
+    let lost = || Finding::about(tenant, list::LOST_ROOT, tenant::lost_root(tenant, root)?);
+    lost()
+        .or_else(frozen)
+        .or_else(|| Finding::about(tenant, list::TOO_FEW_CUSTODIANS, custody::shortfall(tenant, root, around)?))
 }
 
 /// Returns the condition under which no node can release a tenant's leased keys.

@@ -96,7 +96,7 @@ impl UnrecoverableRoot {
             Unrecoverable::NotDealt => "start all custodians, then create a new backup",
         };
         format!(
-            "tenant {tenant} would lose all keys under root {root} with its custodians, even with a backup, because {}; \
+            "tenant {tenant} would lose all keys that are only under root {root} with its custodians, even with a backup, because {}; \
              {remedy}",
             self.reason()
         )
@@ -106,7 +106,7 @@ impl UnrecoverableRoot {
     pub fn loss(&self) -> String {
         let Self { tenant, root, .. } = self;
         format!(
-            "tenant {tenant} loses all keys under root {root}, because only the previous nodes can open them: {}",
+            "tenant {tenant} loses all keys that are only under root {root}, because only the previous nodes can open them: {}",
             self.reason()
         )
     }

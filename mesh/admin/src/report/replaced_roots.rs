@@ -85,6 +85,9 @@ pub struct ReplacedRoot {
     pub erase_after: Option<WallTime>,
     /// True if the old root had recovery holders and the new one has none.
     pub lacks_recovery_holders: bool,
+    /// True if only its recovery holders could open some leased keys after a disaster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_needed_for_recovery: bool,
     /// The fleets whose earlier join files can pin the old root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fleets: Vec<String>,
@@ -142,7 +145,8 @@ impl ReplacedRoot {
     fn of(tenant: &TenantState, root: &Root, replaced_by: RootId, exposed: usize, names: &Names) -> Self {
         let usage = tenant.usage_of(&root.id);
         let is_made = tenant.roots.get(&replaced_by).is_some_and(Root::is_made);
-        let progress = match (root.retired, usage.is_over(root.ends_versions)) {
+        let is_needed_for_recovery = !tenant.roots_backed_up_by(root).is_empty();
+        let progress = match (root.retired, usage.is_over(root.ends_versions) && !is_needed_for_recovery) {
             _ if !is_made => Progress::WaitsForRoot,
             (true, _) if !root.live => Progress::Erased,
             (true, true) => Progress::Erasing,
@@ -179,6 +183,7 @@ impl ReplacedRoot {
             shares_left_at: names.sorted(&with_shares),
             erase_after: root.erase_after.filter(|_| progress != Progress::Erased),
             lacks_recovery_holders: has_holders(root.id) && !has_holders(replaced_by),
+            is_needed_for_recovery,
             fleets: fleets
                 .map(|(name, _)| name.clone())
                 .filter(|name| tenant.denial_of_fleet(name).is_none())
@@ -244,11 +249,23 @@ impl ReplacedRoot {
         if self.progress == Progress::Erasing {
             steps.push(format!("custodians that still have shares of {old}: {}", list_words(&self.shares_left_at)));
         }
+        if self.is_needed_for_recovery {
+            steps.push(kept_for_recovery(&self.root));
+        }
         if self.lacks_recovery_holders {
             steps.push(format!("{new} has no recovery holders: keymesh root holders"));
         }
         steps
     }
+}
+
+/// Explains why a replaced root stays although its leased keys have moved.
+pub(crate) fn kept_for_recovery(root: &RootId) -> String {
+    format!(
+        "after a disaster, only the recovery holders of {} could open its leased keys, so custodians keep it until the new \
+         root's holders have their shares",
+        short(root)
+    )
 }
 
 impl Readers {

@@ -178,7 +178,9 @@ impl RootProgress {
                 list_words(holders)
             ),
             RootStage::NoHolders => {
-                format!("WARNING: {root} of {tenant} has no recovery holders, so its keys are lost")
+                format!(
+                    "WARNING: {root} of {tenant} has no recovery holders, so its keys are lost unless an earlier root also opens them"
+                )
             }
         })
     }

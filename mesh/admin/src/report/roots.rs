@@ -7,7 +7,7 @@ use keymesh_custody::{Ristretto, RootPublic, public_hash};
 use keymesh_mesh::resharing::requests::unconfirmed_members;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::document::Pending;
-use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_mesh::state::tenant::{Root, RootCommittee, RootState};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, RootId, StatementId, TenantId};
@@ -53,6 +53,9 @@ pub struct RootStatus {
 pub struct RootReport {
     pub root: RootId,
     pub live: bool,
+    /// The state of a live root that does not open.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<RootState>,
     #[serde(flatten)]
     pub decisions: RootDecisions,
     /// The hash by which agents recognise the root.
@@ -127,6 +130,8 @@ impl RootStatus {
             RootReport {
                 root: root.id,
                 live: root.live,
+                problem: Some(tenant.root_state(root, |node| silent.contains(node)))
+                    .filter(|state| root.live && *state != RootState::Open),
                 decisions: RootDecisions::of(root),
                 public_hash: hash_of(root),
                 opens_with,
@@ -227,7 +232,7 @@ impl Render for RootStatus {
         let ids = view.ids(self.roots.iter().map(|root| root.root));
         let mut lines = Vec::new();
         for root in &self.roots {
-            let state = root.decisions.state(root.live, "being created");
+            let state = root.state();
             lines.push(format!("root {}: {state}; {} open it", ids.show(&root.root), root.opens_with));
             lines.extend(root.lines().map(|line| format!("  {line}")));
         }
@@ -256,6 +261,18 @@ impl Render for RootStatus {
 }
 
 impl RootReport {
+    fn state(&self) -> String {
+        let usual = self.decisions.state(self.live, "being created");
+        let problem = match self.problem {
+            Some(RootState::Lost) => "LOST with its custodians, because it has no recovery holders",
+            Some(RootState::Recoverable) => "CLOSED until its recovery holders recover it",
+            Some(RootState::Frozen) => "FROZEN",
+            Some(RootState::ShortOfCustodians) => return format!("{usual}, but too few custodians answer"),
+            _ => return usual,
+        };
+        if self.decisions.replaced_by.is_some() { format!("{usual}; {problem}") } else { problem.to_owned() }
+    }
+
     fn lines(&self) -> impl Iterator<Item = String> {
         let several = self.committees.len() > 1;
         let committee = |(place, committee): (usize, &CommitteeStatus)| {
@@ -420,6 +437,7 @@ mod tests {
             roots: vec![RootReport {
                 root,
                 live: true,
+                problem: None,
                 decisions: RootDecisions::default(),
                 public_hash: None,
                 opens_with: "2 of 3 at aws, azure and gcp".into(),

@@ -23,7 +23,7 @@ use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan, Procedure};
 use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
+use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, kept_for_recovery, replaced_roots};
 use crate::report::{hardware_terms, old_versions};
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
@@ -36,6 +36,7 @@ use crate::text::format::{abridged, count, list_words};
 use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::time::moment;
+use crate::warning::WarningKind;
 
 /// Time between two looks at a root that is being created.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -233,6 +234,9 @@ pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan,
     }
     if known.is_some_and(|root| root.retired && (root.ends_versions || !ends_versions)) {
         return Ok(Plan::done(Replacement::default().output(env, &changes, &format!("root {old} is retired"))));
+    }
+    if known.is_some_and(|root| !tenant.roots_backed_up_by(root).is_empty()) {
+        env.warn(WarningKind::WeakProtection, kept_for_recovery(&old));
     }
     let mut losses = Vec::new();
     if ends_versions {

@@ -8,6 +8,7 @@ use keymesh_advisor::partial_state::PartialState;
 use keymesh_custody::hardware::TermKey;
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_mesh::masks::{Recipient, Sealed, SealingError};
+use keymesh_mesh::state::tenant::RootState;
 use keymesh_wire::body::{CommitteeSpec, CustodyClass, Generation, GenerationRef, MaskScope};
 use keymesh_wire::ids::{KeyId, KeyringId, RootId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose, VersionLabel};
@@ -127,6 +128,7 @@ fn seal_version(
         AdminError::not_found("keyring", keyring, format!("tenant {}", tenant.name()))
             .hint("see `keymesh keyring list`")
     })?;
+    ensure_not_lost(tenant, &known.root)?;
     warn_of_lost_custodians(env, tenant, &known.root);
     let rng = &mut env.platform.rng();
     match &known.class {
@@ -149,6 +151,18 @@ fn seal_version(
             to_root(tenant, known.root, MaskScope::All, |to| env.authors.capsule(to, &label, secret, env.now(), rng))
         }
     }
+}
+
+/// Returns an error if nothing that is sealed to a root could ever open.
+fn ensure_not_lost(tenant: &PartialState, root: &RootId) -> Result<(), AdminError> {
+    // No quorum shows a lost root, so the command has then read the whole document.
+    let state = tenant.roots().get(root).map(|root| tenant.assume_loaded().root_state(root, |_| false));
+    if state != Some(RootState::Lost) {
+        return Ok(());
+    }
+    let what =
+        format!("root {root} has lost its custodians and has no recovery holders, so a new key would never open");
+    Err(AdminError::new(ErrorKind::Seal, what).hint("see `keymesh status`"))
 }
 
 /// Warns if the tenant's nodes cannot open what is sealed to a root, as after a restore.

@@ -3,6 +3,7 @@
 //! Outages come first, then decisions that wait, then other faults, and then the missing parts of the set-up, in the order of
 //! `docs/guide/production.md`. Notes never become the next step, because their remedies have costs that the user has to weigh.
 
+use keymesh_advisor::conditions::LOST_ROOT;
 use keymesh_advisor::conditions::Severity;
 use keymesh_advisor::conditions::list::NO_ROOT;
 use keymesh_mesh::state::MeshState;
@@ -10,7 +11,6 @@ use keymesh_mesh::state::MeshState;
 use super::CheckedTenant;
 use crate::report::status::conditions::ConditionReport;
 
-const LOST_ROOT: &str = "lost-root";
 const NO_HOLDERS: &str = "unrecoverable-root";
 const NO_DRILL: &str = "untested-holders";
 /// The warnings that every new mesh has until its first backup.

@@ -19,6 +19,8 @@ pub const TOO_FEW_CUSTODIANS: &str = "too-few-custodians";
 pub const NO_LEASE: &str = "no-lease";
 pub const NO_HARDWARE_TERM: &str = "no-hardware-term";
 pub const SUSPENDED_CUSTODY: &str = "suspended-custody";
+#[doc(hidden)]
+pub const LOST_ROOT: &str = "lost-root";
 pub const NO_LESSEE: &str = "no-lessee";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
@@ -85,7 +87,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("under the rules of an earlier version, its lost custodians undid earlier decisions, so keys may not open")
         .remedy("erase no node, and do not restore a backup; upgrade all nodes, then run `keymesh tenant upgrade TENANT`")
         .stops(Stops::Part),
-    Condition::new("lost-root", Critical, Check::Tenant(tenant::lost_roots))
+    Condition::new(LOST_ROOT, Critical, Check::Tenant(tenant::lost_roots))
         .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
         .remedy("copy the data of volumes that are still open, and erase no former custodian; for new keys, create another tenant")
         .stops(Stops::AfterLeases),

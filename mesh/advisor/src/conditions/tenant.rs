@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::document::Pending;
-use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead, Root};
+use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead, Root, RootState};
 use keymesh_mesh::state::{Restored, TenantState};
 use keymesh_wire::body::{Scope, VerifiedBackup};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
@@ -70,9 +70,13 @@ pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Opt
 
 /// Roots in use that neither custodians nor recovery holders can open.
 pub(super) fn lost_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    // An upgrade can bring back an undone reshare, and with it the root.
-    some_of(lost_without_holders(tenant).map(|root| format!("root {root}")).collect())
-        .filter(|_| !tenant.has_undone_decisions)
+    let lost = super::custody::roots_in_use(tenant).filter(|root| tenant.needs_root(root));
+    some_of(lost.filter_map(|root| lost_root(tenant, root)).collect())
+}
+
+/// Names a root if neither custodians nor recovery holders can open it.
+pub(super) fn lost_root(tenant: &TenantState, root: &Root) -> Option<String> {
+    (tenant.root_state(root, |_| false) == RootState::Lost).then(|| format!("root {}", root.id))
 }
 
 fn lost_without_holders(tenant: &TenantState) -> impl Iterator<Item = RootId> {

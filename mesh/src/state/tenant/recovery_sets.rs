@@ -90,31 +90,28 @@ pub enum Unrecoverable {
 impl TenantState {
     /// Returns the needed roots that no one could give to new custodians, even with a backup.
     pub fn unrecoverable_roots(&self) -> BTreeMap<RootId, Unrecoverable> {
-        let reason = |root: &Root| {
-            let mut sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == root.id).peekable();
-            if sets.peek().is_none() {
-                return Some(Unrecoverable::NoHolders);
-            }
-            let committees = || (0u8..).zip(&root.committees).map(|(committee, _)| committee);
-            let is_usable = |(id, set): (&StatementId, &RecoverySet)| {
-                committees().all(|committee| set.dealt_by(committee).any(DealtSharing::is_complete))
-                    && self.editions_without_backup(&root.id, id).next().is_none()
-            };
-            (!sets.any(is_usable)).then_some(Unrecoverable::NotDealt)
-        };
         let needed = self.needed_roots().filter(|root| root.live);
-        needed.filter_map(|root| Some((root.id, reason(root)?))).collect()
+        needed.filter_map(|root| Some((root.id, self.why_unrecoverable(root)?))).collect()
+    }
+
+    /// Returns `None` if a set of holders has all that it needs to recover a root.
+    pub(super) fn why_unrecoverable(&self, root: &Root) -> Option<Unrecoverable> {
+        let mut sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == root.id).peekable();
+        if sets.peek().is_none() {
+            return Some(Unrecoverable::NoHolders);
+        }
+        let committees = || (0u8..).zip(&root.committees).map(|(committee, _)| committee);
+        let is_usable = |(id, set): (&StatementId, &RecoverySet)| {
+            committees().all(|committee| set.dealt_by(committee).any(DealtSharing::is_complete))
+                && self.editions_without_backup(&root.id, id).next().is_none()
+        };
+        (!sets.any(is_usable)).then_some(Unrecoverable::NotDealt)
     }
 
     /// Returns the needed roots that have lost too many custodians.
     #[doc(hidden)]
     pub fn lost_roots(&self) -> impl Iterator<Item = &Root> {
-        self.needed_roots().filter(|root| {
-            root.committees.iter().any(|committee| {
-                let lost = committee.spec.members.iter().filter(|member| self.lost.contains(*member));
-                lost.count() >= committee.spec.quorum().to_lose()
-            })
-        })
+        self.needed_roots().filter(|root| self.has_lost_custodians(root))
     }
 
     /// Returns the newest set of recovery holders of each needed root that has any.

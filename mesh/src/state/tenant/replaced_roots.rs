@@ -8,6 +8,9 @@
 //! Nothing replaces a false copy once the original can no longer be opened. Custodians therefore keep their shares until every
 //! lessee that read the original has opened the copy, too. These lessees know the key already, and accuse a false copy.
 //!
+//! The new root has no recovery holders at first, and the copies do not wait for them, because a replacement can be urgent. So
+//! the old root stays while only its holders could open a generation, and nodes return to it if the new one is lost.
+//!
 //! No version is encrypted again: that would protect nothing, because thieves of the old root may know these keys
 //! already.
 
@@ -67,7 +70,7 @@ impl Keyring {
 impl TenantState {
     /// Returns the generation to lease for versions that are sealed to `sealed_to`: a confirmed copy under the keyring's
     /// present root, or the generation itself while there is none. If its root has ended, the copy counts that most
-    /// lessees vouch for, even if it is not confirmed.
+    /// lessees vouch for, even if it is not confirmed. A root without custodians comes after the others.
     pub fn to_lease(&self, sealed_to: &GenerationRef) -> GenerationRef {
         let Some(keyring) = self.keyrings.get(&sealed_to.keyring) else { return *sealed_to };
         // Most keyrings never had another root.
@@ -84,7 +87,9 @@ impl TenantState {
                 root_of(other).map_or((false, false), |root| (root.live, root.replaced_by.is_some()));
             let is_in_doubt = has_ended && !self.is_confirmed(keyring, other);
             let doubt = if is_in_doubt { usize::MAX - other.vouched_by.len() } else { 0 };
-            (!is_live, doubt, is_replaced, other.id != known.id, other.id)
+            let lost = root_of(other).filter(|root| self.has_lost_custodians(root));
+            let loss = lost.map(|root| self.why_unrecoverable(root).is_some());
+            (!is_live, doubt, loss, is_replaced, other.id != known.id, other.id)
         };
         keyring.equals(known).filter(is_usable).min_by_key(rank).map_or(*sealed_to, |best| best.id)
     }
@@ -231,14 +236,35 @@ impl TenantState {
     }
 
     /// Returns true if data may depend on a root (I11). The mesh cannot see offline disks, so every version counts as in use
-    /// that was neither destroyed nor explicitly ended. A root is also needed while it can get new keys, and until the copies of
-    /// its generations were checked.
+    /// that was neither destroyed nor explicitly ended. A root is also needed while it can get new keys, until the copies of
+    /// its generations were checked, and while it [backs up others](Self::roots_backed_up_by).
     pub fn needs_root(&self, root: &Root) -> bool {
         (root.replaced_by.is_none() && !root.retired)
             || self.keyrings.values().any(|keyring| keyring.root == root.id)
             || !self.usage_of(&root.id).is_over(root.ends_versions)
             || self.may_need_again(&root.id)
             || !self.missing_checks(&root.id).is_empty()
+            || !self.roots_backed_up_by(root).is_empty()
+    }
+
+    /// Returns the roots that no holders can recover, but with leased keys that the holders of `root` can open.
+    pub fn roots_backed_up_by(&self, root: &Root) -> BTreeSet<RootId> {
+        let mut found = BTreeSet::new();
+        if root.has_ended() || self.why_unrecoverable(root).is_some() {
+            return found;
+        }
+        for keyring in self.keyrings.values().filter(|keyring| keyring.generations.iter().any(|one| one.is_copy)) {
+            for sealed in self.sealed_generations(keyring) {
+                let opens = |other: &GenerationState| {
+                    other.root == Some(root.id) && (other.id == sealed.id || self.is_confirmed(keyring, other))
+                };
+                if keyring.equals(sealed).any(opens) {
+                    found.extend(keyring.root_of(&self.to_lease(&sealed.id)));
+                }
+            }
+        }
+        found.retain(|id| self.roots.get(id).is_some_and(|present| self.why_unrecoverable(present).is_some()));
+        found
     }
 
     /// Returns the roots that exist and that data may depend on, including retired ones.

@@ -11,7 +11,7 @@ use super::blocks::{agree_on_block, document, now};
 use super::document_builder::*;
 use super::rosters::agree;
 use crate::state::TenantState;
-use crate::state::tenant::{DESTROY_DELAY, RootUsage};
+use crate::state::tenant::{DESTROY_DELAY, DealtSharing, RecoverySet, RootState, RootUsage};
 
 /// The custodians of the new root.
 const OTHERS: [&str; 3] = ["n4", "n5", "n6"];
@@ -314,6 +314,44 @@ fn a_retired_root_stays_while_the_destruction_of_a_key_can_be_cancelled() {
     tenant.builder.wait(DESTROY_DELAY);
     agree(&mut tenant.builder, tenant.block + 1, &OTHERS);
     assert!(may_erase(&tenant));
+}
+
+/// Adds recovery holders to whom all custodians have dealt.
+fn add_holders(state: &mut TenantState, root: RootId) {
+    let (spec, named) = (state.roots[&root].committees[0].spec.clone(), state.last_block);
+    let deals = spec.members.iter().map(|member| (*member, root.into())).collect();
+    let sharing = EpochRef { root, committee: 0, epoch: 0 };
+    let dealt = vec![DealtSharing { sharing, spec, public: Vec::new(), deals, completed: None }];
+    let holders = HolderSet { root, threshold: 2, holders: Vec::new() };
+    state.recovery_sets.insert(root.into(), RecoverySet { holders, named, dealt, drills: Vec::new() });
+}
+
+#[test]
+fn leased_keys_depend_on_the_old_root_until_the_new_one_has_holders() {
+    let mut tenant = Tenant::new();
+    let (old, new, first) = (tenant.old, tenant.new, tenant.first);
+    tenant.replace();
+    let copy = tenant.copy("n1");
+    tenant.builder.sign("n2", &Body::AttestGeneration(copy));
+    let (key, keyring) = (tenant.quorum, tenant.state().keys[&tenant.quorum].keyring);
+    let version = WrappedVersion { generation: 0, opened: Some(new.into()), ..version("second") };
+    tenant.builder.sign("ann", &Body::AddVersion(NewVersion { key, keyring, version }));
+    tenant.decide(&Body::RetireRoot(RootRetirement { root: old, ends_versions: true }));
+    let after_disaster = |state: &TenantState| {
+        let mut state = state.clone();
+        state.lost = state.nodes.keys().copied().collect();
+        let recovers_old = state.lost_roots().any(|root| root.id == old);
+        (state.to_lease(&first), recovers_old, state.root_state(&state.roots[&new], |_| false))
+    };
+
+    let mut state = tenant.state();
+    assert!(state.may_erase_root(&state.roots[&old]), "a tenant without holders does not wait");
+    add_holders(&mut state, old);
+    assert!(!state.may_erase_root(&state.roots[&old]) && state.to_lease(&first) == copy);
+    assert_eq!(after_disaster(&state), (first, true, RootState::Lost));
+    add_holders(&mut state, new);
+    assert!(state.may_erase_root(&state.roots[&old]));
+    assert_eq!(after_disaster(&state), (copy, false, RootState::Recoverable));
 }
 
 #[test]

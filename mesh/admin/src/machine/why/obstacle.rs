@@ -1,7 +1,7 @@
 //! The reasons why a machine did not get as far as a request for a key.
 
 use keymesh_advisor::conditions::list::STUCK_CHANGES;
-use keymesh_advisor::conditions::{Finding, Stops};
+use keymesh_advisor::conditions::{Finding, LOST_ROOT, Stops};
 use keymesh_entries::excerpts::machines::RevocationExcerpt;
 use keymesh_mesh::release::RefusalReason;
 use keymesh_wire::audit::{AuditKind, AuditRecord};
@@ -126,6 +126,12 @@ impl Obstacle {
     /// Adds what stops releases or enrolments in the whole tenant. Nodes record no refusal for an outage.
     pub(super) fn add_conditions(&mut self, tenant: &str, found: &[Finding]) {
         let has_to_enrol = matches!(self.because, "not-enrolled" | "enrolment-refused");
+        // No join file helps then, and no advice about the custodians.
+        if let Some(lost) = found.iter().find(|finding| has_to_enrol && finding.condition.code == LOST_ROOT) {
+            self.why.push(lost.text());
+            self.next = vec![lost.condition.remedy_for(tenant)];
+            return;
+        }
         for finding in found {
             let condition = finding.condition;
             if condition.stops.is_some() || (has_to_enrol && condition.code == STUCK_CHANGES) {
