@@ -85,6 +85,15 @@ def _parents_first(statements: dict[bytes, tuple[bytes, list[bytes]]]) -> Iterat
                 ready.append(child)
 
 
+def _add_orphans(
+    document: Document, statements: dict[bytes, tuple[bytes, list[bytes]]], without: Collection[bytes]
+) -> None:
+    """Adds the statements whose ancestors are missing. A node cannot see that a bucket has lost an object."""
+    for statement_id in sorted(statements.keys() - document.parents.keys()):
+        with suppress(InvalidError):
+            document.add_statement(statements[statement_id][0], without)
+
+
 def read_directory(directory: Path, key: HolderKey, without: Collection[bytes], warn: Callable[[str], None]) -> Backup:
     """Merges all segments below a directory. Damaged ones and invalid statements are skipped."""
     signed: set[bytes] = set()
@@ -120,7 +129,8 @@ def read_directory(directory: Path, key: HolderKey, without: Collection[bytes], 
             with suppress(InvalidError):
                 document.add_statement(statement, without)
         if len(document.parents) < len(statements):
-            warn(f"skipping {len(statements) - len(document.parents)} statements, because earlier ones are missing")
+            _add_orphans(document, statements, without)
+            warn("some segments are missing, so keys may be missing or seem active; test each key on its volume")
         # The mesh's own document is no tenant.
         with suppress(InvalidError):
             if document.mesh == mesh:

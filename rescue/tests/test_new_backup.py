@@ -1,13 +1,16 @@
 """Rescues keys from a backup that the programs of this checkout create. Its first root has two committees."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from mesh import VALUES, Mesh, eventually
 from support import Rescue, cryptsetup
 
+from keymesh_rescue import segments
 from keymesh_rescue.backup import Kind
+from keymesh_rescue.holder import HolderKey
 
 
 @pytest.fixture(scope="module")
@@ -101,3 +104,17 @@ def test_continuous_backup_with_a_damaged_segment(directory: Path) -> None:
     other = Rescue(directory / "continuous")
     other.source[-1] = other.key_file("hanna")
     assert "use the key of one of these: safe" in other.request("--key", "app/quorum/renamed").failed()
+
+
+def test_key_whose_ancestors_are_missing(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tenant,) = Rescue(directory / "new.backup").tenants()
+    lost, open_segment = tenant.document.of_kind(Kind.CREATE_KEY)[0].signed, segments._open
+
+    def open_with_gap(data: bytes, key: HolderKey) -> segments.Segment:
+        segment = open_segment(data, key)
+        return replace(segment, statements=[statement for statement in segment.statements if statement != lost])
+
+    monkeypatch.setattr(segments, "_open", open_with_gap)
+    rescue = Rescue(directory / "continuous")
+    rescue.ask("--key", "app/quorum/masked-quorum")
+    assert rescue.value("--key", "app/quorum/masked-quorum") == VALUES["masked-quorum"]

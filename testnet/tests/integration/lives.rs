@@ -5,7 +5,7 @@ use keymesh_testnet::lives::{self, Settings};
 use keymesh_testnet::testnet::TIMEOUT;
 
 /// The steps are written out, because those of a seed change with every new step or weight.
-const LIVES: [&str; 4] = [
+const LIVES: [&str; 5] = [
     "replace-root:1 replace-node:2 ask-who:5 add-gateway:3 destroy-deleted:9 enrol-confidential-machine:4 hold-azure-issuer:6 \
      exempt-platform:7 renew-certificate:8 name-holders:10 confirm-history:11",
     "launch-fleet-machine:21 rotate-own-key:22 \
@@ -15,6 +15,8 @@ const LIVES: [&str; 4] = [
     // A successor, and then three new system disks in one machine.
     "launch-fleet-machine:1 replace-fleet-machine:3 replace-fleet-machine:5 replace-fleet-machine:6 replace-fleet-machine:7 \
      back-up:12 lose-everything:13 recover-roots:14",
+    // The disaster comes before the new root has holders, and the first restore is abandoned.
+    "set-up-production:1 roll-back-destinations:2 replace-root:4 prune-backups:30 end-with-disaster:31",
 ];
 
 #[test]

@@ -18,6 +18,7 @@ use keymesh_wire::limits;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
 
+use super::lessees::{note_nodes_without_leases, without_leases};
 use super::previous_nodes::{ensure_lost, ensure_no_newer_keys};
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
@@ -110,10 +111,12 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
             match Reader::signed_in(env)?.all(&doors, tenant.into(), "the tenant") {
                 Ok(held) if !held.tenant().admins.contains_key(&signer.principal()) => {}
                 Ok(held) => {
+                    let excluded = without_leases(&held.document, &cards);
+                    let place = |card: &NodeCard| Body::PlaceNode(placement(card, !excluded.contains(&card.node)));
                     let (name, changes) = (name_of(&held.document), ChangeSet::on(held, doors.clone(), signer.clone()));
                     let rules =
                         if upgraded.contains_key(&tenant) { RestoreRules::Newest } else { RestoreRules::Present };
-                    match continue_on(env, changes, &cards, rules, |card| Body::PlaceNode(placement(card, true))) {
+                    match continue_on(env, changes, &cards, rules, place) {
                         Ok(document) => report.documents.push(document),
                         Err(error) => drop(report.failed.insert(name, error.to_string())),
                     }
@@ -184,6 +187,7 @@ fn prospects(
         let mut after = None;
         if !continues_on(&held.document, cards) {
             outdated_files::before_restore(env, held.tenant());
+            note_nodes_without_leases(env, &held, cards);
             let rules = held.document.rules_for_restore(env.now());
             if rules == RestoreRules::Newest {
                 let effects = upgrade::effects(&held.document, &principal_names(env, held.tenant())).join(". ");

@@ -13,6 +13,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
 use super::merge::Choices;
+use super::reaches;
 use super::union::{Part, Union};
 use crate::error::{AdminError, ErrorKind};
 use crate::session::change_set::name_of;
@@ -58,7 +59,12 @@ struct NodeCopy<'s> {
 
 impl History {
     /// Folds the union, and removes the parts that belong to other meshes, or that no node of the mesh has signed.
-    pub(super) fn of(union: &mut Union, mesh: Option<MeshId>, choices: &Choices) -> Result<Self, AdminError> {
+    pub(super) fn of(
+        union: &mut Union,
+        mesh: Option<MeshId>,
+        choices: &Choices,
+        now: WallTime,
+    ) -> Result<Self, AdminError> {
         union.ensure_fits()?;
         let envelopes = std::mem::take(&mut union.statements);
         let is_ignored_restore = |statement: &CheckedStatement| match statement.body() {
@@ -82,7 +88,7 @@ impl History {
             warnings: Vec::new(),
         };
         history.keep_members(union, &checked)?;
-        let mut all = copies(&union.parts, &checked, &history.names);
+        let mut all = copies(&union.parts, &checked, &history.names, now);
         all.retain(|id, _| !choices.without.iter().any(|tenant| *id == (*tenant).into()));
         for (id, copies) in all.remove_entry(&mesh.into()).into_iter().chain(all) {
             history.add(id, &copies, &choices.follow)?;
@@ -240,9 +246,10 @@ fn copies<'s>(
     parts: &[Part],
     checked: &'s [Option<CheckedStatement>],
     names: &Names,
+    now: WallTime,
 ) -> BTreeMap<DocumentId, Vec<NodeCopy<'s>>> {
     let mut all: BTreeMap<DocumentId, BTreeMap<(Option<NodeId>, &str), NodeCopy<'s>>> = BTreeMap::new();
-    for part in parts {
+    for (part, reach) in parts.iter().zip(reaches::credible(parts, checked, now)) {
         // Only segments prove their node, so another source cannot add to that node's copy.
         let (node, source) = (part.node(), if part.run.is_some() { "" } else { part.source.as_str() });
         let name = || node.filter(|_| source.is_empty()).map_or_else(|| source.to_owned(), |node| names.name(&node));
@@ -255,7 +262,7 @@ fn copies<'s>(
                 reach: None,
                 statements: BTreeMap::new(),
             });
-            copy.reach = copy.reach.max(part.reach);
+            copy.reach = copy.reach.max(reach);
             copy.statements.insert(index, statement);
         }
     }

@@ -97,6 +97,7 @@ pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminE
     }
     let bytes = backup.finish()?;
 
+    warnings.extend(union.destinations.unread(&history));
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());
     failures.extend(incomplete(&history));
@@ -176,7 +177,7 @@ impl Gathered {
             return Err(AdminError::new(ErrorKind::NotFound, self.failures.join("; ")));
         }
         env.progress(format_args!("verifying {}", count(self.union.statements.len(), "statement")));
-        History::of(&mut self.union, env.mesh().ok(), choices)
+        History::of(&mut self.union, env.mesh().ok(), choices, env.now())
             .map_err(|error| self.failures.iter().fold(error, AdminError::hint))
     }
 

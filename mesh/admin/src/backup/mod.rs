@@ -4,19 +4,23 @@
 //! Continuous backups are merged into such a file: [`segments`] reads them, [`union`] collects the objects of all sources, and
 //! `history` folds these. The other modules are operations.
 
+pub(crate) mod abandoned;
 pub mod activate;
 mod audit_records;
 pub mod contents;
 pub mod create;
 mod cutoff;
+mod destinations;
 pub mod file;
 pub mod freshness;
 mod history;
 pub mod last_backups;
+mod lessees;
 pub mod merge;
 pub(crate) mod previous_nodes;
 mod prospect;
 pub mod prune;
+mod reaches;
 pub mod require;
 pub mod restore;
 pub mod resubmit;

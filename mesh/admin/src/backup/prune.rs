@@ -12,11 +12,12 @@ use keymesh_wire::backup::segment::Series;
 use keymesh_wire::body::{Body, Holder};
 use keymesh_wire::ids::{BlobHash, NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 
 use super::freshness::adds_version;
 use super::history::History;
 use super::merge::{Choices, Gathered, kept_ciphertexts, most_faults};
+use super::reaches::CLOCKS;
 use super::segments::{Objects, Run, SegmentReader};
 use super::union::Part;
 use crate::error::{AdminError, ErrorKind};
@@ -25,9 +26,6 @@ use crate::report::merged::{PruneReport, RunFate, RunReport};
 use crate::session::env::Env;
 use crate::text::format::{count, printable};
 use crate::text::names::key_path;
-
-/// Maximum lead of a node's clock over this machine's.
-const CLOCKS: Millis = Millis::seconds(600);
 
 /// An object in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

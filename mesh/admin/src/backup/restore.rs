@@ -84,7 +84,8 @@ fn cutoffs(env: &Env, mut merge: Merge, invites: &[PathBuf]) -> Result<Vec<Cutof
     merge.choices.before_restore_on = nodes.iter().map(|node| node.card.node).collect();
     let mut gathered = Gathered::read(env, &merge);
     let history = gathered.fold(env, &merge.choices)?;
-    gathered.failures.iter().for_each(|failure| env.warn(WarningKind::LossOfKeys, failure));
+    let unread = gathered.union.destinations.unread(&history);
+    gathered.failures.iter().chain(&unread).for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
     let doors: Vec<_> = nodes.into_iter().flat_map(|node| node.doors).collect();
     wait_for_start(env, &doors);
     let mut cutoffs = Vec::new();

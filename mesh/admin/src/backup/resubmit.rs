@@ -240,9 +240,10 @@ fn sign_again(
     }
     let PendingTwins { waiting, obsolete } = journal.pending_twins(&changes.held.document);
     denials.waiting = waiting.len();
-    for twin in obsolete {
-        if sign(env, changes, &Step::Sign(Body::Withdraw(twin)))?.is_some() {
-            denials.withdrawn.push(describe(&changes.held.document, &twin, names));
+    let abandoned = super::abandoned::proposals_of(&changes.held.document, &changes.signer.principal());
+    for proposal in obsolete.into_iter().chain(abandoned) {
+        if sign(env, changes, &Step::Sign(Body::Withdraw(proposal)))?.is_some() {
+            denials.withdrawn.push(describe(&changes.held.document, &proposal, names));
         }
     }
     let dropped = journal.in_document(changes.document()).filter(|one| journal.is_dropped(&changes.held.document, one));

@@ -5,10 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
 use std::thread;
+use std::time::Duration;
 
 use keymesh_client::holder::HolderSecret;
 use keymesh_wire::backup::BackupError;
-use keymesh_wire::backup::segment::{Entry, Label, RunId, Segment, SegmentError, Series, is_segment_name};
+use keymesh_wire::backup::segment::{
+    Entry, Label, RunId, Segment, SegmentError, Series, is_list_name, is_segment_name,
+};
 use keymesh_wire::ids::{BlobHash, MeshId};
 use keymesh_wire::sealing::SealingSecret;
 use keymesh_wire::sealing::hybrid::HybridSecret;
@@ -24,6 +27,10 @@ const PARALLEL_READS: usize = 16;
 const PROGRESS_OBJECTS: usize = 64 * PARALLEL_READS;
 /// Maximum number of listings. Another one follows if pruning deleted an object, because a later run then has its content.
 const LISTINGS: usize = 4;
+/// Time without a readable object after which the older part of a run is given up. Each object could take until its time limit.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Number of lists of destinations that are read for each node, the newest first.
+const LISTS: usize = 4;
 
 /// A directory or a bucket. Errors are texts for the user.
 pub trait Objects: Send + Sync {
@@ -56,7 +63,8 @@ impl Run {
         for ((number, hash), label) in &self.segments {
             if label.previous.map_or(*number == 0, |previous| chained.contains(&previous)) {
                 chained.insert(*hash);
-                reach = reach.max(label.reach);
+                // A clock that was ahead may have been corrected.
+                reach = label.reach.or(reach);
             }
         }
         reach
@@ -119,12 +127,27 @@ impl SegmentReader {
         for _ in 0..LISTINGS {
             let (names, error) = objects.list(&|name| self.is_wanted(name));
             reading.unused.failures.extend(error.map(|error| format!("cannot list it: {error}")));
+            let (lists, names) = names.into_iter().partition(|name| is_list_name(name));
             self.read_new(env, (objects, names), &mut reading, union);
+            if !reading.runs.is_empty() {
+                self.read_lists(objects, lists, union);
+            }
             if !std::mem::take(&mut reading.has_lost_objects) {
                 break;
             }
         }
         reading.finish(union)
+    }
+
+    /// Adds the newest lists of each node's destinations. No key depends on them, so unreadable ones are skipped.
+    fn read_lists(&self, objects: &dyn Objects, mut names: Vec<String>, union: &mut Union) {
+        names.sort_unstable();
+        let of_nodes = names.chunk_by(|one, next| directory(directory(one)) == directory(directory(next)));
+        for name in of_nodes.flat_map(|names| names.iter().rev().take(LISTS)) {
+            if let Outcome::Opened(label, _, entries) = self.open(objects, name) {
+                union.destinations.add(label.run, entries);
+            }
+        }
     }
 
     fn read_new(
@@ -135,8 +158,9 @@ impl SegmentReader {
         union: &mut Union,
     ) {
         names.retain(|name| reading.seen.insert(name.clone()));
-        names.sort_unstable_by(|one, other| (directory(one), one).cmp(&(directory(other), other)));
-        let (mut rest, mut shown) = (names.as_slice(), 0);
+        // The newest segments of a run come first, because stores archive the oldest.
+        names.sort_unstable_by(|one, other| directory(one).cmp(directory(other)).then(other.cmp(one)));
+        let (mut rest, mut shown, mut progressed) = (names.as_slice(), 0, env.platform.instant());
         while let Some(first) = rest.first() {
             let done = names.len() - rest.len();
             if done >= shown + PROGRESS_OBJECTS {
@@ -150,10 +174,13 @@ impl SegmentReader {
                 let reads: Vec<_> = reads.collect();
                 reads.into_iter().map(|read| read.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
             });
-            // Otherwise, each further object of an unreadable run would take until its time limit.
             let is_down = outcomes.iter().all(|one| matches!(one, Outcome::Failed(_)));
             names_at_once.iter().zip(outcomes).for_each(|(name, outcome)| reading.note(name, outcome, union));
-            let skipped = if is_down { in_run - names_at_once.len() } else { 0 };
+            let skipped =
+                if is_down && env.platform.since(progressed) >= PATIENCE { in_run - names_at_once.len() } else { 0 };
+            if !is_down || names_at_once.len() + skipped == in_run {
+                progressed = env.platform.instant();
+            }
             reading.unread.0 += skipped;
             rest = &rest[names_at_once.len() + skipped..];
         }
@@ -164,7 +191,7 @@ impl SegmentReader {
         let is_audit = directories.clone().nth(1) == Some("audit");
         let mesh = directories
             .find_map(|directory| directory.parse::<MeshId>().ok().filter(|_| directory.starts_with("mesh_")));
-        is_segment_name(name)
+        (is_segment_name(name) || is_list_name(name))
             && (self.with_audit || !is_audit)
             && mesh.zip(self.mesh).is_none_or(|(its, ours)| its == ours)
     }

@@ -375,6 +375,56 @@ fn pruning_keeps_the_live_run_of_a_node_whose_clock_was_ahead() {
 }
 
 #[test]
+fn unreadable_objects_hide_no_other_segment_of_their_run() {
+    let mut world = World::new();
+    world.run("p2", 5, &[world.base()]);
+    let mut segments = vec![Vec::new(); 70];
+    segments[35] = world.key("disk");
+    for (_, name) in world.run("n1", 10, &segments).into_iter().enumerate().filter(|(place, _)| *place != 35) {
+        world.bucket.objects().insert(name, ARCHIVED.to_vec());
+    }
+    assert_eq!(world.merge(&[]).expect("merged").2, names(&["disk"]));
+}
+
+#[test]
+fn a_destination_that_a_member_has_listed_is_named_until_a_source_has_its_content() {
+    let world = World::new();
+    world.run("n1", 10, &[world.base()]);
+    let list = |node, started, places: &[&str]| {
+        let entries = places.iter().map(|place| Entry::Destination((*place).to_owned())).collect();
+        world.write(node, (Series::Destinations, started), [(entries, None)]);
+    };
+    list("n1", 5, &["/east", "/former"]);
+    list("n1", 10, &["/east", "/west"]);
+    list("stranger", 10, &["/east", "/trap"]);
+    let (report, ..) = world.merge(&[]).expect("merged");
+    assert!(
+        report.backup.complete && matches!(&report.warnings[..], [one] if one.contains("n1 at /west")),
+        "{report:?}"
+    );
+    list("n1", 11, &["/west", "/east"]);
+    assert_eq!(world.merge(&[]).expect("merged").0.warnings, [""; 0]);
+}
+
+#[test]
+fn a_clock_that_was_ahead_does_not_move_the_cutoff() {
+    let mut world = World::new();
+    let cutoff = |world: &World| world.merge(&[]).expect("merged").0.cutoffs[1].time.map(|time| time.0 / 1000);
+    world.write(
+        "n1",
+        (Series::State, 10),
+        [(world.base(), Some(WallTime(900_000))), (Vec::new(), Some(WallTime(20_000)))],
+    );
+    assert_eq!(cutoff(&world), Some(20), "the clock was corrected within a run");
+    world.run("n1", env().now().0 / 1000 + 86_400, &[world.base()]);
+    assert_eq!(cutoff(&world), Some(20), "a run claims the future");
+    world.run("n1", 800, &[world.base()]);
+    world.tenant.make_block();
+    world.run("n1", 30, &[world.base()]);
+    assert_eq!(cutoff(&world), Some(30), "the claimed time has passed since");
+}
+
+#[test]
 fn an_unreadable_run_hides_no_other() {
     let mut world = World::new();
     for name in world.run("n1", 10, &vec![Vec::new(); 40]) {

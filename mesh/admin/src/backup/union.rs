@@ -8,6 +8,7 @@ use keymesh_wire::backup::segment::Entry;
 use keymesh_wire::ids::{BlobHash, MeshId, NodeId};
 use keymesh_wire::time::WallTime;
 
+use super::destinations::Destinations;
 use super::segments::Run;
 use crate::error::AdminError;
 
@@ -22,6 +23,7 @@ pub struct Union {
     indexes: HashMap<BlobHash, usize>,
     pub(super) ciphertexts: HashMap<BlobHash, Vec<u8>>,
     pub(super) parts: Vec<Part>,
+    pub(super) destinations: Destinations,
     bytes: u64,
 }
 

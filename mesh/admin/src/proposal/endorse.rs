@@ -16,6 +16,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{details_in_document, in_part, is_overtaken, not_pending};
+use crate::backup::abandoned;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::policy::owners;
@@ -86,6 +87,7 @@ fn endorse_in_documents(
             ensure_endorsable(env, &changes.held.document, target)?;
             ensure_not_overridden(&changes.held.document, target)?;
             ensure_not_overtaken(&changes.held.document, target)?;
+            ensure_not_abandoned(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
@@ -133,7 +135,7 @@ fn endorse_chosen(
 }
 
 /// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin, a fleet or an
-/// owner, for a replaced policy or a reshare, or because a proposal or its author has changed since it was listed.
+/// owner, for a replaced policy, a reshare or a placement, or because a proposal or its author has changed since it was listed.
 fn endorse_routine(
     env: &Env,
     listed: &[&PendingProposal],
@@ -154,7 +156,10 @@ fn endorse_routine(
                     !restores_admin(body)
                         && impact::permanent_effect(body).is_none()
                         && !replay::has_background(body)
-                        && !matches!(body, Body::SetFleet(_) | Body::SetOwner(_) | Body::ReshareRoot(_))
+                        && !matches!(
+                            body,
+                            Body::SetFleet(_) | Body::SetOwner(_) | Body::ReshareRoot(_) | Body::PlaceNode(_)
+                        )
                 }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
                     && one.order.later.is_empty()
@@ -204,6 +209,16 @@ fn ensure_not_overtaken(document: &Document, id: &StatementId) -> Result<(), Adm
     let id = short(id);
     Err(AdminError::usage(format!("{id} would move no share, because another change of its root came first"))
         .hint(format!("propose it again if it is still needed, and let its author run: keymesh pending withdraw {id}")))
+}
+
+/// Returns an error for a proposal that is left from an abandoned restore.
+fn ensure_not_abandoned(document: &Document, id: &StatementId) -> Result<(), AdminError> {
+    if !abandoned::proposals(document).contains(id) {
+        return Ok(());
+    }
+    let id = short(id);
+    Err(AdminError::usage(format!("{id} belongs to an abandoned restore, and its nodes may not exist any more"))
+        .hint(format!("let its author run: keymesh pending withdraw {id}")))
 }
 
 /// Returns a warning if a fleet's definition or a key's owner has changed in a way that the author of this proposal had not seen.

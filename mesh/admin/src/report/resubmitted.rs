@@ -49,7 +49,7 @@ pub struct ResubmittedDenials {
     pub lifted: Vec<String>,
     /// The number of lifts and other proposals that the key has signed again, now or before, and that lack endorsements.
     pub waiting: usize,
-    /// Descriptions of the proposals that the key signed again before, and withdraws because others replace them.
+    /// Descriptions of the proposals that the key withdraws, because others replace them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<String>,
     /// Descriptions of the new admins whom the key proposed again.

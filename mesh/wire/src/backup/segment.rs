@@ -39,6 +39,9 @@ pub enum Series {
     /// Audit records. No run repeats those of an earlier one, except for a few.
     #[n(1)]
     Audit,
+    /// One segment with the node's destinations. Readers of 0.4.0 skip it because of its name.
+    #[n(2)]
+    Destinations,
 }
 
 /// The name of a run. Runs are ordered by their start.
@@ -61,7 +64,11 @@ pub struct RunId {
 impl RunId {
     /// Returns the directory of the run's segments.
     pub fn directory(&self) -> String {
-        let series = if self.series == Series::Audit { "/audit" } else { "" };
+        let series = match self.series {
+            Series::State => "",
+            Series::Audit => "/audit",
+            Series::Destinations => "/destinations",
+        };
         let (time, nonce) = (rfc3339::format(self.started).replace(':', ""), HEXLOWER.encode(self.nonce.as_bytes()));
         format!("{}/{}{series}/{time}-{nonce}", self.mesh, self.node)
     }
@@ -111,13 +118,18 @@ pub enum Entry {
         #[cbor(n(1), with = "minicbor::bytes")] [u8; 32],
         #[cbor(n(2), with = "minicbor::bytes")] Vec<u8>,
     ),
+    /// A place to which the node backs up, without credentials. The first one in a segment is the place of that segment.
+    #[n(3)]
+    Destination(#[n(0)] String),
 }
 
 impl Entry {
     /// Returns an upper bound of the entry's size in a segment.
     pub fn size(&self) -> usize {
-        let (Self::Statement(bytes) | Self::Ciphertext(bytes) | Self::AuditRecord(_, _, bytes)) = self;
-        bytes.len() + 56
+        56 + match self {
+            Self::Statement(bytes) | Self::Ciphertext(bytes) | Self::AuditRecord(_, _, bytes) => bytes.len(),
+            Self::Destination(place) => place.len(),
+        }
     }
 }
 
@@ -184,7 +196,9 @@ impl SealedSegment {
 
     /// Returns a new name for an attempt to store it. If a name exists already, that proves nothing about its content.
     pub fn new_name(&self, rng: &mut impl CryptoRng) -> String {
-        format!("{}/{:08}-{:016x}", self.run.directory(), self.number, rng.next_u64())
+        let number =
+            if self.run.series == Series::Destinations { "list".to_owned() } else { format!("{:08}", self.number) };
+        format!("{}/{number}-{:016x}", self.run.directory(), rng.next_u64())
     }
 }
 
@@ -194,6 +208,12 @@ pub fn is_segment_name(name: &str) -> bool {
         let is_hex = random.len() == 16 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
         number.len() >= 8 && number.bytes().all(|byte| byte.is_ascii_digit()) && is_hex
     })
+}
+
+/// Returns true if an object's name has the form that lists of destinations have.
+pub fn is_list_name(name: &str) -> bool {
+    let random = name.rsplit('/').next().and_then(|last| last.strip_prefix("list-"));
+    name.rsplit('/').nth(2) == Some("destinations") && random.is_some_and(|random| random.len() == 16)
 }
 
 /// The reason why a segment cannot be read.

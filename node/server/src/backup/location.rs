@@ -82,6 +82,22 @@ impl Location {
         self.key() == other.key()
     }
 
+    /// Describes the place for a person who has to find it. A relative directory starts at `folder`.
+    pub(super) fn describe(&self, folder: &Path) -> String {
+        let Some(BucketAddress { provider, endpoint, .. }) = &self.bucket else {
+            return folder.join(&self.text).display().to_string();
+        };
+        let of_provider = match provider {
+            Provider::S3 { region } => Some(format!("region={region}")),
+            Provider::Azure { account } => Some(format!("account={account}")),
+            Provider::Google => None,
+        };
+        // A query could contain a signature.
+        let endpoint = endpoint.iter().filter_map(|url| url.split('?').next()).map(|url| format!("endpoint={url}"));
+        let options: Vec<String> = of_provider.into_iter().chain(endpoint).collect();
+        format!("{}?{}", self.place(), options.join("&")).trim_end_matches('?').to_owned()
+    }
+
     /// Returns a text that identifies the place.
     pub(super) fn key(&self) -> String {
         let Some(BucketAddress { provider, endpoint, .. }) = &self.bucket else { return self.text.clone() };

@@ -42,7 +42,7 @@ impl NodeData {
 pub(super) enum Interruption {
     #[error("more changes waited than its queue holds")]
     Overflow,
-    #[error("its directory no longer has the first segment")]
+    #[error("its directory has lost segments")]
     Vanished,
     #[error(transparent)]
     Disk(#[from] DiskError),

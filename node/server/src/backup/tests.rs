@@ -211,6 +211,43 @@ async fn a_directory_that_disappears_is_not_complete_until_it_has_a_new_base() {
 }
 
 #[tokio::test]
+async fn a_directory_from_an_older_snapshot_gets_what_it_lacks_even_from_an_idle_node() {
+    let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(1));
+    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
+    let (directory, new) = (folder.join("backups"), Entry::Statement(b"new".to_vec()));
+    let with_new = || segments(&directory, &secret).into_iter().find(|(_, entries)| entries.contains(&new));
+    fs::create_dir(&directory).expect("created");
+    let task = tokio::spawn(
+        Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
+    );
+    until("a base and the audit records", || segments(&directory, &secret).len() == 3).await;
+    backups.note(&[disk.statement(b"new")]);
+    until("the change", || with_new().is_some()).await;
+
+    let run = fs::read_dir(directory.join(with_new().expect("stored").0.run.directory())).expect("listed");
+    let names = run.map(|entry| entry.expect("an entry").path()).filter(|path| !path.to_string_lossy().contains('#'));
+    fs::remove_file(names.max().expect("a segment")).expect("removed");
+    until("a new base", || with_new().is_some()).await;
+    task.abort();
+}
+
+#[tokio::test]
+async fn a_writer_lists_all_destinations_without_their_credentials() {
+    let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(2));
+    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
+    let (mut config, directory) = (config(folder, &secret), folder.join("backups"));
+    config.backup.destinations.insert(0, "az://safe/keys?credentials=secret.sas&account=bank".parse().expect("valid"));
+    fs::create_dir(&directory).expect("created");
+    // Only the writer of the directory runs.
+    let task = tokio::spawn(Writer::all(&config, &backups, &disk.data, &identity).remove(1).run(ThreeRecords));
+    until("a base", || backups.reach().is_some()).await;
+    let list = segments(&directory, &secret).into_iter().find(|(label, _)| label.run.series == Series::Destinations);
+    let places = [directory.display().to_string(), "az://safe/keys?account=bank".to_owned()];
+    assert_eq!(list.expect("a list").1, places.map(Entry::Destination));
+    task.abort();
+}
+
+#[tokio::test]
 async fn a_writer_waits_for_its_directory_and_repeats_the_base_but_no_audit_records_after_a_restart() {
     let (disk, secret) = (Disk::new(), HolderSecret::generate(&mut randomness()));
     let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));

@@ -60,8 +60,8 @@ pub struct Writer {
     target: Arc<Target>,
     /// Absent after a failure, so that the next attempt reads the credentials again.
     bucket: Option<Bucket>,
-    /// The name of the first segment of the present run.
-    first_object: Option<String>,
+    /// The names of the first and the last object since the present run began.
+    ends: Option<[String; 2]>,
     retry_delay: Duration,
 }
 
@@ -83,6 +83,8 @@ struct Target {
 struct StateRun {
     segments: RunWriter,
     base: Base,
+    /// The list of the node's destinations, until it is stored.
+    destinations: Option<SealedSegment>,
 }
 
 impl Writer {
@@ -99,7 +101,7 @@ impl Writer {
                 identity: identity.clone(),
                 audit_progress: config.data_dir.join(name),
             };
-            Self { target: Arc::new(target), bucket: None, first_object: None, retry_delay: FIRST_RETRY_DELAY }
+            Self { target: Arc::new(target), bucket: None, ends: None, retry_delay: FIRST_RETRY_DELAY }
         };
         config.backup.destinations.iter().zip(&backups.0).map(writer).collect()
     }
@@ -109,7 +111,7 @@ impl Writer {
         let head = log.head();
         let mut audit = self.blocking(move |target| Progress::open_from(target.audit_progress.clone(), head, 0)).await;
         loop {
-            self.first_object = None;
+            self.ends = None;
             match self.blocking(Target::begin).await {
                 Ok((state, audit_run)) => match self.write_run(state, audit_run, (&log, &mut audit)).await {
                     Ok(()) => {}
@@ -143,7 +145,7 @@ impl Writer {
         // A base can have more segments than a usual run.
         let mut limit = u64::MAX;
         // The queue's position before the last segment.
-        let mut sealed = 0;
+        let (mut sealed, mut checked) = (0, None);
         while state.segments.count() < limit {
             let position = self.target.destination.queue.position();
             let interval = if position == sealed && self.target.destination.queue.is_idle() {
@@ -156,6 +158,9 @@ impl Writer {
                 let (segment, content);
                 (state, segment, content) = self.blocking(move |target| target.next_segment(state)).await?;
                 self.store(&segment).await?;
+                if let Some(list) = state.destinations.take() {
+                    self.store(&list).await?;
+                }
                 (caught_up, sealed) = (content.is_all.then_some(started), position);
                 if content.is_all {
                     limit = limit.min(state.segments.count() + RUN_SEGMENTS);
@@ -175,6 +180,10 @@ impl Writer {
                     progress.save(last).await;
                 }
                 audit_caught_up = is_all.then_some(started);
+            } else if is_due(checked, CHANGES_INTERVAL) {
+                // An idle node also confirms versions.
+                self.ensure_intact().await?;
+                checked = Some(Instant::now());
             } else if caught_up.is_some() {
                 sleep(POLL_INTERVAL).await;
             }
@@ -182,15 +191,19 @@ impl Writer {
         Ok(())
     }
 
+    /// Returns an error if a directory was deleted, unmounted or rolled back. Later segments would be useless there.
+    async fn ensure_intact(&self) -> Result<(), Interruption> {
+        let Some(ends) = self.ends.clone() else { return Ok(()) };
+        match self.blocking(move |target| ends.iter().any(|name| target.has_lost(name))).await {
+            true => Err(Interruption::Vanished),
+            false => Ok(()),
+        }
+    }
+
     /// Stores a segment, and retries without a time limit.
     async fn store(&mut self, segment: &SealedSegment) -> Result<(), Interruption> {
         loop {
-            // Writing would create a deleted or unmounted directory again, and continue the run without its base.
-            if let Some(name) = self.first_object.clone()
-                && self.blocking(move |target| target.has_lost(&name)).await
-            {
-                return Err(Interruption::Vanished);
-            }
+            self.ensure_intact().await?;
             match self.try_to_store(segment).await {
                 Ok(()) => break,
                 Err(error) => self.wait_after_failure(error).await,
@@ -212,7 +225,7 @@ impl Writer {
         let name = segment.new_name(&mut randomness());
         bucket.create(&name, segment.bytes().to_vec()).await?;
         self.bucket = Some(bucket);
-        self.first_object.get_or_insert(name);
+        self.ends = Some([self.ends.take().map_or_else(|| name.clone(), |[first, _]| first), name]);
         Ok(())
     }
 
@@ -261,7 +274,13 @@ impl Target {
             )
         };
         let base = Base::begin(&self.data, &self.destination.queue).map_err(|error| error.to_string())?;
-        Ok((StateRun { segments: run(Series::State), base }, run(Series::Audit)))
+        let others = self.settings.destinations.iter().filter(|other| **other != self.location);
+        let places = [&self.location]
+            .into_iter()
+            .chain(others)
+            .map(|one| Entry::Destination(one.describe(&self.settings.folder)));
+        let list = run(Series::Destinations).seal(&Vec::from_iter(places), None, &self.identity, &mut randomness());
+        Ok((StateRun { segments: run(Series::State), base, destinations: Some(list) }, run(Series::Audit)))
     }
 
     /// Returns true if the destination is a directory without this object. A node may not read a bucket.

@@ -26,7 +26,7 @@ pub fn merge(life: &Life) -> Result<(), Fault> {
     let line =
         format!("--json backup merge {} --offline --holder safe.holder-key --out {MERGED}", DESTINATIONS.join(" "));
     let report = life.keymesh("ann").run(words(&line))?.printed().value;
-    let tenant = list(&report["documents"]).iter().find(|document| document["tenant"] == "acme");
+    let tenant = list(&report["documents"]).iter().find(|document| document["name"] == "tenant acme");
     let keys = life.model.keys_in(KeyState::Active).len() + life.model.members.len();
     let is_whole =
         tenant.is_some_and(|one| one["missing_ciphertexts"] == 0 && one["keys"].as_u64() >= Some(keys as u64));

@@ -1,0 +1,38 @@
+//! Finds the proposals that are left from an attempt to restore a document on other nodes.
+//!
+//! Those nodes were erased. Once they are admitted, they count as voters that never answer.
+
+use std::collections::BTreeSet;
+
+use keymesh_mesh::state::Document;
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
+
+/// Returns the waiting proposals from before the last restore that concern the nodes of another restore.
+pub(crate) fn proposals(document: &Document) -> BTreeSet<StatementId> {
+    let graph = document.graph();
+    let followed = document.followed_restores().last().and_then(|id| graph.get(&id));
+    let Some((followed, last)) = followed.zip(document.blocks().restores().last()) else { return BTreeSet::new() };
+    let frame = || graph.frame().iter().map(|index| &graph.entries()[*index].statement);
+    let earlier = || frame().filter(|statement| statement.time() < followed.time());
+    let named = earlier().filter_map(|statement| match statement.body() {
+        Some(Body::Restore(restore)) => Some(&restore.nodes),
+        _ => None,
+    });
+    let erased: BTreeSet<&NodeId> = named.flatten().filter(|node| !last.nodes.contains(node)).collect();
+    let pending = document.mesh().map(|mesh| &mesh.pending).or(document.tenant().map(|tenant| &tenant.pending));
+    let waiting: BTreeSet<StatementId> = pending.into_iter().flatten().map(|pending| pending.statement).collect();
+    let abandoned = earlier().filter(|statement| match statement.body() {
+        Some(Body::Restore(restore)) => restore != last,
+        Some(Body::AdmitNode(card)) => erased.contains(&card.node),
+        Some(Body::PlaceNode(placement)) => erased.contains(&placement.node),
+        _ => false,
+    });
+    abandoned.map(|statement| statement.id()).filter(|id| waiting.contains(id)).collect()
+}
+
+/// Returns those of [`proposals`] that this person has made, and can therefore withdraw.
+pub(super) fn proposals_of(document: &Document, author: &PrincipalId) -> Vec<StatementId> {
+    let is_own = |id: &StatementId| document.graph().get(id).is_some_and(|proposal| proposal.author() == *author);
+    proposals(document).into_iter().filter(is_own).collect()
+}
