@@ -71,7 +71,8 @@ impl AdminsFile {
     /// [`AdminsFileError`].
     pub fn advance(&self, tenant: TenantId, admins: &KnownAdmins) -> Result<(), AdminsFileError> {
         self.update(tenant, |stored| match stored.cloned() {
-            Some(mut history) => admins.is_later_than(&history.admins).then(|| {
+            Some(mut history) => (*admins == history.admins || admins.is_later_than(&history.admins)).then(|| {
+                history.recoveries.clear();
                 history.admins = admins.clone();
                 history
             }),

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::entries::{AdminEntry, CommitteeEntry, RootEntry};
-use keymesh_wire::ids::{NodeId, RootId, TenantId};
+use keymesh_wire::ids::{NodeId, RootId, StatementId, TenantId};
 use serde::{Deserialize, Serialize};
 
 pub use self::drill::{DrillError, admins_after_drill, claimed_admins};
@@ -40,11 +40,15 @@ pub struct KnownHistory {
     /// Absent in the files of recovery holders and of released programs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     roots: Option<KnownRoots>,
+    /// The recoveries in the request that a holder has confirmed since its last drill. Their signers may have been the
+    /// majority only before later admins joined.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recoveries: BTreeSet<StatementId>,
 }
 
 impl From<KnownAdmins> for KnownHistory {
     fn from(admins: KnownAdmins) -> Self {
-        Self { admins, roots: None }
+        Self { admins, roots: None, recoveries: BTreeSet::new() }
     }
 }
 
@@ -146,12 +150,18 @@ impl View<'_> {
         let mut roots = self.proof.roots.clone();
         roots.learn(self.roots, is_confirmed);
         roots.note_decisions(&self.proof.endorsed);
-        let history = KnownHistory { admins: self.proof.endorsed.admins().clone(), roots: Some(roots) };
+        let history = KnownHistory { roots: Some(roots), ..self.proof.endorsed.admins().clone().into() };
         ConfirmedHistory { history, fingerprints: self.fingerprints(), roots: self.roots.to_vec() }
     }
 }
 
 impl KnownHistory {
+    /// Returns the roots that are replaced in this history, but in use among `roots`.
+    pub fn revived_roots(&self, roots: &[RootEntry]) -> Vec<RootId> {
+        let is_replaced = |root: &RootId| self.roots.as_ref().is_some_and(|known| known.is_replaced(root));
+        roots::in_use(roots).map(|root| root.root).filter(is_replaced).collect()
+    }
+
     /// Returns true if custodians have confirmed a root.
     pub fn has_root(&self) -> bool {
         self.roots.as_ref().is_some_and(KnownRoots::has_root)

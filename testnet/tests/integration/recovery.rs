@@ -240,3 +240,45 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
         assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
     }
 }
+
+#[test]
+fn a_holder_answers_a_confirmed_recovery_whose_signers_are_no_majority_any_more() {
+    let said = manual::run(
+        58,
+        &[
+            &quickstart(),
+            "for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done",
+            "keymesh root holders dan.holder eve.holder --threshold 2; keymesh root drill",
+            "keymesh backup create night.backup --to safe.holder",
+            "keymesh root replace --to '2 of n1 n2 n3' --yes; crash n1 n2 n3",
+            &restored_nodes("night.backup"),
+            "keymesh restore r?/invite.json --yes 2>&1 || true",
+            "keymesh person new bob --out bob.key; keymesh admin add bob=bob.key",
+            "rm recover-*.request; keymesh restore r?/invite.json --yes || true",
+            "fingerprint=$(keymesh tenant confirm | sed -n 's/.*for recovery holders: *//p')",
+            "keymesh holder confirm recover-*.request --admins dan.admins --fingerprint $fingerprint",
+            "keymesh holder open recover-*.request --holder dan.holder-key",
+        ]
+        .join("\n"),
+    );
+    for expected in ["is older than the replacement", "You have confirmed the signatures"] {
+        assert!(said.contains(expected), "the commands did not print `{expected}`:\n{said}");
+    }
+}
+
+#[test]
+fn a_new_node_without_the_backups_of_the_others_is_admitted_with_a_warning() {
+    let said = manual::run(
+        59,
+        &[
+            &quickstart(),
+            "keymesh holder new safe --out safe.holder-key; mkdir continuous",
+            r#"printf '[backup]\nto = ["../safe.holder"]\ndestinations = ["../continuous"]\n' >> n1/node.toml"#,
+            "machine=n1; systemctl restart; wait_for_doors n1/invite.json",
+            "keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 2> n4.log &",
+            "keymesh node add n4/invite.json 2>&1",
+        ]
+        .join("\n"),
+    );
+    assert!(said.contains("n4 writes no continuous backup, although n1 does"), "{said}");
+}

@@ -30,10 +30,10 @@ use crate::report::restored::{ActivationReport, ContinuedDocument};
 use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::connect::{self, FetchedDocument, Reader};
 use crate::session::env::{Door, Env};
-use crate::session::equal_proposal;
 use crate::session::names::principal_names;
 use crate::session::node_levels::common_level;
 use crate::session::saved::{forget_voters, remember_card};
+use crate::session::{equal_proposal, known_admins};
 use crate::tenant::placement::placement;
 use crate::text::names::Names;
 use crate::upgrade;
@@ -184,6 +184,7 @@ fn prospects(
                  them only after the restore; it is safer to restore all nodes from the newest backup"
             ));
         }
+        known_admins::warn_of_revived_roots(env, held.tenant());
         let mut after = None;
         if !continues_on(&held.document, cards) {
             outdated_files::before_restore(env, held.tenant());

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use keymesh_client::admins_file::AdminsFile;
-use keymesh_client::known_history::{Fingerprint, claimed_admins};
+use keymesh_client::known_history::{Fingerprint, KnownHistory, claimed_admins};
 use keymesh_mesh::recovery::HolderTask;
 use keymesh_wire::ids::TenantId;
 use serde::Serialize;
@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::remembered_admins::RememberedAdmins;
-use crate::session::holder_exchange::{DrillFile, invalid, read_with_admins};
+use crate::session::holder_exchange::{DrillFile, invalid, read_with_admins, verified_calls};
 use crate::text::Render;
 use crate::text::format::path_text;
 use crate::text::view::View;
@@ -21,9 +21,9 @@ use crate::text::view::View;
 /// No result contains the fingerprint, so that a holder has to get it from an admin.
 pub fn confirm(path: &Path, list: &Path, fingerprint: Option<Fingerprint>) -> Result<Plan<ComparedAdmins>, AdminError> {
     let DrillFile { request, admins: of_drill } = read_with_admins(path)?;
-    let proof = match &request.task {
-        HolderTask::Drill { .. } => &of_drill,
-        HolderTask::Recover { proof, .. } => proof,
+    let (proof, calls) = match &request.task {
+        HolderTask::Drill { .. } => (&of_drill, Vec::new()),
+        HolderTask::Recover { proof, .. } => (proof, verified_calls(path, &request)?),
     };
     if proof.is_empty() {
         return Err(invalid(path, &"it names no admins"));
@@ -34,24 +34,27 @@ pub fn confirm(path: &Path, list: &Path, fingerprint: Option<Fingerprint>) -> Re
     let report = ComparedAdmins {
         tenant,
         file: path_text(list),
-        admins: RememberedAdmins::new(&claimed, known.as_ref()),
+        admins: RememberedAdmins::new(claimed.admins(), known.as_ref()),
         has_list: known.is_some(),
         confirmed: fingerprint.is_some(),
     };
     match fingerprint {
         None => Ok(Plan::done(report)),
         Some(given) if given == actual => {
+            let mut history = KnownHistory::from(claimed.admins().clone());
+            history.recoveries =
+                calls.iter().map(|call| call.change).filter(|change| claimed.has_reshare(change)).collect();
             let consequence = "More than half of these admins can then request your share.".to_owned();
             Ok(Draft::with(file).warn([report.facts(), vec![consequence]].concat()).then(move |_, file| {
-                file.overrule(tenant, &claimed.into())?;
+                file.overrule(tenant, &history)?;
                 Ok(report)
             }))
         }
         Some(_) => {
             let what = format!("the admins in {} have another fingerprint, so nothing was changed", path_text(path));
-            Err(AdminError::new(ErrorKind::Refused, what).hint(
-                "ask again for the fingerprint for recovery holders; if it still differs, the request is outdated or forged",
-            ))
+            Err(AdminError::new(ErrorKind::Refused, what)
+                .hint("ask again for the holders' fingerprint; if it still differs, the request is outdated or forged")
+                .hint("to renew a request, the admin deletes it with its answers, and repeats the command"))
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use keymesh_client::admins_file::AdminsFile;
 use keymesh_client::committee_proof::{EndorsedCommittees, KnownAdmins};
 use keymesh_client::holder::HolderSecret;
-use keymesh_client::known_history::admins_after_drill;
+use keymesh_client::known_history::{KnownHistory, admins_after_drill};
 use keymesh_mesh::recovery::{AnswerPart, HolderRequest, HolderTask, VerifiedCall};
 use keymesh_wire::ids::{PrincipalId, TenantId};
 use keymesh_wire::printable::shell_word;
@@ -41,7 +41,7 @@ pub fn answer(
     let path = &open.request;
     let DrillFile { request, admins: shown } = read_with_admins(path)?;
     let file = admins_file(&open);
-    let admins = file.as_ref().map(|file| file.read(&request.tenant)).transpose()?.flatten();
+    let admins = file.as_ref().map(|file| file.history(&request.tenant)).transpose()?.flatten();
     let known = admins.as_ref().zip(file.as_ref().map(AdminsFile::path));
     let mut impact = Vec::new();
     let (task, calls, mut notes) = match &request.task {
@@ -128,8 +128,18 @@ fn signatures(
     tenant: TenantId,
     proof: &[Vec<u8>],
     calls: &[VerifiedCall],
-    known: Option<(&KnownAdmins, &Path)>,
+    known: Option<(&KnownHistory, &Path)>,
 ) -> Result<Vec<String>, AdminError> {
+    if let Some((history, file)) = known
+        && !calls.is_empty()
+        && calls.iter().all(|call| history.recoveries.contains(&call.change))
+    {
+        return Ok(vec![format!(
+            "You have confirmed the signatures under this recovery, according to {}.",
+            path_text(file)
+        )]);
+    }
+    let known = known.map(|(history, file)| (&history.admins, file));
     let endorsed = EndorsedCommittees::verify_after(tenant, proof, known.map(|(admins, _)| admins));
     let endorsed = endorsed.map_err(|error| invalid(path, &error))?;
     if !calls.iter().all(|call| endorsed.has_reshare(&call.change)) {

@@ -15,12 +15,13 @@ use keymesh_client::admins_file::AdminsFile;
 use keymesh_client::known_history::{CountedProof, KnownHistory, View};
 use keymesh_entries::custody::custody_proof;
 use keymesh_entries::overview;
-use keymesh_mesh::state::Document;
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::TenantId;
 
 use super::env::Env;
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::{list_words, printable};
+use crate::text::ids::short;
 use crate::warning::WarningKind;
 
 /// The tenants of which a command has read a doubted document, each with the reason.
@@ -66,9 +67,13 @@ impl Memory {
         let _ = self.file.as_ref().map(|file| file.follow(tenant, self.known.as_ref(), history));
     }
 
-    /// Returns true if a document continues the history in this memory.
-    pub(crate) fn leads_to(&self, env: &Env, document: &Document) -> bool {
-        matches!(self.compare(env, document), Ok(Some(_)))
+    /// Remembers the history of a document. Returns false if the admins' signatures alone do not lead to it.
+    ///
+    /// # Errors
+    /// The doubt about the document.
+    pub(crate) fn follow(&self, env: &Env, document: &Document) -> Result<bool, AdminError> {
+        let history = self.compare(env, document)?;
+        Ok(history.inspect(|history| self.remember(document.id().into(), history)).is_some())
     }
 
     /// Compares a document with this memory. Returns the history to remember, if the document confirms the count.
@@ -114,16 +119,24 @@ pub(super) fn is_doubtful(env: &Env, document: &Document) -> bool {
 /// Remembers the history of a document that a command uses, or doubts it.
 pub(super) fn examine(env: &Env, document: &Document) {
     let Some(tenant) = document.tenant().map(|state| state.tenant) else { return };
-    match Memory::read(env, &tenant).and_then(|memory| Ok((memory.compare(env, document)?, memory))) {
-        Ok((Some(history), memory)) => memory.remember(tenant, &history),
-        Ok((None, _)) => {}
-        Err(doubt) => {
-            env.warn(
-                WarningKind::DoubtedHistory,
-                [std::slice::from_ref(&doubt.message), &doubt.hints].concat().join("; "),
-            );
-            env.doubts.lock().insert(tenant, doubt);
-        }
+    if let Err(doubt) = Memory::read(env, &tenant).and_then(|memory| memory.follow(env, document)) {
+        env.warn(WarningKind::DoubtedHistory, [std::slice::from_ref(&doubt.message), &doubt.hints].concat().join("; "));
+        env.doubts.lock().insert(tenant, doubt);
+    }
+}
+
+/// Warns if the restore of a backup would undo a replacement that this context knows.
+pub(crate) fn warn_of_revived_roots(env: &Env, backup: &TenantState) {
+    let known = Memory::read(env, &backup.tenant).ok().and_then(|memory| memory.known);
+    for root in known.iter().flat_map(|known| known.revived_roots(&overview::trust(backup).1)) {
+        let (name, root) = (printable(&backup.name), short(&root));
+        env.warn(
+            WarningKind::WiderAccess,
+            format_args!(
+                "the backup of tenant {name} is older than the replacement of {root}, so new keys will belong to that root \
+                 again; if it may be stolen, repeat `keymesh root replace` directly after the restore"
+            ),
+        );
     }
 }
 

@@ -18,6 +18,7 @@ use crate::session::tenant_lookup;
 use crate::text::Render;
 use crate::text::format::{list_words, printable};
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// Shows the history that the nodes have. With its `fingerprint`, the plan replaces the context's memory of the tenant.
 pub fn confirm(
@@ -73,7 +74,9 @@ fn read(env: &Env, tenant: TenantId, memory: &Memory) -> Result<(ConfirmedHistor
             let what = "the admins' signatures alone do not lead to the admins and roots that the nodes show";
             let unproven =
                 AdminError::new(ErrorKind::Disagree, what).hint("try again when all changes of admins are final");
-            Ok((proven.ok_or(unproven)?, memory.leads_to(env, &held.document)))
+            let follows = memory.follow(env, &held.document);
+            let follows = follows.inspect_err(|doubt| env.warn(WarningKind::DoubtedHistory, &doubt.message));
+            Ok((proven.ok_or(unproven)?, follows == Ok(true)))
         }
         // Teams may read only their part.
         Err(refusal) if refusal.is_denied() => CustodianQuorum::connect_with(env, tenant, doors, &new)
@@ -135,10 +138,10 @@ impl Render for ShownHistory {
                 "This history follows from what this context remembers, so it needs no confirmation here.".to_owned()
             }
             Some(false) => format!(
-                "WARNING: this history contradicts what this context remembers. Ask two admins whether it is right, and for \
-                 their fingerprint. Then run: keymesh tenant confirm {tenant} --fingerprint FINGERPRINT"
+                "WARNING: this history contradicts what this context remembers. Only if two admins know why, and see the \
+                 same fingerprint, run: keymesh tenant confirm {tenant} --fingerprint FINGERPRINT"
             ),
-            None => "This context remembers nothing of the tenant, so it cannot tell whether this history is right."
+            None => "This context had not seen the tenant before, so it cannot tell whether this history is right."
                 .to_owned(),
         };
         format!(

@@ -9,7 +9,7 @@
 use keymesh_wire::ids::TenantId;
 
 use super::Fingerprint;
-use crate::committee_proof::{CommitteeProofError, KnownAdmins, SignedProof};
+use crate::committee_proof::{CommitteeProofError, EndorsedCommittees, KnownAdmins, SignedProof};
 use crate::mutant::{self, Mutant};
 
 /// The reason why a holder keeps its list of admins.
@@ -42,14 +42,15 @@ pub fn admins_after_drill(
     if counted.is_incomplete() { Err(DrillError::Incomplete) } else { Ok(counted.admins().clone()) }
 }
 
-/// Returns the admins that a proof claims, and the fingerprint that a person has to confirm before they count.
+/// Returns the admins and decisions that a proof claims, and the fingerprint that a person has to confirm before they count.
 ///
 /// # Errors
 /// [`CommitteeProofError`].
 pub fn claimed_admins(
     tenant: TenantId,
     envelopes: &[Vec<u8>],
-) -> Result<(KnownAdmins, Fingerprint), CommitteeProofError> {
+) -> Result<(EndorsedCommittees, Fingerprint), CommitteeProofError> {
     let claimed = SignedProof::read(tenant, envelopes)?.claim();
-    Ok((claimed.admins().clone(), Fingerprint::of_admins(tenant, &claimed)))
+    let fingerprint = Fingerprint::of_admins(tenant, &claimed);
+    Ok((claimed, fingerprint))
 }

@@ -19,7 +19,7 @@ pub struct Fingerprint([u8; 16]);
 /// The fingerprints of one history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Fingerprints {
-    /// Covers the admins, and the decisions that led to them.
+    /// Covers the admins, and their decisions about admins and committees.
     pub admins: Fingerprint,
     /// Also covers the live roots with their committees and successors. A refresh does not change it.
     pub history: Fingerprint,
@@ -32,8 +32,8 @@ pub struct FingerprintError;
 
 impl Fingerprint {
     pub(super) fn of_admins(tenant: TenantId, count: &EndorsedCommittees) -> Self {
-        let (admins, decisions) =
-            (Vec::from_iter(count.admins().admins.keys()), Vec::from_iter(count.admin_decisions.keys()));
+        let admins = Vec::from_iter(count.admins().admins.keys());
+        let decisions = Vec::from_iter(count.admin_decisions.keys().chain(count.committee_decisions.keys()));
         Self::of(&codec::encode(&("keymesh known admins v1", tenant, admins, count.admins().additions(), decisions)))
     }
 
@@ -45,12 +45,11 @@ impl Fingerprint {
 
 impl Fingerprints {
     pub(super) fn of(tenant: TenantId, count: &EndorsedCommittees, roots: &[RootEntry]) -> Self {
-        let (admins, decisions) =
-            (Fingerprint::of_admins(tenant, count), Vec::from_iter(count.committee_decisions.keys()));
+        let admins = Fingerprint::of_admins(tenant, count);
         let specs =
             |root: &RootEntry| root.committees.iter().map(|committee| committee.spec.clone()).collect::<Vec<_>>();
         let live = roots.iter().filter(|root| root.live).map(|root| (root.root, root.replaced_by, specs(root)));
-        let history = codec::encode(&("keymesh known history v1", admins.0, decisions, Vec::from_iter(live)));
+        let history = codec::encode(&("keymesh known history v1", admins.0, Vec::from_iter(live)));
         Self { admins, history: Fingerprint::of(&history) }
     }
 }

@@ -40,6 +40,10 @@ impl KnownRoots {
         !self.committees.is_empty()
     }
 
+    pub(super) fn is_replaced(&self, root: &RootId) -> bool {
+        self.replaced.contains_key(root)
+    }
+
     pub(super) fn committees(&self, root: &RootId) -> Option<&[CommitteeEntry]> {
         self.committees.get(root).map(Vec::as_slice)
     }

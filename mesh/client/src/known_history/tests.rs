@@ -33,7 +33,7 @@ fn a_holder_gets_past_a_false_count_with_one_confirmation() {
     let (holder, mut history) = (Client::new(&history), history.without_admin(3));
     assert_eq!(holder.drill(&history), Err(DrillError::Incomplete));
     let (claimed, _) = claimed_admins(history.tenant(), &history.proof()).expect("a proof");
-    holder.file.overrule(history.tenant(), &claimed.into()).expect("written");
+    holder.file.overrule(history.tenant(), &claimed.admins().clone().into()).expect("written");
     history.additions = 0;
     let history = history.without_admin(2).with_admin(4);
     assert!(holder.drill(&history).is_ok() && holder.has_admins_of(&history));
@@ -89,6 +89,7 @@ fn a_restore_goes_back_once() {
     let backup = History::new(3).with_proposed_reshare(2);
     let client = Client::knowing(&backup.clone().without_admin(3).with_root(1).replaced_by(1));
     let restored = backup.restored_at(100);
+    assert_eq!(client.known().expect("stored").revived_roots(&restored.roots), [restored.roots[0].root]);
     assert!(client.learn(&restored, &restored) && client.has_admins_of(&restored));
     let moved = restored.clone().with_next_epoch(committee(2));
     assert!(client.learn(&moved, &moved) && !client.uses(&restored));
@@ -130,6 +131,7 @@ fn the_fingerprints_differ_for_everything_but_a_refresh() {
     let base = History::new(3).with_root(1).with_proposed_reshare(2);
     assert_eq!(of(&base), of(&base.clone().with_next_epoch(committee(0))));
     assert_ne!(of(&base).admins, of(&base.clone().with_admin(4).without_admin(4)).admins);
+    assert_ne!(of(&base).admins, of(&base.clone().with_proposed_reshare(3)).admins);
     for other in [base.clone().replaced_by(1), base.clone().with_next_epoch(committee(2))] {
         assert!(of(&other).admins == of(&base).admins && of(&other).history != of(&base).history);
     }

@@ -69,7 +69,7 @@ impl Root {
 
     fn doubt(&self) -> Option<String> {
         Some(format!(
-            "the gateway seals no new keys, because the nodes show an older state of the tenant: it knows that {}. {HOW_TO_CONFIRM}",
+            "the nodes that answer do not know that {}, so the gateway seals no new keys. {HOW_TO_CONFIRM}",
             self.setback?
         ))
     }

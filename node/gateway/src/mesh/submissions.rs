@@ -142,9 +142,14 @@ impl Submissions {
     /// Returns the parents for a new statement, if enough custodians can store it and this gateway has the right to it.
     async fn parents_if_writable(&self, keyring: &Keyring) -> Result<Vec<StatementId>, ServiceError> {
         let (quorums, id, own) = (&keyring.root.quorums, keyring.id, self.connections.identity().principal());
-        let document = self.document;
+        let (document, root) = (self.document, keyring.root.id);
         let read = move |session: &mut Session| {
             let overview: TenantOverview = session.get_json(&format!("/v1/documents/{document}/frame"))?;
+            // A node from an older snapshot would store a key that it can never open.
+            if !overview.roots.iter().any(|shown| shown.root == root && shown.live) {
+                let (address, what) = (session.client().address(), format!("it does not have {root}"));
+                return Err(ClientError::Useless { address, what, passing: true });
+            }
             let parents = parents::read(session, document)?;
             Ok(may_change_keys(&overview, &own, &id).then_some(parents))
         };

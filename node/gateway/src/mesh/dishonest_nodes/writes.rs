@@ -66,6 +66,7 @@ struct Writer {
     script: Arc<Mutex<Script>>,
     gateway: MeshService,
     keyring: Arc<Keyring>,
+    scene: Scene,
     _state: TempDir,
 }
 
@@ -81,7 +82,7 @@ impl Writer {
         let state = tempfile::tempdir().expect("a folder");
         let gateway = scene.start_gateway(state.path());
         let keyring = gateway.custodians.keyring(&KEYRING).await.expect("the keyring");
-        Self { script, gateway, keyring, _state: state }
+        Self { script, gateway, keyring, scene, _state: state }
     }
 
     fn script(&self) -> MutexGuard<'_, Script> {
@@ -127,6 +128,14 @@ async fn the_nearest_custodian_cannot_choose_the_parents_of_a_write() {
             assert!(parents.iter().any(|parent| *parent != statement(OLD)), "{parents:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn nodes_from_a_snapshot_without_the_root_get_no_write() {
+    let writer = Writer::start().await;
+    writer.scene.show(Some(&writer.scene.real), Some(&writer.scene.real));
+    let written = writer.gateway.objects.submissions.begin(&writer.keyring, writer.next_change().1).await;
+    assert!(matches!(written, Err(ServiceError::Unavailable(_))) && writer.script().received.is_empty(), "{written:?}");
 }
 
 #[tokio::test]
