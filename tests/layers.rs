@@ -197,13 +197,13 @@ fn modules_of_the_command_line_depend_in_one_direction() {
 
 /// The modules of the core. Each uses only modules in the lines above its own, except in tests.
 const CORE: &[&[&str]] = &[
+    &["mutant"],
     &[
         "accusation",
         "agreement",
         "buckets",
         "cold_store",
         "evidence",
-        "mutant",
         "rate_limit",
         "record_copies",
         "token_bucket",

@@ -16,6 +16,7 @@ use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId, TenantId};
 use serde::Serialize;
 
 pub use self::change::Change;
+use crate::backup::abandoned;
 use crate::disk::DiskRequest;
 use crate::error::{AdminError, ErrorKind};
 use crate::report::approvals::WaitingRelease;
@@ -265,7 +266,8 @@ impl Inbox {
     /// Returns what waits for the admins of a whole document.
     fn of_place(place: &Place, mesh: &MeshState, me: &PrincipalId) -> Self {
         let (mut inbox, tenant) = (Self::default(), place.document().tenant());
-        for waiting in place.pending() {
+        let withdrawn = abandoned::withdrawn(place.document());
+        for waiting in place.pending().iter().filter(|one| !withdrawn.contains(&one.statement)) {
             let body = place.document().graph().get(&waiting.statement).and_then(|statement| statement.body());
             let steps = place.document().steps_of(&waiting.statement);
             let steps: Vec<&Body> = steps.into_iter().filter_map(|step| step.body()).collect();

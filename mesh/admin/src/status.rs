@@ -128,7 +128,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let progress = Progress {
         awaits_admission: held.is_some_and(|held| held.mesh().nodes.is_empty()) && !survey.awaited.is_empty(),
         first_tenant: held.filter(|_| places.tenants.is_empty()).map(|held| first_tenant(held.mesh())),
-        is_restoring: held.is_some_and(|held| is_restoring(held.mesh(), &tenants.read)),
+        is_restoring: held.is_some_and(|held| is_restoring(held, &tenants.read)),
         approval: waiting.command(),
         tenant: tenants
             .read

@@ -31,8 +31,19 @@ pub(crate) fn proposals(document: &Document) -> BTreeSet<StatementId> {
     abandoned.map(|statement| statement.id()).filter(|id| waiting.contains(id)).collect()
 }
 
-/// Returns those of [`proposals`] that this person has made, and can therefore withdraw.
+/// Returns those of [`proposals`] that their authors have withdrawn. A restore remains pending until a block has its withdrawal.
+pub(crate) fn withdrawn(document: &Document) -> BTreeSet<StatementId> {
+    let graph = document.graph();
+    let is_withdrawn = |id: &StatementId| {
+        let author = graph.get(id).map(|proposal| proposal.author());
+        let mut statements = graph.frame().iter().map(|index| &graph.entries()[*index].statement);
+        statements.any(|one| one.body() == Some(&Body::Withdraw(*id)) && Some(one.author()) == author)
+    };
+    proposals(document).into_iter().filter(is_withdrawn).collect()
+}
+
+/// Returns those of [`proposals`] that this person has made, and has not withdrawn yet.
 pub(super) fn proposals_of(document: &Document, author: &PrincipalId) -> Vec<StatementId> {
     let is_own = |id: &StatementId| document.graph().get(id).is_some_and(|proposal| proposal.author() == *author);
-    proposals(document).into_iter().filter(is_own).collect()
+    proposals(document).difference(&withdrawn(document)).copied().filter(is_own).collect()
 }

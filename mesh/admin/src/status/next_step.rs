@@ -9,7 +9,9 @@ use keymesh_advisor::conditions::list::NO_ROOT;
 use keymesh_mesh::state::MeshState;
 
 use super::CheckedTenant;
+use crate::backup::abandoned;
 use crate::report::status::conditions::ConditionReport;
+use crate::session::connect::FetchedDocument;
 
 const NO_HOLDERS: &str = "unrecoverable-root";
 const NO_DRILL: &str = "untested-holders";
@@ -43,7 +45,8 @@ pub(super) struct TenantProgress {
 }
 
 /// Returns true if a restore waits for operators, or if a tenant or its root is still on the nodes that a restore has replaced.
-pub(super) fn is_restoring(mesh: &MeshState, tenants: &[CheckedTenant]) -> bool {
+pub(super) fn is_restoring(held: &FetchedDocument, tenants: &[CheckedTenant]) -> bool {
+    let (mesh, abandoned) = (held.mesh(), abandoned::proposals(&held.document));
     let is_left_behind = |CheckedTenant { state, findings, .. }: &CheckedTenant| {
         let can_move = findings.iter().all(|finding| finding.condition.code != LOST_ROOT);
         let custodians = state
@@ -54,7 +57,8 @@ pub(super) fn is_restoring(mesh: &MeshState, tenants: &[CheckedTenant]) -> bool 
             .flat_map(|one| &one.spec.members);
         custodians.chain(state.nodes().keys()).any(|node| mesh.replaced.contains_key(node))
     };
-    mesh.pending.iter().any(|proposal| proposal.kind == "restore") || tenants.iter().any(is_left_behind)
+    mesh.pending.iter().any(|proposal| proposal.kind == "restore" && !abandoned.contains(&proposal.statement))
+        || tenants.iter().any(is_left_behind)
 }
 
 /// Returns the command that gives a tenant to the mesh's operators, on all nodes.

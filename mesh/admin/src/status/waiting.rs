@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::CheckedTenant;
 use crate::approval;
+use crate::backup::abandoned;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::partial_tenant;
@@ -41,7 +42,9 @@ impl Waiting {
             agreed,
             needs_flag: env.context.tenant != Some(tenant.id()),
         };
-        let pending = || mesh.iter().flat_map(|held| &held.mesh().pending);
+        let withdrawn = mesh.map(|held| abandoned::withdrawn(&held.document)).unwrap_or_default();
+        let pending =
+            || mesh.iter().flat_map(|held| &held.mesh().pending).filter(|one| !withdrawn.contains(&one.statement));
         let proposals = pending().filter(|one| one.persons.len() < one.required).count();
         let agreed = pending().count() - proposals;
         let mut all = vec![InPlace { tenant: None, machines: 0, proposals, agreed, needs_flag: false }];

@@ -108,6 +108,7 @@ pub fn replaced(progress: Progress) -> ReplacedRoot {
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     ReplacedRoot {
         fleets: Vec::new(),
+        is_needed_for_recovery: false,
         root: RootId::from_bytes([2; 32]),
         replaced_by: RootId::from_bytes([3; 32]),
         progress,
