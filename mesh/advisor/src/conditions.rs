@@ -48,7 +48,7 @@ use keymesh_wire::printable::{count, list_words, shell_word};
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 
-pub use backups::BackupProgress;
+pub use backups::{BackupProgress, of_backups};
 pub use custody::{CommitteeHealth, committees};
 pub use hindrance::Hindrance;
 pub use list::{CONDITIONS, LOST_ROOT};

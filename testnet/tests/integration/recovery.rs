@@ -242,6 +242,28 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
 }
 
 #[test]
+fn one_restore_recovers_the_roots_of_all_tenants_of_a_person() {
+    let said = manual::run(
+        60,
+        &[
+            &quickstart(),
+            "for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done",
+            "keymesh tenant create next; keymesh --tenant next root create; keymesh --tenant next key create data",
+            "for name in acme next; do keymesh --tenant $name root holders dan.holder eve.holder --threshold 2; done",
+            "keymesh backup create night.backup --to safe.holder --all-tenants; crash n1 n2 n3",
+            &restored_nodes("night.backup"),
+            "if keymesh restore r?/invite.json --yes; then exit 1; fi; test $(ls recover-*.request | wc -l) = 2",
+            "for request in recover-*.request; do
+                for name in dan eve; do keymesh holder open $request --holder $name.holder-key; done
+            done",
+            "keymesh restore r?/invite.json --yes",
+        ]
+        .join("\n"),
+    );
+    assert!(said.contains("everything that your key may read is restored"), "{said}");
+}
+
+#[test]
 fn a_holder_answers_a_confirmed_recovery_whose_signers_are_no_majority_any_more() {
     let said = manual::run(
         58,
@@ -277,6 +299,7 @@ fn a_new_node_without_the_backups_of_the_others_is_admitted_with_a_warning() {
             "machine=n1; systemctl restart; wait_for_doors n1/invite.json",
             "keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 2> n4.log &",
             "keymesh node add n4/invite.json 2>&1",
+            "keymesh status --json > status; grep 'others in their committee have one: n2 and n3' status",
         ]
         .join("\n"),
     );

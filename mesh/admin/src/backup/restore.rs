@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::{PrincipalId, RootId, StatementId};
+use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
 
@@ -32,6 +32,7 @@ use crate::session::connect::{self, NodeSelection, Reader};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::places::{Place, Places};
+use crate::session::tenant_lookup;
 use crate::text::Render as _;
 use crate::text::format::path_text;
 use crate::text::time::moment;
@@ -54,6 +55,13 @@ pub struct Restoring {
     pub wait: Millis,
 }
 
+/// The roots that the command has yet to work on.
+struct LostRoots {
+    roots: Vec<(TenantId, RootId)>,
+    /// The user's `--tenant`.
+    tenant_flag: Option<String>,
+}
+
 /// Takes all steps that the user's key may take.
 pub fn restore(env: &mut Env, mut restoring: Restoring) -> Result<Procedure<RestoreReport>, AdminError> {
     let cutoffs = restoring.sources.take().map(|merge| cutoffs(env, merge, &restoring.invites)).transpose()?;
@@ -71,7 +79,7 @@ pub fn restore(env: &mut Env, mut restoring: Restoring) -> Result<Procedure<Rest
         Procedure::from(resubmit(env, &waived)?).and_then(env, move |env, resubmitted| {
             report.resubmitted = Some(resubmitted);
             env.forget_mesh_document();
-            let lost = lost_roots(env)?;
+            let lost = lost_roots(env, &restoring.to)?;
             recover_each(env, restoring, lost, report)
         })
     })
@@ -160,29 +168,43 @@ fn still_awaited(env: &Env, waive: &[String]) -> Result<Vec<String>, AdminError>
     Ok(waive.iter().filter(|text| !is_settled(text)).cloned().collect())
 }
 
-/// Returns the roots without custodians in the selected tenant, if the user is one of its admins.
-fn lost_roots(env: &Env) -> Result<Vec<RootId>, AdminError> {
-    let held = match connect::tenant_document(env, None, NodeSelection::All) {
-        Ok(read) => read.held,
-        // An operator may have no tenant.
-        Err(error) if error.is_denied() || env.tenant_offline(None)?.is_none() => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
-    let is_admin = held.tenant().is_admin(&env.signer()?.principal());
-    Ok(held.tenant().lost_roots().filter(|_| is_admin).map(|root| root.id).collect())
+/// Returns the roots without custodians in the tenants of which the user is an admin. `--to` concerns only the selected tenant, so
+/// this leaves out the other tenants if it is given, and those of their roots that need it.
+fn lost_roots(env: &Env, to: &[CommitteeText]) -> Result<LostRoots, AdminError> {
+    let (places, me, mut roots) = (Places::read(env)?, env.signer()?.principal(), Vec::new());
+    // An operator may have no tenant.
+    let selected = tenant_lookup::tenant_id(env, None).ok();
+    for tenant in places.read.iter().filter_map(|place| place.document().tenant()).filter(|one| one.is_admin(&me)) {
+        let is_meant = |root: &RootId| {
+            selected == Some(tenant.tenant) || (to.is_empty() && custodians(env, tenant, root, to).is_ok())
+        };
+        roots.extend(tenant.lost_roots().map(|root| root.id).filter(is_meant).map(|root| (tenant.tenant, root)));
+    }
+    // A failure to read it must not look like a tenant without lost roots.
+    if selected.is_some_and(|tenant| places.read.iter().all(|place| place.document().id() != tenant.into()))
+        && let Err(error) = connect::tenant_document(env, None, NodeSelection::All)
+        && !error.is_denied()
+    {
+        return Err(error);
+    }
+    Ok(LostRoots { roots, tenant_flag: env.tenant_flag().map(str::to_owned) })
 }
 
 fn recover_each(
     env: &mut Env,
     restoring: Restoring,
-    mut roots: Vec<RootId>,
+    mut lost: LostRoots,
     mut report: RestoreReport,
 ) -> Result<Procedure<RestoreReport>, AdminError> {
-    let Some(root) = roots.pop() else { return finish(env, report).map(Procedure::Done) };
+    let Some((tenant, root)) = lost.roots.pop() else {
+        env.set_tenant_flag(lost.tenant_flag);
+        return finish(env, report).map(Procedure::Done);
+    };
+    env.set_tenant_flag(Some(tenant.to_string()));
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let tenant = held.tenant();
     let Some((set, named)) = tenant.newest_recovery_set(&root) else {
-        return recover_each(env, restoring, roots, report);
+        return recover_each(env, restoring, lost, report);
     };
     let (holders, threshold, request) = (holder_names(&named.holders), named.holders.threshold, request_path(set));
     let to = custodians(env, tenant, &root, &restoring.to)?;
@@ -197,17 +219,18 @@ fn recover_each(
         };
         report.requests.push((root, stage));
         if answers.is_empty() {
-            return recover_each(env, restoring, roots, report);
+            return recover_each(env, restoring, lost, report);
         }
         Procedure::from(recover::submit(env, &request, &answers, restoring.wait)?).and_then(
             env,
             move |env, submitted| {
+                let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
                 // A later restore would take them for its own.
-                if !lost_roots(env)?.contains(&root) {
+                if held.tenant().lost_roots().all(|other| other.id != root) {
                     used.iter().for_each(|file| _ = fs::remove_file(file));
                 }
                 report.answers.push(submitted.text(&View { width: None, detail: Detail::Summary }));
-                recover_each(env, restoring, roots, report)
+                recover_each(env, restoring, lost, report)
             },
         )
     })

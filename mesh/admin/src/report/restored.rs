@@ -139,7 +139,7 @@ pub struct RootProgress {
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "stage", rename_all = "kebab-case")]
 pub enum RootStage {
-    /// Its tenant is not the selected one, or the user is not one of its admins.
+    /// The user is no admin of its tenant, or has to select that tenant for `--to`.
     NotBegun,
     Admins,
     Holders {

@@ -269,6 +269,11 @@ impl Env {
         self.options.tenant.as_deref()
     }
 
+    /// Lets the following operations run as with this `--tenant`, for a command that covers several tenants.
+    pub(crate) fn set_tenant_flag(&mut self, tenant: Option<String>) {
+        self.options.tenant = tenant;
+    }
+
     /// Returns the tenant as far as it is known without a query: by id, by a name in the context, or the default
     /// tenant.
     pub fn tenant_offline(&self, named: Option<&str>) -> Result<Option<TenantId>, AdminError> {

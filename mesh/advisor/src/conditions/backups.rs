@@ -1,12 +1,16 @@
 //! Conditions of continuous backups, and of keys that no backup has.
 
+use std::collections::BTreeSet;
+
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::KeyState;
-use keymesh_wire::printable::count;
+use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
-use super::{NodeFacts, Surroundings};
+use super::list::CUSTODIAN_WITHOUT_BACKUP;
+use super::{Condition, Finding, NodeFacts, Subject, Surroundings};
+use crate::partial_state::PartialState;
 use crate::words::moment;
 
 /// The lag from which a backup is reported. An idle node writes once a minute.
@@ -52,6 +56,18 @@ pub(super) fn unmet_requirements(facts: &NodeFacts) -> Option<String> {
     (tenants > 0).then(|| {
         format!("lacks the required backup of {}, so new disks may wait for their keys", count(tenants, "tenant"))
     })
+}
+
+/// Returns the condition under which a committee's backups would end with the replacement of its other custodians. `around` has to
+/// know the backups of all nodes that answer, so a node cannot check this.
+pub fn of_backups(tenant: &PartialState, around: &Surroundings) -> Option<Finding> {
+    let committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec.members);
+    let members = committees.filter(|members| members.iter().any(|node| around.backed_up.contains_key(node))).flatten();
+    // Only nodes that answered directly have a known level. The backups of the others are unknown.
+    let lacking = members.filter(|node| around.levels.contains_key(*node) && !around.backed_up.contains_key(*node));
+    let names: BTreeSet<String> = lacking.map(|node| around.name(node)).collect();
+    let condition = Condition::with_code(CUSTODIAN_WITHOUT_BACKUP).filter(|_| !names.is_empty())?;
+    Some(Finding { condition, subject: Subject::Tenant(tenant.id()), details: list_words(&Vec::from_iter(names)) })
 }
 
 pub(super) fn keys_without_backup(tenant: &TenantState, around: &Surroundings) -> Option<String> {

@@ -22,6 +22,7 @@ pub const SUSPENDED_CUSTODY: &str = "suspended-custody";
 #[doc(hidden)]
 pub const LOST_ROOT: &str = "lost-root";
 pub const NO_LESSEE: &str = "no-lessee";
+pub(super) const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
 pub const LOCKED_OUT: &str = "locked-out-machines";
@@ -304,6 +305,10 @@ pub static CONDITIONS: &[Condition] = &[
         .says("it writes no backup to a recipient that a tenant requires, so new disks may wait for their keys")
         .remedy("`keymesh tenant show TENANT` names the recipient; add its card to the section `[backup]` of the node's `node.toml`")
         .without_limit(),
+    // This comparison also needs the tenant, so `of_backups` makes it.
+    Condition::new(CUSTODIAN_WITHOUT_BACKUP, Warning, Check::Survey(|_| Vec::new()))
+        .says("custodians have no complete continuous backup, although others in their committee have one")
+        .remedy("if their `node.toml` has no section `[backup]`, copy that of the others with the files that it names, and restart them"),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
         .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
         .remedy("check the collector in the section `[forward]` of its `node.toml`")
