@@ -16,7 +16,6 @@ use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId, TenantId};
 use serde::Serialize;
 
 pub use self::change::Change;
-use crate::backup::abandoned;
 use crate::disk::DiskRequest;
 use crate::error::{AdminError, ErrorKind};
 use crate::report::approvals::WaitingRelease;
@@ -266,8 +265,7 @@ impl Inbox {
     /// Returns what waits for the admins of a whole document.
     fn of_place(place: &Place, mesh: &MeshState, me: &PrincipalId) -> Self {
         let (mut inbox, tenant) = (Self::default(), place.document().tenant());
-        let withdrawn = abandoned::withdrawn(place.document());
-        for waiting in place.pending().iter().filter(|one| !withdrawn.contains(&one.statement)) {
+        for waiting in place.listed() {
             let body = place.document().graph().get(&waiting.statement).and_then(|statement| statement.body());
             let steps = place.document().steps_of(&waiting.statement);
             let steps: Vec<&Body> = steps.into_iter().filter_map(|step| step.body()).collect();

@@ -4,7 +4,6 @@
 //! Continuous backups are merged into such a file: [`segments`] reads them, [`union`] collects the objects of all sources, and
 //! `history` folds these. The other modules are operations.
 
-pub(crate) mod abandoned;
 pub mod activate;
 mod audit_records;
 pub mod contents;

@@ -22,8 +22,8 @@ use crate::session::denial_journal::replay::proposals::PendingTwins;
 use crate::session::denial_journal::replay::{self, Step};
 use crate::session::denial_journal::{self, Decision, Journal, rules};
 use crate::session::env::Env;
-use crate::session::partial_tenant;
 use crate::session::places::{Place, Places};
+use crate::session::{abandoned_restores, partial_tenant};
 use crate::text::names::{Names, key_path};
 use crate::text::words::subject_words;
 
@@ -240,7 +240,7 @@ fn sign_again(
     }
     let PendingTwins { waiting, obsolete } = journal.pending_twins(&changes.held.document);
     denials.waiting = waiting.len();
-    let abandoned = super::abandoned::proposals_of(&changes.held.document, &changes.signer.principal());
+    let abandoned = abandoned_restores::proposals_of(&changes.held.document, &changes.signer.principal());
     for proposal in obsolete.into_iter().chain(abandoned) {
         if sign(env, changes, &Step::Sign(Body::Withdraw(proposal)))?.is_some() {
             denials.withdrawn.push(describe(&changes.held.document, &proposal, names));

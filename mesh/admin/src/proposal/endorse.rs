@@ -16,12 +16,12 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{details_in_document, in_part, is_overtaken, not_pending};
-use crate::backup::abandoned;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::policy::owners;
 use crate::report::outcome::{PROVISIONAL, SentReport, StatementStatus};
 use crate::report::pending::{PendingProposal, lost_right_words};
+use crate::session::abandoned_restores;
 use crate::session::change_set::{BaseState, ChangeSet, SubmitReport, name_of, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::denial_journal::replay;
@@ -213,7 +213,7 @@ fn ensure_not_overtaken(document: &Document, id: &StatementId) -> Result<(), Adm
 
 /// Returns an error for a proposal that is left from an abandoned restore.
 fn ensure_not_abandoned(document: &Document, id: &StatementId) -> Result<(), AdminError> {
-    if !abandoned::proposals(document).contains(id) {
+    if !abandoned_restores::proposals(document).contains(id) {
         return Ok(());
     }
     let id = short(id);

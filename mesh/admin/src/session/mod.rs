@@ -4,6 +4,7 @@
 //! [`signer`] loads the user's key, and [`spread`] waits until the nodes have a change. [`custodian_quorum`] reads parts of
 //! large tenants. [`holder_exchange`] and [`denial_journal`] handle the files for recovery holders and restores.
 
+pub(crate) mod abandoned_restores;
 pub mod address_cache;
 pub mod audit_log;
 pub mod author;

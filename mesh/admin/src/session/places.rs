@@ -16,7 +16,7 @@ use keymesh_wire::ids::{NodeId, PrincipalId, TenantId};
 use super::author::with_former;
 use super::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
 use super::env::{Door, Env};
-use super::tenant_lookup;
+use super::{abandoned_restores, tenant_lookup};
 use crate::error::{AdminError, ErrorKind, without_address};
 use crate::report::pending::Gap;
 use crate::session::names::principal_names;
@@ -52,6 +52,12 @@ impl Place {
             (_, Some(tenant)) => &tenant.pending,
             (None, None) => &[],
         }
+    }
+
+    /// Returns the pending proposals that people should see.
+    pub fn listed(&self) -> impl Iterator<Item = &Pending> {
+        let withdrawn = abandoned_restores::withdrawn(self.document());
+        self.pending().iter().filter(move |one| !withdrawn.contains(&one.statement))
     }
 }
 

@@ -9,8 +9,8 @@ use keymesh_advisor::conditions::list::NO_ROOT;
 use keymesh_mesh::state::MeshState;
 
 use super::CheckedTenant;
-use crate::backup::abandoned;
 use crate::report::status::conditions::ConditionReport;
+use crate::session::abandoned_restores;
 use crate::session::connect::FetchedDocument;
 
 const NO_HOLDERS: &str = "unrecoverable-root";
@@ -46,7 +46,7 @@ pub(super) struct TenantProgress {
 
 /// Returns true if a restore waits for operators, or if a tenant or its root is still on the nodes that a restore has replaced.
 pub(super) fn is_restoring(held: &FetchedDocument, tenants: &[CheckedTenant]) -> bool {
-    let (mesh, abandoned) = (held.mesh(), abandoned::proposals(&held.document));
+    let (mesh, abandoned) = (held.mesh(), abandoned_restores::proposals(&held.document));
     let is_left_behind = |CheckedTenant { state, findings, .. }: &CheckedTenant| {
         let can_move = findings.iter().all(|finding| finding.condition.code != LOST_ROOT);
         let custodians = state

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::CheckedTenant;
 use crate::approval;
-use crate::backup::abandoned;
+use crate::session::abandoned_restores;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::partial_tenant;
@@ -42,7 +42,7 @@ impl Waiting {
             agreed,
             needs_flag: env.context.tenant != Some(tenant.id()),
         };
-        let withdrawn = mesh.map(|held| abandoned::withdrawn(&held.document)).unwrap_or_default();
+        let withdrawn = mesh.map(|held| abandoned_restores::withdrawn(&held.document)).unwrap_or_default();
         let pending =
             || mesh.iter().flat_map(|held| &held.mesh().pending).filter(|one| !withdrawn.contains(&one.statement));
         let proposals = pending().filter(|one| one.persons.len() < one.required).count();

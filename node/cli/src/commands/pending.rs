@@ -47,7 +47,7 @@ fn list(env: &Env) -> Result<Output, AdminError> {
     let mut places = Places::read(env)?;
     let mut proposals = Vec::new();
     for place in &places.read {
-        proposals.extend(place.pending().iter().map(|pending| proposal::in_place(place, pending, places.mesh())));
+        proposals.extend(place.listed().map(|pending| proposal::in_place(place, pending, places.mesh())));
     }
     // Without a key, only the mesh's document was read, so an empty list would be misleading.
     if let Some(error) = places.no_key.take_if(|_| proposals.is_empty()) {

@@ -43,7 +43,7 @@ pub(crate) fn withdrawn(document: &Document) -> BTreeSet<StatementId> {
 }
 
 /// Returns those of [`proposals`] that this person has made, and has not withdrawn yet.
-pub(super) fn proposals_of(document: &Document, author: &PrincipalId) -> Vec<StatementId> {
+pub(crate) fn proposals_of(document: &Document, author: &PrincipalId) -> Vec<StatementId> {
     let is_own = |id: &StatementId| document.graph().get(id).is_some_and(|proposal| proposal.author() == *author);
     proposals(document).difference(&withdrawn(document)).copied().filter(is_own).collect()
 }
