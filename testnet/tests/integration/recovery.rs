@@ -219,10 +219,12 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
         57,
         &[
             &quickstart(),
+            "keymesh keyring create quick --class leased",
             "keymesh holder new safe --out safe.holder-key; keymesh backup create night.backup --to safe.holder",
             "crash n1 n2 n3",
             &restored_nodes("night.backup"),
             "if keymesh restore r1/invite.json r2/invite.json r3/invite.json --yes; then exit 1; fi",
+            "if keymesh key create default/quick/late 2> refusal; then exit 1; fi; grep 'has lost its custodians' refusal",
             "for name in dan eve; do keymesh holder new $name --out $name.holder-key; done",
             "if keymesh root holders dan.holder eve.holder --threshold 2; then exit 1; fi",
             "if keymesh machine add late 2> refusal; then exit 1; fi; grep 'has lost its custodians' refusal",
@@ -250,7 +252,9 @@ fn one_restore_recovers_the_roots_of_all_tenants_of_a_person() {
             "for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done",
             "keymesh tenant create next; keymesh --tenant next root create; keymesh --tenant next key create data",
             "for name in acme next; do keymesh --tenant $name root holders dan.holder eve.holder --threshold 2; done",
-            "keymesh backup create night.backup --to safe.holder --all-tenants; crash n1 n2 n3",
+            "for name in acme next; do keymesh root drill --tenant $name --request $name.request; done",
+            "for name in acme next; do keymesh backup create $name.backup --to safe.holder --tenant $name; done",
+            "crash n1 n2 n3; keymesh backup merge *.backup --holder safe.holder-key --offline --out night.backup",
             &restored_nodes("night.backup"),
             "if keymesh restore r?/invite.json --yes; then exit 1; fi; test $(ls recover-*.request | wc -l) = 2",
             "for request in recover-*.request; do

@@ -203,7 +203,7 @@ fn recover_each(
     env.set_tenant_flag(Some(tenant.to_string()));
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let tenant = held.tenant();
-    let Some((set, named)) = tenant.newest_recovery_set(&root) else {
+    let Some((set, named)) = recover::newest_dealt_set(&held.document, tenant, &root) else {
         return recover_each(env, restoring, lost, report);
     };
     let (holders, threshold, request) = (holder_names(&named.holders), named.holders.threshold, request_path(set));
@@ -280,8 +280,8 @@ fn finish(env: &Env, mut report: RestoreReport) -> Result<RestoreReport, AdminEr
         report.awaited.extend(tenant.awaited_denials());
         for root in tenant.lost_roots().map(|root| root.id) {
             let requested = report.requests.iter().find(|(id, _)| *id == root).map(|(_, stage)| stage.clone());
-            let other =
-                if tenant.newest_recovery_set(&root).is_some() { RootStage::NotBegun } else { RootStage::NoHolders };
+            let other = recover::newest_dealt_set(document, tenant, &root)
+                .map_or(RootStage::NoHolders, |_| RootStage::NotBegun);
             report.roots.push(RootProgress { tenant: tenant.name.clone(), root, stage: requested.unwrap_or(other) });
         }
     }

@@ -263,7 +263,7 @@ impl ReplacedRoot {
 pub(crate) fn kept_for_recovery(root: &RootId) -> String {
     format!(
         "after a disaster, only the recovery holders of {} could open its leased keys, so custodians keep it until the new \
-         root's holders have their shares",
+         root's holders have their shares. Until then, all versions under it still open",
         short(root)
     )
 }

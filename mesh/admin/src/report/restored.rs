@@ -179,7 +179,8 @@ impl RootProgress {
             ),
             RootStage::NoHolders => {
                 format!(
-                    "WARNING: {root} of {tenant} has no recovery holders, so its keys are lost unless an earlier root also opens them"
+                    "WARNING: {root} of {tenant} has no recovery holders with shares, so its keys are lost unless an earlier \
+                     root also opens them"
                 )
             }
         })

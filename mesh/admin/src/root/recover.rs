@@ -272,6 +272,20 @@ fn holder_sharing(
     deals.sharing((tenant.mesh, tenant.tenant), set).map_err(AdminError::usage)
 }
 
+/// Returns the newest holders of a root to whom all its committees have dealt. A disaster can come before that.
+pub(crate) fn newest_dealt_set<'t>(
+    document: &Document,
+    tenant: &'t TenantState,
+    root: &RootId,
+) -> Option<NamedSet<'t>> {
+    let committees = &tenant.roots.get(root)?.committees;
+    let is_dealt = |set: &NamedSet<'_>| {
+        (0u8..).zip(committees).all(|(place, _)| choose_deals(document, tenant.mesh, *set, place, |_| true).is_ok())
+    };
+    let sets = tenant.recovery_sets.iter().filter(|(_, set)| set.holders.root == *root);
+    sets.filter(is_dealt).max_by_key(|(id, set)| (set.named, **id))
+}
+
 fn not_dealt(error: NotDealt) -> AdminError {
     AdminError::usage(format!("{error}, so these cannot recover the root")).hint("try former ones: --set ID")
 }
@@ -486,12 +500,51 @@ impl RecoveryReport {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_mesh::state::tenant::{RecoverySet, RootCommittee};
+
     use super::*;
     use crate::report::outcome::StatementStatus;
+    use crate::testing::document::TestDocument;
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;
     use crate::text::Render as _;
     use crate::text::view::{Detail, View};
+
+    /// Returns a live root with one committee.
+    fn root(id: RootId) -> Root {
+        let committee = RootCommittee {
+            spec: CommitteeSpec { members: Vec::new(), threshold: 2, faults: 0 },
+            public: None,
+            epoch: 0,
+            since: None,
+            holders: BTreeSet::new(),
+            past: Vec::new(),
+            before: None,
+            specs: Vec::new(),
+            handovers: Vec::new(),
+            moving: BTreeSet::new(),
+            frozen: false,
+            erased: BTreeSet::new(),
+            accused: Vec::new(),
+            attempt: None,
+            attested: BTreeSet::new(),
+            claims: Vec::new(),
+            conflict: false,
+        };
+        let (hardware, replaced_by, retired, ends_versions, erase_after) = Default::default();
+        Root { id, committees: vec![committee], hardware, live: true, replaced_by, retired, ends_versions, erase_after }
+    }
+
+    #[test]
+    fn holders_without_shares_are_not_chosen() {
+        let (tenant, id) = (TestDocument::tenant(1), RootId::from_bytes([2; 32]));
+        let (mut state, holders) = (tenant.state().clone(), HolderSet { root: id, threshold: 2, holders: Vec::new() });
+        let set = RecoverySet { holders, named: WallTime(0), dealt: Vec::new(), drills: Vec::new() };
+        state.roots.insert(id, root(id));
+        state.recovery_sets.insert(id.into(), set);
+        assert!(state.newest_recovery_set(&id).is_some());
+        assert!(newest_dealt_set(&tenant.document, &state, &id).is_none());
+    }
 
     #[test]
     fn recoveries() {

@@ -94,6 +94,9 @@ pub fn await_attested<G: BaseState>(
     keyrings: &[KeyringId],
     sealer: &Sealer,
 ) -> Result<ChangeSet<G>, AdminError> {
+    let tenant = changes.held.tenant();
+    let mut known = keyrings.iter().filter_map(|id| tenant.keyrings().get(id));
+    known.try_for_each(|keyring| sealing::ensure_not_lost(tenant, &keyring.root))?;
     let until = env.platform.instant() + ATTESTATION_TIMEOUT;
     let mut was_shown = false;
     loop {

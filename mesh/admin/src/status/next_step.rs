@@ -50,7 +50,8 @@ pub(super) fn is_restoring(held: &FetchedDocument, tenants: &[CheckedTenant]) ->
     let is_left_behind = |CheckedTenant { state, findings, .. }: &CheckedTenant| {
         let can_move = findings.iter().all(|finding| finding.condition.code != LOST_ROOT);
         let custodians = state
-            .live_root()
+            .live_roots()
+            .find(|root| root.replaced_by.is_none())
             .filter(|_| can_move)
             .into_iter()
             .flat_map(|root| &root.committees)

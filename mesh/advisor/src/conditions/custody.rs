@@ -10,7 +10,7 @@ use keymesh_wire::ids::{NodeId, RootId};
 use keymesh_wire::printable::count;
 
 use super::Surroundings;
-use super::tenant::some_of;
+use super::tenant::{lost_root, some_of};
 
 /// A committee of a root in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,9 +78,11 @@ pub(super) fn shortfall(state: &TenantState, root: &Root, around: &Surroundings)
     Some(describe(state, root, around, (short.able, short.custodians, short.threshold)))
 }
 
-/// Too few custodians answer to open keys.
+/// Too few custodians answer to open keys. A lost root counts only if no other one is left.
 pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let (root, numbers) = roots_in_use(state).find_map(|root| Some((root.id, shortfall(state, root, around)?)))?;
+    let (lost, left): (Vec<&Root>, Vec<&Root>) = roots_in_use(state).partition(|root| lost_root(state, root).is_some());
+    let roots = if left.is_empty() { lost } else { left };
+    let (root, numbers) = roots.into_iter().find_map(|root| Some((root.id, shortfall(state, root, around)?)))?;
     Some(if roots_in_use(state).count() > 1 { format!("for root_{}…, {numbers}", root.short()) } else { numbers })
 }
 

@@ -90,8 +90,12 @@ pub static CONDITIONS: &[Condition] = &[
         .stops(Stops::Part),
     Condition::new(LOST_ROOT, Critical, Check::Tenant(tenant::lost_roots))
         .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
-        .remedy("copy the data of volumes that are still open, and erase no former custodian; for new keys, create another tenant")
-        .stops(Stops::AfterLeases),
+        .remedy(
+            "copy the data of volumes that are still open, and erase no former custodian; for new keys, run `keymesh root replace` \
+             if another root still opens, or else create another tenant",
+        )
+        // If no other root is left, the next condition applies, too.
+        .stops(Stops::Part),
     Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Tenant(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(

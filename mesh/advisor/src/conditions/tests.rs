@@ -122,6 +122,22 @@ fn a_root_without_recovery_holders_is_reported() {
 }
 
 #[test]
+fn a_lost_root_stops_all_releases_only_if_no_other_one_is_left() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let mut lost = tenant.live_root().expect("a root").clone();
+    lost.id = keymesh_wire::ids::RootId::from_bytes([7; 32]);
+    lost.committees[0].spec.members = ["x1", "x2", "x3"].map(who).to_vec();
+    tenant.lost.extend(["x1", "x2", "x3"].map(who));
+    tenant.roots.insert(lost.id, lost);
+    let releases = |tenant: &TenantState, up: &[&str]| {
+        Releases::under(of_releases(tenant, &reaching(up, NOW)).iter().map(|finding| finding.condition), None)
+    };
+    assert_eq!(releases(&tenant, &NODES), Releases::Part);
+    tenant.lost.extend(NODES.map(who));
+    assert_eq!(releases(&tenant, &[]), Releases::Stopped);
+}
+
+#[test]
 fn a_root_is_not_called_lost_while_an_upgrade_can_bring_it_back() {
     let mut tenant = state(&TestTenant::new().tenant);
     tenant.lost.extend(NODES.map(who));

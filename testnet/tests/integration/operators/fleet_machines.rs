@@ -127,7 +127,8 @@ fn custodians_fetch_the_keys_of_the_issuer() {
     scene.admin(&trust.replace("gcp.jwks", &format!("{} --authority issuer.pem", server.url())));
     scene.admin(&add);
     ok(&scene.start(1), &scene.join("data.img"));
-    assert!(server.connections() >= 4, "each voter fetches them itself");
+    let have_all = || Ok(if server.connections() >= 4 { Ok(()) } else { Err("too few connections".to_owned()) });
+    scene.mesh.net.wait("each voter to fetch the keys itself", TIMEOUT, have_all).expect("all fetch them");
 }
 
 #[test]
