@@ -93,7 +93,8 @@ fn voters_of_two_versions_make_a_block_where_released_ones_do() {
 fn voters_without_announcements_stall_in_two_groups_of_f() {
     assert!(stalls(layouts().filter(|layout| !has_large_quorum(layout)), Rule::WaitsAfterVote));
     let two_pairs = |rule| {
-        let voters = [0, 0, 2, 2].map(|ballot| Start::Honest { rule, ballot, elapsed: 0 });
+        let voters =
+            [(0, 0), (0, 0), (3, 50), (3, 50)].map(|(ballot, elapsed)| Start::Honest { rule, ballot, elapsed });
         let (layout, voters) = (Quorum { members: 5, threshold: 3, faults: 2 }, [&voters[..], &[Start::Down]].concat());
         Setting { layout, voters, latency: Millis(1), tolerance: TOLERANCE }
     };

@@ -91,8 +91,8 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new(LOST_ROOT, Critical, Check::Tenant(tenant::lost_roots))
         .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
         .remedy(
-            "copy the data of volumes that are still open, and erase no former custodian; for new keys, run `keymesh root replace` \
-             if another root still opens, or else create another tenant",
+            "copy the data of volumes that are still open, and erase no former custodian; for new keys, run `keymesh root replace \
+             ROOT --to \"2 of NODE NODE NODE\"` if another root still opens, or else create another tenant",
         )
         // If no other root is left, the next condition applies, too.
         .stops(Stops::Part),
