@@ -25,7 +25,9 @@ use crate::session::env::Env;
 use crate::session::places::{Place, Places};
 use crate::session::{abandoned_restores, partial_tenant};
 use crate::text::names::{Names, key_path};
+use crate::text::time::moment;
 use crate::text::words::subject_words;
+use crate::warning::WarningKind;
 
 /// Number of denials that an error lists.
 const SHOWN_DENIALS: usize = 10;
@@ -284,8 +286,9 @@ fn repeat(
     names: &Names,
     denials: &mut ResubmittedDenials,
 ) -> Result<(), AdminError> {
-    for step in journal.steps(&changes.held.document, decision, env.now()) {
-        let (signed, document) = (sign(env, changes, &step)?, &changes.held.document);
+    let steps = journal.steps(&changes.held.document, decision, env.now());
+    for step in &steps {
+        let (signed, document) = (sign(env, changes, step)?, &changes.held.document);
         match (signed, &decision.body) {
             (Some(lift), body) if replay::is_lift(body) => denials.lifted.push(describe(document, &lift, names)),
             (Some(proposal), Body::AddAdmin(_)) => denials.proposed.push(describe(document, &proposal, names)),
@@ -303,7 +306,28 @@ fn repeat(
             }
         }
     }
+    steps.last().into_iter().for_each(|step| explain_halt(env, &changes.held.document, step));
     Ok(())
+}
+
+/// Says so if a halt that was just signed again does not stop releases permanently.
+fn explain_halt(env: &Env, document: &Document, step: &Step) {
+    let (Step::Sign(Body::Halt(twin)) | Step::SignAt(_, Body::Halt(twin))) = step else { return };
+    let (name, halt) = (name_of(document), replay::halt_in(document, &twin.scope));
+    match (halt.filter(|halt| halt.is_active(env.now())).map(|halt| halt.until), step) {
+        (None, _) => env.progress(format_args!(
+            "NOTE: your halt in {name} is older than an hour, so it stops nothing unless another admin had signed it, too"
+        )),
+        (Some(Some(until)), Step::Sign(_)) => env.warn(
+            WarningKind::WiderAccess,
+            format_args!(
+                "two admins had halted releases in {name}, but that halt now ends at {}; let another admin run `keymesh halt` \
+                 for the same scope before then",
+                moment(until)
+            ),
+        ),
+        (Some(_), _) => {}
+    }
 }
 
 /// Signs one step, and returns the statement that it is about. Returns `None` if it would have no effect, such as the

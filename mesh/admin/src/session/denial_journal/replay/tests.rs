@@ -11,7 +11,7 @@ use crate::fleet::test_fleet::web;
 use crate::testing::document::{TestDocument, key_of, person};
 
 const ADMINS: [&str; 3] = ["ann", "bob", "cem"];
-/// The time of the restore.
+/// The usual time of the restore.
 const LATER: u64 = 1_000_000;
 
 /// A tenant with two endorsements, its backup, and the admins' journals since.
@@ -20,6 +20,8 @@ struct Past {
     backup: Document,
     journals: BTreeMap<&'static str, Vec<CheckedStatement>>,
     time: u64,
+    /// The time of the restore.
+    now: u64,
     keyring: KeyringId,
     key: KeyId,
 }
@@ -33,7 +35,7 @@ impl Past {
         let keyring = tenant.keyring();
         let key = tenant.key("ann", keyring, "db");
         tenant.make_block();
-        Self { backup: tenant.document.clone(), tenant, journals: BTreeMap::new(), time: 0, keyring, key }
+        Self { backup: tenant.document.clone(), tenant, journals: BTreeMap::new(), time: 0, now: LATER, keyring, key }
     }
 
     /// Lets the first admin sign and the others endorse.
@@ -119,16 +121,16 @@ impl Past {
         let sign = |tenant: &mut TestDocument, step: Step| match step {
             Step::Sign(body) => {
                 let equal = crate::session::equal_proposal::find(&tenant.document, &key_of(admin).principal(), &body);
-                tenant.sign_at(admin, LATER, &equal.map_or(body, |equal| Body::Endorse(equal.statement.id())))
+                tenant.sign_at(admin, self.now, &equal.map_or(body, |equal| Body::Endorse(equal.statement.id())))
             }
             Step::SignAt(time, body) => tenant.sign_at(admin, time.0, &body),
-            Step::Endorse(twin) => tenant.sign_at(admin, LATER, &Body::Endorse(twin)),
+            Step::Endorse(twin) => tenant.sign_at(admin, self.now, &Body::Endorse(twin)),
         };
         for step in journal.awaited_endorsements(&tenant.document) {
             sign(tenant, step);
         }
         for decision in &journal.decisions {
-            for step in journal.steps(&tenant.document, decision, WallTime(LATER)) {
+            for step in journal.steps(&tenant.document, decision, WallTime(self.now)) {
                 sign(tenant, step);
             }
         }
@@ -216,6 +218,23 @@ fn a_halt_returns_unless_it_was_lifted() {
     assert!(past.result(|tenant| tenant.halts.is_empty()));
     past.decide(&["ann"], &halt());
     assert!(past.result(|tenant| !tenant.halts.is_empty()), "the same halt again");
+}
+
+#[test]
+fn an_old_halt_stops_releases_only_if_two_admins_had_signed_it() {
+    for (second, pause, expected) in [(false, 0, 0), (true, 2 * ALONE.0, 0), (true, 0, 2)] {
+        let mut past = Past { now: 5 * ALONE.0, ..Past::new() };
+        past.decide(&["ann"], &halt());
+        past.time += pause;
+        if second {
+            past.decide(&["bob"], &halt());
+        }
+        for at_once in [0, 1] {
+            let tenant = past.replayed_at_once(at_once, &ADMINS);
+            let halt = tenant.state().halt_of(&past.keyring, WallTime(past.now));
+            assert_eq!(halt.map_or(0, |halt| halt.by.len()), expected, "{second} {pause} {at_once}");
+        }
+    }
 }
 
 #[test]
