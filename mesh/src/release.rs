@@ -506,6 +506,7 @@ fn evaluate_request<'v>(
         None => key.newest(),
         Some(id) => key.versions.iter().find(|version| version.wrapped.version == id),
     };
+    let version = version.filter(|version| !state.has_version_ended(key, version, record.time));
     let version = &version.ok_or(RefusalReason::NoVersion)?.wrapped;
     record.version = Some(version.version);
     let verdict = verdict.ok_or(RefusalReason::Unprepared)?;

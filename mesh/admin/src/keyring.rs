@@ -143,6 +143,7 @@ fn with_root<T: PartialEq>(
             Some(root) => root_lookup::by_id(tenant, root, &names)?,
             None => root_lookup::for_new_keyring(tenant, &names)?,
         };
+        sealing::ensure_not_lost(tenant, &root.id)?;
         if let Some(next) = root.replaced_by {
             return Err(AdminError::usage(format!("root {} was replaced by {next}", root.id)).hint("use that one"));
         }

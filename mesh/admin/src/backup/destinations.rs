@@ -9,12 +9,41 @@ use keymesh_wire::backup::segment::{Entry, RunId, Series};
 use keymesh_wire::ids::NodeId;
 
 use super::history::History;
+use crate::session::env::Env;
+use crate::session::holder_exchange::{read, write};
 use crate::text::format::{list_words, printable};
 
 /// The maximum number of places in one list.
 const MAX_PLACES: usize = 16;
 /// The maximum length of a place.
 const MAX_CHARACTERS: usize = 512;
+
+/// The extension of the file next to the context that has the last merge's unread destinations.
+const NOTE: &str = "unread";
+/// The maximum size of that file.
+const MAX_NOTE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Notes the destinations that a merge has not read, so that a restore from this computer asks about them. The format of a backup
+/// has no place for that.
+pub(super) fn note_unread(env: &Env, unread: &[String]) {
+    let Ok(path) = env.context_path().map(|context| context.with_extension(NOTE)) else { return };
+    // The merge has printed them already.
+    if unread.is_empty() || write(&path, &unread, true).is_err() {
+        let _ = std::fs::remove_file(path);
+    }
+}
+
+/// Returns the warnings from [`note_unread`].
+pub(super) fn noted_unread(env: &Env) -> Vec<String> {
+    let noted = env
+        .context_path()
+        .and_then(|context| read::<Vec<String>>(&context.with_extension(NOTE), MAX_NOTE_BYTES, "a note"));
+    noted
+        .unwrap_or_default()
+        .iter()
+        .map(|line| printable(&format!("in the last merge on this computer, {line}")))
+        .collect()
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Destinations {

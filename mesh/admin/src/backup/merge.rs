@@ -12,8 +12,9 @@ use keymesh_client::holder::HolderSecret;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::backup::Record;
 use keymesh_wire::backup::segment::{Entry, Series};
+use keymesh_wire::body::KeyState;
 use keymesh_wire::error::Code;
-use keymesh_wire::ids::{BlobHash, NodeId, StatementId, TenantId};
+use keymesh_wire::ids::{BlobHash, NodeId, StatementId, TenantId, VersionId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
@@ -25,10 +26,10 @@ use super::history::{Folded, History};
 use super::segments::{Objects, SegmentReader};
 use super::snapshot;
 use super::union::Union;
-use super::{audit_records, cutoff};
+use super::{audit_records, cutoff, destinations};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
-use crate::report::merged::{MergeReport, SourceReport};
+use crate::report::merged::{CheckedMerge, MergeReport, SourceReport};
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
 use crate::text::format::{count, path_text};
@@ -75,6 +76,19 @@ pub struct Merge {
 
 /// Writes the union of all sources to the new file `out`. A source that fails makes the report incomplete, but stops nothing.
 pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminError> {
+    write_file(env, merge, out).map(|(checked, _)| checked.merged)
+}
+
+/// Like [`write`], for a file that the user may restore. Also reports what a restore would lose.
+#[doc(hidden)]
+pub fn write_for_restore(env: &Env, merge: &Merge, out: &Path) -> Result<CheckedMerge, AdminError> {
+    let (checked, unread) = write_file(env, merge, out)?;
+    destinations::note_unread(env, &unread);
+    Ok(checked)
+}
+
+/// Also returns the warnings about unread destinations.
+fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec<String>), AdminError> {
     [out].into_iter().chain(merge.audit.as_deref()).try_for_each(ensure_new)?;
     let recipients = all_recipients(merge)?;
     let mut backup = BackupWriter::create(out, &recipients)?;
@@ -97,7 +111,8 @@ pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminE
     }
     let bytes = backup.finish()?;
 
-    warnings.extend(union.destinations.unread(&history));
+    let unread = union.destinations.unread(&history);
+    warnings.extend(unread.iter().cloned());
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());
     failures.extend(incomplete(&history));
@@ -113,7 +128,22 @@ pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminE
     let audit = merge.audit.as_deref().map(path_text);
     let has_segments = union.parts.iter().any(|part| part.run.is_some());
     let cutoffs = history.documents.iter().filter(|_| has_segments).map(cutoff::of).collect();
-    Ok(MergeReport { sources: sources(&union, &history), cutoffs, failures, warnings, audit, backup })
+    let merged = MergeReport { sources: sources(&union, &history), cutoffs, failures, warnings, audit, backup };
+    Ok((CheckedMerge::new(merged, unrecoverable_versions(&union, &history, env.now())), unread))
+}
+
+/// Returns the versions that recovery holders cannot open, except those that admins gave up.
+fn unrecoverable_versions(union: &Union, history: &History, now: WallTime) -> Vec<VersionId> {
+    let mut lost = Vec::new();
+    for tenant in history.documents.iter().filter_map(|folded| folded.document.tenant()) {
+        for key in tenant.keys.values().filter(|key| key.state < KeyState::Destroyed) {
+            let wanted = key.versions.iter().filter(|version| !tenant.has_version_ended(key, version, now));
+            let closed =
+                wanted.filter(|version| !tenant.can_recover(key, version, |hash| union.ciphertexts.contains_key(hash)));
+            lost.extend(closed.map(|version| version.wrapped.version));
+        }
+    }
+    lost
 }
 
 fn all_recipients(merge: &Merge) -> Result<Vec<Recipient>, AdminError> {

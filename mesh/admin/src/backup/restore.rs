@@ -15,6 +15,7 @@ use keymesh_wire::time::Millis;
 
 use super::activate::activate;
 use super::cutoff;
+use super::destinations;
 use super::freshness;
 use super::merge::{Gathered, Merge};
 use super::resubmit::{restored, resubmit};
@@ -93,6 +94,8 @@ fn cutoffs(env: &Env, mut merge: Merge, invites: &[PathBuf]) -> Result<Vec<Cutof
     let mut gathered = Gathered::read(env, &merge);
     let history = gathered.fold(env, &merge.choices)?;
     let unread = gathered.union.destinations.unread(&history);
+    // These sources replace those of an earlier merge.
+    destinations::note_unread(env, &[]);
     gathered.failures.iter().chain(&unread).for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
     let doors: Vec<_> = nodes.into_iter().flat_map(|node| node.doors).collect();
     wait_for_start(env, &doors);
@@ -245,6 +248,10 @@ fn custodians(
 ) -> Result<Vec<CommitteeText>, AdminError> {
     let hint = "all admins can name the new custodians of each committee, as in --to \"2 of r1 r2 r3\"";
     match tenant.roots[root].committees.len() {
+        // An earlier root can have fewer committees than the one for which the user named them.
+        1 if named.len() > 1 && tenant.roots.values().any(|other| other.committees.len() == named.len()) => {
+            custodians(env, tenant, root, &[])
+        }
         _ if !named.is_empty() => Ok(named.to_vec()),
         1 => match suggestion::committee(tenant, &principal_names(env, tenant)) {
             Ok(committee) => Ok(vec![committee]),

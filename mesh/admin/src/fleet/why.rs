@@ -19,6 +19,7 @@ use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::excerpts;
+use crate::session::sealing::ensure_not_lost;
 use crate::text::Render;
 use crate::text::format::{abridged, count, list_words, printable};
 use crate::text::time::moment;
@@ -64,7 +65,9 @@ pub fn read(env: &Env, name: &str) -> Result<FleetExplanation, AdminError> {
         let mut gathered = gather(env, &placed_doors(env, tenant, part.doors()), &query)?;
         gathered.expect_from(tenant, &principal_names(env, tenant));
         let missing_logs = gathered.silent.keys().cloned().collect();
-        let (fleet, mut records) = (FleetReport::of(tenant, status), gathered.into_records().collect::<Vec<_>>());
+        let keyring = tenant.keyrings().get(&status.fleet.definition.keyring);
+        let loss = keyring.and_then(|keyring| ensure_not_lost(tenant, &keyring.root).err());
+        let (mut fleet, mut records) = (FleetReport::of(tenant, status), gathered.into_records().collect::<Vec<_>>());
         // The report shows whether the fleet is revoked now, and a machine's revocation may have been lifted since.
         let refused = records.iter().filter(|record| is_for_revocation(record));
         let mut revoked = BTreeSet::new();
@@ -74,7 +77,13 @@ pub fn read(env: &Env, name: &str) -> Result<FleetExplanation, AdminError> {
             }
         }
         records.retain(|record| !is_for_revocation(record) || revoked.contains(&record.instance));
-        Ok(FleetExplanation { fleet, refusals: unresolved(records), missing_logs })
+        let mut refusals = unresolved(records);
+        if let Some(loss) = loss {
+            fleet.problems.push(loss.to_string());
+            let of_new_keys = refusals.iter_mut().filter(|one| one.kind == AuditKind::KeyVote);
+            of_new_keys.for_each(|refusal| refusal.next = "nothing on the machine helps; see `keymesh status`");
+        }
+        Ok(FleetExplanation { fleet, refusals, missing_logs })
     })
 }
 

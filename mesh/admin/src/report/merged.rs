@@ -1,6 +1,6 @@
 //! Merged and pruned backups.
 
-use keymesh_wire::ids::DocumentId;
+use keymesh_wire::ids::{DocumentId, VersionId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
@@ -27,6 +27,44 @@ pub struct MergeReport {
     pub audit: Option<String>,
     #[serde(flatten)]
     pub backup: BackupReport,
+}
+
+/// A merge, with what a restore of it would lose.
+#[derive(Debug, Serialize)]
+#[doc(hidden)]
+pub struct CheckedMerge {
+    #[serde(flatten)]
+    pub(crate) merged: MergeReport,
+    /// The number of key versions that recovery holders may be unable to open.
+    unrecoverable_versions: usize,
+    /// The first of them.
+    unrecoverable_examples: Vec<VersionId>,
+}
+
+impl CheckedMerge {
+    const MAX_EXAMPLES: usize = 1000;
+
+    pub(crate) fn new(merged: MergeReport, mut lost: Vec<VersionId>) -> Self {
+        let unrecoverable_versions = lost.len();
+        lost.truncate(Self::MAX_EXAMPLES);
+        Self { merged, unrecoverable_versions, unrecoverable_examples: lost }
+    }
+}
+
+impl Render for CheckedMerge {
+    fn text(&self, view: &View) -> String {
+        let (text, versions) = (self.merged.text(view), count(self.unrecoverable_versions, "key version"));
+        match self.unrecoverable_versions {
+            0 => text,
+            _ => {
+                format!("{text}\nWARNING: recovery holders may be unable to open {versions} with this file; see --json")
+            }
+        }
+    }
+
+    fn is_bad(&self) -> bool {
+        self.merged.is_bad()
+    }
 }
 
 /// The data of one node in one source.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::{GenerationState, Keyring, Root};
+use keymesh_mesh::state::tenant::{GenerationState, Keyring, Root, RootState};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
@@ -88,6 +88,9 @@ pub struct ReplacedRoot {
     /// True if only its recovery holders could open some leased keys after a disaster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_needed_for_recovery: bool,
+    /// True if nothing can open the new root any more.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_successor_lost: bool,
     /// The fleets whose earlier join files can pin the old root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fleets: Vec<String>,
@@ -184,6 +187,10 @@ impl ReplacedRoot {
             erase_after: root.erase_after.filter(|_| progress != Progress::Erased),
             lacks_recovery_holders: has_holders(root.id) && !has_holders(replaced_by),
             is_needed_for_recovery,
+            is_successor_lost: tenant
+                .roots
+                .get(&replaced_by)
+                .is_some_and(|new| new.replaced_by.is_none() && tenant.root_state(new, |_| false) == RootState::Lost),
             fleets: fleets
                 .map(|(name, _)| name.clone())
                 .filter(|name| tenant.denial_of_fleet(name).is_none())
@@ -195,6 +202,9 @@ impl ReplacedRoot {
     /// Returns what an admin has to do, or what the replacement waits for.
     pub fn next_steps(&self) -> Vec<String> {
         let (old, new) = (short(&self.root), short(&self.replaced_by));
+        if self.is_successor_lost {
+            return vec![format!("no key can move, because {new} is lost; see `keymesh status`")];
+        }
         let mut steps = Vec::new();
         if self.progress == Progress::WaitsForRoot {
             steps.push(format!("its keys move once {new} is live: keymesh root status"));
@@ -263,7 +273,7 @@ impl ReplacedRoot {
 pub(crate) fn kept_for_recovery(root: &RootId) -> String {
     format!(
         "after a disaster, only the recovery holders of {} could open its leased keys, so custodians keep it until the new \
-         root's holders have their shares. Until then, all versions under it still open",
+         root's holders have their shares",
         short(root)
     )
 }

@@ -233,7 +233,11 @@ impl Render for RootStatus {
         let mut lines = Vec::new();
         for root in &self.roots {
             let state = root.state();
-            lines.push(format!("root {}: {state}; {} open it", ids.show(&root.root), root.opens_with));
+            let opens = match root.problem {
+                Some(RootState::Lost | RootState::Recoverable) => String::new(),
+                _ => format!("; {} open it", root.opens_with),
+            };
+            lines.push(format!("root {}: {state}{opens}", ids.show(&root.root)));
             lines.extend(root.lines().map(|line| format!("  {line}")));
         }
         for node in &self.fenced {
@@ -264,7 +268,7 @@ impl RootReport {
     fn state(&self) -> String {
         let usual = self.decisions.state(self.live, "being created");
         let problem = match self.problem {
-            Some(RootState::Lost) => "LOST with its custodians, because it has no recovery holders",
+            Some(RootState::Lost) => "LOST with its custodians, because it has no recovery holders with shares",
             Some(RootState::Recoverable) => "CLOSED until its recovery holders recover it",
             Some(RootState::Frozen) => "FROZEN",
             Some(RootState::ShortOfCustodians) => return format!("{usual}, but too few custodians answer"),

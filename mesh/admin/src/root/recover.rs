@@ -278,12 +278,13 @@ pub(crate) fn newest_dealt_set<'t>(
     tenant: &'t TenantState,
     root: &RootId,
 ) -> Option<NamedSet<'t>> {
-    let committees = &tenant.roots.get(root)?.committees;
+    let root = tenant.roots.get(root)?;
     let is_dealt = |set: &NamedSet<'_>| {
-        (0u8..).zip(committees).all(|(place, _)| choose_deals(document, tenant.mesh, *set, place, |_| true).is_ok())
+        (0u8..)
+            .zip(&root.committees)
+            .all(|(place, _)| choose_deals(document, tenant.mesh, *set, place, |_| true).is_ok())
     };
-    let sets = tenant.recovery_sets.iter().filter(|(_, set)| set.holders.root == *root);
-    sets.filter(is_dealt).max_by_key(|(id, set)| (set.named, **id))
+    tenant.dealt_sets(root).filter(is_dealt).max_by_key(|(id, set)| (set.named, **id))
 }
 
 fn not_dealt(error: NotDealt) -> AdminError {

@@ -154,7 +154,7 @@ fn seal_version(
 }
 
 /// Returns an error if nothing that is sealed to a root could ever open.
-pub(super) fn ensure_not_lost(tenant: &PartialState, root: &RootId) -> Result<(), AdminError> {
+pub(crate) fn ensure_not_lost(tenant: &PartialState, root: &RootId) -> Result<(), AdminError> {
     // No quorum shows a lost root, so the command has then read the whole document.
     let state = tenant.roots().get(root).map(|root| tenant.assume_loaded().root_state(root, |_| false));
     if state != Some(RootState::Lost) {

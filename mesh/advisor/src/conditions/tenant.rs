@@ -61,6 +61,7 @@ pub(super) fn missing_denials(tenant: &TenantState, _: &Surroundings) -> Option<
 pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
     let describe = |root: RootId| match tenant.roots.get(&root).and_then(|root| root.replaced_by) {
         Some(_) => format!("a replaced root that keys still need (add `--root {root}`)"),
+        None if tenant.required_backup.is_some() => format!("root {root}, so new disks wait for their keys"),
         None => format!("root {root}"),
     };
     // Only custodians can give shares to new holders.
@@ -80,7 +81,7 @@ pub(super) fn lost_root(tenant: &TenantState, root: &Root) -> Option<String> {
 }
 
 fn lost_without_holders(tenant: &TenantState) -> impl Iterator<Item = RootId> {
-    let lost = tenant.lost_roots().map(|root| root.id).filter(|root| tenant.newest_recovery_set(root).is_none());
+    let lost = tenant.lost_roots().filter(|root| tenant.dealt_sets(root).next().is_none()).map(|root| root.id);
     lost.filter(|lost| super::custody::roots_in_use(tenant).any(|root| root.id == *lost))
 }
 

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, HolderSet};
-use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId};
+use keymesh_wire::body::{Body, CommitteeSpec, CustodyClass, EpochRef, HolderSet};
+use keymesh_wire::ids::{BlobHash, NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::accusations::Sharings;
-use super::{Root, TenantState};
+use super::{Key, KeyVersion, Root, TenantState};
 use crate::state::authority::Rule;
 use crate::state::graph::{Graph, Index};
 
@@ -96,16 +96,48 @@ impl TenantState {
 
     /// Returns `None` if a set of holders has all that it needs to recover a root.
     pub(super) fn why_unrecoverable(&self, root: &Root) -> Option<Unrecoverable> {
-        let mut sets = self.recovery_sets.iter().filter(|(_, set)| set.holders.root == root.id).peekable();
-        if sets.peek().is_none() {
+        if self.newest_recovery_set(&root.id).is_none() {
             return Some(Unrecoverable::NoHolders);
         }
-        let committees = || (0u8..).zip(&root.committees).map(|(committee, _)| committee);
-        let is_usable = |(id, set): (&StatementId, &RecoverySet)| {
-            committees().all(|committee| set.dealt_by(committee).any(DealtSharing::is_complete))
-                && self.editions_without_backup(&root.id, id).next().is_none()
+        let mut sets = self.sets_with(root, DealtSharing::is_complete);
+        sets.all(|(id, _)| self.editions_without_backup(&root.id, id).next().is_some())
+            .then_some(Unrecoverable::NotDealt)
+    }
+
+    /// Returns the sets of holders that can recover a root after its custodians are lost, unless a custodian dealt falsely.
+    #[doc(hidden)]
+    pub fn dealt_sets<'s>(&'s self, root: &'s Root) -> impl Iterator<Item = (&'s StatementId, &'s RecoverySet)> {
+        self.sets_with(root, |dealt| dealt.deals.len() >= usize::from(dealt.spec.threshold))
+    }
+
+    /// Returns the sets of a root's holders that have enough deals from each committee.
+    fn sets_with<'s>(
+        &'s self,
+        root: &'s Root,
+        is_enough: fn(&DealtSharing) -> bool,
+    ) -> impl Iterator<Item = (&'s StatementId, &'s RecoverySet)> {
+        self.recovery_sets.iter().filter(move |(_, set)| {
+            let mut committees = (0u8..).zip(&root.committees);
+            set.holders.root == root.id && committees.all(|(committee, _)| set.dealt_by(committee).any(is_enough))
+        })
+    }
+
+    /// Returns true if recovery holders can open a version without any node. `has` returns true for the surviving ciphertexts.
+    #[doc(hidden)]
+    pub fn can_recover(&self, key: &Key, version: &KeyVersion, has: impl Fn(&BlobHash) -> bool) -> bool {
+        let Some(keyring) = self.keyrings.get(&key.keyring) else { return false };
+        let sealed_to = version.wrapped.sealed_to(key.keyring);
+        let opens = match keyring.class {
+            CustodyClass::Quorum => keyring.root_of(&sealed_to).is_some_and(|root| self.can_recover_root(&root)),
+            CustodyClass::Leased { .. } => keyring.generation(&sealed_to).is_some_and(|sealed| {
+                self.recoverable_equals(keyring, sealed).any(|equal| has(&equal.generation.capsule))
+            }),
         };
-        (!sets.any(is_usable)).then_some(Unrecoverable::NotDealt)
+        opens && version.wrapped.ciphertexts().all(|hash| has(&hash))
+    }
+
+    pub(super) fn can_recover_root(&self, root: &RootId) -> bool {
+        self.roots.get(root).is_some_and(|root| !root.has_ended() && self.why_unrecoverable(root).is_none())
     }
 
     /// Returns the needed roots that have lost too many custodians.

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use keymesh_wire::body::{CustodyClass, GenerationRef};
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, RootId};
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::{DESTROY_DELAY, GenerationState, Key, KeyVersion, Keyring, Root, TenantState};
 
@@ -250,21 +250,37 @@ impl TenantState {
     /// Returns the roots that no holders can recover, but with leased keys that the holders of `root` can open.
     pub fn roots_backed_up_by(&self, root: &Root) -> BTreeSet<RootId> {
         let mut found = BTreeSet::new();
-        if root.has_ended() || self.why_unrecoverable(root).is_some() {
+        if !self.can_recover_root(&root.id) {
             return found;
         }
         for keyring in self.keyrings.values().filter(|keyring| keyring.generations.iter().any(|one| one.is_copy)) {
             for sealed in self.sealed_generations(keyring) {
-                let opens = |other: &GenerationState| {
-                    other.root == Some(root.id) && (other.id == sealed.id || self.is_confirmed(keyring, other))
-                };
-                if keyring.equals(sealed).any(opens) {
+                if self.recoverable_equals(keyring, sealed).any(|equal| equal.root == Some(root.id)) {
                     found.extend(keyring.root_of(&self.to_lease(&sealed.id)));
                 }
             }
         }
         found.retain(|id| self.roots.get(id).is_some_and(|present| self.why_unrecoverable(present).is_some()));
         found
+    }
+
+    /// Returns a generation and its confirmed copies, if recovery holders can open their roots.
+    pub(super) fn recoverable_equals<'s>(
+        &'s self,
+        keyring: &'s Keyring,
+        sealed: &'s GenerationState,
+    ) -> impl Iterator<Item = &'s GenerationState> {
+        let usable =
+            keyring.equals(sealed).filter(move |equal| equal.id == sealed.id || self.is_confirmed(keyring, equal));
+        usable.filter(move |equal| self.can_recover_root(&equal.root.unwrap_or(keyring.root)))
+    }
+
+    /// Returns true if admins gave up an older version at least a day ago. It then stays closed, even if other keys keep its root.
+    #[doc(hidden)]
+    pub fn has_version_ended(&self, key: &Key, version: &KeyVersion, now: WallTime) -> bool {
+        let has_ended = |root: &Root| root.ends_versions && root.erase_after.is_some_and(|after| after <= now);
+        self.replaced_root_of(key, version).is_some_and(has_ended)
+            && key.newest().is_some_and(|newest| newest.wrapped.version != version.wrapped.version)
     }
 
     /// Returns the roots that exist and that data may depend on, including retired ones.

@@ -15,9 +15,9 @@ pub enum RootState {
     ShortOfCustodians,
     /// Its custodians cannot choose between two epochs.
     Frozen,
-    /// Its custodians are lost, and it has recovery holders.
+    /// Its custodians are lost, and recovery holders have shares.
     Recoverable,
-    /// Its custodians are lost, and it has no recovery holders.
+    /// Its custodians are lost, and no recovery holders have shares.
     Lost,
     /// It was retired, and its custodians have erased it.
     Erased,
@@ -30,7 +30,7 @@ impl TenantState {
             return if root.is_made() { RootState::Erased } else { RootState::BeingCreated };
         }
         if self.has_lost_custodians(root) {
-            return match self.newest_recovery_set(&root.id) {
+            return match self.dealt_sets(root).next() {
                 Some(_) => RootState::Recoverable,
                 // An upgrade can bring back an undone reshare, and with it the root.
                 None if self.has_undone_decisions => RootState::ShortOfCustodians,

@@ -346,12 +346,25 @@ fn leased_keys_depend_on_the_old_root_until_the_new_one_has_holders() {
 
     let mut state = tenant.state();
     assert!(state.may_erase_root(&state.roots[&old]), "a tenant without holders does not wait");
+    let leased = state.keys.values().find(|key| key.keyring == first.keyring).expect("a leased key").clone();
+    let capsule = state.capsules_of(&old).next().expect("a capsule");
+    let opens = |state: &TenantState| {
+        [None, Some(capsule)].map(|lost| state.can_recover(&leased, &leased.versions[0], |hash| Some(*hash) != lost))
+    };
+    assert_eq!(opens(&state), [false, false]);
     add_holders(&mut state, old);
+    assert_eq!(opens(&state), [true, false]);
+    let (quorum, end) = (&state.keys[&key], state.roots[&old].erase_after.expect("retired"));
+    let ended = |now| quorum.versions.iter().filter(|version| state.has_version_ended(quorum, version, now)).count();
+    assert_eq!([state.last_block, end].map(ended), [0, 1], "the older version ends although its root stays");
     assert!(!state.may_erase_root(&state.roots[&old]) && state.to_lease(&first) == copy);
     assert_eq!(after_disaster(&state), (first, true, RootState::Lost));
     add_holders(&mut state, new);
     assert!(state.may_erase_root(&state.roots[&old]));
     assert_eq!(after_disaster(&state), (copy, false, RootState::Recoverable));
+    assert_eq!(opens(&state), [true, true]);
+    state.recovery_sets.get_mut(&StatementId::from(new)).expect("holders").dealt.clear();
+    assert_eq!(after_disaster(&state), (first, true, RootState::Lost), "its holders have no shares");
 }
 
 #[test]

@@ -48,6 +48,11 @@ impl MeshStatus {
             let slowest = node.continuous_backups.iter().max_by_key(|backup| (backup.reach.is_none(), backup.lag));
             let lag = match slowest {
                 None => "none".to_owned(),
+                Some(backup)
+                    if backup.reach.is_none() && node.continuous_backups.iter().any(|one| one.reach.is_some()) =>
+                {
+                    "complete at only some destinations".to_owned()
+                }
                 Some(backup) if backup.reach.is_none() => "no complete base yet".to_owned(),
                 Some(backup) => format!("{} s ago", backup.lag.0 / 1000),
             };

@@ -37,5 +37,5 @@ pub fn run(env: &Env, command: Merge) -> Result<Output, AdminError> {
     let mut sources: Vec<Source> = sources.iter().map(|text| source(text)).collect::<Result<_, _>>()?;
     sources.extend((!offline && env.mesh().is_ok() && env.key_file().is_ok()).then_some(Source::RunningNodes));
     let merge = merge::Merge { sources, secrets: reading.secrets()?, to, choices: reading.choices(), audit };
-    Ok(Output::summary(&merge::write(env, &merge, &out)?))
+    Ok(Output::summary(&merge::write_for_restore(env, &merge, &out)?))
 }
