@@ -20,10 +20,16 @@ crash() {
 
 /// The section of `docs/reference/operations.md` for the loss of one node.
 const REPLACE_A_NODE: &str = "Replace a node";
+/// The section of `docs/reference/restore.md`.
+const RUNBOOK: &str = "Steps";
 
 /// Returns the blocks of commands for a case.
 fn case(heading: &str) -> Vec<String> {
-    let page = manual::read(if heading == REPLACE_A_NODE { "operations.md" } else { "recovery.md" });
+    let page = manual::read(match heading {
+        REPLACE_A_NODE => "operations.md",
+        RUNBOOK => "restore.md",
+        _ => "recovery.md",
+    });
     manual::commands(&page, heading).iter().map(|block| block.replace("/var/lib/keymesh/node", "$machine")).collect()
 }
 
@@ -124,7 +130,7 @@ fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
 #[test]
 fn a_lost_mesh_is_restored_as_written() {
     let [merge, restore, activate, recover, inform_machines, update_header, show_history]: [String; 7] =
-        case("All nodes").try_into().expect("seven blocks");
+        [case(RUNBOOK), case("All nodes")].concat().try_into().expect("seven blocks");
     let unlock = |disk: &str| format!("keymesh-agent --config db-1/agent.toml volume unlock --file db-1/{disk} --test");
     let leased_disk = "keymesh keyring create fast --class leased
         keymesh machine add db-1 --key default/fast/logs
