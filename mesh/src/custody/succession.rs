@@ -7,16 +7,18 @@
 //! |---|---|
 //! | Could the rule give this key to this machine? | `claim` |
 //! | Who has asked, and when did each member last report? | `sightings` |
+//! | Which machines have only a copy? | `copies` |
 //! | Have enough custodians answered? | `tally` |
 //! | What does a request show about the use of its key? | `usage` |
 
 mod claim;
+mod copies;
 mod sightings;
 mod tally;
 mod usage;
 
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::body::{SignedMark, Transfer};
+use keymesh_wire::body::{InstanceFacts, SignedMark, Transfer};
 use keymesh_wire::disks::{self, Awaited, Content, DiskAnswer, DiskReport, Wish};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
@@ -25,6 +27,8 @@ use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Now;
 
 pub use self::claim::{ExaminedClaim, Obstacle, examine, member};
+#[doc(hidden)]
+pub use self::sightings::MAX_GAP;
 pub use self::sightings::Sightings;
 pub use self::tally::ReportTally;
 pub use self::usage::observe;
@@ -55,40 +59,59 @@ pub fn react(
     may_vote: bool,
     now: Now,
 ) -> Reaction {
-    let no = |hint: Option<Reason>| Verdict::No(refusal(RefusalCode::NotReady, hint.map_or("", Reason::code)));
     let Ok(state) = tenant_of(view, report, now) else { return Reaction::Answer(no(None)) };
-    let (is_member, sightings) = (member(state, &report.agent).is_some(), &mut memory.lock().sightings);
-    if is_member {
-        sightings.note_contact(state.tenant, report.agent, now);
-    }
-    if report.claim().is_none() {
-        return Reaction::Answer(if is_member { Verdict::Voted } else { no(None) });
-    }
+    let (machine, sightings) = (member(state, &report.agent), &mut memory.lock().sightings);
     let applicant = sightings.applicant(state.tenant, &report.agent, now.boot).cloned();
-    let Some(claim) = examine(state, report, applicant.as_ref(), now.wall) else { return Reaction::Answer(no(None)) };
+    if let Some(machine) = &machine {
+        note_member(sightings, state, &machine.facts, report, now);
+    }
+    let reaction = match examine(state, report, applicant.as_ref(), now.wall) {
+        Some(claim) => react_to_claim(sightings, (view, state), (report, &claim), may_vote, now),
+        None if machine.is_some() && report.claim().is_none() => Reaction::Answer(Verdict::Voted),
+        None => Reaction::Answer(no(None)),
+    };
+    let (facts, asked) = (machine.as_ref().map(|machine| &machine.facts).or(applicant.as_ref()), report.claim());
+    let needs = facts.map(|facts| usage::needs(state, (&report.agent, &facts.instance), asked.map(|claim| claim.key)));
+    match (needs.filter(|needs| !needs.is_empty()), reaction) {
+        (None, reaction) => reaction,
+        (Some(needs), Reaction::Answer(verdict)) => Reaction::Report(needs, verdict),
+        // The next claim gets the vote.
+        (Some(needs), _) => Reaction::Report(needs, no(Some(Reason::AwaitsSilence))),
+    }
+}
+
+fn no(hint: Option<Reason>) -> Verdict {
+    Verdict::No(refusal(RefusalCode::NotReady, hint.map_or("", Reason::code)))
+}
+
+/// Notes that a member runs, and which of its own disks it has.
+fn note_member(sightings: &mut Sightings, state: &TenantState, facts: &InstanceFacts, report: &DiskReport, now: Now) {
+    sightings.note_contact(state.tenant, report.agent, now);
+    let Content::Presence(keys) = &report.content else { return };
+    for key in keys.iter().filter(|id| state.keys.get(*id).is_some_and(|key| key.is_owned_by(facts))) {
+        sightings.copies(state.tenant).note_owner(*key, report.agent, report.issued);
+    }
+}
+
+fn react_to_claim(
+    sightings: &mut Sightings,
+    (view, state): (&View, &TenantState),
+    (report, claim): (&Verified<DiskReport>, &ExaminedClaim),
+    may_vote: bool,
+    now: Now,
+) -> Reaction {
     let serves = view.counts(state, &view.me) && !view.fenced.contains(&state.tenant);
     let transfer = claim.transfer.as_ref().ok().filter(|_| serves && claim.wish == Wish::Own);
     sightings.note_claim(report, &claim.successor.instance, transfer, now);
-    if claim.has_proof && !claim.key.unopposed_destructions().is_empty() {
-        let needs = claim.key.unopposed_destructions().iter().copied().map(Vote::Need);
-        return Reaction::Report(needs.collect(), no(Some(Reason::AwaitsAdmins)));
+    let secret = claim.owner.as_ref().and_then(|owner| state.mark_of(&claim.key, owner.agent).secret);
+    if let Some(secret) = secret.filter(|_| claim.has_proof) {
+        sightings.copies(state.tenant).note_proof(claim.id, report.agent, secret, now.boot);
     }
-    let period = claim.successor.fleet().and_then(|fleet| state.inheritance.get(fleet));
-    let Some((transfer, period)) = transfer.zip(period) else {
-        return Reaction::Answer(no(Some(Reason::AwaitsAdmins)));
-    };
-    // A new agent gets all keys of its machine, so it has to have all disks.
-    let keys: Vec<KeyId> = match transfer.replaces_agent() {
-        true => state.owned_keys().filter(|(_, owner)| **owner == transfer.to.machine).map(|(key, _)| key).collect(),
-        false => vec![transfer.key],
-    };
-    let silences: Option<Vec<_>> =
-        keys.iter().map(|key| sightings.silence(state.tenant, report.agent, *key, now.boot)).collect();
-    match silences.and_then(|silences| silences.into_iter().min()) {
+    match transfer.zip(sightings.inherits_in(state, report.agent, claim.id, now.boot)) {
         None => Reaction::Answer(no(Some(Reason::AwaitsAdmins))),
-        Some(silence) if silence < *period => Reaction::Answer(no(Some(Reason::AwaitsSilence))),
+        Some((_, left)) if left.0 > 0 => Reaction::Answer(no(Some(Reason::AwaitsSilence))),
         Some(_) if !may_vote => Reaction::Answer(Verdict::Voted),
-        Some(_) => {
+        Some((transfer, _)) => {
             let mut record = AuditRecord::new(AuditKind::Transfer, Outcome::Allowed, now.wall, view.me, report.request);
             (record.tenant, record.asker) = (Some(state.tenant), Some(report.agent));
             (record.key, record.keyring) = (Some(transfer.key), Some(claim.key.keyring));

@@ -250,11 +250,17 @@ pub struct DiskRequests {
     pub needed: Vec<KeyId>,
     /// The keys that the machine in a [`PredecessorQuery`] has lost by the fleet's rule, with their present owners.
     pub successors: BTreeMap<KeyId, Owner>,
+    /// Keys that are about to be erased, each with the last instance that asked for it.
+    #[serde(default)]
+    pub doomed: BTreeMap<KeyId, String>,
+    /// True if the key in a [`PredecessorQuery`] has ever been lent.
+    #[serde(default)]
+    pub was_lent: bool,
 }
 
 impl DiskRequests {
     pub fn is_empty(&self) -> bool {
-        self.claims.is_empty() && self.applicants.is_empty() && self.needed.is_empty()
+        self.claims.is_empty() && self.applicants.is_empty() && self.needed.is_empty() && self.doomed.is_empty()
     }
 }
 
@@ -265,6 +271,9 @@ pub struct PredecessorQuery {
     /// The instance whose successors the response lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<String>,
+    /// The key for [`DiskRequests::was_lent`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<KeyId>,
 }
 
 /// An agent's last claim of one key. Readers verify it themselves.
@@ -276,11 +285,17 @@ pub struct SeenClaim {
     pub report: Vec<u8>,
     /// The time of the first claim.
     pub since: WallTime,
+    /// True if the owner still had the disk after this agent had proved it.
+    #[serde(default)]
+    pub is_copy: bool,
+    /// The time until the node votes for it by the fleet's rule, if the owner stays silent.
+    #[serde(default, rename = "inherits_in_ms")]
+    pub inherits_in: Option<Millis>,
 }
 
 impl SeenClaim {
     pub fn new(report: &Verified<DiskReport>, since: WallTime) -> Self {
-        Self { report: report.bytes().to_vec(), since }
+        Self { report: report.bytes().to_vec(), since, is_copy: false, inherits_in: None }
     }
 }
 

@@ -108,11 +108,10 @@ impl ExaminedClaim {
         let owner = self.owner.as_deref().ok_or(Obstacle::NoOwner)?;
         let (mark, fleet) = (state.mark_of(key, owner.agent), successor.fleet().unwrap_or_default());
         let is_revoked = state.denial_of(&owner.agent, &owner.facts.instance).is_some();
-        let mut volumes = state.header_copies_of(*id, None).filter(|change| change.ciphertext.is_some());
         let obstacles = [
             (is_revoked && !mutant::is(Mutant::VoteIgnoresRevocation), Obstacle::OwnerRevoked),
             (owner.facts.launched_by != successor.launched_by, Obstacle::OtherFleet),
-            (volumes.nth(1).is_some(), Obstacle::SeveralDisks),
+            (state.has_several_volumes(*id), Obstacle::SeveralDisks),
             (mark.secret.is_some() && !self.has_proof, Obstacle::NoProof),
             (key.loan_to(successor).is_some(), Obstacle::Borrower),
             (key.state != KeyState::Active, Obstacle::NotActive),

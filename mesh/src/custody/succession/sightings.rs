@@ -4,15 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_wire::body::{InstanceFacts, TenureId, Transfer};
+use keymesh_wire::body::{InstanceFacts, Transfer, fleet_of_launcher};
 use keymesh_wire::disks::{DiskReport, DiskRequests, SeenApplicant, SeenClaim, Sighting};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
 use keymesh_wire::limits;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
+use super::copies::Copies;
 use crate::mutant::{self, Mutant};
-use crate::state::tenant::{Claim, TenantState};
+use crate::state::tenant::{Claim, DESTROY_DELAY, TenantState};
 
 /// The maximum number of members of all tenants whose last contact is remembered.
 const MAX_CONTACTS: usize = 1 << 18;
@@ -23,7 +24,7 @@ const MAX_OF_MACHINE: usize = limits::OWN_KEYS as usize;
 /// A request that was not repeated for this long has ended.
 const ABANDONED: Millis = Millis::seconds(3600);
 /// A wait begins again after this time without a claim, because the custodian itself may have been cut off.
-const MAX_GAP: Millis = Millis::seconds(120);
+pub const MAX_GAP: Millis = Millis::seconds(120);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -39,6 +40,9 @@ struct Requests {
     claims: BTreeMap<(PrincipalId, KeyId), Claimed>,
     /// Each with the time of its last request.
     applicants: BTreeMap<PrincipalId, (SeenApplicant, BootTime)>,
+    copies: Copies,
+    /// The last request for each key that is about to be erased.
+    doomed: BTreeMap<KeyId, (String, BootTime)>,
 }
 
 #[derive(Debug)]
@@ -52,10 +56,9 @@ struct Claimed {
 }
 
 /// The time since which a claim has been valid without interruption.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 struct Wait {
-    owner: PrincipalId,
-    tenure: TenureId,
+    transfer: Transfer,
     since: BootTime,
 }
 
@@ -128,11 +131,12 @@ impl Sightings {
         let is_unbroken =
             |known: &&Claimed| now.boot.since(known.last) <= MAX_GAP || mutant::is(Mutant::OutageCountsAsSilence);
         let wait = transfer.map(|transfer| {
-            let new = Wait { owner: transfer.from.agent, tenure: transfer.tenure, since: now.boot };
-            let is_same = |old: &Wait| {
-                (old.owner, old.tenure) == (new.owner, new.tenure) || mutant::is(Mutant::WaitSurvivesTenure)
+            let is_same = |Wait { transfer: old, .. }: &&Wait| {
+                (old.from.agent, old.tenure) == (transfer.from.agent, transfer.tenure)
+                    || mutant::is(Mutant::WaitSurvivesTenure)
             };
-            known.as_ref().filter(is_unbroken).and_then(|known| known.wait).filter(is_same).unwrap_or(new)
+            let earlier = known.as_ref().filter(is_unbroken).and_then(|known| known.wait.as_ref()).filter(is_same);
+            Wait { transfer: transfer.clone(), since: earlier.map_or(now.boot, |earlier| earlier.since) }
         });
         let of_machine = claims.iter().filter(|(_, claimed)| claimed.instance == instance);
         if let Some(oldest) = oldest_of_too_many(of_machine.map(|(of, claimed)| (claimed.last, *of))) {
@@ -147,11 +151,49 @@ impl Sightings {
         }
     }
 
-    /// Returns for how long an agent has claimed a key without any news of its owner, if the rule can grant that claim.
-    pub(super) fn silence(&self, tenant: TenantId, agent: PrincipalId, key: KeyId, now: BootTime) -> Option<Millis> {
-        let claimed = self.requests.get(&tenant)?.claims.get(&(agent, key))?;
-        let wait = claimed.wait.filter(|_| now.since(claimed.last) <= MAX_GAP)?;
-        let news = (!mutant::is(Mutant::NewsIgnored)).then(|| self.of(tenant, wait.owner, now).silent_for);
+    pub(super) fn copies(&mut self, tenant: TenantId) -> &mut Copies {
+        &mut self.requests.entry(tenant).or_default().copies
+    }
+
+    /// Notes that an instance asks for a key that is about to be erased.
+    pub(super) fn note_doomed(&mut self, tenant: TenantId, key: KeyId, instance: &str, now: BootTime) {
+        let doomed = &mut self.current(tenant, now).doomed;
+        if doomed.remove(&key).is_some() || doomed.len() < MAX_REQUESTS {
+            doomed.insert(key, (instance.to_owned(), now));
+        }
+    }
+
+    /// Returns the time until this node votes for a claim if the owner stays silent, or `None` if only admins can grant it.
+    pub(super) fn inherits_in(
+        &self,
+        state: &TenantState,
+        agent: PrincipalId,
+        key: KeyId,
+        now: BootTime,
+    ) -> Option<Millis> {
+        let transfer = &self.requests.get(&state.tenant)?.wait_of(agent, key, now)?.transfer;
+        let heir = &transfer.to.machine;
+        let period = state.inheritance.get(fleet_of_launcher(&heir.launcher)?)?;
+        // A new agent gets all keys of its machine, so it has to have all disks.
+        let keys: Vec<KeyId> = match transfer.replaces_agent() {
+            true => state.owned_keys().filter(|(_, owner)| *owner == heir).map(|(key, _)| key).collect(),
+            false => vec![key],
+        };
+        let silence = keys.into_iter().map(|key| self.silence(state.tenant, agent, key, now)).min()??;
+        Some(Millis(period.0.saturating_sub(silence.0)))
+    }
+
+    /// Returns for how long an agent has claimed a key without any news of its owner, if the rule can grant that claim and no other.
+    fn silence(&self, tenant: TenantId, agent: PrincipalId, key: KeyId, now: BootTime) -> Option<Millis> {
+        let requests = self.requests.get(&tenant)?;
+        let wait = requests.wait_of(agent, key, now)?;
+        let others = requests.claims.keys().filter(|(other, of)| *of == key && *other != agent);
+        let mut rivals = others.filter_map(|(other, _)| requests.wait_of(*other, key, now));
+        if rivals.any(|rival| rival.transfer.tenure == wait.transfer.tenure) {
+            return None;
+        }
+        let news =
+            (!mutant::is(Mutant::NewsIgnored)).then(|| self.of(tenant, wait.transfer.from.agent, now).silent_for);
         news.into_iter().chain([now.since(wait.since)]).min()
     }
 
@@ -160,6 +202,10 @@ impl Sightings {
         let mut all = DiskRequests::default();
         all.needed = state.keys_needed_again().take(MAX_REQUESTS).collect();
         let Some(requests) = self.requests.get(&state.tenant) else { return all };
+        let is_doomed = |key: &KeyId| state.keys.get(key).is_some_and(|key| key.erase_after.is_some());
+        let doomed =
+            requests.doomed.iter().filter(|(key, (_, last))| now.since(*last) < DESTROY_DELAY && is_doomed(key));
+        all.doomed = doomed.map(|(key, (instance, _))| (*key, instance.clone())).collect();
         let mut instances = Vec::new();
         let waits = |seen: &SeenApplicant| {
             super::member(state, &seen.agent).is_none() && state.denial_of(&seen.agent, &seen.facts.instance).is_none()
@@ -168,15 +214,18 @@ impl Sightings {
             instances.push(seen.facts.instance.clone());
             all.applicants.push(seen.clone());
         }
-        for ((agent, key), claimed) in requests.claims.iter().filter(|(_, claimed)| lasts(claimed.last, now)) {
-            let Some(key) = state.keys.get(key) else { continue };
+        for ((agent, id), claimed) in requests.claims.iter().filter(|(_, claimed)| lasts(claimed.last, now)) {
+            let Some(key) = state.keys.get(id) else { continue };
             let is_settled = |machine: &Claim| {
                 key.is_held_by(&machine.facts, claimed.report.issued)
                     || state.denial_of(agent, &machine.facts.instance).is_some()
             };
             if !state.claim_of(agent).is_some_and(is_settled) {
                 instances.extend(key.owner.iter().map(|owner| owner.instance.clone()));
-                all.claims.push(SeenClaim::new(&claimed.report, claimed.since));
+                let mut seen = SeenClaim::new(&claimed.report, claimed.since);
+                seen.is_copy = requests.copies.contains(*id, *agent);
+                seen.inherits_in = self.inherits_in(state, *agent, *id, now);
+                all.claims.push(seen);
             }
         }
         let owners = instances.iter().filter_map(|instance| Some(state.enrolment(instance)?.holder()?.agent));
@@ -199,7 +248,16 @@ impl Sightings {
         let requests = self.requests.entry(tenant).or_default();
         requests.claims.retain(|_, claimed| lasts(claimed.last, now));
         requests.applicants.retain(|_, (_, last)| lasts(*last, now));
+        requests.doomed.retain(|_, (_, last)| now.since(*last) < DESTROY_DELAY);
         requests
+    }
+}
+
+impl Requests {
+    /// Returns the wait of an agent that still asks to own a key, and that has proved a disk which is not known to be a copy.
+    fn wait_of(&self, agent: PrincipalId, key: KeyId, now: BootTime) -> Option<&Wait> {
+        let claimed = self.claims.get(&(agent, key)).filter(|claimed| now.since(claimed.last) <= MAX_GAP)?;
+        claimed.wait.as_ref().filter(|_| !self.copies.contains(key, agent))
     }
 }
 

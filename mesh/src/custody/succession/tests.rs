@@ -209,16 +209,63 @@ fn an_outage_or_a_restart_is_no_silence() {
 #[test]
 fn of_two_copies_only_one_wins() {
     let mut story = Story::new();
-    for _ in 0..3 {
-        ["b", "c"].iter().for_each(|agent| drop(story.show(&story.claim(agent, "disk", Wish::Own))));
-        story.wait(STEP);
-    }
-    let [for_b, for_c] = ["b", "c"].map(|agent| story.show(&story.claim(agent, "disk", Wish::Own)));
-    assert_eq!((for_b.len(), for_c.len()), (3, 3), "an early vote blocks no other");
+    // Custodians of 0.4.0 vote for both.
+    let for_b = story.insist("b", "disk");
+    let as_c = |(custodian, vote): &(&'static str, Vote)| {
+        let Vote::Transfer(transfer) = vote else { panic!("{vote:?}") };
+        let mut transfer = transfer.clone();
+        transfer.to = Party::new(story.fleet.owner("c"), who("c"));
+        (*custodian, Vote::Transfer(transfer))
+    };
+    let for_c = for_b.iter().map(as_c).collect();
     story.sign(for_b);
     story.fleet.block();
     story.sign(for_c);
     story.fleet.block();
+    assert_eq!(story.holders(), ["b"]);
+}
+
+#[test]
+fn admins_choose_between_rivals_until_one_stops_asking() {
+    for (wish, votes) in [(Wish::Own, 0), (Wish::Borrow, 3)] {
+        let mut story = Story::new();
+        for _ in 0..3 {
+            story.show(&story.claim("b", "disk", Wish::Own));
+            story.show(&story.claim("c", "disk", wish));
+            story.wait(STEP);
+        }
+        assert_eq!(story.show(&story.claim("b", "disk", Wish::Own)).len(), votes, "{wish:?}");
+        story.wait(STEP);
+        assert_eq!(story.show(&story.claim("b", "disk", Wish::Own)).len(), 3, "{wish:?}");
+    }
+}
+
+#[test]
+fn a_copy_neither_inherits_nor_delays_the_successor() {
+    let mut story = Story::new();
+    story.show(&story.claim("b", "disk", Wish::Borrow));
+    for _ in 0..2 {
+        story.wait(STEP);
+        story.show(&story.report("a", Content::Presence(vec![story.key])));
+    }
+    story.wait(2 * HOUR);
+    assert_eq!(story.insist("b", "disk").len(), 0);
+    for votes in [0, 0, 0, 3] {
+        assert_eq!(["b", "c"].map(|agent| story.show(&story.claim(agent, "disk", Wish::Own)).len()), [0, votes]);
+        story.wait(STEP);
+    }
+}
+
+#[test]
+fn the_immediate_successor_of_a_killed_owner_inherits() {
+    let mut story = Story::new();
+    story.show(&story.claim("b", "disk", Wish::Own));
+    // The owner's last report arrives late, and through several nodes. Other members prove nothing by listing the key.
+    for (agent, pause) in [("a", 1), ("a", 10), ("a", 30), ("c", 30), ("c", 0)] {
+        story.show(&story.report(agent, Content::Presence(vec![story.key])));
+        story.wait(pause);
+    }
+    story.inherit("b", "disk");
     assert_eq!(story.holders(), ["b"]);
 }
 
@@ -350,6 +397,7 @@ fn one_machine_cannot_fill_the_list_of_claims_with_new_agents() {
 fn the_owner_stops_a_destruction_for_lack_of_use_until_admins_decide() {
     let mut story = Story::new();
     let destruction = story.destroy(true);
+    story.fleet.revoke(Subject::Agent(who("b")));
     assert_eq!((story.ask("b", Outcome::Refused), story.key_state()), (0, KeyState::Destroyed));
     assert_eq!((story.ask("a", Outcome::Refused), story.ask("a", Outcome::Refused)), (1, 0));
     story.wait(2 * DAY);
@@ -357,6 +405,45 @@ fn the_owner_stops_a_destruction_for_lack_of_use_until_admins_decide() {
     assert_eq!(story.fleet.state().keys_needed_again().collect::<Vec<_>>(), [story.key]);
     story.fleet.change(&Body::Lift(vec![destruction]));
     assert_eq!(story.holders(), ["a"]);
+}
+
+#[test]
+fn any_sign_of_the_owner_and_any_request_of_a_member_stops_a_destruction() {
+    fn tell(story: &mut Story, report: &Verified<DiskReport>) {
+        let (custodian, need) = story.show(report).pop().expect("a report of need");
+        story.fleet.cast(custodian, need).expect("a report");
+        story.fleet.block();
+    }
+    let signs: [fn(&mut Story); 4] = [
+        |story| {
+            let other = story.fleet.key_of("a", 2);
+            let doomed = std::mem::replace(&mut story.key, other);
+            story.ask("a", Outcome::Refused);
+            story.key = doomed;
+        },
+        |story| tell(story, &story.report("a", Content::Presence(Vec::new()))),
+        |story| tell(story, &story.claim("b", "guess", Wish::Own)),
+        |story| _ = story.ask("b", Outcome::Refused),
+    ];
+    for (case, sign) in signs.into_iter().enumerate() {
+        let mut story = Story::new();
+        story.destroy(true);
+        assert_eq!(story.show(&story.report("b", Content::Presence(Vec::new()))).len(), 0);
+        sign(&mut story);
+        assert_eq!(story.key_state(), KeyState::Suspended, "case {case}");
+    }
+}
+
+#[test]
+fn a_request_for_a_key_that_will_be_erased_is_listed() {
+    for is_unused in [false, true] {
+        let mut story = Story::new();
+        story.destroy(is_unused);
+        story.ask("b", Outcome::Refused);
+        let listed =
+            story.fleet.memories["n1"].lock().sightings.requests(&story.fleet.state(), story.fleet.mesh.now.boot);
+        assert_eq!(listed.doomed.contains_key(&story.key), !is_unused);
+    }
 }
 
 #[test]

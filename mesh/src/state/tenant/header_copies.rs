@@ -56,6 +56,12 @@ impl TenantState {
         }
     }
 
+    /// Returns true if the mesh has the headers of several volumes with this key.
+    #[doc(hidden)]
+    pub fn has_several_volumes(&self, key: KeyId) -> bool {
+        self.header_copies_of(key, None).filter(|change| change.ciphertext.is_some()).nth(1).is_some()
+    }
+
     /// Returns the last changes of the copies under a key, ordered by volume and starting with the volume `from`.
     pub fn header_copies_of(&self, key: KeyId, from: Option<PrincipalId>) -> impl Iterator<Item = &HeaderChange> {
         let (first, last) = (PrincipalId::from_bytes([0; 32]), PrincipalId::from_bytes([u8::MAX; 32]));

@@ -40,6 +40,8 @@ pub(super) struct Indexes {
     counts: OrdMap<KeyringId, u32>,
     names: OrdSet<(NameHash, KeyId)>,
     pub(super) erasures: OrdSet<(WallTime, KeyId)>,
+    /// The owners' instances and the keys that have [unopposed destructions](Key::unopposed_destructions).
+    unused: OrdSet<(String, KeyId)>,
     /// Keys whose state forbids their release.
     withheld: OrdSet<(KeyId, KeyState)>,
     /// Agents' keys, with the instances that custodians voted to bind to them.
@@ -57,6 +59,11 @@ impl TenantState {
     pub fn contested_keys(&self) -> impl Iterator<Item = &KeyId> {
         self.indexes.undecided.iter().filter(|(_, is_contested)| **is_contested).map(|(id, _)| id)
     }
+}
+
+fn as_unused(id: KeyId, key: &Key) -> Option<(String, KeyId)> {
+    let owner = key.owner.as_deref().filter(|_| !key.unopposed_destructions().is_empty())?;
+    Some((owner.instance.clone(), id))
 }
 
 impl Indexes {
@@ -115,6 +122,12 @@ impl Indexes {
         self.erasures.iter()
     }
 
+    /// Returns an instance's keys that admins want to destroy for lack of use.
+    pub(super) fn unused_keys_of<'s>(&'s self, instance: &'s str) -> impl Iterator<Item = &'s KeyId> {
+        let from_first = self.unused.range((instance.to_owned(), KeyId::from_bytes([0; 32]))..);
+        from_first.take_while(move |(of, _)| of == instance).map(|(_, key)| key)
+    }
+
     /// Returns the instances that custodians voted to bind to an agent's key.
     pub(super) fn instances_of(&self, agent: &PrincipalId) -> impl Iterator<Item = &String> {
         let agent = *agent;
@@ -156,6 +169,7 @@ impl Indexes {
 
     /// Adds a key.
     pub(super) fn add_key(&mut self, id: KeyId, key: &Key) {
+        self.unused.extend(as_unused(id, key));
         if key.state > KeyState::Active {
             self.withheld.insert((id, key.state));
         }
@@ -191,6 +205,9 @@ impl Indexes {
     /// Removes a key.
     pub(super) fn remove_key(&mut self, id: KeyId, key: &Key) {
         self.withheld.remove(&(id, key.state));
+        if let Some(entry) = as_unused(id, key) {
+            self.unused.remove(&entry);
+        }
         if key.state < KeyState::Destroyed {
             take_one(&mut self.counts, &key.keyring);
             if let Some(newest) = key.newest() {

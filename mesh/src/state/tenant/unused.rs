@@ -98,6 +98,12 @@ impl Key {
 }
 
 impl TenantState {
+    /// Returns the destructions that any sign of this instance stops, because it owns their keys.
+    pub(crate) fn unopposed_destructions_of<'s>(&'s self, instance: &'s str) -> impl Iterator<Item = &'s StatementId> {
+        let keys = self.indexes.unused_keys_of(instance).filter_map(|id| self.keys.get(id));
+        keys.flat_map(|key| key.unopposed_destructions())
+    }
+
     /// Returns the keys that wait for admins to resume them, or to destroy them after all.
     pub fn keys_needed_again(&self) -> impl Iterator<Item = KeyId> {
         let suspended = self.indexes.withheld().filter(|(_, state)| *state == KeyState::Suspended).map(|(id, _)| *id);

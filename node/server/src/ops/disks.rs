@@ -110,6 +110,8 @@ impl Node {
         let reader = Reader::new(&view, caller, document.into())?;
         reader.ensure_document()?;
         let mut requests = self.custodian.memory.lock().sightings.requests(reader.state(), clock::now().boot);
+        let key = query.key.and_then(|key| reader.state().keys.get(&key));
+        requests.was_lent = key.and_then(|key| key.tenure.as_ref()).is_some_and(|tenure| !tenure.loans.is_empty());
         if let Some(instance) = query.predecessor {
             let tenant = reader.tenant.clone();
             requests.successors = self.search(move || tenant.tenant().successors_of(&instance)).await?;
