@@ -105,7 +105,7 @@ impl Joined {
         self.disks.iter().any(|known| known == disk)
     }
 
-    /// Returns the number of a disk's key. A disk that is empty again keeps its number, because clouds erase local disks.
+    /// Returns the number of a disk's key, which is the next one if the disk has none.
     pub fn reserve_number(&mut self, disk: &str) -> Result<u8, Failure> {
         let disk = disk.to_owned();
         if !self.disks.contains(&disk) && self.disks.len() < limits::OWN_KEYS.into() {
@@ -119,6 +119,13 @@ impl Joined {
             );
             Failure::new(Status::Refused, text)
         })
+    }
+
+    /// Leaves a disk's key to its earlier volume, so that the next one gets another key. Returns false if no number is left.
+    pub fn abandon_key(&mut self, disk: &str) -> bool {
+        let has_room = self.disks.len() < limits::OWN_KEYS.into();
+        self.disks.iter_mut().filter(|known| has_room && *known == disk).for_each(String::clear);
+        has_room
     }
 
     /// Leaves a number from [`Joined::reserve_number`] unused, so that its disk gets the next one.
@@ -150,5 +157,12 @@ mod tests {
         let mut reserve = |disk: u8| joined.reserve_number(&format!("/dev/vd{disk}")).ok();
         assert!((1..=8).all(|disk| reserve(disk) == Some(disk)));
         assert_eq!((reserve(9), reserve(3)), (None, Some(3)));
+    }
+
+    #[test]
+    fn each_new_volume_gets_the_next_key_until_none_is_left() {
+        let mut joined = Joined::default();
+        let all: Vec<_> = (0..9).map(|_| (joined.abandon_key("sdf"), joined.reserve_number("sdf").ok())).collect();
+        assert_eq!(all[6..], [(true, Some(7)), (true, Some(8)), (false, Some(8))]);
     }
 }

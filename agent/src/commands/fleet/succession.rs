@@ -15,6 +15,7 @@ use keymesh_wire::disks::{Awaited, CLAIM_INTERVAL, DiskAnswer, Wish};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, TenantId};
 use keymesh_wire::reason::Reason;
+use keymesh_wire::time::Millis;
 
 use crate::commands::failure::Failure;
 use crate::commands::joined::Fleet;
@@ -73,19 +74,40 @@ pub(in crate::commands) fn has_rule(common: &Common) -> Result<bool, Failure> {
     Ok(reporter.presence(&[])?.is_some_and(|answer| answer.inherits_after.is_some()))
 }
 
+/// Returns true if this machine is in a fleet, and the nodes let it mark the disk of this key as its owner.
+pub(in crate::commands) fn owns(common: &Common, key: KeyId) -> Result<bool, Failure> {
+    let Some(reporter) = Reporter::of_member(common) else { return Ok(false) };
+    Ok(reporter.presence(&[key])?.is_some_and(|answer| answer.marks.contains_key(&key)))
+}
+
+/// Counts the machine's devices that have a volume with this key.
+pub(in crate::commands) fn attached_volumes(key: KeyId) -> usize {
+    Machine::default()
+        .volumes()
+        .0
+        .iter()
+        .filter(|found| found.token.as_ref().is_ok_and(|token| token.key == key))
+        .count()
+}
+
 /// Asks for the key of the volume on a disk. Returns the decision that is missing, if one would help.
 pub(in crate::commands) fn claim(common: &Common, device: &Path, wish: Wish) -> Option<Waiting> {
     let (cryptsetup, reporter) = (Cryptsetup::find().ok()?, Reporter::new(Settings::read(common).ok()?).ok()?);
     let key = reporter.key_of(&cryptsetup, device)?;
     let secrets = disk_secret::read(&cryptsetup.header(device).ok()?, key);
     let awaited = reporter.agent.claim_disk((reporter.tenant, key), wish, secrets, &reporter.known).ok()??;
-    Some(Waiting { awaited, wish, machine: reporter.instance })
+    // Nodes tell only members of the rule.
+    let answer = (awaited == Awaited::Silence && reporter.instance.is_some()).then(|| reporter.presence(&[]).ok()?);
+    let period = answer.flatten().and_then(|answer| answer.inherits_after);
+    Some(Waiting { awaited, wish, period, machine: reporter.instance })
 }
 
 /// A claim that the custodians have noted.
 pub(in crate::commands) struct Waiting {
     awaited: Awaited,
     wish: Wish,
+    /// The silence that the fleet's rule demands.
+    period: Option<Millis>,
     /// Absent until the machine has enrolled.
     machine: Option<String>,
 }
@@ -108,7 +130,11 @@ impl Waiting {
         };
         let machine = self.machine.as_ref().map(|machine| format!(" {}", shell::word(machine))).unwrap_or_default();
         let when = if self.awaited == Awaited::Silence { "can decide earlier" } else { "decide" };
-        format!("{what}; admins {when} with: keymesh approve{machine}")
+        let period = self
+            .period
+            .map(|period| format!(" ({} minutes while this machine keeps asking)", period.0.div_ceil(60_000)));
+        let period = period.unwrap_or_default();
+        format!("{what}{period}; admins {when} with: keymesh approve{machine}")
     }
 }
 

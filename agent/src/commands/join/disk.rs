@@ -9,12 +9,12 @@ use keymesh_agent::device::Fill;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
-use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::{NewVolume, first_use, read_token};
 use keymesh_client::disks::MountPoint;
 use keymesh_wire::body::{OwnKey, Owner, launcher_of_fleet};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::limits::OWN_KEYS;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 
@@ -41,7 +41,7 @@ pub(super) fn prepare(common: &Common, file: &JoinFile, target: &Target, disk: &
     let new = NewDisk { common, file, target, disk, declared: None };
     let Ok((_, token)) = read_token(&cryptsetup, &disk.device) else { return new.format(|| Ok(())) };
     if !first_use::is_marked(&cryptsetup.header(&disk.device)?) {
-        new.note(History::complete)?;
+        new.complete()?;
     }
     let confirm = || despite_early_refusals(&PAUSES, || opening::confirm(common, &disk.device));
     if file.keys().any(|key| key.id == token.key) {
@@ -104,7 +104,7 @@ impl NewDisk<'_> {
                 (wanted, got, None)
             }
             None => {
-                let (key, got) = own_key(&mut settings, self.file, &self.target.id()?)?;
+                let (key, got) = self.own_key(&mut settings)?;
                 settings.warn(configuration::add_key(self.common.config_path(), &key)?);
                 (self.file.wanted(&key), got, Some(key.path))
             }
@@ -113,13 +113,43 @@ impl NewDisk<'_> {
         let mut report = format::complete(settings, place, &self.disk.device, &wanted, &got, Overwrite::Never)?;
         // A declared disk is complete only with its file system.
         if self.target.purpose == Purpose::Volume {
-            self.note(History::complete)?;
+            self.complete()?;
         }
         if let Some(name) = own_path {
             report.text = format!("generated {name}\n{}", report.text);
             report.json["key_path"] = name.into();
         }
         Ok(report)
+    }
+
+    /// Generates the volume's key. In a fleet, a completed volume keeps its own, because it may have moved to another machine.
+    fn own_key(&self, settings: &mut Settings) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
+        let (mut joined, disk) = (Joined::read(settings)?, self.target.id()?);
+        if joined.fleet.is_none() || self.disk.is_temporary {
+            return own_key(settings, self.file, &disk, |_| Ok(false));
+        }
+        let (history, name) = (History::of(settings, self.target)?, &self.target.name);
+        if joined.has_number(&disk) && !history.has_unused_key() {
+            settings.warn(Some(match joined.abandon_key(&disk) {
+                true => format!(
+                    "{name} had another volume, which keeps its key. Until admins destroy that key or another machine owns it, \
+                     a reinstallation of this machine needs their approval"
+                ),
+                false => format!(
+                    "{name} shares a key with its previous volume, because this machine has used all {OWN_KEYS} keys. If that \
+                     volume moves to another machine, this one loses the key; replace this machine first"
+                ),
+            }));
+            joined.write(settings)?;
+        }
+        history.note_unused_key()?;
+        own_key(settings, self.file, &disk, |key| succession::owns(self.common, key))
+    }
+
+    /// Notes that the disk has a volume that can be used.
+    fn complete(&self) -> Result<(), Failure> {
+        History::of(&Settings::read(self.common)?, self.target)?.note_used_key()?;
+        self.note(History::complete)
     }
 
     fn place(&self, settings: &Settings) -> Result<NewVolume, Failure> {
@@ -167,11 +197,13 @@ impl NewDisk<'_> {
     }
 }
 
-/// Generates a version of the key that a disk has, or of the machine's next key.
+/// Generates a version of the key that a disk has, or of the machine's next key. A reinstalled machine has lost its
+/// records, so it skips the keys of attached volumes, and those that `may_have_volume` elsewhere.
 pub(super) fn own_key(
     settings: &mut Settings,
     file: &JoinFile,
     disk: &str,
+    may_have_volume: impl Fn(KeyId) -> Result<bool, Failure>,
 ) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
     let mut joined = Joined::read(settings)?;
     let keyring =
@@ -179,9 +211,12 @@ pub(super) fn own_key(
     let is_recorded = joined.has_number(disk);
     let (id, name, got) = loop {
         let (instance, number) = (instance(settings, file)?, joined.reserve_number(disk)?);
-        if joined.is_reinstalled && !is_recorded && is_in_use(&joined, settings, &instance, number)? {
-            joined.give_up_number(number);
-            continue;
+        if let Some(fleet) = joined.fleet.as_ref().filter(|_| joined.is_reinstalled && !is_recorded) {
+            let key = numbered(fleet, instance.clone(), number).id(&settings.tenant()?, &keyring.id);
+            if succession::attached_volumes(key) > 0 || (number < OWN_KEYS && may_have_volume(key)?) {
+                joined.give_up_number(number);
+                continue;
+            }
         }
         let key = OwnedKey::Numbered { instance: instance.clone(), number };
         match (keyring.add_version(settings, key, Receipt::default()), &joined.fleet) {
@@ -205,13 +240,6 @@ pub(super) fn own_key(
 
 fn numbered(fleet: &Fleet, instance: String, number: u8) -> OwnKey {
     OwnKey { owner: Owner { instance, launcher: launcher_of_fleet(&fleet.named.name) }, number }
-}
-
-/// Returns true if an attached disk has the member's key with this number. A reinstallation loses the record of that.
-fn is_in_use(joined: &Joined, settings: &Settings, instance: &str, number: u8) -> Result<bool, Failure> {
-    let Some((fleet, keyring)) = joined.fleet.as_ref().zip(joined.keyring.as_ref()) else { return Ok(false) };
-    let key = numbered(fleet, instance.to_owned(), number).id(&settings.tenant()?, &keyring.id);
-    Ok(Machine::default().volumes().0.iter().any(|found| found.token.as_ref().is_ok_and(|token| token.key == key)))
 }
 
 /// Returns the request for the newest version of one of the machine's keys, under the root of the join file.

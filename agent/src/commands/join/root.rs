@@ -26,7 +26,7 @@ pub(super) fn encrypt(common: &Common, source: &Source, evidence: &JoinEvidence)
             within_wait(common, |common| set_up(common, source, evidence, Need::Disk))?;
             let (_lock, (file, _)) = (configuration::lock(common.config_path())?, source.parse()?);
             unattended::prepare(Settings::read(common)?, |settings| {
-                let (key, got) = disk::own_key(settings, &file, ROOT)?;
+                let (key, got) = disk::own_key(settings, &file, ROOT, |_| Ok(false))?;
                 settings.warn(configuration::add_key(common.config_path(), &key)?);
                 Ok((key.id, got))
             })?;

@@ -178,6 +178,23 @@ impl History {
         self.completed.try_exists().unwrap_or(true)
     }
 
+    /// Returns true if the disk's key has no completed volume, so that another attempt can use it.
+    pub fn has_unused_key(&self) -> bool {
+        self.unused_key().exists() || self.is_formatting()
+    }
+
+    pub fn note_unused_key(&self) -> Result<(), Failure> {
+        files::update(&self.unused_key(), &self.disk).map(drop)
+    }
+
+    pub fn note_used_key(&self) -> Result<(), Failure> {
+        files::remove(&self.unused_key())
+    }
+
+    fn unused_key(&self) -> PathBuf {
+        self.completed.with_extension("unused-key")
+    }
+
     pub fn begin(&self) -> Result<(), Failure> {
         files::update(&self.formatting, &self.disk).map(drop)
     }
@@ -190,6 +207,7 @@ impl History {
     pub fn complete(&self) -> Result<(), Failure> {
         // In the other order, a power cut would make a first disk look like a replacement.
         self.stop_formatting()?;
+        self.note_used_key()?;
         files::update(&self.completed, &self.disk).map(drop)
     }
 }

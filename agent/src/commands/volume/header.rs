@@ -13,6 +13,7 @@ use keymesh_agent::volume::Token;
 use keymesh_agent::volume::header_copy::HeaderCopy;
 use keymesh_agent::volume::header_copy::nodes::{Copies, Outcome};
 use keymesh_agent::volume::roles::Roles;
+use keymesh_client::data_key::DataKey;
 use keymesh_wire::error::Code;
 use keymesh_wire::header_copy::SealedHeader;
 use keymesh_wire::ids::KeyId;
@@ -20,6 +21,8 @@ use serde_json::{Value, json};
 
 use super::opener::Opener;
 use crate::commands::failure::Failure;
+use crate::commands::fleet::succession;
+use crate::commands::joined::Fleet;
 use crate::commands::options::Common;
 use crate::commands::report::{CommandResult, Report, path, path_json};
 use crate::commands::settings::Settings;
@@ -66,6 +69,9 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
         }
         Err(error) => return Err(failure(error)),
     };
+    if !removes {
+        remove_outdated(common, &mut settings, &file, token.key, &[got.key()]);
+    }
     if !removes && Roles::read(&cryptsetup.header(&file)?).text.is_none() {
         settings.warn(Some(format!(
             "the volume has no key slot for prompts, as after `cryptsetup reencrypt`, so the mesh's key cannot open it at \
@@ -106,6 +112,46 @@ pub(super) fn keep_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got
         failure.text
     )));
     false
+}
+
+/// Removes a volume's copies from before `cryptsetup reencrypt`, because they would count as further volumes and stop the fleet's
+/// rule. The first of the `versions` opens the volume.
+///
+/// A clone has the same UUID, and may need such a copy. So only the key's owner does this, and only if no clone is attached.
+pub(super) fn remove_outdated(
+    common: &Common,
+    settings: &mut Settings,
+    file: &Path,
+    key: KeyId,
+    versions: &[&DataKey],
+) {
+    if Fleet::of(settings).is_none() || settings.config.without_header_copies {
+        return;
+    }
+    let mut remove = || -> Result<(), Failure> {
+        let (present, store) =
+            (HeaderCopy::read(&Cryptsetup::find()?, file, versions[0])?, copies(settings, key, SIDE_WAIT)?);
+        let (found, own) = (store.find_all().map_err(failure)?, present.identity(&key).principal());
+        let others = found
+            .copies
+            .iter()
+            .filter_map(|copy| SealedHeader::read(&copy.ciphertext))
+            .filter(|copy| copy.volume != own);
+        let opened =
+            others.filter_map(|copy| versions.iter().find_map(|version| HeaderCopy::open(&copy, &key, version)));
+        for outdated in opened.filter(|copy| copy.facts.layout.uuid == present.facts.layout.uuid) {
+            if succession::attached_volumes(key) <= 1 && succession::owns(common, key)? {
+                store.remove(&outdated).map_err(failure)?;
+            }
+        }
+        Ok(())
+    };
+    if let Err(Failure { text, .. }) = remove() {
+        settings.warn(Some(format!(
+            "if you have run `cryptsetup reencrypt`, the earlier copy of the header may stay, and only admins can then move the \
+             disk: {text}"
+        )));
+    }
 }
 
 /// Returns the warning for a volume whose key slots for `earlier` were just removed. They cannot wait for the next backup,

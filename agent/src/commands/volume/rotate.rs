@@ -10,7 +10,7 @@ use keymesh_agent::volume::slots::Forms;
 use keymesh_agent::volume::{read_token, token};
 use keymesh_wire::reason::Reason;
 
-use super::header::{keep_copy, older_backups_warning};
+use super::header::{keep_copy, older_backups_warning, remove_outdated};
 use super::opener::{configure, fields, next_receipt_for_new_slot, present_key, wanted};
 use crate::commands::joined::{Joined, Record as _};
 use crate::commands::key::{get, release_json};
@@ -79,6 +79,8 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     }
     key_use::install(&slots, &by, &got, nodes)?;
     json["header_copy"] = keep_copy(&mut settings, file, token.key, &got).into();
+    let versions: Vec<_> = [got.key()].into_iter().chain(old.as_ref().map(|old| old.key())).collect();
+    remove_outdated(common, &mut settings, file, token.key, &versions);
     let text = format!("{} is opened by {}, version {}", path(file), token.key, got.version());
     // After an interruption, the header can have tokens for both versions.
     let earlier = token::in_header(file, &header)?.into_iter().find(|(_, token)| token.key_version != got.version());

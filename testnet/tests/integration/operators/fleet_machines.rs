@@ -145,7 +145,9 @@ fn disks_get_separate_keys_and_are_never_overwritten() {
     fails(first, &scene.join("logs.img"), "nothing was changed");
     assert_eq!((fs::read(first.dir.join("logs.img")).expect("kept"), scene.versions(&logs)), (b"precious".into(), 1));
     fs::remove_file(first.dir.join("logs.img")).expect("erased");
-    assert_eq!(ok(first, &scene.join("logs.img"))["key"], logs);
+    assert_eq!(ok(first, &scene.join("logs.img --temporary-disk"))["key"], logs);
+    fs::remove_file(first.dir.join("logs.img")).expect("detached");
+    assert_ne!(ok(first, &scene.join("logs.img"))["key"], logs, "the earlier volume may be on another machine");
 
     fs::copy(first.dir.join("data.img"), heir.dir.join("data.img")).expect("a snapshot");
     let known_to_first = ok(first, ROTATE)["key_version"].clone();
