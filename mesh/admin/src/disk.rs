@@ -4,6 +4,7 @@
 //! a request look safe (I12).
 
 mod decide;
+mod key_status;
 mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,9 @@ use keymesh_wire::disks::DiskRequests;
 use keymesh_wire::ids::{DocumentId, KeyId, NodeId};
 
 pub use self::decide::{DEFAULT_LOAN, grant, lend};
+#[doc(hidden)]
+pub use self::key_status::{KeyStatus, show_key};
+pub(crate) use self::key_status::{WantedErasure, about_key};
 pub use self::request::DiskRequest;
 pub(crate) use self::request::Note;
 use self::request::Requests;
@@ -34,10 +38,16 @@ pub(crate) fn waiting(env: &Env, part: &PartialTenant) -> Result<Requests, Admin
     Ok(request::all(&held.document, held.tenant(), &answers, clock::best(env)))
 }
 
-/// Returns the number of requests that the busiest node reports. Use it only to tell the user to look.
-pub(crate) fn reported(env: &Env, tenant: &PartialState, doors: &[Door]) -> usize {
+/// Returns the number of requests that the busiest node reports; use it only to tell the user to look. Also returns the erasures of
+/// keys that machines ask for.
+pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<(usize, Vec<WantedErasure>), AdminError> {
+    let answers = ask(env, part.tenant(), part.doors(), "").unwrap_or_default();
+    let doomed: BTreeSet<KeyId> = answers.values().flat_map(|answer| answer.doomed.keys().copied()).collect();
+    if !doomed.is_empty() {
+        part.load_ids(&doomed)?;
+    }
     let count = |answer: &DiskRequests| answer.applicants.len().max(answer.claims.len()) + answer.needed.len();
-    ask(env, tenant, doors, "").unwrap_or_default().values().map(count).max().unwrap_or(0)
+    Ok((answers.values().map(count).max().unwrap_or(0), WantedErasure::all(part.tenant(), &answers, env.now())))
 }
 
 /// Returns the keys that a machine has lost by its fleet's rule according to any node, with their present owners.

@@ -43,6 +43,9 @@ pub struct Inbox {
     /// Machines in the selected tenant that wait for a decision about a disk.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) disks: Vec<DiskRequest>,
+    /// Keys that nodes will erase although machines ask for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    erasures: Vec<disk::WantedErasure>,
     /// The requests for disks that each pending proposal grants, until [`Inbox::read`] has passed them to it.
     #[serde(skip)]
     granted_disks: Vec<disk::Note>,
@@ -254,12 +257,13 @@ impl Inbox {
         });
         let mut unread: Vec<Gap> =
             silent.into_iter().map(|(node, reason)| Gap { what: format!("node {node}"), reason }).collect();
-        let (disks, granted_disks) =
-            disk::waiting(env, part).map(|requests| requests.split()).unwrap_or_else(|error| {
+        let (erasures, (disks, granted_disks)) = disk::waiting(env, part)
+            .map(|requests| (requests.erasures.clone(), requests.split()))
+            .unwrap_or_else(|error| {
                 unread.push(Gap { what: "the machines that wait for a disk".to_owned(), reason: error.to_string() });
                 Default::default()
             });
-        Ok(Self { machines, disks, granted_disks, missing_role, unread, ..Self::default() })
+        Ok(Self { machines, disks, erasures, granted_disks, missing_role, unread, ..Self::default() })
     }
 
     /// Returns what waits for the admins of a whole document.
@@ -387,6 +391,10 @@ impl Render for Inbox {
             (
                 "After the restore, no keys are released yet (keymesh backup resubmit):",
                 self.restores.iter().map(WaitingRestore::describe).collect(),
+            ),
+            (
+                "Keys that will be erased although machines ask for them:",
+                self.erasures.iter().map(|one| format!("  {}", one.describe())).collect(),
             ),
             ("Machines that wait for a key (keymesh approve):", machines),
             ("Machines that wait for a decision about a disk (keymesh approve):", disks),

@@ -306,7 +306,7 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
 
 /// Returns a key with its versions.
 pub fn show(env: &Env, text: &str) -> Result<KeyReport, AdminError> {
-    partial_tenant::with(env, NodeSelection::All, |part| show_in(env, text, part))
+    partial_tenant::with(env, NodeSelection::All, |mut part| show_in(env, text, &mut part))
 }
 
 /// Lists the keys of the tenant or of one keyring.
@@ -314,7 +314,7 @@ pub fn list(env: &Env, keyring: Option<&str>, paging: &PageRequest) -> Result<Ke
     partial_tenant::with(env, NodeSelection::All, |part| list_in(env, part, keyring, paging))
 }
 
-fn show_in(env: &Env, text: &str, mut part: PartialTenant) -> Result<KeyReport, AdminError> {
+pub(crate) fn show_in(env: &Env, text: &str, part: &mut PartialTenant) -> Result<KeyReport, AdminError> {
     let id = part.find_key(text)?;
     let called = part.tenant().loaded_keys().get(&id).map(|key| (key.keyring, key.names.clone()));
     for (keyring, name) in called.iter().flat_map(|(keyring, names)| names.iter().map(|name| (*keyring, name))) {

@@ -286,6 +286,7 @@ struct CheckedTenant {
     forgotten: Option<String>,
     /// The number of requests for disks.
     disks: usize,
+    erasures: Vec<disk::WantedErasure>,
 }
 
 impl CheckedTenant {
@@ -305,8 +306,8 @@ impl CheckedTenant {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();
             findings.extend(Finding::about(state.assume_loaded(), LOCKED_OUT, details));
         }
-        let disks = disk::reported(env, &*state, part.doors());
-        Ok(Self { disks, forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
+        let (disks, erasures) = disk::reported(env, &mut part)?;
+        Ok(Self { disks, erasures, forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
     }
 
     /// Returns the last drill of the newest recovery holders of each needed root.

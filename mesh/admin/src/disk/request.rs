@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::custody::succession::{ExaminedClaim, ReportTally, examine, member};
+use keymesh_mesh::custody::succession::{ExaminedClaim, MAX_GAP, ReportTally, examine, member};
 use keymesh_mesh::state::tenant::Claim;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, InstanceFacts, Owner, OwnerChange, fleet_of_launcher};
-use keymesh_wire::disks::{DiskReport, DiskRequests, SeenApplicant, Sighting, Wish};
+use keymesh_wire::disks::{DiskReport, DiskRequests, SeenApplicant, SeenClaim, Sighting, Wish};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
+use super::WantedErasure;
 use crate::text::format::{list_words, printable};
+use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::words::machine;
@@ -35,6 +37,8 @@ pub struct DiskRequest {
     pub(super) owner: Option<PresentOwner>,
     /// The reasons why it has to be decided alone.
     pub(super) doubts: Vec<String>,
+    /// The time from which the fleet's rule grants it, if the owner stays silent. Absent if only admins can.
+    inherits_at: Option<WallTime>,
     /// The pending proposal that grants it.
     #[serde(skip)]
     proposal: Option<StatementId>,
@@ -67,6 +71,7 @@ pub(super) struct PresentOwner {
 pub(crate) struct Requests {
     all: Vec<DiskRequest>,
     unrequested: Vec<Note>,
+    pub erasures: Vec<WantedErasure>,
 }
 
 /// A text for the endorsers of a proposal.
@@ -79,6 +84,10 @@ pub(crate) struct Note {
 }
 
 impl Requests {
+    pub(super) fn for_key(self, key: &KeyId) -> Vec<DiskRequest> {
+        self.all.into_iter().filter(|request| request.keys.contains_key(key)).collect()
+    }
+
     /// Returns the requests that no proposal grants yet, and what the endorsers of each proposal have to know.
     pub(crate) fn split(self) -> (Vec<DiskRequest>, Vec<Note>) {
         let (open, covered): (Vec<_>, Vec<_>) = self.all.into_iter().partition(|request| request.proposal.is_none());
@@ -99,6 +108,10 @@ struct Heard {
     agent: PrincipalId,
     since: WallTime,
     last: WallTime,
+    /// The nodes that know the disk to be a copy.
+    copy_at: BTreeSet<NodeId>,
+    /// The time until each node votes by the rule.
+    waits: BTreeMap<NodeId, Millis>,
 }
 
 /// Returns the requests, and for each pending proposal the moves in fleets that no machine has asked for.
@@ -134,7 +147,7 @@ pub(super) fn all(
         }
     }
     all.sort_by_cached_key(|request| (request.machine.instance.clone(), request.wants));
-    Requests { all, unrequested }
+    Requests { all, unrequested, erasures: WantedErasure::all(tenant, answers, now) }
 }
 
 fn was_enrolled(document: &Document, agent: PrincipalId) -> bool {
@@ -144,22 +157,24 @@ fn was_enrolled(document: &Document, agent: PrincipalId) -> bool {
 
 /// Returns the new agents whose evidence an honest custodian has verified.
 fn applicants(tenant: &TenantState, answers: &BTreeMap<NodeId, DiskRequests>) -> BTreeMap<PrincipalId, SeenApplicant> {
-    let mut witnesses: BTreeMap<(PrincipalId, String), (&SeenApplicant, BTreeSet<&NodeId>)> = BTreeMap::new();
+    let mut witnesses: BTreeMap<(PrincipalId, String), (&SeenApplicant, BTreeSet<NodeId>)> = BTreeMap::new();
     for (node, seen) in answers.iter().flat_map(|(node, answer)| answer.applicants.iter().map(move |seen| (node, seen)))
     {
         let facts = serde_json::to_string(&seen.facts).unwrap_or_default();
         let (latest, nodes) = witnesses.entry((seen.agent, facts)).or_insert((seen, BTreeSet::new()));
         *latest = std::cmp::max_by_key(*latest, seen, |seen| seen.last);
-        nodes.insert(node);
+        nodes.insert(*node);
     }
-    let is_vouched = |nodes: &BTreeSet<&NodeId>| {
-        let mut committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec);
-        committees
-            .any(|spec| spec.members.iter().filter(|node| nodes.contains(node)).count() >= spec.quorum().to_vouch())
-    };
-    let vouched =
-        witnesses.into_values().filter(|(seen, nodes)| is_vouched(nodes) && member(tenant, &seen.agent).is_none());
+    let vouched = witnesses
+        .into_values()
+        .filter(|(seen, nodes)| is_vouched(tenant, nodes) && member(tenant, &seen.agent).is_none());
     vouched.map(|(seen, _)| (seen.agent, seen.clone())).collect()
+}
+
+/// Returns true if one of these nodes is an honest custodian.
+fn is_vouched(tenant: &TenantState, nodes: &BTreeSet<NodeId>) -> bool {
+    let mut committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec);
+    committees.any(|spec| spec.members.iter().filter(|node| nodes.contains(node)).count() >= spec.quorum().to_vouch())
 }
 
 /// Returns the latest claim of each agent for each key, if it still needs a decision.
@@ -169,20 +184,27 @@ fn claims(
     applicants: &BTreeMap<PrincipalId, SeenApplicant>,
     now: WallTime,
 ) -> Vec<Heard> {
-    let mut latest: BTreeMap<(PrincipalId, KeyId), (DiskReport, WallTime)> = BTreeMap::new();
-    for seen in answers.values().flat_map(|answer| &answer.claims) {
+    let mut latest: BTreeMap<_, (DiskReport, BTreeMap<NodeId, &SeenClaim>)> = BTreeMap::new();
+    for (node, seen) in answers.iter().flat_map(|(node, answer)| answer.claims.iter().map(move |seen| (node, seen))) {
         let Ok(report) = Verified::<DiskReport>::from_bytes(&seen.report).map(Verified::into_payload) else { continue };
         let is_current = report.tenant == tenant.tenant && report.issued.distance(now) <= MAX_AGE;
         let Some(key) = report.claim().filter(|_| is_current).map(|claim| claim.key) else { continue };
-        let (known, since) = latest.entry((report.agent, key)).or_insert_with(|| (report.clone(), seen.since));
-        *since = seen.since.min(*since);
+        let (known, by_node) = latest.entry((report.agent, key)).or_insert_with(|| (report.clone(), BTreeMap::new()));
+        by_node.insert(*node, seen);
         if report.issued > known.issued {
             *known = report;
         }
     }
-    let examined = latest.into_values().filter_map(|(report, since)| {
+    let examined = latest.into_values().filter_map(|(report, by_node)| {
         let claim = examine(tenant, &report, applicants.get(&report.agent).map(|seen| &seen.facts), now)?;
-        Some(Heard { claim, agent: report.agent, since, last: report.issued })
+        Some(Heard {
+            claim,
+            agent: report.agent,
+            since: by_node.values().map(|seen| seen.since).min()?,
+            last: report.issued,
+            copy_at: by_node.iter().filter(|(_, seen)| seen.is_copy).map(|(node, _)| *node).collect(),
+            waits: by_node.iter().filter_map(|(node, seen)| Some((*node, seen.inherits_in?))).collect(),
+        })
     });
     examined.collect()
 }
@@ -203,7 +225,8 @@ impl Known<'_> {
         // The owner keeps a key that it lends.
         if !is_loan {
             doubts.extend(claim.owner.iter().filter_map(|owner| self.doubt_of_silence(owner.agent)));
-            doubts.extend(self.rivals(heard.agent, claim.id));
+            doubts.extend(self.rivals(heard.agent, claim.id).into_iter().chain(self.doubt_of_copy(heard)));
+            doubts.extend(self.doubt_of_shared_key(claim));
         }
         doubts.extend(self.doubt_of_age(heard.last));
         DiskRequest {
@@ -214,6 +237,7 @@ impl Known<'_> {
             since: Some(heard.since),
             owner: claim.owner.as_deref().map(|owner| self.owner(owner)),
             doubts,
+            inherits_at: self.inherits_at(heard),
             proposal: None,
         }
     }
@@ -233,7 +257,9 @@ impl Known<'_> {
                 None => Some(format!("the new agent has not shown the disk of {path}")),
                 Some(transfer) => transfer.as_ref().err().map(ToString::to_string),
             });
-            doubts.extend(self.rivals(seen.agent, *key));
+            doubts.extend(
+                self.rivals(seen.agent, *key).into_iter().chain(heard.and_then(|heard| self.doubt_of_copy(heard))),
+            );
         }
         let is_rival = |other: &SeenApplicant| other.agent != seen.agent && other.facts.instance == *instance;
         doubts.extend(
@@ -250,6 +276,11 @@ impl Known<'_> {
             since,
             owner: Some(self.owner(old)),
             doubts,
+            inherits_at: self
+                .claims
+                .iter()
+                .find(|heard| heard.agent == agent)
+                .and_then(|heard| self.inherits_at(heard)),
             proposal: None,
         })
     }
@@ -266,6 +297,7 @@ impl Known<'_> {
             since: None,
             owner: None,
             doubts: Vec::new(),
+            inherits_at: None,
             proposal: None,
         })
     }
@@ -295,13 +327,44 @@ impl Known<'_> {
             .then(|| "too few custodians have listened for five minutes to tell whether the owner is silent".to_owned())
     }
 
+    /// Returns the time at which enough custodians will vote, as they report it.
+    fn inherits_at(&self, heard: &Heard) -> Option<WallTime> {
+        let tally = ReportTally::new(self.tenant);
+        let ready_after =
+            |time: Millis| heard.waits.iter().filter(|(_, own)| **own <= time).map(|(node, _)| *node).collect();
+        let wait = heard.waits.values().copied().filter(|time| tally.is_quorum(&ready_after(*time))).min()?;
+        heard.claim.transfer.is_ok().then(|| self.now.plus(wait))
+    }
+
+    fn doubt_of_copy(&self, heard: &Heard) -> Option<String> {
+        let (path, name) = (key_path(self.tenant, &heard.claim.id), machine(&heard.claim.successor.instance));
+        (!heard.copy_at.is_empty()).then(|| {
+            format!(
+                "this machine has shown a copy, because the owner still had the disk afterwards. To let it open that instead: \
+                 keymesh key lend {path} {name}"
+            )
+        })
+    }
+
+    fn doubt_of_shared_key(&self, claim: &ExaminedClaim) -> Option<String> {
+        let (owner, next) = (machine(&claim.owner.as_ref()?.facts.instance), machine(&claim.successor.instance));
+        self.tenant.has_several_volumes(claim.id).then(|| {
+            format!(
+                "both machines are affected: {owner} can no longer open its other volumes with this key, and {next} can open \
+                 copies of them. To separate them, first let {owner} join with a further disk, and move their data there"
+            )
+        })
+    }
+
     fn doubt_of_age(&self, last: WallTime) -> Option<String> {
         (last.plus(Sighting::SILENCE) < self.now).then(|| format!("the machine has not asked since {}", moment(last)))
     }
 
-    /// Names the others that have proved the same disk. Any member can ask for any key, so a request without a proof is no rival.
+    /// Names the others that still ask with a proof of the same disk, unless they are known to have copies.
     fn rivals(&self, agent: PrincipalId, key: KeyId) -> Option<String> {
         let others = self.claims.iter().filter(|other| other.agent != agent && other.claim.id == key);
+        let others =
+            others.filter(|other| self.now <= other.last.plus(MAX_GAP) && !is_vouched(self.tenant, &other.copy_at));
         let rivals = others.map(|other| &other.claim).filter(|claim| claim.has_proof && claim.wish == Wish::Own);
         let rivals: Vec<String> = rivals.map(|claim| machine(&claim.successor.instance).to_string()).collect();
         (!rivals.is_empty()).then(|| format!("the disk or a copy is also on {}", list_words(&rivals)))
@@ -312,6 +375,19 @@ impl DiskRequest {
     /// Returns true if one decision can cover it with others: it has a valid proof, a silent owner and no rival.
     pub fn is_clear(&self) -> bool {
         matches!(self.wants, Want::Key | Want::NewAgent) && self.doubts.is_empty()
+    }
+
+    /// Returns true if this machine waits for the decision.
+    pub(crate) fn concerns(&self, instance: &str) -> bool {
+        self.wants == Want::Resumption || self.machine.instance == instance
+    }
+
+    /// Names the decision that grants it, with its command.
+    pub(crate) fn next_step(&self) -> String {
+        match self.proposal {
+            Some(proposal) => format!("the proposal that waits: keymesh approve {}", short(&proposal)),
+            None => printable(&format!("a decision of admins: keymesh approve {}", machine(&self.machine.instance))),
+        }
     }
 
     /// Returns true if a proposal grants this request.
@@ -344,7 +420,7 @@ impl DiskRequest {
             Want::NewAgent => format!("{name} has a new agent, which wants to replace the present one and get {paths}"),
             Want::Resumption => {
                 format!(
-                    "the destruction of {paths} has stopped, because a node reports that {name} or a member with its disk needs it"
+                    "the destruction of {paths} has stopped, because a node reports that {name} runs, or that a machine asks for the key"
                 )
             }
         };
@@ -357,7 +433,14 @@ impl DiskRequest {
             format!("owner:   {}; {seen}", facts(&owner.facts))
         });
         let doubts = self.doubts.iter().map(|doubt| format!("CHECK:   {doubt}"));
-        let lines = [what, format!("machine: {}{since}", facts(&self.machine))].into_iter().chain(owner).chain(doubts);
+        let decides = match self.inherits_at {
+            Some(time) => {
+                format!("decides: the fleet's rule at {} if the owner stays silent, or admins earlier", moment(time))
+            }
+            None => "decides: only admins".to_owned(),
+        };
+        let lines = [what, format!("machine: {}{since}", facts(&self.machine))].into_iter().chain(owner);
+        let lines = lines.chain([decides]).chain(doubts);
         lines.map(|line| printable(&line)).collect::<Vec<_>>().join("\n       ")
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use keymesh_advisor::fleets::{Obstacle, PRICE_OF_INHERITANCE, root_kind, rule_in_words, who_can_enrol};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Inheritance, Issuer, NewFleet};
+use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Inheritance, Issuer, NewFleet, Transfer};
 use keymesh_wire::ids::{KeyringId, PrincipalId};
 use serde_json::json;
 
@@ -141,6 +141,13 @@ impl Checked {
             self.notes.push(format!("note: {}", rule_in_words(after)));
             self.notes.extend(after.iter().flat_map(|_| PRICE_OF_INHERITANCE).map(|price| format!("WARNING: {price}")));
         }
+        self.notes.extend(after.map(|after| {
+            format!(
+                "note: let the group's health check wait {} minutes longer than a boot takes, because a replaced successor \
+                 starts the wait again",
+                (after.0 + Transfer::LIFE.0).div_ceil(60_000)
+            )
+        }));
         self.notes.extend(after.map(|_| format!("WARNING: {NO_NEW_DISKS}")));
         Ok(after.is_some())
     }

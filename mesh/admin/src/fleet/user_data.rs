@@ -109,6 +109,8 @@ pub struct Template {
     pub new_disk: bool,
     /// True to accept disks that lose their data when the machine stops.
     pub temporary_disk: bool,
+    /// True if the disks are copies, whose keys the machines only borrow.
+    pub borrows: bool,
     /// True if new file systems get the files that the image has in their directories.
     pub copies_files: bool,
     /// The URL and the SHA-256 of the agent's package, for images without it.
@@ -219,6 +221,7 @@ impl Template {
             line.extend(self.services.iter().map(|service| format!("--service {service}")));
             line.push(format!("--file-system {}", self.file_system));
             line.extend(self.new_disk.then(|| NEW_DISK.to_owned()));
+            line.extend(self.borrows.then(|| "--loan".to_owned()));
             line.extend(self.copies_files.then(|| COPY_FILES.to_owned()));
             line.extend(self.temporary_disk.then(|| "--temporary-disk".to_owned()));
             line.extend(self.agent_options.iter().map(|option| shell_word(option)));

@@ -56,7 +56,7 @@ pub(super) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> 
         D::LOST
     );
     if can_stop {
-        loss += "\nUntil then, a key is only suspended if its unrevoked owner asks for it, or a member proves that it has the disk.";
+        loss += "\nUntil then, a key is only suspended if its unrevoked owner runs, or if a member or a permitted machine asks for it.";
     }
     let changes = if is_raced { changes.raced() } else { changes };
     let draft = Draft::of(env, changes).warn(vec![found.describe("destroy"), loss.clone()]);

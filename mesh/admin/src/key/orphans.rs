@@ -1,8 +1,11 @@
 //! Proposes to destroy the keys of machines that are gone.
 //!
 //! Snapshots outlive their machines, and a stopped machine sends nothing. So silence never makes a key an orphan (I11): its
-//! owner must have ended or be revoked, and no other machine may ever have received it. From level 6 on, nodes state that in the
-//! document. For older keys, and those that have changed hands, only complete logs show it.
+//! owner must have ended or be revoked, and only its owners may ever have received it. From level 6 on, nodes state that in the
+//! document. For older keys, only complete logs show it. After the proposal, nodes watch for the same signs
+//! (`keymesh_mesh::custody::succession`).
+
+mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +19,7 @@ use keymesh_wire::limits::ENDED_ACCESS_INTERVAL;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
+use self::owners::Owners;
 use super::destroy_many::{self, Doomed, MAX_KEYS};
 use crate::audit::reports::former_nodes;
 use crate::audit::reports::request_log::{Request, RequestFilter, RequestLog};
@@ -197,6 +201,9 @@ struct Doubts<'t> {
     tenant: &'t TenantState,
     log: &'t RequestLog,
     requests: BTreeMap<Option<KeyId>, Vec<&'t Request>>,
+    /// The last request of each instance, for any key.
+    last_seen: BTreeMap<&'t String, WallTime>,
+    owners: Owners<'t>,
     /// The keys with an assignment that is pending or newer than `cutoff`.
     assigned: BTreeSet<KeyId>,
     /// The keys of which the document would show every use by another machine.
@@ -207,9 +214,15 @@ struct Doubts<'t> {
 }
 
 impl<'t> Doubts<'t> {
-    fn of(document: &Document, tenant: &'t TenantState, log: &'t RequestLog, cutoff: WallTime) -> Self {
+    fn of(document: &'t Document, tenant: &'t TenantState, log: &'t RequestLog, cutoff: WallTime) -> Self {
         let mut requests: BTreeMap<_, Vec<&Request>> = BTreeMap::new();
         log.requests.iter().for_each(|request| requests.entry(request.key).or_default().push(request));
+        let mut last_seen = BTreeMap::new();
+        for (instance, time) in
+            log.requests.iter().filter_map(|request| Some((request.instance.as_ref()?, request.time)))
+        {
+            last_seen.entry(instance).and_modify(|last| *last = time.max(*last)).or_insert(time);
+        }
         let assigned = document.graph().entries().iter().map(|entry| &entry.statement).filter_map(|statement| {
             let Body::SetOwner(change) = statement.body()? else { return None };
             let is_pending = tenant.pending.iter().any(|pending| pending.statement == statement.id());
@@ -221,6 +234,8 @@ impl<'t> Doubts<'t> {
             tenant,
             log,
             requests,
+            last_seen,
+            owners: Owners::of(document),
             assigned: assigned.collect(),
             watched: watched(document, tenant),
             log_lost: former.map(|(_, left)| left).max(),
@@ -228,14 +243,24 @@ impl<'t> Doubts<'t> {
         }
     }
 
+    /// Returns the time of a machine's last request since the cutoff, unless it is revoked.
+    fn last_sign(&self, owner: &Owner) -> Option<WallTime> {
+        let time = self.last_seen.get(&owner.instance).copied().filter(|time| *time > self.cutoff)?;
+        let agent = self.tenant.enrolment(&owner.instance)?.holder()?.agent;
+        self.tenant.denial_of(&agent, &owner.instance).is_none().then_some(time)
+    }
+
     fn about(&self, id: &KeyId, key: &Key, owner: &Owner) -> Option<String> {
         let requests = self.requests.get(&Some(*id)).map(Vec::as_slice).unwrap_or_default();
         let asker = |request: &Request| request.instance.clone().unwrap_or_else(|| "an unknown machine".to_owned());
-        let is_of_owner = |request: &Request| {
+        let is_of = |request: &Request, owner: &Owner| {
             (request.instance.as_ref(), request.launcher.as_ref(), &request.client)
                 == (Some(&owner.instance), Some(&owner.launcher), &None)
         };
-        let used_until = |request: &Request| match is_of_owner(request) && !request.is_allowed() {
+        let is_of_owner = |request: &Request| {
+            is_of(request, owner) || self.owners.former(id, request.time).any(|former| is_of(request, former))
+        };
+        let used_until = |request: &Request| match is_of(request, owner) && !request.is_allowed() {
             true => request.time.plus(UNRECORDED_USE),
             false => request.time,
         };
@@ -247,6 +272,8 @@ impl<'t> Doubts<'t> {
             requests.iter().rfind(|request| request.instance.is_some() && used_until(request) > self.cutoff)
         {
             Some(format!("{} asked for it at {}", asker(last), moment(last.time)))
+        } else if let Some(time) = self.last_sign(owner) {
+            Some(format!("{} asked for another key at {}", owner.instance, moment(time)))
         } else if key.was_shared() {
             Some("another machine or a client of gateways has received it".to_owned())
         } else if key.tenure.iter().flat_map(|tenure| tenure.loans.values()).any(|until| *until > self.cutoff) {
@@ -255,7 +282,7 @@ impl<'t> Doubts<'t> {
             Some("a client of gateways uses it".to_owned())
         } else if self.assigned.contains(id) || created > self.cutoff {
             Some("it is new, or admins assigned it recently or propose to".to_owned())
-        } else if self.watched.contains(id) {
+        } else if self.watched.contains(id) && self.owners.are_complete(id) {
             None
         } else if self.log_lost >= Some(start) || self.tenant.nodes.keys().any(|node| self.log.lacks_log(node, start)) {
             Some(
@@ -269,7 +296,6 @@ impl<'t> Doubts<'t> {
 }
 
 /// Returns the keys that were created since nodes report the use of keys, and since the last restore, which may have lost reports.
-/// They must have had one owner all along.
 fn watched(document: &Document, tenant: &TenantState) -> BTreeSet<KeyId> {
     let statements = || document.graph().entries().iter().map(|entry| &entry.statement).enumerate();
     let final_at = |index: usize| document.blocks().time_of(index);
@@ -287,8 +313,7 @@ fn watched(document: &Document, tenant: &TenantState) -> BTreeSet<KeyId> {
     // A lessee releases keys alone, and its reports can be lost with it.
     let is_quorum =
         |key: &Key| tenant.keyrings.get(&key.keyring).is_some_and(|keyring| keyring.class == CustodyClass::Quorum);
-    let is_first = |key: &Key| is_quorum(key) && key.tenure.as_ref().is_none_or(|tenure| tenure.is_first());
-    let mut keys: BTreeSet<KeyId> = tenant.keys.iter().filter(|(_, key)| is_first(key)).map(|(id, _)| *id).collect();
+    let mut keys: BTreeSet<KeyId> = tenant.keys.iter().filter(|(_, key)| is_quorum(key)).map(|(id, _)| *id).collect();
     for (_, statement) in statements().filter(|(index, _)| final_at(*index).is_some_and(|time| time <= start)) {
         match statement.body() {
             Some(Body::CreateKey(new)) => keys.remove(&key_id(&statement.document(), &statement.author(), &new.nonce)),

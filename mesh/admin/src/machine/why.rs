@@ -19,6 +19,7 @@ pub(crate) use self::obstacle::remedy;
 use self::pending::PendingChange;
 use self::service::{Outage, Service};
 use super::permits;
+use crate::disk;
 use crate::error::AdminError;
 use crate::fleet::why::{Refusal, is_for_revocation, unresolved};
 use crate::policy::explain::{self, AccessExplanation, NoRefusal};
@@ -183,6 +184,9 @@ fn explained(
     let key = key.map(str::to_owned).or(requested.map(|key| key.to_string()));
     let mut decision = explain::access_of(env, part, machine, key.as_deref(), None, &[])?;
     let OneOf::Usual(explanation) = &mut decision else { return Ok(Explained { decision, command: None }) };
+    if !explanation.is_permitted() {
+        add_requests(env, part, &machine.instance, explanation)?;
+    }
     let last = last.filter(|last| last.key == Some(explanation.key()));
     let is_confidential = machine.holders.iter().any(|holder| holder.facts.confidential_kind().is_some());
     let cause = last.and_then(AuditRecord::cause).filter(|cause| depends_on_request(*cause, is_confidential));
@@ -204,6 +208,24 @@ fn explained(
         .filter(|_| has_ticket)
         .map(|key| format!("keymesh machine add {} --key {}", machine.instance, key_path(tenant, &key)));
     Ok(Explained { decision, command })
+}
+
+/// Adds who decides about the machine's request for the key of a disk.
+fn add_requests(
+    env: &Env,
+    part: &PartialTenant,
+    instance: &str,
+    explanation: &mut AccessExplanation,
+) -> Result<(), AdminError> {
+    let Some(mut known) = disk::about_key(env, part, explanation.key())? else { return Ok(()) };
+    // Excerpts have no loans, so the explanation could be wrong.
+    excerpts::whole(part.tenant())?;
+    known.requests.retain(|request| request.concerns(instance));
+    if !known.requests.is_empty() {
+        let (why, next) = known.requests.iter().map(|request| (request.describe(), request.next_step())).unzip();
+        explanation.await_decision(why, next);
+    }
+    Ok(())
 }
 
 /// Returns true if a refusal follows from something that only the request shows, so that no prediction finds it.

@@ -15,6 +15,7 @@ use keymesh_entries::instances::is_spelt_like;
 use keymesh_mesh::policy::{Policy, PolicyRequest};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::{Root, RootState};
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::body::{KeyState, Scope, Verdict};
 use keymesh_wire::ids::{KeyId, NodeId, StatementId};
@@ -334,6 +335,9 @@ fn permitted(context: &EvaluationContext, claim: &Holder, key: KeyId, outlook: &
     let explanation = explained(context, claim, key, true, outlook);
     let mut why = explanation.as_ref().map(|explanation| context.long(explanation)).unwrap_or_default();
     why.extend(used_up(context, outlook));
+    let borrowed = context.tenant().keys.get(&key).filter(|key| !key.is_owned_by(&claim.facts));
+    let loan = borrowed.and_then(|key| key.loan_to(&claim.facts)).filter(|until| context.now < *until);
+    why.extend(loan.map(|until| format!("admins have lent it the key until {}", moment(until))));
     if outlook.is_for_one_request {
         why.push("only the request that waits is approved; the next one needs new approvals".to_owned());
     }
@@ -404,7 +408,7 @@ fn by_policy(
     let mut next: Vec<String> = Vec::new();
     if let Some((owner, assign)) = super::owners::if_assigned(context, &claim.facts, &key) {
         why.push(owner);
-        next.push(assign);
+        next.extend(assign);
     }
     if let Some(missing) = outlook.missing {
         let (denied, approve) = approvals(context, claim, key, missing);
@@ -604,8 +608,21 @@ fn by_state(
             Answer::new("unserved", why, ["use a node that may: keymesh tenant place NODE --as KEYFILE".to_owned()])
         }
         RefusalReason::NoCustodians { root } => {
+            let (tenant, next) = (context.tenant(), ["see its state: keymesh root status".to_owned()]);
+            let is_open =
+                |old: &Root| tenant.root_state(old, |node| !tenant.nodes.contains_key(node)) == RootState::Open;
+            let has_older = tenant.keys.get(&key).is_some_and(|key| {
+                let mut kept =
+                    key.versions.iter().filter(|version| !tenant.has_version_ended(key, version, context.now));
+                kept.any(|version| {
+                    tenant.replaced_root_of(key, version).is_some_and(|old| old.id != *root && is_open(old))
+                })
+            });
             let why = format!("too few custodians of root {root}, which guards this key, can open it");
-            Answer::new("unserved", why, ["see what it waits for: keymesh root status".to_owned()])
+            match has_older {
+                true => Answer::new("depends", format!("{why}; only versions under an earlier root open"), next),
+                false => Answer::new("unserved", why, next),
+            }
         }
         other @ (RefusalReason::NotServed
         | RefusalReason::NoKey
@@ -665,6 +682,12 @@ impl AccessExplanation {
     /// Adds lines that do not change the result.
     pub(crate) fn add_notes(&mut self, notes: Vec<String>) {
         self.why.extend(notes);
+    }
+
+    /// Replaces the advice, because a request of the machine waits for a decision.
+    pub(crate) fn await_decision(&mut self, why: Vec<String>, next: Vec<String>) {
+        self.why.extend(why);
+        self.next = next;
     }
 
     /// Adds an obstacle that the tenant's rules do not show. It becomes the result, unless these refuse the request.

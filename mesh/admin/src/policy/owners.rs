@@ -128,14 +128,26 @@ pub(crate) fn paths(tenant: &PartialState, scopes: &[Scope]) -> String {
     list_words(&scopes.iter().map(|scope| scope_path(tenant, scope)).collect::<Vec<_>>())
 }
 
-/// Names the owner of a key and the command that changes it, if only as its owner a machine would get the key.
-pub(super) fn if_assigned(context: &EvaluationContext, facts: &InstanceFacts, key: &KeyId) -> Option<(String, String)> {
+/// Names the owner of a key and the commands that lend or move it, if only as its owner a machine would get the key.
+pub(super) fn if_assigned(
+    context: &EvaluationContext,
+    facts: &InstanceFacts,
+    key: &KeyId,
+) -> Option<(String, Vec<String>)> {
     let helps = context.ask(key, facts, |scopes, request| {
         let permits =
             |is_owner| evaluate(scopes, &PolicyRequest { is_owner, approvals: APPROVALS, ..*request }).allowed;
         !permits(request.is_owner) && permits(true)
     });
     let owner = words::owner(context.tenant().keys.get(key)?.owner.as_deref());
-    let assign = format!("keymesh key assign {} {}", key_path(context.tenant(), key), facts.instance);
-    helps?.then(|| (format!("{owner} owns the key"), format!("this machine as its only owner: {assign}")))
+    let (tenant, instance) = (context.tenant(), &facts.instance);
+    let path = key_path(tenant, key);
+    let lend = format!("a loan, if this machine has a copy of the disk: keymesh key lend {path} {instance}");
+    let lend = tenant.has(Rule::DISKS_HAVE_SUCCESSORS).then_some(lend);
+    let assign = format!("this machine as its only owner: keymesh key assign {path} {instance}");
+    let (why, assign) = match tenant.keys.get(key)?.loan_to(facts) {
+        Some(_) => (format!("{owner} owns the key, and the loan to this machine has ended"), None),
+        None => (format!("{owner} owns the key"), Some(assign)),
+    };
+    helps?.then(|| (why, lend.into_iter().chain(assign).collect()))
 }

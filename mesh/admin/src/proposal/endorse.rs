@@ -92,6 +92,7 @@ fn endorse_in_documents(
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
             notes.extend(warn_of_outdated_destruction(&changes.held.document, target));
+            notes.extend(warn_of_need(&changes.held.document, target));
             notes.extend(warn_of_conflict(&changes.held.document, target));
             notes.extend(warn_of_kept_key(&changes.held.document, target, env.now()));
             notes.extend(
@@ -247,6 +248,28 @@ fn warn_of_kept_key(document: &Document, id: &StatementId, now: WallTime) -> Opt
     let (Body::SetOwner(new), tenant) = (document.graph().get(id)?.body()?, document.tenant()?) else { return None };
     let present = tenant.keys.get(&new.key)?.owner.as_deref().filter(|owner| Some(*owner) != new.owner.as_ref())?;
     owners::kept_by(tenant, &new.key, present, now)
+}
+
+/// Returns a warning if a node has reported that the key of a destruction for lack of use is wanted.
+fn warn_of_need(document: &Document, id: &StatementId) -> Option<String> {
+    let (proposal, tenant) = (document.graph().get(id)?, document.tenant()?);
+    let Body::SetKeyState(change) = proposal.body()? else { return None };
+    let declares = |other: &CheckedStatement| {
+        matches!(other.body(), Some(Body::DeclareUnused(all)) if all.contains(id))
+            && other.author() == proposal.author()
+    };
+    let later = || {
+        document.graph().entries().iter().skip(document.graph().index(id).unwrap_or(0)).map(|entry| &entry.statement)
+    };
+    let is_wanted = later().any(|other| other.body() == Some(&Body::ReportNeed(*id))) && later().any(declares);
+    is_wanted.then(|| {
+        printable(&format!(
+            "WARNING: {path} is in use again, so {id} suspends it instead of erasing it. To keep it active: keymesh key destroy \
+             {path} --cancel",
+            path = key_path(tenant, &change.key),
+            id = short(id)
+        ))
+    })
 }
 
 /// Returns a warning if a proposal to destroy a key is older than a restore, or was cancelled.

@@ -243,8 +243,14 @@ impl<G: BaseState> ChangeSet<G> {
     /// Sends the statements to the first nodes that accept them, or to all.
     pub fn send(self, env: &Env, targets: NodeSelection) -> Result<SubmitReport<G>, AdminError> {
         let signed = self.steps.iter().chain(self.changes.iter().filter_map(|change| change.signed.as_ref()));
-        let with_counts =
-            signed.flat_map(|own| count_named_by(own).and_then(|id| self.held.find(&id)).into_iter().chain([own]));
+        // A change can build on statements that the set got before it.
+        let mut signed: Vec<&CheckedStatement> = signed.collect();
+        if let Some(document) = self.held.whole_document().filter(|_| !self.steps.is_empty()) {
+            signed.sort_by_key(|own| document.graph().index(&own.id()));
+        }
+        let with_counts = signed
+            .into_iter()
+            .flat_map(|own| count_named_by(own).and_then(|id| self.held.find(&id)).into_iter().chain([own]));
         let statements: Vec<Vec<u8>> = with_counts.map(|statement| statement.bytes().to_vec()).collect();
         let needed = self.doors.iter().map(|door| (door.address, statements.clone())).collect();
         self.deliver(env, &needed, targets)

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::CheckedTenant;
 use crate::approval;
+use crate::disk::WantedErasure;
 use crate::session::abandoned_restores;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
@@ -27,6 +28,9 @@ struct InPlace {
     /// Proposals that only wait for a block.
     #[serde(skip_serializing_if = "is_zero")]
     agreed: usize,
+    /// Keys that nodes will erase although machines ask for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    erasures: Vec<WantedErasure>,
     /// True if commands need `--tenant` for it.
     #[serde(skip)]
     needs_flag: bool,
@@ -40,6 +44,7 @@ impl Waiting {
             machines,
             proposals,
             agreed,
+            erasures: Vec::new(),
             needs_flag: env.context.tenant != Some(tenant.id()),
         };
         let withdrawn = mesh.map(|held| abandoned_restores::withdrawn(&held.document)).unwrap_or_default();
@@ -47,9 +52,11 @@ impl Waiting {
             || mesh.iter().flat_map(|held| &held.mesh().pending).filter(|one| !withdrawn.contains(&one.statement));
         let proposals = pending().filter(|one| one.persons.len() < one.required).count();
         let agreed = pending().count() - proposals;
-        let mut all = vec![InPlace { tenant: None, machines: 0, proposals, agreed, needs_flag: false }];
-        all.extend(tenants.iter().map(|CheckedTenant { state, summary, disks, .. }| {
-            in_tenant(&**state, summary.machines + disks, summary.proposals, summary.agreed)
+        let mut all =
+            vec![InPlace { tenant: None, machines: 0, proposals, agreed, erasures: Vec::new(), needs_flag: false }];
+        all.extend(tenants.iter().map(|CheckedTenant { state, summary, disks, erasures, .. }| InPlace {
+            erasures: erasures.clone(),
+            ..in_tenant(&**state, summary.machines + disks, summary.proposals, summary.agreed)
         }));
         if tenants.is_empty() && env.context.tenant.is_some() && env.key_file().is_ok() {
             all.extend(partial_tenant::with(env, NodeSelection::First, |part| {
@@ -58,7 +65,7 @@ impl Waiting {
                 Ok(in_tenant(part.tenant(), machines.len(), 0, 0))
             }));
         }
-        all.retain(|place| place.machines + place.proposals + place.agreed > 0);
+        all.retain(|place| place.machines + place.proposals + place.agreed + place.erasures.len() > 0);
         Self(all)
     }
 
@@ -89,7 +96,8 @@ impl InPlace {
         let for_people = format!("{} {verb} for a decision in {place}: keymesh approve{flag}", list_words(&what));
         let agreed = count(self.agreed, "agreed change");
         let for_nodes = format!("too few nodes have confirmed {agreed} in {place}: keymesh inbox{flag}");
-        (!what.is_empty()).then_some(for_people).into_iter().chain((self.agreed > 0).then_some(for_nodes))
+        let erasures = self.erasures.iter().map(|erasure| format!("WARNING: {}", erasure.describe()));
+        erasures.chain((!what.is_empty()).then_some(for_people)).chain((self.agreed > 0).then_some(for_nodes))
     }
 }
 

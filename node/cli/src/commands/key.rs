@@ -306,7 +306,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
         Command::MaxAge(limit) => max_age::run(env, &limit),
         Command::Expire { key, end } => apply(env, key::expire::key(env, &key, end.time(env)?)?),
         Command::Show(Target { key }) | Command::Destroy { key: Some(key), status: true, .. } => {
-            Ok(Output::summary(&key::show(env, &key)?))
+            Ok(Output::summary(&keymesh_admin::disk::show_key(env, &key)?))
         }
         Command::Adopt(Adopt { by, keyring, consent }) => {
             consent.apply(env, key::adopt::by(env, &by, keyring.as_deref())?)

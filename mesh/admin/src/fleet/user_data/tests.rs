@@ -126,6 +126,14 @@ fn a_new_join_file_replaces_only_its_line() {
 }
 
 #[test]
+fn a_template_for_snapshots_asks_for_loans() {
+    for borrows in [false, true] {
+        let text = Template { borrows, ..template(&[("sdf", "/srv/a")]) }.user_data(&aws(), JOIN_FILE);
+        assert_eq!(text.expect("user data").contains(" --loan "), borrows);
+    }
+}
+
+#[test]
 fn disks_that_a_machine_would_refuse_are_refused_at_once() {
     for (disks, cause) in [
         (&[("/dev/nvme1n1", "/srv/a")][..], "does not name a data disk"),

@@ -76,6 +76,7 @@ fn every_doubt_keeps_the_key() {
         AuditRecord { launched_by: Some("ci".into()), ..own.clone() },
         AuditRecord { client: Some("db".into()), ..own.clone() },
         AuditRecord { outcome: Outcome::Refused, time: day(50), ..own.clone() },
+        AuditRecord { outcome: Outcome::Refused, ..part(KeyId::from_bytes([9; 32]), "i-1", 50) },
     ];
     for record in doubts {
         assert_eq!(found(&fleet, std::slice::from_ref(&record), None, 20), (0, 1), "{record:?}");
@@ -83,6 +84,7 @@ fn every_doubt_keeps_the_key() {
     fleet.continue_on(30);
     fleet.decide(&Body::SetOwner(OwnerChange { key, owner: Some(Owner::of(&member("i-2"))) }));
     assert_eq!(found(&fleet, &[], None, 40), (0, 0), "its owner has not enrolled yet");
+    fleet.decide(&Body::SetOwner(OwnerChange { key, owner: None }));
     fleet.decide(&Body::SetOwner(OwnerChange { key, owner: Some(Owner::of(&member("i-1"))) }));
     assert_eq!([20, 40].map(|cutoff| found(&fleet, &[], None, cutoff)), [(0, 1), (1, 0)]);
     assert_eq!(found(&fleet, &[own], Some(7), 40), (0, 1), "archived records");
@@ -98,6 +100,16 @@ fn the_document_shows_who_used_a_new_key_after_logs_are_gone() {
     assert_eq!(found(&fleet, &[], Some(7), 20), (1, 0));
     fleet.builder.sign("n1", &Body::ReportUse(key));
     assert_eq!(found(&fleet, &[], Some(7), 20), (0, 1));
+}
+
+#[test]
+fn only_releases_after_a_move_keep_a_key_for_its_former_owner() {
+    let mut fleet = TestFleet::new();
+    let key = fleet.join("i-1");
+    fleet.join("i-2");
+    fleet.continue_on(3);
+    fleet.decide(&Body::SetOwner(OwnerChange { key, owner: Some(Owner::of(&member("i-2"))) }));
+    assert_eq!([1, 5].map(|on| found(&fleet, &[part(key, "i-1", on)], Some(7), 40)), [(2, 0), (1, 1)]);
 }
 
 #[test]

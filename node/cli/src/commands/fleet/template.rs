@@ -31,6 +31,9 @@ pub struct TemplateArgs {
     /// Accept disks that lose their data when the machine stops, and format them again each time
     #[arg(long, requires = "disks")]
     temporary_disk: bool,
+    /// Let the machines only borrow the keys of their disks, because these are snapshots; choose another file with --out
+    #[arg(long, requires = "disks", requires = "out")]
+    loan: bool,
     /// Copy the files that the image has in each directory to its new disk, such as the data of a packaged database
     #[arg(long, requires = "disks")]
     copy_files: bool,
@@ -62,6 +65,7 @@ impl TemplateArgs {
         (template.new_disk, template.temporary_disk) = (self.new_disk, self.temporary_disk);
         (template.package, template.agent_options) = (self.package_url.zip(self.package_sha256), self.agent_options);
         (template.encrypts_root, template.copies_files) = (self.encrypt_root, self.copy_files);
+        template.borrows = self.loan;
         Ok(Some(template).filter(|template| template.encrypts_root || !template.disks.is_empty()))
     }
 }

@@ -85,6 +85,18 @@ fn a_reinstalled_member_needs_a_decision_even_after_a_revocation() {
 }
 
 #[test]
+fn one_decision_grants_a_loan_and_a_move() {
+    let scene = Scene::new(Account::Gcp, "");
+    let (first, joins) = (scene.start(1), [scene.join("data.img"), scene.join("copy.img --loan")]);
+    joins.iter().for_each(|join| _ = ok(&first, join));
+    let next = scene.with_copy(2, &first);
+    fs::copy(first.dir.join("copy.img"), next.dir.join("copy.img")).expect("a snapshot");
+    joins.iter().for_each(|join| fails(&next, join, "keymesh approve"));
+    scene.approve(&next);
+    joins.iter().for_each(|join| _ = ok(&next, &format!("{join} --wait 2m")));
+}
+
+#[test]
 fn both_admins_see_the_checks_and_remember_the_move_for_a_restore() {
     let scene = Scene::new(Account::Gcp, "");
     let (first, join, net) = (scene.start(1), scene.join("data.img"), &scene.mesh.net);
@@ -115,12 +127,36 @@ fn a_drill_borrows_the_key_and_production_keeps_it() {
     let drill = scene.with_copy(2, &production);
     fails(&drill, &format!("{join} --loan"), "borrow");
     assert_eq!(scene.request_of(&drill)["wants"], "loan");
+    let cli = scene.mesh.net.cli_as("admin").with(["--tenant", "acme"]);
+    let why = || cli.run(["why", &drill.instance]).expect("it runs").printed().value;
+    let advice = why()["next"].to_string();
+    assert!(advice.contains("keymesh approve") && !advice.contains("key assign"), "{advice}");
     scene.approve(&drill);
     ok(&drill, &format!("{join} --loan --wait 2m"));
     ok(&production, TEST);
+    assert_eq!(why()["permitted"], true);
+    assert_eq!(scene.admin(&format!("key show {}", text(&key)))["loans"][0]["machine"]["instance"], drill.instance);
     drill.agent.run(ROTATE.split(' ')).expect("it runs");
     assert_eq!(scene.versions(&key), 1);
     scene.admin(&format!("key lend {} {} --end", text(&key), drill.instance));
     fails(&drill, TEST, "refused");
     ok(&production, TEST);
+
+    // The owner encrypts the disk again, which must not look like a second volume.
+    let hex = ok(&production, &format!("key get {} --reveal", text(&key)))["revealed"].clone();
+    let bytes = data_encoding::HEXLOWER.decode(text(&hex).as_bytes()).expect("a key");
+    fs::write(production.dir.join("key"), bytes).expect("written");
+    let line = "reencrypt -q --disable-locks --force-offline-reencrypt --key-file key --key-slot 0 data.img";
+    let encrypted = scene.program(&production, "cryptsetup").run(line.split(' ')).expect("it runs");
+    assert!(encrypted.succeeded(), "{}", encrypted.stderr);
+    [ROTATE, &join].into_iter().for_each(|line| _ = ok(&production, line));
+    let next = scene.with_copy(3, &production);
+    fails(&next, &join, "keymesh approve");
+    let request = scene.request_of(&next);
+    assert!(!request["doubts"].to_string().contains("several volumes"), "{request}");
+
+    scene.admin(&format!("key destroy {}", text(&key)));
+    fails(&production, TEST, "refused");
+    assert_eq!(scene.admin("inbox")["erasures"][0]["key"], key);
+    assert!(scene.admin("status").to_string().contains("erase_after"));
 }
