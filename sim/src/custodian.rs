@@ -10,6 +10,7 @@ use keymesh_mesh::custody::answering::{Decided, Next, Recording, add_version, co
 use keymesh_mesh::custody::message::{Answer, CustodyMessage, LeaseRequest, PartialReply, RefusalCode, Verdict};
 use keymesh_mesh::custody::partial::refusal;
 use keymesh_mesh::custody::request::CustodyRequest;
+use keymesh_mesh::custody::succession;
 use keymesh_mesh::custody::voting::{Vote, vote_response};
 use keymesh_mesh::release::{Grant, RequestHistory};
 use keymesh_mesh::replica::{Channel, Input, ReplyTo};
@@ -225,6 +226,14 @@ impl World {
         }
     }
 
+    /// Lets a node state what a decision shows about the use of keys.
+    fn observe_use(&mut self, node: usize, record: &AuditRecord) {
+        let holder = &self.nodes[node];
+        let (Some(running), Some(view), Some(tenant)) = (&holder.running, holder.view(), record.tenant) else { return };
+        let reports = succession::observe(&running.memory, view, record, holder.now(self.at()));
+        reports.into_iter().for_each(|report| self.publish(node, tenant, report));
+    }
+
     /// Lets a node state something for a machine that needs no other node.
     pub(crate) fn publish(&mut self, node: usize, tenant: TenantId, vote: Vote) {
         let Handle(reply) = self.handle();
@@ -316,6 +325,7 @@ impl World {
         loop {
             next = match next {
                 Next::Record(recording) => {
+                    self.observe_use(node, recording.record());
                     return self.later(node, recording.record().clone(), Then::Respond { asked, recording });
                 }
                 Next::Wait(decided) => {

@@ -133,6 +133,7 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
                 state,
                 attributes,
                 owner: key.owner.as_deref().cloned(),
+                loans: key.tenure.as_ref().map(|tenure| tenure.loans.clone()).unwrap_or_default(),
             },
         )
     });

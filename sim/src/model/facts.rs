@@ -61,6 +61,8 @@ pub struct Key {
     /// The ciphertext of its attributes.
     pub attributes: Option<BlobHash>,
     pub owner: Option<Owner>,
+    /// The end of the last loan to each machine.
+    pub loans: BTreeMap<Owner, WallTime>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -453,8 +453,9 @@ impl Model {
         // Too many, if the node has used some of them up. One denial outweighs all of them.
         let is_denied = decisions.clone().any(|verdict| *verdict == Opinion::Deny);
         let approvals = if is_denied { 0 } else { decisions.count() };
-        let owner = key.owner.as_ref().map(|owner| (&owner.instance, &owner.launcher));
-        let owns = client.is_none() && owner == Some((&instance.instance, &instance.launched_by));
+        let borrowers = key.loans.iter().filter(|(_, until)| until.0 > 0).map(|(machine, _)| machine);
+        let mut holders = key.owner.iter().chain(borrowers).map(|holder| (&holder.instance, &holder.launcher));
+        let owns = client.is_none() && holders.any(|holder| holder == (&instance.instance, &instance.launched_by));
         if known().any(|rule| rule.forbids.iter().any(|rule| rule.fits(instance, approvals, owns))) {
             return Verdict::MustNot(Reason::Policy);
         }

@@ -1,8 +1,9 @@
 //! The fleets of the first tenant: how they are set up, and what their admins and their issuer do.
 //!
 //! `members` has the acts of machines, `own_keys` their keys, `impostors` the requests and votes that must fail, `successors` the
-//! disks that move, and `later` the checks after the faults have ended.
+//! disks that move, `disks` loans and unused keys, and `later` the checks after the faults have ended.
 
+mod disks;
 mod impostors;
 mod later;
 mod members;
@@ -90,6 +91,7 @@ impl Run {
             21 => self.clone_member(node, member),
             22..=27 => self.use_key(node, member),
             28..=33 => self.add_own_version(node, member),
+            34..=36 => self.disk_act(node, member),
             _ => self.renew(node, member),
         }
     }

@@ -56,7 +56,9 @@ impl Reading<'_, '_> {
         let lifts: Vec<usize> = lifts.collect();
         match self.log.body(place) {
             Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
-                let is_in_time = |at: WallTime| at.0 + HOUR <= self.erased_after(place) || self.is_interrupted(place);
+                let is_in_time = |at: WallTime| {
+                    at.0 + HOUR <= self.erased_after(place) || self.is_interrupted(place) || self.has_stopped(place)
+                };
                 lifts.iter().any(|lift| self.rights.took_effect(*lift).is_some_and(is_in_time))
             }
             Some(Body::SetKeyState(change)) if change.state != KeyState::Suspended => {
@@ -79,6 +81,36 @@ impl Reading<'_, '_> {
         restored.and_then(|restored| restored.returned_to).is_some_and(|time| self.erased_after(destruction) > time.0)
     }
 
+    /// Returns true if a destruction is for lack of use, and a block has a report of need in time.
+    fn has_stopped(&self, destruction: usize) -> bool {
+        let id = self.log.id(destruction);
+        let is_in_time = |place: usize| {
+            self.rights.final_since(place).is_some_and(|at| at.0 + HOUR <= self.erased_after(destruction))
+        };
+        let declares = |place: &usize| {
+            matches!(self.log.body(*place), Some(Body::DeclareUnused(all)) if all.contains(&id))
+                && self.log.author(*place) == self.log.author(destruction)
+        };
+        let reports = |place: &usize| self.log.body(*place) == Some(&Body::ReportNeed(id));
+        self.counting("declare-unused").into_iter().filter(declares).any(is_in_time)
+            && self.counting("report-need").into_iter().filter(reports).any(is_in_time)
+    }
+
+    /// Returns the end of each machine's last loan of a key. Of concurrent loans, the shortest counts.
+    fn loans(&self, key: KeyId, all: &[usize]) -> BTreeMap<Owner, WallTime> {
+        let of_key = all.iter().filter_map(|place| match self.log.body(*place) {
+            Some(Body::LendKey(loan)) if loan.key == key => Some((*place, loan)),
+            _ => None,
+        });
+        let mut ends = BTreeMap::new();
+        for (place, loan) in of_key.clone() {
+            if !of_key.clone().any(|(later, other)| other.machine == loan.machine && self.saw(later, place)) {
+                ends.entry(loan.machine.clone()).and_modify(|end| *end = loan.until.min(*end)).or_insert(loan.until);
+            }
+        }
+        ends
+    }
+
     /// Returns the creations of a key that became final first, and the one among them that counts.
     fn senior_creations(&self, made: Vec<usize>) -> (Vec<usize>, Option<usize>) {
         let mut senior = self.rights.of_earliest_block(made);
@@ -96,6 +128,7 @@ impl Reading<'_, '_> {
         let changes: Vec<usize> = changes.collect();
         let versions = self.counting("add-version");
         let attributes = self.counting("set-attributes");
+        let lent = self.counting("lend-key");
         let mut creations: BTreeMap<KeyId, Vec<usize>> = voted.keys().map(|id| (*id, Vec::new())).collect();
         creations.extend(self.log.keys().map(|(id, places)| (id, places.to_vec())));
         for (id, mut made) in creations {
@@ -137,7 +170,7 @@ impl Reading<'_, '_> {
                         return None;
                     }
                     let is_held = match change.state {
-                        KeyState::Destroyed => self.is_interrupted(*place),
+                        KeyState::Destroyed => self.is_interrupted(*place) || self.has_stopped(*place),
                         KeyState::Active => false,
                         _ => !self.undoings(*place).is_empty(),
                     };
@@ -161,7 +194,8 @@ impl Reading<'_, '_> {
             let named = senior.iter().filter_map(|place| Some(new(*place)?.owner.as_deref()));
             let owner = self.owner(id, named.chain(own.map(|own| Some(&own.owner))).collect());
             let owner = owner.map(|first| self.heir(id, first, facts));
-            keys.insert(id, Key { keyring, versions, newest, sealed_to, author, state, attributes, owner });
+            let loans = self.loans(id, &lent);
+            keys.insert(id, Key { keyring, versions, newest, sealed_to, author, state, attributes, owner, loans });
         }
         keys
     }

@@ -142,7 +142,7 @@ impl Run {
         }
     }
 
-    fn request_key(&mut self, node: usize, member: usize, key: KeyId, receipt: Receipt) {
+    pub(super) fn request_key(&mut self, node: usize, member: usize, key: KeyId, receipt: Receipt) {
         let (agent, tenant) = (&self.fleets.members[member].agent, self.tenants[TENANT].id);
         let question = agent.asks_with(tenant, key, receipt, self.world.at(), &mut self.world.rng);
         self.request_blindly(TENANT, node, question);

@@ -1,17 +1,16 @@
 //! A disk outlives its machine, while a copy and a member without the disk also ask for its key.
 //!
-//! - I5: the member without the disk never gets the key, and an owner keeps it while two honest custodians hear of it.
+//! - I5: neither the member without the disk nor the one with the copy gets the key, and
+//!   an owner keeps it while two honest custodians hear of it.
 //! - I9: all nodes agree on one heir, which the oracle computes.
-//! - Liveness: once the owner is silent and the network is whole, a machine with the disk inherits the key.
+//! - Liveness: once the owner is silent, the network is whole and the copy has stopped asking, the successor inherits the key.
 
-use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::custody::voting::Vote;
 use keymesh_wire::body::{Body, Inheritance, NewFleet, Owner, SignedMark, TenureId};
-use keymesh_wire::disks::{CLAIM_INTERVAL, Content, DiskClaim, DiskReport, Wish};
+use keymesh_wire::disks::{CLAIM_INTERVAL, Content, DiskClaim, Wish};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::sign::Identity;
 
-use crate::agents::request_id;
 use crate::workload::Run;
 use crate::workload::disasters::{Step, TENANT};
 use crate::{cloud, draw, scenario};
@@ -19,7 +18,7 @@ use crate::{cloud, draw, scenario};
 /// The number of claims in the fleet's period.
 const ROUNDS: u64 = Inheritance::SHORTEST.0 / CLAIM_INTERVAL.0;
 
-/// The owner, the two machines with its disk, and the one without.
+/// The owner, the machine with a copy, the successor, and the machine without a disk.
 struct Cast {
     key: KeyId,
     members: [usize; 4],
@@ -27,27 +26,28 @@ struct Cast {
 }
 
 impl Run {
-    /// Runs the story. The mesh has to be whole, and to have no Byzantine nodes.
-    pub(in crate::workload) fn move_disk(&mut self) -> Step {
+    /// Runs the story. The mesh has to be whole, and to have no Byzantine nodes. If the owner `lists` its key,
+    /// some custodians recognise the copy.
+    pub(in crate::workload) fn move_disk(&mut self, lists: bool) -> Step {
         let cast = self.prepare_move()?;
-        let (owner, heirs) = (self.owner(cast.members[0]), [1, 2].map(|place| self.owner(cast.members[place])));
+        let [owner, heir] = [0, 2].map(|place| self.owner(cast.members[place]));
         for round in 0..2 * ROUNDS + 4 {
             let is_running = round < ROUNDS + 2;
             self.disturb(is_running);
             if is_running {
                 let hearers = scenario::some_of(&self.hosts(self.document()), 2, &mut self.world.rng);
-                self.report(cast.members[0], Content::Presence(Vec::new()), &hearers);
+                self.report(cast.members[0], Content::Presence(Vec::from_iter(lists.then_some(cast.key))), &hearers);
             }
-            self.claim_all(&cast);
-            let is_allowed = |found: &Owner| *found == owner || !is_running && heirs.contains(found);
+            self.claim_all(&cast, if is_running { &[1, 3] } else { &[1, 2, 3] });
+            let is_allowed = |found: &Owner| *found == owner || !is_running && *found == heir;
             if let Some(wrong) = self.owners_of(cast.key).into_iter().find(|found| !is_allowed(found)) {
                 return Err(format!("I5: {wrong} owns the key in round {round}"));
             }
         }
         self.world.heal();
         for _ in 0..ROUNDS + 3 {
-            self.claim_all(&cast);
-            if heirs.iter().any(|heir| self.owners_of(cast.key).iter().all(|found| found == heir)) {
+            self.claim_all(&cast, &[2, 3]);
+            if self.owners_of(cast.key).iter().all(|found| *found == heir) {
                 self.count("keys inherited");
                 return Ok(());
             }
@@ -88,24 +88,16 @@ impl Run {
         }
     }
 
-    /// Lets the three others claim the key at all custodians, as nodes on each side of a partition would forward it.
-    fn claim_all(&mut self, Cast { key, members, secrets }: &Cast) {
+    /// Lets some of the cast claim the key at all custodians, as nodes on each side of a partition would forward it.
+    fn claim_all(&mut self, Cast { key, members, secrets }: &Cast, places: &[usize]) {
         let (tenant, hosts) = (self.tenants[TENANT].id, self.hosts(self.document()));
-        for (member, secret) in members[1..].iter().zip([0, 0, 1]) {
+        for (member, secret) in places.iter().map(|place| (&members[*place], usize::from(*place == 3))) {
             let signer = (self.fleets.members[*member].agent.id(), self.world.time());
             let claim = DiskClaim::new((tenant, *key), Wish::Own, signer, &secrets[secret..=secret]);
             self.report(*member, Content::Claim(claim), &hosts);
         }
         self.pass(CLAIM_INTERVAL.0);
         self.world.check_states();
-    }
-
-    fn report(&mut self, member: usize, content: Content, custodians: &[usize]) {
-        let (request, agent) = (request_id(&mut self.world.rng), &self.fleets.members[member].agent.identity);
-        let report = DiskReport::sign(self.tenants[TENANT].id, request, self.world.time(), content, agent);
-        for node in custodians {
-            self.world.send_custody(*node, *node, CustodyMessage::DiskAsk(report.bytes().to_vec().into(), true));
-        }
     }
 
     /// Returns a key's owner at each running node.

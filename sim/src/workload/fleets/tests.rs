@@ -1,6 +1,6 @@
 //! Short stories on a calm network. They show that the acts take effect, and that the checks detect the mutants of fleets.
 
-use keymesh_wire::body::{Body, KeyVote, NewFleet, RootReplacement, WrappedVersion};
+use keymesh_wire::body::{Body, KeyState, KeyVote, NewFleet, RootReplacement, WrappedVersion};
 use keymesh_wire::ids::{RootId, StatementId, VersionId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::sign::signature_cache;
@@ -145,11 +145,28 @@ fn the_custodians_of_a_replaced_root_cannot_add_the_newest_version() {
     });
 }
 
+#[test]
+fn a_wanted_key_is_not_erased_for_lack_of_use() {
+    passes(|run| {
+        let keys = [0, 1].map(|member| run.own_key(member, 1));
+        let states = |run: &mut Run| {
+            run.pass(3_000);
+            keys.map(|key| run.tenant_at(0).expect("the tenant").keys[&key].state)
+        };
+        keys.iter().for_each(|key| _ = run.destroy_unused(0, *key).expect("a calm network"));
+        assert_eq!(states(run), [KeyState::Destroyed; 2]);
+        run.renew(0, 0);
+        assert_eq!(states(run), [KeyState::Suspended, KeyState::Destroyed]);
+        run.claim_without_proof(0, 0, keys[1]);
+        assert_eq!(states(run), [KeyState::Suspended; 2]);
+    });
+}
+
 /// Runs the story of a moving disk with other random faults for each seed.
 fn move_disk(seed: u64) -> Vec<String> {
     violations_of(|run| {
         (0..seed).for_each(|_| _ = run.place(2));
-        run.move_disk().unwrap_or_else(|violation| run.world.violation(violation));
+        run.move_disk(seed % 2 == 1).unwrap_or_else(|violation| run.world.violation(violation));
     })
 }
 
