@@ -4,6 +4,7 @@ use super::commands::{waits, words};
 use super::fault::{Check, Fault};
 use super::life::Life;
 use super::model::FOUNDERS;
+use super::steps::second_tenant;
 
 /// The commands that people run whenever they are advised, because nothing in the model depends on them. Other advice
 /// has conditions or placeholders, and its own steps: erasing nodes, ending old versions, rotating volumes.
@@ -25,7 +26,7 @@ const WRONG_USAGE: i32 = 2;
 
 /// Runs the commands that a text advises. They may refuse, but their command lines have to be right.
 pub fn follow(life: &mut Life, text: &str) -> Result<(), Fault> {
-    for line in advised(text) {
+    for line in advised(text).into_iter().filter(|line| !line.contains(second_tenant::OPTION)) {
         life.say("following the advice:");
         for person in life.dice.shuffle(FOUNDERS) {
             let answer = life.may(&person, line)?;

@@ -3,7 +3,7 @@
 use super::fault::{Check, Fault};
 use super::life::{Life, list, text};
 use super::model::{Data, FIRST_KEY, FIRST_MACHINE, KeyState, NodeState};
-use super::steps::{answers, disaster, fleets};
+use super::steps::{answers, disaster, disks, fleets, second_tenant};
 use crate::tool::Json;
 
 /// Days after which `status` has to ask for a new backup.
@@ -11,6 +11,7 @@ const BACKUP_DAYS: u64 = 7;
 
 pub fn all(life: &mut Life) -> Result<(), Fault> {
     nothing_crashed(life)?;
+    second_tenant::check(life)?;
     if life.model.has_ended {
         return nothing_is_lost(life).and_then(|()| fleets::check(life));
     }
@@ -21,6 +22,7 @@ pub fn all(life: &mut Life) -> Result<(), Fault> {
     if !life.model.awaits_recovery {
         nothing_is_lost(life)?;
         fleets::check(life)?;
+        disks::check(life)?;
     }
     // After the mesh has served others, so that an outage cannot pass for a refusal.
     refusals_have_effect(life)?;

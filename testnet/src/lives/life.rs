@@ -104,7 +104,8 @@ impl Life {
     /// Returns the same command line with another option for the time to wait.
     pub fn keymesh_within(&self, person: &str, timeout: &str) -> Tool {
         let context = format!("--context=people/{person}.toml");
-        self.tool(&self.net.binaries.keymesh).with([&context, timeout])
+        let tenant = self.model.second_tenant.as_ref().map(|_| "--tenant=acme");
+        self.tool(&self.net.binaries.keymesh).with([&context, timeout]).with(tenant)
     }
 
     /// Returns the agent of a machine. All machines have the same `agent.toml`.

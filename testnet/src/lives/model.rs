@@ -30,6 +30,9 @@ pub struct Model {
     pub is_production: bool,
     /// True after the disaster that ends a life in that set-up.
     pub has_ended: bool,
+    /// The contents of the second tenant, which is the contexts' default.
+    pub second_tenant: Option<String>,
+    pub has_two_committees: bool,
     pub has_clients: bool,
     /// True if admins gave up the clients' keys, so that their keyrings cannot be used again.
     pub gave_up_clients: bool,
@@ -76,6 +79,7 @@ pub struct Machine {
 /// A machine of the fleet, with one volume under its own key.
 #[derive(Debug, Clone, Default)]
 pub struct Member {
+    pub key: String,
     /// The id of the volume's version.
     pub version: String,
     /// The public hash of that version's root.
@@ -149,6 +153,11 @@ impl Model {
     /// Returns `weight` if a step is possible and the mesh works, and otherwise 0.
     pub fn weight(&self, is_possible: bool, weight: usize) -> usize {
         if is_possible && !self.awaits_recovery { weight } else { 0 }
+    }
+
+    /// Returns true if nodes can leave. The steps for that reshare only one committee, and only in the first tenant.
+    pub fn can_change_nodes(&self) -> bool {
+        self.second_tenant.is_none() && !self.has_two_committees
     }
 
     /// Counts the procedures that have begun and not ended. Steps that disturb them add this to their weight.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use sha2::{Digest as _, Sha256};
 
 use super::model::Model;
-use super::steps::{self, Step, disaster, production};
+use super::steps::{self, Step, disaster, production, roots, second_tenant};
 
 /// The source of a step's choices. A choice depends only on the number and the question, so it stays the same when
 /// shrinking removes other steps.
@@ -56,10 +56,13 @@ pub struct Action {
 impl Action {
     /// Chooses the action that follows `done` in the life of a seed, which has `steps` random ones.
     ///
-    /// A life with an even seed begins with the production set-up, and ends with a disaster.
+    /// A life with an even seed begins with the production set-up, and ends with a disaster. Two of five get a second
+    /// tenant, and one a second committee.
     pub fn next(seed: u64, steps: usize, model: &Model, done: &Script) -> Option<Self> {
         let name = match done.0.len() {
             0 if seed.is_multiple_of(2) => production::SET_UP,
+            1 if seed % 10 == 2 || seed % 10 == 6 => second_tenant::STEP,
+            1 if seed % 10 == 4 => roots::ADD_COMMITTEE,
             taken if taken < steps + usize::from(model.is_production) => return Some(Self::choose(seed, model, done)),
             _ if model.is_production => disaster::LAST_STEP,
             _ => return None,
@@ -86,7 +89,7 @@ impl Action {
 /// Returns true if a seed may choose a step. Each seed has only half of the steps, so that rare ones meet.
 fn is_enabled(seed: Dice, step: &Step) -> bool {
     match step.name {
-        production::SET_UP | disaster::LAST_STEP => false,
+        production::SET_UP | second_tenant::STEP | roots::ADD_COMMITTEE | disaster::LAST_STEP => false,
         // One is always possible, and a life could not continue without the others.
         "restart-node" | "recover-roots" | "replace-node" => true,
         name => seed.one_in(2, name),
@@ -164,8 +167,8 @@ mod tests {
 
     #[test]
     fn even_seeds_begin_with_the_production_set_up_and_end_with_a_disaster() {
-        let first = Action::next(2, 0, &Model::default(), &Script::default()).expect("a step");
-        let last = Action::next(2, 0, &Model { is_production: true, ..Model::default() }, &Script(vec![first]));
+        let first = Action::next(8, 0, &Model::default(), &Script::default()).expect("a step");
+        let last = Action::next(8, 0, &Model { is_production: true, ..Model::default() }, &Script(vec![first]));
         assert_eq!((first.step.name, last.map(|last| last.step.name)), (production::SET_UP, Some(disaster::LAST_STEP)));
         assert!(Action::next(3, 0, &Model::default(), &Script::default()).is_none());
     }

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::production::DESTINATIONS;
-use super::{Step, backups, nodes};
+use super::{Step, backups, nodes, roots};
 use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
@@ -20,22 +20,34 @@ const ROUNDS: usize = 6;
 
 pub const STEPS: &[Step] = &[Step { name: LAST_STEP, weight: |model| model.weight(model.is_production, 1), run: end }];
 
-/// Merges the destinations without the nodes, and checks that they lack no statement or ciphertext that a key needs.
+/// Merges the destinations without the nodes, and checks that they have all keys, and that holders could open every volume.
 pub fn merge(life: &Life) -> Result<(), Fault> {
     life.remove(MERGED);
     let line =
         format!("--json backup merge {} --offline --holder safe.holder-key --out {MERGED}", DESTINATIONS.join(" "));
     let report = life.keymesh("ann").run(words(&line))?.printed().value;
     let tenant = list(&report["documents"]).iter().find(|document| document["name"] == "tenant acme");
-    let keys = life.model.keys_in(KeyState::Active).len() + life.model.members.len();
+    let members = life.model.members.values().filter(|member| !member.is_revoked);
+    let keys = life.model.keys_in(KeyState::Active).len() + members.count();
     let is_whole =
         tenant.is_some_and(|one| one["missing_ciphertexts"] == 0 && one["keys"].as_u64() >= Some(keys as u64));
+    let volumes = life.model.data.values().filter_map(|data| match data {
+        Data::Machine(data) if data.is_volume => Some(&data.version.id),
+        _ => None,
+    });
+    for version in volumes.chain(life.model.members.values().map(|member| &member.version)) {
+        let is_lost = list(&report["unrecoverable_examples"]).iter().any(|lost| lost == version);
+        Check::Lost.require(!is_lost, format!("a volume needs {version}, which no holders could open"))?;
+    }
     Check::Lost
         .require(is_whole && list(&report["failures"]).is_empty(), format!("a disaster would lose keys: {report}"))
 }
 
 /// Restores the mesh. Only volumes have to open afterwards, because nothing else waits for a backup or for recovery holders.
 fn end(life: &mut Life) -> Result<(), Fault> {
+    if life.model.unfinished() == 0 && life.dice.one_in(3, "lose a new root") {
+        roots::replace(life)?;
+    }
     let old = life.indexes(&life.model.root().custodians[..3]);
     life.gateway = None;
     life.model.data.retain(|_, data| matches!(data, Data::Machine(data) if data.is_volume));
@@ -51,7 +63,20 @@ fn end(life: &mut Life) -> Result<(), Fault> {
     let is_left = ["\"admit-node\"", "\"place-node\"", "\"restore\""].iter().any(|kind| waiting.contains(kind));
     Check::Advice.require(!is_left, format!("proposals of an abandoned restore wait for endorsements: {waiting}"))?;
     life.model.has_ended = true;
+    check_lost_root(life)?;
     nodes::configure_machines(life)
+}
+
+/// A root without holders is shown as lost, and gets no new keys.
+fn check_lost_root(life: &mut Life) -> Result<(), Fault> {
+    let (root, status) =
+        (life.model.root().clone(), life.keymesh("ann").run(["--json", "root", "status"])?.printed().value);
+    let shown = list(&status["roots"]).iter().find(|shown| shown["root"] == root.id && shown["live"] == true);
+    // The disaster can come before a backup has the replacement.
+    let is_in_use = list(&status["roots"]).iter().any(|old| old["replaced_by"] == root.id);
+    let Some(shown) = shown.filter(|_| root.holders.is_none() && is_in_use) else { return Ok(()) };
+    Check::Status.require(shown["problem"] == "lost", format!("a root without holders is shown as {shown}"))?;
+    Check::Lost.require(!life.may("ann", "key create pay/disks/late")?.succeeded(), "a lost root got a new key")
 }
 
 /// Destroys all nodes, and sets up new ones at the addresses of the `old` ones. Returns the command that restores the mesh there.
@@ -67,6 +92,9 @@ fn replace_nodes(life: &mut Life, old: &[usize]) -> Result<String, Fault> {
         life.net.restore_instead_of(*index, place, &file, &holder)?;
         life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
         line += &format!(" {}/invite.json", place.name);
+    }
+    if life.model.has_two_committees {
+        line += r#" --to "2 of r1 r2 r3" --to "2 of r3 r2 r1""#;
     }
     Ok(line)
 }

@@ -5,7 +5,7 @@ use std::fs;
 
 use keymesh_wire::time::Millis;
 
-use super::{Step, production};
+use super::{Step, disks, production};
 use crate::error::TestnetError;
 use crate::fleet::{Account, FleetMachine};
 use crate::lives::commands::words;
@@ -15,7 +15,7 @@ use crate::lives::model::{Member, Model};
 use crate::metadata::wall_now;
 
 pub const FLEET: &str = "web";
-const TEST: &str = "volume unlock --test --file data.img";
+pub(super) const TEST: &str = "volume unlock --test --file data.img";
 
 pub const STEPS: &[Step] = &[
     Step { name: "launch-fleet-machine", weight: |model| model.weight(model.members.len() < 3, 5), run: launch },
@@ -149,7 +149,8 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     production::ensure_holders(life)?;
     // The owner's membership may have ended.
     join(life, old)?;
-    let (from, FleetMachine { agent, instance, dir, .. }) = (start(life, old)?.dir, &start(life, new)?);
+    let (from, machine) = (start(life, old)?.dir, start(life, new)?);
+    let FleetMachine { agent, instance, dir, .. } = &machine;
     let disk = fs::read(from.join("data.img")).map_err(TestnetError::io("read the disk in", &from))?;
     // Under the rules of earlier releases, machines mark no disks and ask for none.
     if memchr::memmem::find(&disk, b"keymesh-disk").is_none() {
@@ -160,16 +161,12 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     moved.map_err(TestnetError::io("move the disk to", dir))?;
     let line =
         format!("{} --disk data.img{}", Account::Gcp.join(FLEET), if event == "borrow" { " --loan" } else { "" });
-    life.say(format!("{instance}$ keymesh-agent {line}"));
-    life.soon(|| {
-        Check::Refusal.require(!agent.run(words(&line))?.succeeded(), format!("{instance} needs no decision"))?;
-        let inbox = life.look("inbox")?.value;
-        Check::Effect
-            .require(inbox["disks"].to_string().contains(instance), format!("the inbox lacks {instance}: {inbox}"))
-    })?;
+    disks::ask(life, &machine, &line)?;
     life.must_endorse(&format!("approve {instance}"))?;
     if event == "borrow" {
         let key = life.soon(|| Ok(agent.json(words(&line))?))?.text("/key")?;
+        let why = life.keymesh("ann").run(["why", instance])?;
+        Check::Why.require(why.succeeded(), format!("{instance} has borrowed {key}, but {}", why.failed()))?;
         life.must_endorse(&format!("key lend {key} {instance} --end"))?;
         return life.soon(|| {
             Check::Refusal.require(!agent.run(words(TEST))?.succeeded(), format!("{instance} keeps the borrowed key"))
@@ -180,7 +177,7 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     join(life, new)
 }
 
-fn join(life: &mut Life, number: u32) -> Result<(), Fault> {
+pub(super) fn join(life: &mut Life, number: u32) -> Result<(), Fault> {
     life.must(&life.founder(), &format!("fleet file {FLEET} --out {FLEET}.join"))?;
     check_user_data(life)?;
     run(life, number, &format!("{} --disk data.img --size 20M", Account::Gcp.join(FLEET)))
@@ -209,11 +206,12 @@ fn run(life: &mut Life, number: u32, line: &str) -> Result<(), Fault> {
     life.soon(|| Ok(agent.with(["--wait=20s"]).json(words(line))?))?;
     let opened = life.soon(|| Ok(agent.json(words(TEST))?))?;
     let member = life.model.members.entry(number).or_default();
+    member.key = opened.text("/key")?;
     (member.version, member.root) = (opened.text("/key_version")?, opened.text("/root_public")?);
     Ok(())
 }
 
-fn start(life: &Life, number: u32) -> Result<FleetMachine, Fault> {
+pub(super) fn start(life: &Life, number: u32) -> Result<FleetMachine, Fault> {
     Ok(Account::Gcp.start(&life.net, number, wall_now().plus(Millis::seconds(life.model.day * 24 * 3600)))?)
 }
 
@@ -222,10 +220,10 @@ fn rotatable(model: &Model) -> Vec<u32> {
 }
 
 /// Returns some of the machines that are not revoked.
-fn numbers(model: &Model, keep: impl Fn(&Member) -> bool) -> Vec<u32> {
+pub(super) fn numbers(model: &Model, keep: impl Fn(&Member) -> bool) -> Vec<u32> {
     model.members.iter().filter(|(_, member)| !member.is_revoked && keep(member)).map(|(number, _)| *number).collect()
 }
 
-fn pick(life: &Life, numbers: &[u32]) -> u32 {
+pub(super) fn pick(life: &Life, numbers: &[u32]) -> u32 {
     numbers[life.dice.below(numbers.len() as u64, "member") as usize]
 }

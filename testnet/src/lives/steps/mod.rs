@@ -13,6 +13,7 @@ mod clients;
 mod confidential;
 mod confirmations;
 pub mod disaster;
+pub mod disks;
 mod evidence;
 pub mod fleets;
 pub mod keys;
@@ -25,6 +26,7 @@ pub mod production;
 mod reinstallation;
 mod reports;
 pub mod roots;
+pub mod second_tenant;
 mod tenant_file;
 pub mod time;
 
@@ -50,6 +52,7 @@ static TOPICS: &[&[Step]] = &[
     confidential::STEPS,
     evidence::STEPS,
     fleets::STEPS,
+    disks::STEPS,
     people::STEPS,
     clients::STEPS,
     logins::STEPS,
@@ -57,6 +60,7 @@ static TOPICS: &[&[Step]] = &[
     roots::STEPS,
     backups::STEPS,
     production::STEPS,
+    second_tenant::STEPS,
     disaster::STEPS,
     confirmations::STEPS,
     reports::STEPS,

@@ -77,7 +77,9 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "remove-former-custodians",
-        weight: |model| model.weight(!former_custodians(model).is_empty() && !model.has_lost_node(), 8),
+        weight: |model| {
+            model.weight(model.can_change_nodes() && !former_custodians(model).is_empty() && !model.has_lost_node(), 8)
+        },
         run: |life| former_custodians(&life.model).iter().try_for_each(|node| remove(life, node)),
     },
     Step {
@@ -147,7 +149,7 @@ fn cut_off(life: &mut Life) -> Result<(), Fault> {
 
 /// Returns true if this many nodes can be added.
 pub fn has_room(model: &Model, nodes: usize) -> bool {
-    model.running_nodes().len() + nodes <= MOST_NODES
+    model.can_change_nodes() && model.running_nodes().len() + nodes <= MOST_NODES
 }
 
 /// Returns the option that names a committee in which a majority opens the root.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{Step, disaster, fleets, keys, machines, roots};
+use super::{Step, disaster, fleets, keys, machines, roots, time};
+use crate::clock;
 use crate::error::TestnetError;
 use crate::lives::fault::Fault;
 use crate::lives::life::Life;
@@ -49,6 +50,11 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step { name: "roll-back-destinations", weight: |model| model.weight(can_add_volume(model), 5), run: roll_back },
+    Step {
+        name: "wrong-clock",
+        weight: |model| model.weight(can_add_volume(model) && model.unfinished() == 0, 3),
+        run: wrong_clock,
+    },
 ];
 
 /// Names recovery holders if new key slots would wait for them.
@@ -100,6 +106,20 @@ fn roll_back(life: &mut Life) -> Result<(), Fault> {
     std::thread::sleep(disaster::WRITING_TIME);
     life.say("both destinations return from a snapshot without that key");
     all(life).difference(&snapshot).for_each(|file| _ = fs::remove_file(file));
+    add_volume(life, "pay/disks")
+}
+
+/// A node backs up with a clock that is hours ahead, until an operator corrects it. A new disk follows.
+fn wrong_clock(life: &mut Life) -> Result<(), Fault> {
+    let node = life.dice.pick(&life.model.root().custodians);
+    life.say(format!("the clock of {node} is three hours ahead for a while"));
+    let (index, right) = ([life.net.at(&node)], life.net.variables().to_vec());
+    for variables in [clock::ahead(time::days(life.model.day) + time::days(1) / 8)?, right] {
+        life.net.stop(&index, life.patience);
+        life.net.use_variables(variables);
+        life.net.start(&index)?;
+        std::thread::sleep(disaster::WRITING_TIME);
+    }
     add_volume(life, "pay/disks")
 }
 

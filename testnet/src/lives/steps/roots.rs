@@ -7,7 +7,22 @@ use crate::lives::gateway::CLIENTS;
 use crate::lives::life::Life;
 use crate::lives::model::{Data, KeyState, Model, Root};
 
+pub const ADD_COMMITTEE: &str = "add-committee";
+
 pub const STEPS: &[Step] = &[
+    Step {
+        name: ADD_COMMITTEE,
+        weight: |model| model.weight(model.is_production && nodes::has_room(model, 1) && model.unfinished() == 0, 1),
+        run: |life| {
+            let old = life.model.root().clone();
+            let second = [&old.custodians[1..3], &nodes::add(life, 1)?[..]].concat();
+            let [first, second] = [&old.custodians, &second].map(|members| nodes::committee(members));
+            life.must_agree(&format!("root replace {} {first} {second}", old.id))?;
+            life.model.has_two_committees = true;
+            life.await_roots("new keys still belong to the old root", |model| model.root().id != old.id)?;
+            name_holders(life)
+        },
+    },
     Step { name: "name-holders", weight: |model| model.weight(model.root().holders.is_none(), 16), run: name_holders },
     Step {
         name: "drill",
@@ -61,7 +76,7 @@ pub fn name_holders(life: &mut Life) -> Result<(), Fault> {
 }
 
 /// Replaces the root with one on the same custodians, or on new nodes as when a tenant leaves a cloud.
-fn replace(life: &mut Life) -> Result<(), Fault> {
+pub fn replace(life: &mut Life) -> Result<(), Fault> {
     production::ensure_holders(life)?;
     let old = life.model.root().clone();
     let moves = life.dice.one_in(3, "move") && nodes::has_room(&life.model, 3);
