@@ -35,14 +35,9 @@ pub(super) fn note_unread(env: &Env, unread: &[String]) {
 
 /// Returns the warnings from [`note_unread`].
 pub(super) fn noted_unread(env: &Env) -> Vec<String> {
-    let noted = env
-        .context_path()
-        .and_then(|context| read::<Vec<String>>(&context.with_extension(NOTE), MAX_NOTE_BYTES, "a note"));
-    noted
+    env.context_path()
+        .and_then(|context| read(&context.with_extension(NOTE), MAX_NOTE_BYTES, "a note"))
         .unwrap_or_default()
-        .iter()
-        .map(|line| printable(&format!("in the last merge on this computer, {line}")))
-        .collect()
 }
 
 #[derive(Debug, Default)]
@@ -67,8 +62,12 @@ impl Destinations {
         }
     }
 
-    /// Describes each place that a member of the mesh has listed, and that was not read.
-    pub(super) fn unread(&self, history: &History) -> Vec<String> {
+    /// Describes each place that a member of the mesh has listed, and that was not read. A file has no lists, so without any
+    /// list the result of the last merge still applies.
+    pub(super) fn unread(&self, env: &Env, history: &History) -> Vec<String> {
+        if self.lists.is_empty() {
+            return noted_unread(env);
+        }
         let mesh = history.documents.iter().find_map(|folded| folded.document.mesh());
         let mut listed_by: BTreeMap<&String, BTreeSet<NodeId>> = BTreeMap::new();
         for (node, (_, places)) in

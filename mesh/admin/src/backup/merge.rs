@@ -111,7 +111,7 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
     }
     let bytes = backup.finish()?;
 
-    let unread = union.destinations.unread(&history);
+    let unread = union.destinations.unread(env, &history);
     warnings.extend(unread.iter().cloned());
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::halts::ALONE;
 use keymesh_mesh::state::{Document, Restored};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
@@ -25,7 +26,6 @@ use crate::session::env::Env;
 use crate::session::places::{Place, Places};
 use crate::session::{abandoned_restores, partial_tenant};
 use crate::text::names::{Names, key_path};
-use crate::text::time::moment;
 use crate::text::words::subject_words;
 use crate::warning::WarningKind;
 
@@ -58,7 +58,13 @@ pub fn resubmit(env: &Env, waive: &[String]) -> Result<Plan<ResubmitReport>, Adm
         let document = &changes.held.document;
         let lost = rules::lost(&own_rules, document).into_iter();
         denials.lost_rules = lost.map(|rule| describe_body(rule, document.tenant(), Some(document), &names)).collect();
-        if let Some(block) = awaits_confirmation(&changes.held.document, &signer.principal()) {
+        if journal.awaits_second_halt(document, env.now()) {
+            env.warn(WarningKind::WiderAccess, format_args!(
+                "you and another admin had halted releases in {}, and that halt does not last again yet; let that admin repeat this \
+                 command within 55 minutes, and then repeat it yourself. If the halt is no longer needed: keymesh halt lift",
+                name_of(document)
+            ));
+        } else if let Some(block) = awaits_confirmation(&changes.held.document, &signer.principal()) {
             changes.add(env, &Body::Resubmitted(block))?;
             denials.confirmed = true;
         }
@@ -306,28 +312,12 @@ fn repeat(
             }
         }
     }
-    steps.last().into_iter().for_each(|step| explain_halt(env, &changes.held.document, step));
-    Ok(())
-}
-
-/// Says so if a halt that was just signed again does not stop releases permanently.
-fn explain_halt(env: &Env, document: &Document, step: &Step) {
-    let (Step::Sign(Body::Halt(twin)) | Step::SignAt(_, Body::Halt(twin))) = step else { return };
-    let (name, halt) = (name_of(document), replay::halt_in(document, &twin.scope));
-    match (halt.filter(|halt| halt.is_active(env.now())).map(|halt| halt.until), step) {
-        (None, _) => env.progress(format_args!(
-            "NOTE: your halt in {name} is older than an hour, so it stops nothing unless another admin had signed it, too"
-        )),
-        (Some(Some(until)), Step::Sign(_)) => env.warn(
-            WarningKind::WiderAccess,
-            format_args!(
-                "two admins had halted releases in {name}, but that halt now ends at {}; let another admin run `keymesh halt` \
-                 for the same scope before then",
-                moment(until)
-            ),
-        ),
-        (Some(_), _) => {}
+    if matches!(&steps[..], [Step::SignAt(time, Body::Halt(_))] if time.plus(ALONE) <= env.now())
+        && changes.held.document.authority().all_admins().len() > 1
+    {
+        env.progress("NOTE: your halt returns only as a record, because it is older than an hour. It stops nothing unless another admin had signed it, too");
     }
+    Ok(())
 }
 
 /// Signs one step, and returns the statement that it is about. Returns `None` if it would have no effect, such as the

@@ -57,7 +57,7 @@ impl Render for CheckedMerge {
         match self.unrecoverable_versions {
             0 => text,
             _ => {
-                format!("{text}\nWARNING: recovery holders may be unable to open {versions} with this file; see --json")
+                format!("WARNING: recovery holders may be unable to open {versions} with this file; see --json\n{text}")
             }
         }
     }

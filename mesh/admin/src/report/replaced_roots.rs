@@ -88,9 +88,9 @@ pub struct ReplacedRoot {
     /// True if only its recovery holders could open some leased keys after a disaster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_needed_for_recovery: bool,
-    /// True if nothing can open the new root any more.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_successor_lost: bool,
+    /// This root or the one that its keys would move to, if nothing can open it any more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_root: Option<RootId>,
     /// The fleets whose earlier join files can pin the old root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fleets: Vec<String>,
@@ -171,6 +171,8 @@ impl ReplacedRoot {
             .fleets
             .iter()
             .filter(|(_, fleet)| tenant.keyrings.get(&fleet.definition.keyring).is_some_and(was_protected));
+        let (next, is_lost) =
+            (tenant.roots.get(&replaced_by), |root: &Root| tenant.root_state(root, |_| false) == RootState::Lost);
         let has_holders = |root: RootId| tenant.recovery_sets.values().any(|set| set.holders.root == root);
         Self {
             root: root.id,
@@ -185,12 +187,13 @@ impl ReplacedRoot {
             copies_unchecked_by: names.sorted(&unchecked_by),
             shares_left_at: names.sorted(&with_shares),
             erase_after: root.erase_after.filter(|_| progress != Progress::Erased),
-            lacks_recovery_holders: has_holders(root.id) && !has_holders(replaced_by),
+            lacks_recovery_holders: has_holders(root.id) && !has_holders(replaced_by) && !next.is_some_and(is_lost),
             is_needed_for_recovery,
-            is_successor_lost: tenant
-                .roots
-                .get(&replaced_by)
-                .is_some_and(|new| new.replaced_by.is_none() && tenant.root_state(new, |_| false) == RootState::Lost),
+            lost_root: [Some(root), next.filter(|next| next.replaced_by.is_none())]
+                .into_iter()
+                .flatten()
+                .find(|one| is_lost(one))
+                .map(|lost| lost.id),
             fleets: fleets
                 .map(|(name, _)| name.clone())
                 .filter(|name| tenant.denial_of_fleet(name).is_none())
@@ -202,7 +205,7 @@ impl ReplacedRoot {
     /// Returns what an admin has to do, or what the replacement waits for.
     pub fn next_steps(&self) -> Vec<String> {
         let (old, new) = (short(&self.root), short(&self.replaced_by));
-        if self.is_successor_lost {
+        if self.lost_root == Some(self.replaced_by) {
             return vec![format!("no key can move, because {new} is lost; see `keymesh status`")];
         }
         let mut steps = Vec::new();
@@ -212,7 +215,9 @@ impl ReplacedRoot {
         steps.extend(self.fleets.iter().filter(|_| self.progress != Progress::Erased).map(|fleet| {
             format!("machines of fleet {fleet} create no keys with a file from before {new} was live: keymesh fleet file {fleet}")
         }));
-        if self.generations_to_copy > 0 {
+        if self.lost_root.is_some() {
+            steps.push(format!("{old} is lost, so the versions that only it protects never open again"));
+        } else if self.generations_to_copy > 0 {
             let copies = count(self.generations_to_copy, "generation");
             steps
                 .push(format!("lessees still have to copy {copies}, which happens automatically except during a halt"));

@@ -48,8 +48,9 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
     if tenant.lost_roots().any(|lost| lost.id == root.id) {
         let what =
             format!("root {} has lost its custodians, and only custodians can give shares to new holders", root.id);
-        return Err(AdminError::usage(what).hint(match tenant.newest_recovery_set(&root.id) {
+        return Err(AdminError::usage(what).hint(match tenant.dealt_sets(root).next() {
             Some(_) => "first recover it with the present holders; see `keymesh root recover --help`",
+            None if tenant.roots.len() > 1 => "it cannot be recovered; see `keymesh status`",
             None => "it cannot be recovered, so create another tenant for new keys",
         }));
     }

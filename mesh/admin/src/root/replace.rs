@@ -242,6 +242,13 @@ pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan,
     if ends_versions {
         ensure_rotated(tenant, old)?;
         losses = old_versions::losses(tenant, &old);
+        let lacks_holders =
+            known.and_then(|root| root.replaced_by).is_some_and(|new| tenant.unrecoverable_roots().contains_key(&new));
+        if lacks_holders && tenant.required_backup.is_some() && !losses.is_empty() {
+            let what = "volumes cannot change to new versions before the new root has recovery holders, so they still need the \
+                        old ones; name holders, and rotate the volumes first";
+            env.warn(WarningKind::LossOfKeys, what);
+        }
     }
     let first = format!("The custodians will erase root {old} as soon as nothing needs it. Nothing restores it.");
     let impact = std::iter::once(first).chain(losses.iter().cloned()).collect();

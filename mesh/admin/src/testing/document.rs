@@ -111,13 +111,21 @@ impl TestDocument {
 
     /// Lets the tenant's node make a block with all statements. The first one raises the level.
     pub fn make_block(&mut self) {
+        self.make_block_at(1);
+    }
+
+    pub fn make_block_at(&mut self, time: u64) {
         let number = self.document.blocks().number() + 1;
         let act = match number {
             1 => BlockMessage::Raise { ballot: 0, level: LEVEL },
             _ => BlockMessage::Propose { ballot: 0, block: None, prepared: None },
         };
-        let block = self.sign("n1", &Body::Block(BlockStatement { number, act }));
-        self.sign("n1", &Body::Block(BlockStatement { number, act: BlockMessage::Commit { ballot: 0, block } }));
+        let block = self.sign_at("n1", time, &Body::Block(BlockStatement { number, act }));
+        self.sign_at(
+            "n1",
+            time,
+            &Body::Block(BlockStatement { number, act: BlockMessage::Commit { ballot: 0, block } }),
+        );
         assert_eq!(self.document.blocks().number(), number);
     }
 

@@ -109,7 +109,7 @@ pub fn replaced(progress: Progress) -> ReplacedRoot {
     ReplacedRoot {
         fleets: Vec::new(),
         is_needed_for_recovery: false,
-        is_successor_lost: false,
+        lost_root: None,
         root: RootId::from_bytes([2; 32]),
         replaced_by: RootId::from_bytes([3; 32]),
         progress,

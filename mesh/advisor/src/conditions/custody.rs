@@ -135,7 +135,7 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
         return None;
     }
     let of_root = |root: &Root| {
-        root.committees.iter().find_map(|committee| {
+        root.committees.iter().filter(|_| lost_root(state, root).is_none()).find_map(|committee| {
             let is_safe = |node: &&NodeId| {
                 let has_share = committee.holders.contains(*node) && !around.without_share.contains(&(**node, root.id));
                 has_share && around.of_custodian(state, (root.id, committee), node).is_none()

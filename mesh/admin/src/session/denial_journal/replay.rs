@@ -5,8 +5,6 @@
 //! the others recognise it.
 //!
 //! - A denial returns, unless the document shows that enough admins had lifted it. So deny wins in doubt.
-//! - A halt returns with its time, so it ends as it did. The halts of two admins count together only if both are recent, so each
-//!   signs a new one after seeing the other's.
 //! - A lift returns as a proposal, and needs the same endorsements again. It names the original denials and their twins.
 //! - An assignment of a key, or a fleet's definition, returns as a proposal, unless it would replace a later one.
 //! - A destruction returns as a suspension, because only a new decision may erase a key (I11).
@@ -15,16 +13,16 @@
 //! - An admin who is newer than the backup returns only as a proposal, which makes the document wait for this person's denials.
 //!   Endorsing it is a new decision, because one more admin can raise the majority that the rest of the restore needs.
 
+mod halts;
 pub mod proposals;
 
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::halts::{ALONE, Halt};
-use keymesh_wire::body::{Body, KeyState, KeyStateChange, Scope, Verdict};
+use keymesh_wire::body::{Body, KeyState, KeyStateChange, Verdict};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use keymesh_wire::{limits, rfc3339};
 
 use self::proposals::support;
@@ -32,8 +30,6 @@ use super::{Decision, Journal};
 
 /// Maximum number of denials that the journal takes over from one removed admin, so that its owner's own ones keep their space.
 const MAX_INHERITED: usize = 2000;
-/// The time that a twin may need to reach a block.
-const BLOCK_DELAY: Millis = Millis::seconds(300);
 
 /// A statement to sign for a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +106,9 @@ impl Journal {
         if matches!(decision.body, Body::SetOwner(_) | Body::SetFleet(_)) {
             return self.set_again(document, decision).into_iter().collect();
         }
+        if matches!(decision.body, Body::Halt(_)) {
+            return self.halt_again(document, &decision.proposal, now);
+        }
         if document.graph().contains(&decision.signature.id()) || has_equal(document, decision) {
             return Vec::new();
         }
@@ -133,37 +132,10 @@ impl Journal {
             }
             (body, None) => Some(Step::Sign(body.clone())),
             (_, Some(_)) if document.is_in_effect(&original.id()) || self.was_lifted(document, original) => None,
-            (Body::Halt(halt), Some(twin)) => return self.halt_again(document, (original, halt.scope), twin, now),
             (_, Some(_)) if twins(document, original).next().is_some() => None,
             (_, Some(twin)) => Some(Step::SignAt(original.time(), twin)),
         };
         step.into_iter().collect()
-    }
-
-    /// Returns what a document lacks of a halt. A journal does not show whether another admin made it last.
-    fn halt_again(
-        &self,
-        document: &Document,
-        (halt, scope): (&CheckedStatement, Scope),
-        twin: Body,
-        now: WallTime,
-    ) -> Vec<Step> {
-        let signed: Vec<WallTime> =
-            twins(document, halt).filter_map(|id| Some(document.graph().get(&id)?.time())).collect();
-        if signed.iter().any(|time| *time != halt.time()) {
-            return Vec::new();
-        }
-        let supports = |other: &CheckedStatement| {
-            matches!(other.body(), Some(Body::Halt(new)) if new.scope == scope)
-                && other.author() != halt.author()
-                && other.time().distance(halt.time()) < ALONE
-                && other.time().min(halt.time()).plus(ALONE) <= now.plus(BLOCK_DELAY)
-                && document.is_in_effect(&other.id())
-                && !self.was_lifted(document, other)
-        };
-        let is_due = halt_in(document, &scope).is_none_or(|halt| halt.until.is_some()) && frame(document).any(supports);
-        let dated = signed.is_empty().then(|| Step::SignAt(halt.time(), twin.clone()));
-        dated.into_iter().chain(is_due.then_some(Step::Sign(twin))).collect()
     }
 
     /// Returns true if a document shows that enough admins had lifted a denial.
@@ -241,11 +213,6 @@ impl Journal {
             && !document.authority().all_admins().contains(&person.principal)
             && !own.chain(frame(document)).any(dismisses)
     }
-}
-
-/// Returns the halt of exactly this scope.
-pub(crate) fn halt_in<'d>(document: &'d Document, scope: &Scope) -> Option<&'d Halt> {
-    document.tenant().map_or_else(|| document.mesh()?.halt.as_ref(), |tenant| tenant.halts.get(scope))
 }
 
 /// Returns the content with which a denial returns, if it can be lifted.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::halts::ALONE;
 use keymesh_wire::body::{NewFleet, NewHalt, Owner, OwnerChange, Revocation, Scope, Subject};
 use keymesh_wire::ids::{KeyId, KeyringId};
 
@@ -229,11 +230,15 @@ fn an_old_halt_stops_releases_only_if_two_admins_had_signed_it() {
         if second {
             past.decide(&["bob"], &halt());
         }
-        for at_once in [0, 1] {
-            let tenant = past.replayed_at_once(at_once, &ADMINS);
-            let halt = tenant.state().halt_of(&past.keyring, WallTime(past.now));
-            assert_eq!(halt.map_or(0, |halt| halt.by.len()), expected, "{second} {pause} {at_once}");
-        }
+        let (mut tenant, now) = (TestDocument { document: past.backup.clone() }, WallTime(past.now));
+        let waits = ["ann", "bob", "ann", "bob"].map(|admin| {
+            past.sign_again(&mut tenant, admin);
+            let waits = past.journal(admin).awaits_second_halt(&tenant.document, now);
+            tenant.make_block_at(now.0 + u64::from(tenant.document.blocks().number()));
+            waits
+        });
+        let admins = tenant.state().halt_of(&past.keyring, now).map_or(0, |halt| halt.by.len());
+        assert_eq!((admins, waits), (expected, [false, expected == 2, false, false]), "{second} {pause}");
     }
 }
 
