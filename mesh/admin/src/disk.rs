@@ -10,10 +10,12 @@ mod request;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::Owner;
-use keymesh_wire::disks::DiskRequests;
-use keymesh_wire::ids::{DocumentId, KeyId, NodeId};
+use keymesh_wire::body::{Body, Owner};
+use keymesh_wire::disks::{DiskReport, DiskRequests};
+use keymesh_wire::envelope::Verified;
+use keymesh_wire::ids::{DocumentId, KeyId, NodeId, StatementId};
 
 pub use self::decide::{DEFAULT_LOAN, grant, lend};
 #[doc(hidden)]
@@ -38,15 +40,34 @@ pub(crate) fn waiting(env: &Env, part: &PartialTenant) -> Result<Requests, Admin
     Ok(request::all(&held.document, held.tenant(), &answers, clock::best(env)))
 }
 
-/// Returns the number of requests that the busiest node reports; use it only to tell the user to look. Also returns the erasures of
+/// Returns what the endorser of these proposals has to check about the disks that they grant.
+pub(crate) fn checks(env: &Env, document: &Document, doors: &[Door], proposals: &[StatementId]) -> Vec<String> {
+    let statements = proposals.iter().flat_map(|id| document.steps_of(id).into_iter().chain(document.graph().get(id)));
+    let mut bodies = statements.filter_map(|statement| statement.body());
+    let grants = bodies.any(|body| matches!(body, Body::SetOwner(_) | Body::LendKey(_) | Body::ReplaceAgents(_)));
+    let Some(tenant) = document.tenant().filter(|_| grants) else { return Vec::new() };
+    request::all(document, tenant, &ask(env, tenant, doors, "").unwrap_or_default(), clock::best(env))
+        .checks_of(proposals)
+}
+
+/// Returns the number of machines that the busiest node reports; use it only to tell the user to look. Also returns the erasures of
 /// keys that machines ask for.
 pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<(usize, Vec<WantedErasure>), AdminError> {
     let answers = ask(env, part.tenant(), part.doors(), "").unwrap_or_default();
-    let doomed: BTreeSet<KeyId> = answers.values().flat_map(|answer| answer.doomed.keys().copied()).collect();
-    if !doomed.is_empty() {
-        part.load_ids(&doomed)?;
+    let keys: BTreeSet<KeyId> =
+        answers.values().flat_map(|one| one.doomed.keys().chain(&one.needed)).copied().collect();
+    if !keys.is_empty() {
+        part.load_ids(&keys)?;
     }
-    let count = |answer: &DiskRequests| answer.applicants.len().max(answer.claims.len()) + answer.needed.len();
+    let count = |answer: &DiskRequests| {
+        let reports: Vec<_> =
+            answer.claims.iter().filter_map(|seen| Verified::<DiskReport>::from_bytes(&seen.report).ok()).collect();
+        let claimed: BTreeSet<KeyId> = reports.iter().filter_map(|report| Some(report.claim()?.key)).collect();
+        let agents = reports.iter().map(|report| report.agent).chain(answer.applicants.iter().map(|seen| seen.agent));
+        let unclaimed = answer.needed.iter().filter(|key| !claimed.contains(key));
+        let owners = unclaimed.filter_map(|key| part.tenant().loaded_keys().get(key)?.owner.as_ref());
+        agents.collect::<BTreeSet<_>>().len() + owners.collect::<BTreeSet<_>>().len()
+    };
     Ok((answers.values().map(count).max().unwrap_or(0), WantedErasure::all(part.tenant(), &answers, env.now())))
 }
 

@@ -84,12 +84,17 @@ fn no(hint: Option<Reason>) -> Verdict {
     Verdict::No(refusal(RefusalCode::NotReady, hint.map_or("", Reason::code)))
 }
 
-/// Notes that a member runs, and which of its own disks it has.
+/// Notes that a member runs, and which disks it has.
 fn note_member(sightings: &mut Sightings, state: &TenantState, facts: &InstanceFacts, report: &DiskReport, now: Now) {
     sightings.note_contact(state.tenant, report.agent, now);
     let Content::Presence(keys) = &report.content else { return };
-    for key in keys.iter().filter(|id| state.keys.get(*id).is_some_and(|key| key.is_owned_by(facts))) {
-        sightings.copies(state.tenant).note_owner(*key, report.agent, report.issued);
+    for (id, key) in keys.iter().filter_map(|id| Some((*id, state.keys.get(id)?))) {
+        if key.is_held_by(facts, now.wall) {
+            sightings.end_claim(state.tenant, report.agent, id);
+        }
+        if key.is_owned_by(facts) {
+            sightings.copies(state.tenant).note_owner(id, report.agent, report.issued);
+        }
     }
 }
 

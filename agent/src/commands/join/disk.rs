@@ -56,7 +56,8 @@ pub(super) fn prepare(common: &Common, file: &JoinFile, target: &Target, disk: &
             && !failure.reason.is_some_and(|reason| matches!(reason, Reason::Revoked | Reason::FleetRevoked))
         {
             let settings = Settings::read(common)?;
-            if let Some(waiting) = Fleet::of(&settings).and_then(|_| target.claim(common, &disk.device)) {
+            if Fleet::of(&settings).is_some() {
+                let Some(waiting) = target.claim(common, &disk.device) else { return Err(failure) };
                 return Err(Failure { text: waiting.describe(), reason: Some(waiting.reason()), ..failure });
             }
             let machine = shell::word(instance(&settings, file)?);
@@ -132,8 +133,8 @@ impl NewDisk<'_> {
         if joined.has_number(&disk) && !history.has_unused_key() {
             settings.warn(Some(match joined.abandon_key(&disk) {
                 true => format!(
-                    "{name} had another volume, which keeps its key. Until admins destroy that key or another machine owns it, \
-                     a reinstallation of this machine needs their approval"
+                    "{name} had another volume, which keeps its key. As long as this machine owns that key, its \
+                     reinstallation needs the approval of admins"
                 ),
                 false => format!(
                     "{name} shares a key with its previous volume, because this machine has used all {OWN_KEYS} keys. If that \
@@ -222,6 +223,15 @@ pub(super) fn own_key(
         match (keyring.add_version(settings, key, Receipt::default()), &joined.fleet) {
             // Admins gave the key to another machine, with the disk that was here.
             (Err(failure), _) if failure.reason == Some(Reason::NotOwner) => joined.give_up_number(number),
+            // The key of a volume from before a reinstallation.
+            (
+                Err(Failure {
+                    reason: Some(Reason::KeyDestroyed | Reason::KeySuspended | Reason::KeyInactive), ..
+                }),
+                Some(_),
+            ) if !is_recorded => {
+                joined.give_up_number(number);
+            }
             // Failed attempts count, too, so a machine that keeps trying would have to wait for a day.
             (Err(failure), Some(fleet)) if failure.reason == Some(Reason::VersionLimit) => {
                 let key = numbered(fleet, instance, number);

@@ -13,7 +13,7 @@ use keymesh_client::recovery::{Mistyped, Passphrase};
 use keymesh_wire::secret::SecretBytes;
 use serde_json::json;
 
-use super::header::{keep_copy, older_backups_warning, remove_replaced};
+use super::header::{keep_copy, older_backups_warning, remove_outdated, remove_replaced};
 use super::opener::{checked_key, fields};
 use crate::commands::failure::Failure;
 use crate::commands::key::{get, release_json};
@@ -81,6 +81,7 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     json["file"] = path_json(file);
     json["changed"] = true.into();
     json["header_copy"] = keep_copy(&mut settings, file, key, &got).into();
+    remove_outdated(common, &mut settings, file, key, &[got.key()]);
     let mut text = format!("{} is opened by {key}, version {}", path(file), got.version());
     if options.remove_old {
         let removed = slots.remove(&(&opening).into(), got.key())?;

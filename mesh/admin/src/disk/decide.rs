@@ -1,5 +1,7 @@
 //! Proposes what machines have asked for: a disk's key, a loan, a new agent, or that a key is resumed.
 
+use std::collections::BTreeMap;
+
 use keymesh_advisor::fleets::PRICE_OF_LOANS;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, KeyState, Loan, Owner, OwnerChange, ReplacedAgents};
@@ -71,11 +73,16 @@ pub fn grant(env: &Env, requests: &[&DiskRequest]) -> Result<Plan, AdminError> {
                 }
                 format!("the new agent of {name} gets all its keys")
             }
-            Want::Resumption => {
-                keys.into_iter().try_for_each(|key| lift::add_interrupted(env, &mut changes, key))?;
-                format!("the destruction of {paths} is cancelled")
-            }
+            Want::Resumption => continue,
         });
+    }
+    // No request is granted while its key stays suspended.
+    let asked: BTreeMap<_, _> = requests.iter().flat_map(|request| &request.keys).collect();
+    for (key, path) in asked {
+        if changes.held.tenant().keys.get(key).is_some_and(|key| key.is_needed_again()) {
+            lift::add_interrupted(env, &mut changes, *key)?;
+            done.push(format!("the destruction of {path} is cancelled"));
+        }
     }
     if !moves.is_empty() {
         let change = Change::new(&changes.held.document, moves);
@@ -86,10 +93,11 @@ pub fn grant(env: &Env, requests: &[&DiskRequest]) -> Result<Plan, AdminError> {
         "The present owner loses the key, but can decrypt the disk and its copies if it has kept it.".to_owned()
     }));
     let facts = json!({ "disks": requests });
+    let checks: Vec<String> = requests.iter().flat_map(|request| request.checks()).collect();
     Ok(Draft::of(env, changes).warn(impact).send(NodeSelection::All, move |_, sent| {
         let when = if sent.is_effective() { "decided" } else { "proposed" };
         let lines: Vec<String> = done.iter().map(|what| printable(&format!("{when}: {what}"))).collect();
-        sent.outcome(lines.join("\n")).facts(facts)
+        sent.outcome([lines, checks].concat().join("\n")).facts(facts)
     }))
 }
 

@@ -39,6 +39,8 @@ pub struct DiskRequest {
     pub(super) doubts: Vec<String>,
     /// The time from which the fleet's rule grants it, if the owner stays silent. Absent if only admins can.
     inherits_at: Option<WallTime>,
+    /// True if a node knows the disk to be a copy.
+    is_copy: bool,
     /// The pending proposal that grants it.
     #[serde(skip)]
     proposal: Option<StatementId>,
@@ -84,6 +86,17 @@ pub(crate) struct Note {
 }
 
 impl Requests {
+    /// Returns the requests of the new agents on an instance.
+    pub(crate) fn of_new_agents(&self, instance: &str) -> impl Iterator<Item = &DiskRequest> {
+        self.all.iter().filter(move |request| request.wants == Want::NewAgent && request.concerns(instance))
+    }
+
+    /// Returns the doubts about the requests that these proposals grant.
+    pub(super) fn checks_of(&self, proposals: &[StatementId]) -> Vec<String> {
+        let granted = self.all.iter().filter(|request| request.proposal.is_some_and(|id| proposals.contains(&id)));
+        granted.flat_map(DiskRequest::checks).collect()
+    }
+
     pub(super) fn for_key(self, key: &KeyId) -> Vec<DiskRequest> {
         self.all.into_iter().filter(|request| request.keys.contains_key(key)).collect()
     }
@@ -112,6 +125,13 @@ struct Heard {
     copy_at: BTreeSet<NodeId>,
     /// The time until each node votes by the rule.
     waits: BTreeMap<NodeId, Millis>,
+}
+
+impl Heard {
+    fn doubt_of_copy(&self) -> Option<String> {
+        let doubt = "this machine has shown a copy, because the owner still had the disk afterwards; `keymesh key lend` lets both open theirs";
+        (!self.copy_at.is_empty()).then(|| doubt.to_owned())
+    }
 }
 
 /// Returns the requests, and for each pending proposal the moves in fleets that no machine has asked for.
@@ -225,7 +245,7 @@ impl Known<'_> {
         // The owner keeps a key that it lends.
         if !is_loan {
             doubts.extend(claim.owner.iter().filter_map(|owner| self.doubt_of_silence(owner.agent)));
-            doubts.extend(self.rivals(heard.agent, claim.id).into_iter().chain(self.doubt_of_copy(heard)));
+            doubts.extend(self.rivals(heard.agent, claim.id).into_iter().chain(heard.doubt_of_copy()));
             doubts.extend(self.doubt_of_shared_key(claim));
         }
         doubts.extend(self.doubt_of_age(heard.last));
@@ -238,6 +258,7 @@ impl Known<'_> {
             owner: claim.owner.as_deref().map(|owner| self.owner(owner)),
             doubts,
             inherits_at: self.inherits_at(heard),
+            is_copy: !heard.copy_at.is_empty(),
             proposal: None,
         }
     }
@@ -257,9 +278,7 @@ impl Known<'_> {
                 None => Some(format!("the new agent has not shown the disk of {path}")),
                 Some(transfer) => transfer.as_ref().err().map(ToString::to_string),
             });
-            doubts.extend(
-                self.rivals(seen.agent, *key).into_iter().chain(heard.and_then(|heard| self.doubt_of_copy(heard))),
-            );
+            doubts.extend(self.rivals(seen.agent, *key).into_iter().chain(heard.and_then(Heard::doubt_of_copy)));
         }
         let is_rival = |other: &SeenApplicant| other.agent != seen.agent && other.facts.instance == *instance;
         doubts.extend(
@@ -275,6 +294,7 @@ impl Known<'_> {
             keys,
             since,
             owner: Some(self.owner(old)),
+            is_copy: false,
             doubts,
             inherits_at: self
                 .claims
@@ -298,6 +318,7 @@ impl Known<'_> {
             owner: None,
             doubts: Vec::new(),
             inherits_at: None,
+            is_copy: false,
             proposal: None,
         })
     }
@@ -336,22 +357,13 @@ impl Known<'_> {
         heard.claim.transfer.is_ok().then(|| self.now.plus(wait))
     }
 
-    fn doubt_of_copy(&self, heard: &Heard) -> Option<String> {
-        let (path, name) = (key_path(self.tenant, &heard.claim.id), machine(&heard.claim.successor.instance));
-        (!heard.copy_at.is_empty()).then(|| {
-            format!(
-                "this machine has shown a copy, because the owner still had the disk afterwards. To let it open that instead: \
-                 keymesh key lend {path} {name}"
-            )
-        })
-    }
-
     fn doubt_of_shared_key(&self, claim: &ExaminedClaim) -> Option<String> {
         let (owner, next) = (machine(&claim.owner.as_ref()?.facts.instance), machine(&claim.successor.instance));
         self.tenant.has_several_volumes(claim.id).then(|| {
             format!(
-                "both machines are affected: {owner} can no longer open its other volumes with this key, and {next} can open \
-                 copies of them. To separate them, first let {owner} join with a further disk, and move their data there"
+                "if several volumes still exist, both machines are affected: {owner} can no longer open its other volumes with this key, and {next} can open \
+                 copies of them. To separate them, first let {owner} join with a further disk, move their data there, and \
+                 run `keymesh-agent volume header remove` for them"
             )
         })
     }
@@ -382,10 +394,22 @@ impl DiskRequest {
         self.wants == Want::Resumption || self.machine.instance == instance
     }
 
+    /// Returns a line for each doubt.
+    pub(super) fn checks(&self) -> impl Iterator<Item = String> {
+        self.doubts.iter().map(|doubt| printable(&format!("CHECK {}: {doubt}", machine(&self.machine.instance))))
+    }
+
     /// Names the decision that grants it, with its command.
     pub(crate) fn next_step(&self) -> String {
         match self.proposal {
             Some(proposal) => format!("the proposal that waits: keymesh approve {}", short(&proposal)),
+            None if self.is_copy && self.wants == Want::Key => {
+                let (path, name) =
+                    (self.keys.values().next().map_or("KEY", String::as_str), machine(&self.machine.instance));
+                printable(&format!(
+                    "a loan, because an approval would take the key from its owner: keymesh key lend {path} {name}"
+                ))
+            }
             None => printable(&format!("a decision of admins: keymesh approve {}", machine(&self.machine.instance))),
         }
     }

@@ -138,6 +138,13 @@ fn report(
                 if let Some(last) = last.filter(|_| matches!(alarm, Reason::OtherKey | Reason::Reinstalled)) {
                     obstacle.add_original(last.time);
                 }
+                if alarm == Reason::Reinstalled {
+                    disk::waiting(env, part)?
+                        .of_new_agents(&machine.instance)
+                        .for_each(|one| obstacle.await_decision(one));
+                } else if alarm == Reason::OtherKey && last.is_some() {
+                    obstacle.advise_replacement();
+                }
             }
             None if key.is_some() || last.is_some() => {
                 let answer = OneOf::Usual(explained(env, part, service, machine, key, last)?);
@@ -191,7 +198,8 @@ fn explained(
     let is_confidential = machine.holders.iter().any(|holder| holder.facts.confidential_kind().is_some());
     let cause = last.and_then(AuditRecord::cause).filter(|cause| depends_on_request(*cause, is_confidential));
     if let Some(cause) = cause.filter(|_| explanation.is_permitted()) {
-        let why = format!("its last request was refused, and the next one may be, too: {}", cause.problem());
+        let ended = if cause == Reason::NoVersion { ", or admins ended it with --end-old-versions" } else { "" };
+        let why = format!("its last request was refused, and the next one may be, too: {}{ended}", cause.problem());
         explanation.add_obstacle("depends", vec![why], vec![cause.remedy().to_owned()]);
     }
     // A volume keeps its version of the key.

@@ -15,7 +15,7 @@ use keymesh_entries::instances::is_spelt_like;
 use keymesh_mesh::policy::{Policy, PolicyRequest};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::{Root, RootState};
+use keymesh_mesh::state::tenant::{CANCEL_BEFORE, Root, RootState};
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::body::{KeyState, Scope, Verdict};
 use keymesh_wire::ids::{KeyId, NodeId, StatementId};
@@ -501,6 +501,8 @@ fn by_state(
         0 => ", as soon as the tenant's rights are final (`keymesh tenant show` says when)",
         _ => "",
     };
+    let erasure = context.tenant().keys.get(&key).and_then(|key| key.erase_after);
+    let is_too_late = erasure.is_some_and(|time| time < context.now.plus(CANCEL_BEFORE));
     match refused {
         RefusalReason::MembershipEnded { .. } => {
             Answer::new("membership-ended", refused.to_string(), [refused.cause().remedy().to_owned()])
@@ -539,6 +541,9 @@ fn by_state(
         RefusalReason::Restored { .. } => {
             let next = "each of them runs, where the key was used: keymesh backup resubmit --as KEYFILE";
             Answer::new("restored", refused.to_string(), [next.to_owned()])
+        }
+        RefusalReason::State(KeyState::Destroyed) if is_too_late => {
+            Answer::new("key-state", "the key is destroyed, and it is too late to cancel that".to_owned(), [])
         }
         RefusalReason::State(state) => {
             let (what, next) = by_key_state(*state, &path, once_final);

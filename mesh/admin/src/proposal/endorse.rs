@@ -36,7 +36,7 @@ use crate::text::format::printable;
 use crate::text::ids::short;
 use crate::text::names::{Names, key_path};
 use crate::text::view::View;
-use crate::{admins, impact};
+use crate::{admins, disk, impact};
 
 /// A proposal to endorse, with the details that were shown.
 type Endorsed = (StatementId, Map<String, Value>);
@@ -82,7 +82,8 @@ fn endorse_in_documents(
     }
     let (mut losses, mut notes) = (Vec::new(), Vec::new());
     for (changes, mine) in &mut acts {
-        let releases = impact::Releases::new();
+        let (releases, ids) = (impact::Releases::new(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
+        notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));
         for (target, _) in mine {
             ensure_endorsable(env, &changes.held.document, target)?;
             ensure_not_overridden(&changes.held.document, target)?;

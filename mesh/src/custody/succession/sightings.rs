@@ -151,6 +151,11 @@ impl Sightings {
         }
     }
 
+    /// Ends a claim that was granted, so that it does not return when the machine loses the key.
+    pub(super) fn end_claim(&mut self, tenant: TenantId, agent: PrincipalId, key: KeyId) {
+        self.requests.entry(tenant).or_default().claims.remove(&(agent, key));
+    }
+
     pub(super) fn copies(&mut self, tenant: TenantId) -> &mut Copies {
         &mut self.requests.entry(tenant).or_default().copies
     }
@@ -187,14 +192,21 @@ impl Sightings {
     fn silence(&self, tenant: TenantId, agent: PrincipalId, key: KeyId, now: BootTime) -> Option<Millis> {
         let requests = self.requests.get(&tenant)?;
         let wait = requests.wait_of(agent, key, now)?;
-        let others = requests.claims.keys().filter(|(other, of)| *of == key && *other != agent);
-        let mut rivals = others.filter_map(|(other, _)| requests.wait_of(*other, key, now));
-        if rivals.any(|rival| rival.transfer.tenure == wait.transfer.tenure) {
+        let rivals = requests.claims.iter().filter(|((other, of), claimed)| {
+            let is_same_disk = |rival: &Wait| rival.transfer.tenure == wait.transfer.tenure;
+            *of == key
+                && *other != agent
+                && claimed.wait.as_ref().is_some_and(is_same_disk)
+                && !requests.copies.contains(key, *other)
+        });
+        // The wait begins again after a rival's last claim, because the real disk may be on its way to the next machine.
+        let alone_for = rivals.map(|(_, claimed)| now.since(claimed.last)).min();
+        if alone_for.is_some_and(|time| time <= MAX_GAP) {
             return None;
         }
         let news =
             (!mutant::is(Mutant::NewsIgnored)).then(|| self.of(tenant, wait.transfer.from.agent, now).silent_for);
-        news.into_iter().chain([now.since(wait.since)]).min()
+        news.into_iter().chain(alone_for).chain([now.since(wait.since)]).min()
     }
 
     /// Returns the requests that may still need a decision.

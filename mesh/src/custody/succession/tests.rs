@@ -235,8 +235,10 @@ fn admins_choose_between_rivals_until_one_stops_asking() {
             story.wait(STEP);
         }
         assert_eq!(story.show(&story.claim("b", "disk", Wish::Own)).len(), votes, "{wish:?}");
-        story.wait(STEP);
-        assert_eq!(story.show(&story.claim("b", "disk", Wish::Own)).len(), 3, "{wish:?}");
+        for later in [votes, 3] {
+            story.wait(STEP);
+            assert_eq!(story.show(&story.claim("b", "disk", Wish::Own)).len(), later, "{wish:?}");
+        }
     }
 }
 
@@ -414,7 +416,14 @@ fn any_sign_of_the_owner_and_any_request_of_a_member_stops_a_destruction() {
         story.fleet.cast(custodian, need).expect("a report");
         story.fleet.block();
     }
-    let signs: [fn(&mut Story); 4] = [
+    let signs: [fn(&mut Story); 5] = [
+        |story| {
+            let other = story.fleet.key_of("a", 2);
+            assert_eq!(story.fleet.add("a", other), Ok(3));
+            let doomed = std::mem::replace(&mut story.key, other);
+            tell(story, &story.claim("b", "guess", Wish::Own));
+            story.key = doomed;
+        },
         |story| {
             let other = story.fleet.key_of("a", 2);
             let doomed = std::mem::replace(&mut story.key, other);

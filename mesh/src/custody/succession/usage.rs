@@ -71,12 +71,16 @@ pub fn observe(memory: &CustodianMemory, view: &View, record: &AuditRecord, now:
     reports
 }
 
-/// Returns the reports that stop the destruction of all keys that a machine wants: its own ones, and the one that it `asks` for.
+/// Returns the reports that stop the destruction of all keys that a machine wants: its own ones, the one that it `asks` for, and the
+/// other ones of that key's owner.
 ///
-/// A machine that waits for its root's key cannot ask for its other keys. A false alarm only leaves a key suspended.
+/// A machine that waits for one key may not get as far as its other disks. A false alarm only leaves a key suspended.
 pub(super) fn needs(state: &TenantState, (agent, instance): (&PrincipalId, &str), asks: Option<KeyId>) -> Vec<Vote> {
-    let asked = asks.and_then(|id| state.keys.get(&id)).into_iter().flat_map(|key| key.unopposed_destructions());
-    let all: BTreeSet<_> = state.unopposed_destructions_of(instance).chain(asked).copied().collect();
+    let asked = asks.and_then(|id| state.keys.get(&id));
+    let owners = [instance].into_iter().chain(asked.and_then(|key| Some(key.owner.as_ref()?.instance.as_str())));
+    let of_owners = owners.flat_map(|owner| state.unopposed_destructions_of(owner));
+    let all: BTreeSet<_> =
+        of_owners.chain(asked.into_iter().flat_map(|key| key.unopposed_destructions())).copied().collect();
     if all.is_empty() || state.denial_of(agent, instance).is_some() {
         return Vec::new();
     }

@@ -11,6 +11,7 @@ use keymesh_wire::reason::Reason;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
+use crate::disk::DiskRequest;
 use crate::text::Render;
 use crate::text::format::printable;
 use crate::text::ids::short;
@@ -111,8 +112,18 @@ impl Obstacle {
         self.why.push(format!(
             "this does not affect the machine that enrolled first, which last asked for a key at {time}"
         ));
+    }
+
+    /// Advises a new ticket for a reinstalled machine.
+    pub(super) fn advise_replacement(&mut self) {
         let machine = self.instance.as_deref().unwrap_or_default();
         self.next.push(format!("if that machine was reinstalled: keymesh machine add {machine} --replace"));
+    }
+
+    /// Replaces the advice, because the request of a new agent waits for a decision.
+    pub(super) fn await_decision(&mut self, request: &DiskRequest) {
+        self.why.extend(request.describe().lines().map(str::to_owned));
+        self.next = vec![request.next_step()];
     }
 
     /// Replaces the advice for a revoked machine, because only its agent is revoked.

@@ -77,11 +77,16 @@ fn a_reinstalled_member_needs_a_decision_even_after_a_revocation() {
     fails(&machine, &join, "reinstalled");
     let request = scene.request_of(&machine);
     assert_eq!(request["wants"], "new-agent");
+    let why = scene.mesh.net.cli_as("admin").run(["--tenant", "acme", "why", &machine.instance]).expect("it runs");
+    let why = why.printed().value.to_string();
+    assert!(why.contains("only admins") && !why.contains("machine add"), "{why}");
     scene.admin(&format!("agent revoke {} --reason lost", text(&request["owner"]["agent"])));
     fails(&machine, &join, "reinstalled");
     scene.approve(&machine);
     assert_eq!(ok(&machine, &format!("{join} --wait 2m"))["key"], key);
     assert_eq!(scene.admin("inbox")["disks"], Value::Null);
+    scene.admin(&format!("key destroy {}", text(&key)));
+    assert_ne!(ok(&machine, &scene.join("new.img"))["key"], key);
 }
 
 #[test]
@@ -117,6 +122,8 @@ fn both_admins_see_the_checks_and_remember_the_move_for_a_restore() {
     assert!(journaled() > before, "the proposer would not sign the move again");
     let inbox = bob.json(["inbox"]).expect("an inbox").value;
     assert!(inbox["proposals"][0]["disks"].to_string().contains("was running"), "{inbox}");
+    let endorsed = bob.json(["endorse", text(&inbox["proposals"][0]["statement"])]).expect("endorsed").value;
+    assert!(endorsed["notes"].to_string().contains("was running"), "{endorsed}");
 }
 
 #[test]
@@ -141,6 +148,7 @@ fn a_drill_borrows_the_key_and_production_keeps_it() {
     scene.admin(&format!("key lend {} {} --end", text(&key), drill.instance));
     fails(&drill, TEST, "refused");
     ok(&production, TEST);
+    assert_eq!(scene.admin("inbox")["disks"], Value::Null, "the granted request does not return");
 
     // The owner encrypts the disk again, which must not look like a second volume.
     let hex = ok(&production, &format!("key get {} --reveal", text(&key)))["revealed"].clone();
