@@ -200,6 +200,7 @@ impl History {
     }
 
     pub fn stop_formatting(&self) -> Result<(), Failure> {
+        self.note_used_key()?;
         files::remove(&self.formatting)
     }
 
@@ -207,7 +208,6 @@ impl History {
     pub fn complete(&self) -> Result<(), Failure> {
         // In the other order, a power cut would make a first disk look like a replacement.
         self.stop_formatting()?;
-        self.note_used_key()?;
         files::update(&self.completed, &self.disk).map(drop)
     }
 }
