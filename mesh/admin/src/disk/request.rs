@@ -129,7 +129,8 @@ struct Heard {
 
 impl Heard {
     fn doubt_of_copy(&self) -> Option<String> {
-        let doubt = "this machine has shown a copy, because the owner still had the disk afterwards; `keymesh key lend` lets both open theirs";
+        let doubt = "this machine has shown a copy, because the owner still had the disk afterwards; with \
+                     `keymesh key lend`, both machines get the key";
         (!self.copy_at.is_empty()).then(|| doubt.to_owned())
     }
 }
@@ -361,9 +362,9 @@ impl Known<'_> {
         let (owner, next) = (machine(&claim.owner.as_ref()?.facts.instance), machine(&claim.successor.instance));
         self.tenant.has_several_volumes(claim.id).then(|| {
             format!(
-                "if several volumes still exist, both machines are affected: {owner} can no longer open its other volumes with this key, and {next} can open \
-                 copies of them. To separate them, first let {owner} join with a further disk, move their data there, and \
-                 run `keymesh-agent volume header remove` for them"
+                "if several volumes still exist, both machines are affected: {owner} can no longer open its other volumes with \
+                 this key, and {next} can open copies of them. To separate them, first let {owner} join with a further disk. \
+                 Move their data there, and run `keymesh-agent volume header remove` for them"
             )
         })
     }

@@ -32,6 +32,7 @@ pub const STEPS: &[Step] = &[
             let name = life.dice.name("recipient");
             life.must("ann", &format!("holder new {name} --out {name}.holder-key"))?;
             back_up_to(life, &["safe", &name])?;
+            ensure_holders(life)?;
             life.must_agree(&format!("backup require {name}.holder")).map(drop)
         },
     },
