@@ -1,6 +1,8 @@
 //! Admits, removes and replaces nodes.
 
 pub mod admit;
+#[doc(hidden)]
+pub mod backups;
 pub mod endorse;
 mod first_block;
 pub mod invite;

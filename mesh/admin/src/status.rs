@@ -25,6 +25,7 @@ use crate::approval;
 use crate::backup::previous_nodes;
 use crate::disk;
 use crate::error::{AdminError, ErrorKind};
+use crate::node::backups::remember_writers;
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
 use crate::report::removed_nodes::{needed_by_tenants, removed_nodes};
@@ -120,7 +121,8 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let mut found = conditions::of_survey(&survey);
     found.extend(held.iter().flat_map(|held| conditions::of_mesh(held.mesh(), &around)));
     found.extend(tenants.read.iter().flat_map(|read| read.findings.iter().cloned()));
-    found.extend(tenants.read.iter().filter_map(|read| conditions::of_backups(&*read.state, &around)));
+    let writers = remember_writers(env, around.backed_up.keys().copied());
+    found.extend(tenants.read.iter().filter_map(|read| conditions::of_backups(&*read.state, &around, &writers)));
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let releases = reports::releases(&nodes, &places, &read, &found);
     let waiting = Waiting::read(env, held, &tenants.read);

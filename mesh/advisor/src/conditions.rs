@@ -30,6 +30,7 @@ mod fleets;
 mod hindrance;
 mod keys;
 pub mod list;
+mod lost_roots;
 mod mesh;
 mod node;
 mod node_custody;
@@ -52,6 +53,7 @@ pub use backups::{BackupProgress, of_backups};
 pub use custody::{CommitteeHealth, committees};
 pub use hindrance::Hindrance;
 pub use list::{CONDITIONS, LOST_ROOT};
+pub use lost_roots::is_given_up;
 pub use node::{DiskFacts, NodeFacts, is_cut_off};
 pub use node_custody::{NodeCustody, lacks_a_share, missing_shares};
 pub use releases::{Releases, Stops, answer};
@@ -332,10 +334,11 @@ pub fn of_keys(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
 /// Returns the condition under which the custodians of one root do not open it. It ignores hardware terms.
 pub fn of_root(tenant: &TenantState, root: &Root, around: &Surroundings) -> Option<Finding> {
     let frozen = || Finding::about(tenant, list::SUSPENDED_CUSTODY, tenant::frozen(root, around)?);
-    let lost = || Finding::about(tenant, list::LOST_ROOT, tenant::lost_root(tenant, root)?);
-    lost()
-        .or_else(frozen)
-        .or_else(|| Finding::about(tenant, list::TOO_FEW_CUSTODIANS, custody::shortfall(tenant, root, around)?))
+    if lost_roots::is_lost(tenant, &root.id) {
+        let code = if root.replaced_by.is_some() { list::LOST_VERSIONS } else { LOST_ROOT };
+        return Finding::about(tenant, code, format!("root {}", root.id));
+    }
+    frozen().or_else(|| Finding::about(tenant, list::TOO_FEW_CUSTODIANS, custody::shortfall(tenant, root, around)?))
 }
 
 /// Returns the condition under which no node can release a tenant's leased keys.

@@ -1,4 +1,4 @@
-//! The answer to `GET /v1/status`.
+//! The answers to `GET /v1/status` and `GET /v1/backup-settings`.
 
 use keymesh_advisor::conditions::BackupProgress;
 use keymesh_wire::api::Status;
@@ -19,4 +19,17 @@ impl NodeStatus {
     pub fn new(status: Status, continuous_backups: Vec<BackupProgress>) -> Self {
         Self { status, continuous_backups }
     }
+}
+
+/// A node's section `[backup]`, which only operators may read. It names files, but has none of their contents.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BackupSettings {
+    pub destinations: Vec<String>,
+    /// The names of the recipients' cards.
+    pub to: Vec<String>,
+}
+
+impl BackupSettings {
+    pub const PATH: &str = "/v1/backup-settings";
 }

@@ -44,6 +44,9 @@ keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7480 join web.join 
 next_is 'nothing is urgent'
 keymesh status --check=warnings
 keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
+keymesh node add > options; grep 'like aws-1, azure-1 and gcp-1' options; grep -e "--backup $PWD/bucket-2 --backup-to safe" options
+keymesh person new guest --out guest.key
+keymesh node add --as guest.key > options; if grep bucket options; then echo 'only operators may see them'; exit 1; fi
 as Bob; keymesh fleet list | grep web
 grep '^tenant = "ten_' "$KEYMESH_CONTEXT"
 sed -i '/^tenant = /d' "$KEYMESH_CONTEXT"

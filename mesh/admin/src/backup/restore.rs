@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::conditions::is_given_up;
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
@@ -284,7 +285,7 @@ fn finish(env: &Env, mut report: RestoreReport) -> Result<RestoreReport, AdminEr
         report.awaited.extend(operators.map(|(_, name)| name.clone()));
         let Some(tenant) = document.tenant() else { continue };
         report.awaited.extend(tenant.awaited_denials());
-        for root in tenant.lost_roots().map(|root| root.id) {
+        for root in tenant.lost_roots().map(|root| root.id).filter(|root| !is_given_up(tenant, root)) {
             let requested = report.requests.iter().find(|(id, _)| *id == root).map(|(_, stage)| stage.clone());
             let other = recover::newest_dealt_set(document, tenant, &root)
                 .map_or(RootStage::NoHolders, |_| RootStage::NotBegun);

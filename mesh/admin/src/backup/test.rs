@@ -122,8 +122,7 @@ fn requests(env: &Env, first: &Path, prospect: &Prospect, is_intact: bool) -> Re
     let sets = roots.into_iter().filter_map(|root| tenant.newest_recovery_set(&root.id));
     let all = sets.map(|(set, _)| new_request(env, &prospect.document, set, &BTreeSet::new()));
     let all: Vec<HolderRequest> = all.collect::<Result<_, _>>()?;
-    let is_complete =
-        is_intact && tenant.unrecoverable_roots().is_empty() && prospect.report().lost_machines.is_empty();
+    let is_complete = is_intact && unrecoverable_roots(tenant).is_empty() && prospect.report().lost_machines.is_empty();
     let mut written = Vec::new();
     // The first request comes last, because it must not exist without the others.
     for (place, request) in all.iter().enumerate().rev() {

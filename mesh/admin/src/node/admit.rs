@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use keymesh_wire::body::{Body, NodeCard};
 use serde::Serialize;
 
-use super::first_block;
+use super::{backups, first_block};
 use crate::error::AdminError;
 use crate::node::invite::{ensure_distinct, read_invite, wait_for_start};
 use crate::plan::{Draft, Procedure};
@@ -20,8 +20,7 @@ use crate::session::connect;
 use crate::session::env::{Door, Env};
 use crate::session::node_levels::founders_adoption;
 use crate::session::saved::{remember_card, saved_nodes};
-use crate::text::format::{count, printable};
-use crate::warning::WarningKind;
+use crate::text::format::count;
 
 /// What `keymesh node admit` adds to the JSON of its statements.
 #[derive(Debug, Serialize)]
@@ -76,7 +75,7 @@ pub fn admit(env: &Env, invites: &[PathBuf]) -> Result<Procedure, AdminError> {
         }
     }
     if first.is_some() {
-        warn_of_missing_backups(env, &changes, &cards)?;
+        backups::warn_of_missing(env, changes.doors(), &cards)?;
     }
     Ok(Draft::of(env, changes).step(move |env, changes| {
         let sent = changes.send_everything(env)?;
@@ -96,22 +95,6 @@ pub fn admit(env: &Env, invites: &[PathBuf]) -> Result<Procedure, AdminError> {
         let outcome = sent.outcome(what).facts(AdmittedNodes { nodes: &cards, unverified });
         Ok(Procedure::Done(outcome.warnings(&warnings).notes(unsigned)))
     }))
-}
-
-/// Warns if other nodes back up continuously, and a new one does not. Otherwise, the backups would end with the last replacement.
-fn warn_of_missing_backups(env: &Env, changes: &ChangeSet, cards: &[NodeCard]) -> Result<(), AdminError> {
-    let answers = connect::timed_statuses(env, changes.doors(), env.mesh()?).into_iter();
-    let answers = answers.filter_map(|(door, answer)| Some((door, answer.ok()?.0)));
-    let (without, with): (Vec<_>, Vec<_>) = answers.partition(|(_, shown)| shown.continuous_backups.is_empty());
-    let Some((example, _)) = with.first() else { return Ok(()) };
-    for card in cards.iter().filter(|card| without.iter().any(|(_, shown)| shown.status.node == card.node)) {
-        let (name, other) = (&card.name, &example.name);
-        env.warn(WarningKind::LossOfKeys, printable(&format!(
-            "{name} writes no continuous backup, although {other} does; copy the section `[backup]` from the `node.toml` of \
-             {other}, with the files that it names, and restart {name}"
-        )));
-    }
-    Ok(())
 }
 
 fn unverified_warning(name: &str, why: &str, is_reachable: bool) -> String {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use keymesh_advisor::conditions::is_given_up;
 use keymesh_mesh::recovery::WrongAnswer;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{DealtSharing, RecoverySet, Root, Unrecoverable};
@@ -84,7 +85,7 @@ pub struct UnrecoverableRoot {
 /// Returns the roots of a tenant that would be lost with their custodians.
 pub fn unrecoverable_roots(tenant: &TenantState) -> Vec<UnrecoverableRoot> {
     let report = |(root, cause)| UnrecoverableRoot { tenant: tenant.name.clone(), root, cause };
-    tenant.unrecoverable_roots().into_iter().map(report).collect()
+    tenant.unrecoverable_roots().into_iter().filter(|(root, _)| !is_given_up(tenant, root)).map(report).collect()
 }
 
 impl UnrecoverableRoot {
@@ -97,7 +98,7 @@ impl UnrecoverableRoot {
         };
         format!(
             "tenant {tenant} would lose all keys that are only under root {root} with its custodians, even with a backup, because {}; \
-             {remedy}",
+             unless they are lost already, {remedy}",
             self.reason()
         )
     }

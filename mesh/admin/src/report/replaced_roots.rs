@@ -236,6 +236,11 @@ impl ReplacedRoot {
                  with --root-public where a volume pins the old root. Give machines a new agent.pins from `keymesh agent config`"
             ));
         }
+        if self.lost_root.is_some() {
+            // No custodian keeps or erases it.
+            steps.extend(self.older_versions_of.iter().map(|keys| format!("lost: {}", keys.describe())));
+            return steps;
+        }
         if self.quorum_keys_to_rotate > 0 {
             let keys = count(self.quorum_keys_to_rotate, "key");
             steps.push(format!("{keys} in quorum keyrings can be opened only with {old} until they are rotated"));

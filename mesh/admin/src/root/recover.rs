@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use keymesh_advisor::conditions::is_given_up;
 use keymesh_entries::custody::custody_proof;
 use keymesh_mesh::masks::recovery::custodian_with_other_secrets;
 use keymesh_mesh::recovery::{HolderRequest, HolderTask, NotDealt, RecoveryCall, choose_deals, dealers};
@@ -432,7 +433,7 @@ fn others_to_recover(env: &Env, recovered: &RootId) -> Result<Vec<String>, Admin
         };
         format!("keys also need root {}, whose custodians are lost; {remedy}", root.id)
     };
-    Ok(tenant.lost_roots().filter(|root| root.id != *recovered).map(advice).collect())
+    Ok(tenant.lost_roots().filter(|root| root.id != *recovered && !is_given_up(tenant, &root.id)).map(advice).collect())
 }
 
 /// Returns the outcome of `keymesh root recover --to`. `request` is the file for the holders; absent until the proposals are

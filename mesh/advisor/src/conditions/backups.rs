@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::KeyState;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
@@ -59,10 +60,17 @@ pub(super) fn unmet_requirements(facts: &NodeFacts) -> Option<String> {
 }
 
 /// Returns the condition under which a committee's backups would end with the replacement of its other custodians. `around` has to
-/// know the backups of all nodes that answer, so a node cannot check this.
-pub fn of_backups(tenant: &PartialState, around: &Surroundings) -> Option<Finding> {
-    let committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec.members);
-    let members = committees.filter(|members| members.iter().any(|node| around.backed_up.contains_key(node))).flatten();
+/// know the backups of all nodes that answer, so a node cannot check this. `writers` are the nodes that back up, or once did.
+pub fn of_backups(tenant: &PartialState, around: &Surroundings, writers: &BTreeSet<NodeId>) -> Option<Finding> {
+    // The committees of a new root succeed those with the same numbers.
+    let had_backups = |number: usize| {
+        let committees = tenant.roots().values().filter_map(|root| root.committees.get(number));
+        let specs = committees.flat_map(|committee| committee.specs.iter().chain([&committee.spec]));
+        specs.flat_map(|spec| &spec.members).any(|node| writers.contains(node))
+    };
+    let committees = tenant.live_roots().flat_map(|root| root.committees.iter().enumerate());
+    let members =
+        committees.filter(|(number, _)| had_backups(*number)).flat_map(|(_, committee)| &committee.spec.members);
     // Only nodes that answered directly have a known level. The backups of the others are unknown.
     let lacking = members.filter(|node| around.levels.contains_key(*node) && !around.backed_up.contains_key(*node));
     let names: BTreeSet<String> = lacking.map(|node| around.name(node)).collect();

@@ -10,7 +10,8 @@ use keymesh_wire::ids::{NodeId, RootId};
 use keymesh_wire::printable::count;
 
 use super::Surroundings;
-use super::tenant::{lost_root, some_of};
+use super::lost_roots::{is_given_up, is_lost};
+use super::tenant::some_of;
 
 /// A committee of a root in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub fn committees(state: &TenantState, around: &Surroundings) -> Vec<CommitteeHe
 
 /// Returns the roots that releases of keys' newest versions depend on.
 pub(super) fn roots_in_use(state: &TenantState) -> impl Iterator<Item = &Root> {
-    state.kept_roots().filter(|root| !has_only_old_versions(state, root))
+    state.kept_roots().filter(|root| !has_only_old_versions(state, root) && !is_given_up(state, &root.id))
 }
 
 /// Returns true if a root is retired, and the newest versions of all keys open without it.
@@ -80,7 +81,7 @@ pub(super) fn shortfall(state: &TenantState, root: &Root, around: &Surroundings)
 
 /// Too few custodians answer to open keys. A lost root counts only if no other one is left.
 pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let (lost, left): (Vec<&Root>, Vec<&Root>) = roots_in_use(state).partition(|root| lost_root(state, root).is_some());
+    let (lost, left): (Vec<&Root>, Vec<&Root>) = roots_in_use(state).partition(|root| is_lost(state, &root.id));
     let roots = if left.is_empty() { lost } else { left };
     let (root, numbers) = roots.into_iter().find_map(|root| Some((root.id, shortfall(state, root, around)?)))?;
     Some(if roots_in_use(state).count() > 1 { format!("for root_{}…, {numbers}", root.short()) } else { numbers })
@@ -88,7 +89,7 @@ pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<Stri
 
 /// Too few custodians answer to open the older versions under a retired root.
 pub(super) fn closed_old_versions(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let mut roots = state.kept_roots().filter(|root| has_only_old_versions(state, root));
+    let mut roots = state.kept_roots().filter(|root| has_only_old_versions(state, root) && !is_lost(state, &root.id));
     roots.find_map(|root| shortfall(state, root, around))
 }
 
@@ -135,7 +136,7 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
         return None;
     }
     let of_root = |root: &Root| {
-        root.committees.iter().filter(|_| lost_root(state, root).is_none()).find_map(|committee| {
+        root.committees.iter().filter(|_| !is_lost(state, &root.id)).find_map(|committee| {
             let is_safe = |node: &&NodeId| {
                 let has_share = committee.holders.contains(*node) && !around.without_share.contains(&(**node, root.id));
                 has_share && around.of_custodian(state, (root.id, committee), node).is_none()

@@ -13,6 +13,7 @@ use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 
 use super::Surroundings;
+use super::lost_roots::is_lost;
 use super::tenant::some_of;
 use crate::expiry::{Certificates, Stage};
 use crate::paths::{key_path, scope_path};
@@ -69,14 +70,18 @@ pub(super) fn expiring(tenant: &TenantState, around: &Surroundings) -> Option<St
 
 /// Keys that people may know who opened a replaced root.
 pub(super) fn exposed(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    let exposed = tenant.exposed_keys().count();
+    let keyring = |key: &KeyId| tenant.keyrings.get(&tenant.keys.get(key)?.keyring);
+    // A lost root gets no new versions.
+    let exposed = tenant.exposed_keys().filter_map(keyring).filter(|keyring| !is_lost(tenant, &keyring.root)).count();
     (exposed > 0).then(|| count(exposed, "key"))
 }
 
 pub(super) fn uncopied_generations(tenant: &TenantState, around: &Surroundings) -> Option<String> {
     let is_halted = tenant.halts.values().any(|halt| halt.is_active(around.now));
     let waiting = if is_halted { "; copies of halted keys wait until the halt is lifted" } else { "" };
-    let uncopied = tenant.keyrings.values().map(|keyring| tenant.uncopied(keyring).count()).sum();
+    let keyrings = tenant.keyrings.values().filter(|keyring| !is_lost(tenant, &keyring.root));
+    let roots = keyrings.flat_map(|keyring| tenant.uncopied(keyring)).filter_map(|generation| generation.root);
+    let uncopied = roots.filter(|root| !is_lost(tenant, root)).count();
     (uncopied > 0).then(|| count(uncopied, "generation") + waiting)
 }
 

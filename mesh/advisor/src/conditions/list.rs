@@ -4,7 +4,9 @@ use keymesh_mesh::replica::Limit;
 use keymesh_wire::time::Millis;
 
 use super::Severity::{self, Critical, Info, Warning};
-use super::{Audience, Check, Condition, Stops, backups, custody, fleets, keys, mesh, node, survey, tenant};
+use super::{
+    Audience, Check, Condition, Stops, backups, custody, fleets, keys, lost_roots, mesh, node, survey, tenant,
+};
 
 /// The code of a node's own trouble, which `/healthz` shows by itself.
 pub const NOT_SERVING: &str = "not-serving";
@@ -21,6 +23,7 @@ pub const NO_HARDWARE_TERM: &str = "no-hardware-term";
 pub const SUSPENDED_CUSTODY: &str = "suspended-custody";
 #[doc(hidden)]
 pub const LOST_ROOT: &str = "lost-root";
+pub(super) const LOST_VERSIONS: &str = "lost-versions";
 pub const NO_LESSEE: &str = "no-lessee";
 pub(super) const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
 pub const STUCK_CHANGES: &str = "stuck-changes";
@@ -88,11 +91,12 @@ pub static CONDITIONS: &[Condition] = &[
         .says("under the rules of an earlier version, its lost custodians undid earlier decisions, so keys may not open")
         .remedy("erase no node, and do not restore a backup; upgrade all nodes, then run `keymesh tenant upgrade TENANT`")
         .stops(Stops::Part),
-    Condition::new(LOST_ROOT, Critical, Check::Tenant(tenant::lost_roots))
+    Condition::new(LOST_ROOT, Critical, Check::Tenant(lost_roots::unreplaced))
         .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
         .remedy(
             "copy the data of volumes that are still open, and erase no former custodian; for new keys, run `keymesh root replace \
-             ROOT --to \"2 of NODE NODE NODE\"` if another root still opens, or else create another tenant",
+             ROOT --to \"2 of NODE NODE NODE\" --tenant TENANT` once another root opens; if none opens or can be recovered, create \
+             another tenant",
         )
         // If no other root is left, the next condition applies, too.
         .stops(Stops::Part),
@@ -119,6 +123,13 @@ pub static CONDITIONS: &[Condition] = &[
         .says("custodians agreed on two different epochs, so no keys are released once the current leases end")
         .remedy("replace the root: `keymesh root replace --to \"2 of NODE NODE NODE\" --tenant TENANT`")
         .stops(Stops::AfterLeases),
+    Condition::new(LOST_VERSIONS, Critical, Check::Tenant(lost_roots::replaced))
+        .says("a lost root was replaced, but the key versions that only it protected never open again")
+        .remedy(
+            "copy the data of such volumes that are still open, and run `keymesh key rotate --due --tenant TENANT`; then confirm \
+             the loss: `keymesh root replace ROOT --retire --end-old-versions --tenant TENANT`",
+        )
+        .stops(Stops::Part),
     Condition::new("releases-partly-halted", Critical, Check::Tenant(tenant::partly_halted))
         .says("admins stopped some key releases")
         .remedy("`keymesh halt lift --scope PATH --tenant TENANT`, once the reason is gone")
@@ -311,8 +322,8 @@ pub static CONDITIONS: &[Condition] = &[
         .without_limit(),
     // This comparison also needs the tenant, so `of_backups` makes it.
     Condition::new(CUSTODIAN_WITHOUT_BACKUP, Warning, Check::Survey(|_| Vec::new()))
-        .says("custodians have no complete continuous backup, although others in their committee have one")
-        .remedy("if their `node.toml` has no section `[backup]`, copy that of the others with the files that it names, and restart them"),
+        .says("custodians have no complete continuous backup, although their committee has or had one")
+        .remedy("if their `node.toml` has no section `[backup]`, add one with the files that it names, and restart them; see continuous-backups.md"),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
         .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
         .remedy("check the collector in the section `[forward]` of its `node.toml`")

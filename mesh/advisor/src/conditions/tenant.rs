@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::document::Pending;
-use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead, Root, RootState};
+use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead, Root};
 use keymesh_mesh::state::{Restored, TenantState};
 use keymesh_wire::body::{Scope, VerifiedBackup};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
@@ -15,6 +15,7 @@ use keymesh_wire::time::{Millis, WallTime};
 
 use super::Surroundings;
 use super::custody::roots_in_use;
+use super::lost_roots::is_lost;
 use crate::paths::scope_path;
 
 const DAY: Millis = Millis::seconds(24 * 3600);
@@ -65,24 +66,9 @@ pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Opt
         None => format!("root {root}"),
     };
     // Only custodians can give shares to new holders.
-    let can_get_holders = |root: &RootId| lost_without_holders(tenant).all(|lost| lost != *root);
+    let can_get_holders =
+        |root: &RootId| tenant.lost_roots().all(|lost| lost.id != *root || tenant.dealt_sets(lost).next().is_some());
     some_of(tenant.unrecoverable_roots().into_keys().filter(can_get_holders).map(describe).collect())
-}
-
-/// Roots in use that neither custodians nor recovery holders can open.
-pub(super) fn lost_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    let lost = super::custody::roots_in_use(tenant).filter(|root| tenant.needs_root(root));
-    some_of(lost.filter_map(|root| lost_root(tenant, root)).collect())
-}
-
-/// Names a root if neither custodians nor recovery holders can open it.
-pub(super) fn lost_root(tenant: &TenantState, root: &Root) -> Option<String> {
-    (tenant.root_state(root, |_| false) == RootState::Lost).then(|| format!("root {}", root.id))
-}
-
-fn lost_without_holders(tenant: &TenantState) -> impl Iterator<Item = RootId> {
-    let lost = tenant.lost_roots().filter(|root| tenant.dealt_sets(root).next().is_none()).map(|root| root.id);
-    lost.filter(|lost| super::custody::roots_in_use(tenant).any(|root| root.id == *lost))
 }
 
 /// Custodians cannot choose between two epochs, or between two outcomes of key generation.
@@ -240,7 +226,7 @@ pub(super) fn ending_roles(tenant: &TenantState, around: &Surroundings) -> Optio
 }
 
 pub(super) fn replaced_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    let is_unfinished = |root: &&Root| root.replaced_by.is_some() && root.live;
+    let is_unfinished = |root: &&Root| root.replaced_by.is_some() && root.live && !is_lost(tenant, &root.id);
     let unfinished = tenant.roots.values().filter(is_unfinished);
     some_of(unfinished.map(|root| format!("root_{}…", root.id.short())).collect())
 }

@@ -138,6 +138,37 @@ fn a_lost_root_stops_all_releases_only_if_no_other_one_is_left() {
 }
 
 #[test]
+fn the_advice_for_a_lost_root_follows_its_replacement_and_ends_with_the_confirmed_loss() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let mut lost = tenant.live_root().expect("a root").clone();
+    let new = Root { id: RootId::from_bytes([7; 32]), ..lost.clone() };
+    lost.committees[0].spec.members = ["x1", "x2", "x3"].map(who).to_vec();
+    tenant.lost.extend(["x1", "x2", "x3"].map(who));
+    tenant.roots.insert(new.id, new.clone());
+    let mut found = |lost: &Root| {
+        tenant.roots.insert(lost.id, lost.clone());
+        codes(&of_releases(&tenant, &reaching(&NODES, NOW)))
+    };
+    assert_eq!(found(&lost), ["lost-root"]);
+    (lost.replaced_by, lost.retired) = (Some(new.id), true);
+    assert_eq!(found(&lost), ["lost-versions"]);
+    lost.ends_versions = true;
+    assert!(found(&lost).is_empty());
+}
+
+#[test]
+fn custodians_lack_backups_even_after_the_last_one_with_a_backup_has_left() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let mut root = tenant.live_root().expect("a root").clone();
+    root.committees[0].spec.members = ["n2", "n3", "n4"].map(who).to_vec();
+    tenant.roots.insert(root.id, root);
+    let around = Surroundings { levels: [(who("n2"), LEVEL)].into(), ..reaching(&NODES, NOW) };
+    let tenant = crate::partial_state::PartialState::new(tenant);
+    let lacking = |writer| of_backups(&tenant, &around, &[who(writer)].into()).map(|found| found.details);
+    assert_eq!([lacking("n1"), lacking("x1")], [Some("n2".to_owned()), None]);
+}
+
+#[test]
 fn a_root_is_not_called_lost_while_an_upgrade_can_bring_it_back() {
     let mut tenant = state(&TestTenant::new().tenant);
     tenant.lost.extend(NODES.map(who));

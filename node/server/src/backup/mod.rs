@@ -18,31 +18,47 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use keymesh_advisor::conditions::BackupProgress;
+use keymesh_entries::status::BackupSettings;
 use keymesh_wire::ids::{BlobHash, KeyId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 
 use self::confirmations::Confirmations;
+use self::location::Location;
 pub(crate) use self::queue::Item;
 use self::queue::Queue;
 pub(crate) use self::run::NodeData;
 pub(crate) use self::writer::{AuditLog, Writer};
 use crate::clock;
+use crate::config::Backup;
 
 /// Time for which writes may fail without a report.
 const SHORT_OUTAGE: Duration = Duration::from_secs(20);
 
 /// The state that a node shares with the writers of its backups.
 #[derive(Debug, Default)]
-pub struct Backups(Vec<Arc<Destination>>);
+pub struct Backups {
+    destinations: Vec<Arc<Destination>>,
+    pub(crate) settings: BackupSettings,
+}
 
 impl Backups {
     pub fn new(destinations: usize) -> Self {
-        Self((0..destinations).map(|_| Arc::default()).collect())
+        Self { destinations: (0..destinations).map(|_| Arc::default()).collect(), settings: BackupSettings::default() }
+    }
+
+    pub(crate) fn of(section: &Backup) -> Self {
+        let mut backups = Self::new(section.destinations.len());
+        let text =
+            |place: &Location| if place.bucket.is_some() { place.to_string() } else { place.describe(&section.folder) };
+        backups.settings.destinations = section.destinations.iter().map(text).collect();
+        backups.settings.to =
+            section.to.iter().filter_map(|card| Some(card.file_name()?.display().to_string())).collect();
+        backups
     }
 
     /// Queues objects that are durable. Call this before any client learns of them.
     pub(crate) fn note(&self, items: &[Item]) {
-        self.0.iter().for_each(|destination| destination.queue.extend(items));
+        self.destinations.iter().for_each(|destination| destination.queue.extend(items));
     }
 
     /// Returns the progress at each destination. `uptime` is the time since the node's start.
@@ -52,17 +68,17 @@ impl Backups {
             let lag = reach.map_or(uptime, |reach| Millis(clock::wall().0.saturating_sub(reach.0)));
             BackupProgress::new(reach, lag, failing_since.is_some_and(|since| since.elapsed() > SHORT_OUTAGE))
         };
-        self.0.iter().map(of).collect()
+        self.destinations.iter().map(of).collect()
     }
 
     /// Returns true if a destination has this recipient, or may have it: a writer first has to read its cards.
     pub(crate) fn writes_to(&self, recipient: &BlobHash) -> bool {
-        self.0.iter().any(|destination| destination.confirmations().may_have(recipient))
+        self.destinations.iter().any(|destination| destination.confirmations().may_have(recipient))
     }
 
     /// Returns true if a destination with this recipient has everything that the node had stored at the first call for a version.
     pub(crate) fn confirms(&self, recipient: &BlobHash, version: (KeyId, VersionId)) -> bool {
-        let confirming = self.0.iter().filter(|destination| {
+        let confirming = self.destinations.iter().filter(|destination| {
             let (position, Outcome { reach, stored, .. }) = (destination.queue.position(), *destination.outcome());
             let needed = destination.confirmations().needed_position(recipient, version, position);
             needed.is_some_and(|needed| reach.is_some() && stored >= needed)
@@ -73,7 +89,7 @@ impl Backups {
 
     /// Returns the time up to which at least one destination has everything.
     pub fn reach(&self) -> Option<WallTime> {
-        self.0.iter().filter_map(|destination| destination.outcome().reach).max()
+        self.destinations.iter().filter_map(|destination| destination.outcome().reach).max()
     }
 }
 

@@ -168,7 +168,7 @@ async fn only_an_acknowledged_segment_for_the_right_recipient_confirms_a_version
     let task = tokio::spawn(
         Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
     );
-    until("a failure", || backups.0[0].outcome().failing_since.is_some()).await;
+    until("a failure", || backups.destinations[0].outcome().failing_since.is_some()).await;
     assert!(!backups.confirms(&recipient, version(1)), "there is no base");
     fs::create_dir(folder.join("backups")).expect("created");
     until("a confirmation", || backups.confirms(&recipient, version(1))).await;
@@ -203,7 +203,7 @@ async fn a_directory_that_disappears_is_not_complete_until_it_has_a_new_base() {
 
     fs::rename(&directory, folder.join("elsewhere")).expect("moved");
     backups.note(&[disk.statement(b"new")]);
-    until("a failure", || backups.0[0].outcome().failing_since.is_some()).await;
+    until("a failure", || backups.destinations[0].outcome().failing_since.is_some()).await;
     assert_eq!((backups.reach(), directory.exists()), (None, false));
     fs::create_dir(&directory).expect("created");
     until("a new base", || is_complete() && backups.reach().is_some()).await;
@@ -266,7 +266,7 @@ async fn a_writer_waits_for_its_directory_and_repeats_the_base_but_no_audit_reco
 
     disk.statement(b"old");
     let (backups, task) = start();
-    until("a failure", || backups.0[0].outcome().failing_since.is_some()).await;
+    until("a failure", || backups.destinations[0].outcome().failing_since.is_some()).await;
     assert_eq!(backups.progress(Millis(7000)), [BackupProgress::new(None, Millis(7000), false)]);
     fs::create_dir(folder.join("backups")).expect("created");
     until("a base", || backups.reach().is_some()).await;

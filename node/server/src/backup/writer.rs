@@ -103,7 +103,7 @@ impl Writer {
             };
             Self { target: Arc::new(target), bucket: None, ends: None, retry_delay: FIRST_RETRY_DELAY }
         };
-        config.backup.destinations.iter().zip(&backups.0).map(writer).collect()
+        config.backup.destinations.iter().zip(&backups.destinations).map(writer).collect()
     }
 
     /// Writes until the node ends.

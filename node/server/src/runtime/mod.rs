@@ -266,7 +266,7 @@ impl Running {
             metrics,
             audit,
             keeper,
-            backups: Backups::new(config.backup.destinations.len()),
+            backups: Backups::of(&config.backup),
             addresses,
             transport,
             commands,

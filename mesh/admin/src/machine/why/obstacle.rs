@@ -143,6 +143,10 @@ impl Obstacle {
             self.next = vec![lost.condition.remedy_for(tenant)];
             return;
         }
+        if self.because == "no-request" && found.iter().any(|finding| finding.condition.code == LOST_ROOT) {
+            let machine = self.instance.as_deref().unwrap_or_default();
+            self.next = vec![format!("see whether its key is under that root: keymesh why {machine} KEY")];
+        }
         for finding in found {
             let condition = finding.condition;
             if condition.stops.is_some() || (has_to_enrol && condition.code == STUCK_CHANGES) {
@@ -198,6 +202,20 @@ mod tests {
             obstacle.is_bad()
         };
         assert_eq!(["too-few-custodians", "old-backup", STUCK_CHANGES].map(is_bad), [true, false, false]);
+    }
+
+    #[test]
+    fn a_join_file_is_advised_only_once_a_lost_root_is_replaced() {
+        let advises_file = |code: &str| {
+            let condition = Condition::with_code(code).expect("a row");
+            let found = [Finding { condition, subject: Subject::Mesh, details: String::new() }];
+            let new = Obstacle::of(None, &Names::default(), Some("db"), &[]);
+            [new, Obstacle::without_request("db")].map(|mut obstacle| {
+                obstacle.add_conditions("acme", &found);
+                obstacle.next.concat().contains("machine add")
+            })
+        };
+        assert_eq!([LOST_ROOT, "lost-versions"].map(advises_file), [[false; 2], [true; 2]]);
     }
 
     #[test]

@@ -10,10 +10,12 @@ use clap::Args;
 use keymesh_admin::error::{AdminError, ErrorKind};
 use keymesh_admin::mesh::read_genesis;
 use keymesh_admin::node::admit::admit;
+use keymesh_admin::node::backups;
 use keymesh_admin::node::invite::{START_TIMEOUT, read_invite};
 use keymesh_admin::node::place::{Placing, place};
 use keymesh_admin::report::new_node::SERVICE_DIRECTORY;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::text::format::list_words;
 use keymesh_admin::text::view::Detail;
 use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone};
 use keymesh_wire::ids::MeshId;
@@ -89,7 +91,7 @@ pub struct Join {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
-  keymesh node add                  # writes mesh.invitation; unnecessary if you have mesh.genesis
+  keymesh node add                  # writes mesh.invitation, and prints the options for backups
   keymesh node join mesh.invitation --name n4 --zone azure/westeurope-1 --listen 10.0.0.4     # on the new node
   keymesh node add n4/invite.json
 
@@ -206,12 +208,7 @@ fn start_service() -> Result<(), AdminError> {
 /// Runs `keymesh node add`.
 pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     if add.invites.is_empty() {
-        let mut output = invitation::write(env, Path::new(INVITATION), None)?;
-        output.text = "Copy mesh.invitation, which contains no secret, to the new node's machine, and run there:\n  keymesh node \
-                       join mesh.invitation --name NAME --zone PROVIDER/ZONE --listen IP\nThen copy its invite.json here, and \
-                       run:\n  keymesh node add invite.json"
-            .to_owned();
-        return Ok(output);
+        return invite_node(env);
     }
     let (mesh, until) = (env.mesh()?, Instant::now() + START_TIMEOUT);
     let invites: Vec<PathBuf> = add.invites.iter().map(|path| written_invite(path, until)).collect();
@@ -236,6 +233,28 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
         steps.say("When the admission is in effect, repeat this command to place the tenant there");
     }
     Ok(steps.output())
+}
+
+/// Writes the invitation for a new node, and says how to set that node up.
+fn invite_node(env: &mut Env) -> Result<Output, AdminError> {
+    let (mut output, options) = (invitation::write(env, Path::new(INVITATION), None)?, backups::options(env));
+    let advice = options.iter().map(|(options, nodes)| {
+        format!(
+            "To back up like {}, add these options, and copy the files that they name:\n  {options}\n",
+            list_words(nodes)
+        )
+    });
+    output.text = format!(
+        "Copy mesh.invitation, which contains no secret, to the new node's machine, and run there:\n  keymesh node join \
+         mesh.invitation --name NAME --zone PROVIDER/ZONE --listen IP\n{}Then copy its invite.json here, and run:\n  keymesh node \
+         add invite.json",
+        String::from_iter(advice)
+    );
+    if !options.is_empty() {
+        let entries = options.iter().map(|(options, nodes)| serde_json::json!({"options": options, "nodes": nodes}));
+        output.json["backup_options"] = entries.collect();
+    }
+    Ok(output)
 }
 
 /// Writes the invitation with which the other founders find the first nodes, and returns what they have to do.

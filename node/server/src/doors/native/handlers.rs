@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use keymesh_advisor::conditions::health_text;
 use keymesh_entries::session::no_session;
-use keymesh_entries::status::NodeStatus;
+use keymesh_entries::status::{BackupSettings, NodeStatus};
 use keymesh_mesh::release::{ReleaseRequest, RequestHistory};
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, CheckEvidence, ConsoleLink,
@@ -270,6 +270,10 @@ pub(super) async fn blob(
 
 pub(super) async fn status(State(shared): Node) -> Answer<NodeStatus> {
     Ok(Json(NodeStatus::new(shared.node.status().await?, shared.node.backup_progress())))
+}
+
+pub(super) async fn backup_settings(State(shared): Node, Extension(connection): Conn) -> Answer<BackupSettings> {
+    Ok(Json(shared.node.backup_settings(&connection.caller(&shared.node).ok_or_else(no_session)?)?))
 }
 
 pub(super) async fn audit(

@@ -41,6 +41,7 @@ fn routes() -> Vec<Route> {
         ("get", "/v1/documents/{document}", get(handlers::document)),
         ("get", "/v1/documents/{document}/blobs/{blob}", get(handlers::blob)),
         ("get", "/v1/status", get(handlers::status)),
+        ("get", keymesh_entries::status::BackupSettings::PATH, get(handlers::backup_settings)),
         ("get", "/v1/audit", get(handlers::audit)),
         ("get", "/v1/audit/copies", get(handlers::audit_copies)),
         ("post", "/v1/console", post(handlers::console)),

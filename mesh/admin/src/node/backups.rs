@@ -1,0 +1,76 @@
+//! Passes the duty to back up on to new nodes. Otherwise, continuous backups would end with the last replacement.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_entries::status::BackupSettings;
+use keymesh_wire::body::NodeCard;
+use keymesh_wire::ids::{DocumentId, NodeId};
+use keymesh_wire::printable::shell_word;
+
+use crate::error::AdminError;
+use crate::session::connect;
+use crate::session::env::{Door, Env};
+use crate::session::holder_exchange::{read, write};
+use crate::text::format::{list_words, printable};
+use crate::warning::WarningKind;
+
+/// The extension of the file next to the context with the nodes that were seen to back up.
+const NOTE: &str = "writers";
+const MAX_NOTE_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum length of one node's options.
+const MAX_OPTIONS_BYTES: usize = 8 * 1024;
+
+/// Notes nodes that back up, and returns them with all earlier ones. No statement records that a tenant had continuous backups.
+pub(crate) fn remember_writers(env: &Env, present: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
+    let Ok(path) = env.context_path().map(|context| context.with_extension(NOTE)) else { return present.collect() };
+    let mut writers: BTreeSet<NodeId> = read(&path, MAX_NOTE_BYTES, "a note").unwrap_or_default();
+    let known = writers.len();
+    writers.extend(present);
+    if writers.len() > known {
+        // A context may be read-only.
+        let _ = write(&path, &writers, true);
+    }
+    writers
+}
+
+/// Returns the options of `keymesh node join` with which the mesh's nodes back up, each with the names of its nodes. One node can
+/// claim any options, so the user has to see who uses them. Only operators get answers.
+pub fn options(env: &Env) -> BTreeMap<String, Vec<String>> {
+    let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let (Ok(mesh), Ok(signer), Ok(held)) = (env.mesh(), env.signer(), env.mesh_document()) else { return found };
+    let answers = connect::query_all(env, &connect::all_doors(env, &held.document), |door| {
+        let mut session = connect::open_session(env, door, mesh, &*signer, DocumentId::from(mesh).into())?;
+        Ok((session.client_mut().node(), session.get_json::<BackupSettings>(BackupSettings::PATH)?))
+    });
+    for (node, settings) in BTreeMap::from_iter(answers.into_iter().filter_map(|(_, answer)| answer.ok())) {
+        let destinations = settings.destinations.iter().map(|place| format!("--backup {}", shell_word(place)));
+        let cards = settings.to.iter().map(|card| format!("--backup-to {}", shell_word(card)));
+        let options = printable(&Vec::from_iter(destinations.chain(cards)).join(" "));
+        if let Some(card) = held.mesh().nodes.get(&node).filter(|_| (1..MAX_OPTIONS_BYTES).contains(&options.len())) {
+            found.entry(options).or_default().push(printable(&card.name));
+        }
+    }
+    found.values_mut().for_each(|names| names.sort());
+    found
+}
+
+/// Warns if other nodes back up continuously, and a new one does not.
+pub(super) fn warn_of_missing(env: &Env, doors: &[Door], cards: &[NodeCard]) -> Result<(), AdminError> {
+    let answers = connect::timed_statuses(env, doors, env.mesh()?).into_iter();
+    let answers = answers.filter_map(|(door, answer)| Some((door, answer.ok()?.0)));
+    let (without, with): (Vec<_>, Vec<_>) = answers.partition(|(_, shown)| shown.continuous_backups.is_empty());
+    let Some((example, _)) = with.first() else { return Ok(()) };
+    remember_writers(env, with.iter().map(|(_, shown)| shown.status.node));
+    for card in cards.iter().filter(|card| without.iter().any(|(_, shown)| shown.status.node == card.node)) {
+        let (name, other) = (&card.name, &example.name);
+        let used =
+            options(env).into_iter().map(|(options, nodes)| format!(". Options of {}: {options}", list_words(&nodes)));
+        let warning = format!(
+            "{name} writes no continuous backup, although {other} does; copy the section `[backup]` from the `node.toml` of \
+             {other}, with the files that it names, and restart {name}{}",
+            String::from_iter(used)
+        );
+        env.warn(WarningKind::LossOfKeys, printable(&warning));
+    }
+    Ok(())
+}
