@@ -183,6 +183,10 @@ images:
 containers *IMAGE:
     .ci/containers {{IMAGE}}
 
+# Check the plan's scripts and rights for buckets against moto and Azurite; needs root
+buckets *PROGRAM:
+    .ci/buckets {{PROGRAM}}
+
 # Boot machines of every kind in QEMU; needs root, takes half an hour
 boots *ARGS:
     cargo run --release -p keymesh-testnet -- run boot {{ARGS}}

@@ -1,5 +1,7 @@
 //! `keymesh.toml`: the fields of `node.toml`, and those that only the appliance has.
 
+use std::collections::BTreeMap;
+
 use keymesh_wire::toml_file;
 use toml::{Table, Value};
 
@@ -9,13 +11,15 @@ use crate::network::Network;
 const UNSUPPORTED: [&str; 5] = ["data_dir", "key_file", "mesh", "hardware", "testing"];
 
 /// The configuration of an appliance.
-#[derive(Debug)]
+#[cfg_attr(test, derive(Debug))]
 pub struct ApplianceConfig {
     /// The genesis of the mesh as base64 text. Only the first start needs it.
     pub genesis: Option<String>,
     /// The version of the image to keep; `None` means the newest.
     pub image: Option<String>,
     pub network: Network,
+    /// The contents of cards, credentials and certificates, by their names.
+    pub files: BTreeMap<String, String>,
     /// The fields of `node.toml`.
     node: Table,
 }
@@ -44,7 +48,7 @@ impl ApplianceConfig {
             }
             None => Network::default(),
         };
-        Ok(Self { genesis, image, network, node })
+        Ok(Self { genesis, image, network, files: take_files(&mut node)?, node })
     }
 
     /// Returns the content of `node.toml` for a node of this mesh.
@@ -64,6 +68,24 @@ fn take_text(table: &mut Table, field: &str, expected: &str) -> Result<Option<St
         Some(Value::String(text)) => Ok(Some(text)),
         Some(_) => Err(format!("`{field}` must be a text: {expected}")),
         None => Ok(None),
+    }
+}
+
+fn take_files(table: &mut Table) -> Result<BTreeMap<String, String>, String> {
+    let Some(section) = table.remove("files") else { return Ok(BTreeMap::new()) };
+    // The library's error could quote credentials.
+    let files: BTreeMap<String, String> = section
+        .try_into()
+        .map_err(|_| "[files]: expected a name in quotes and a text, as in \"safe.holder\" = '''…'''")?;
+    let is_valid = |name: &String| {
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        is_plain && (1..=100).contains(&name.len()) && !name.starts_with('.')
+    };
+    match files.keys().all(is_valid) {
+        true => Ok(files),
+        false => {
+            Err("[files]: a name has at most 100 letters, digits and `-_.`, and does not start with a dot".to_owned())
+        }
     }
 }
 
@@ -91,6 +113,9 @@ mod tests {
 
         [network]
         addresses = ["10.0.0.1/24"]
+
+        [files]
+        "aws.env" = "secret"
     "#;
 
     #[test]
@@ -101,7 +126,8 @@ mod tests {
         assert_eq!(node["mesh"].as_str(), Some("mesh_00"));
         assert_eq!(node["listen"]["door"].as_str(), Some("10.0.0.1:7401"));
         assert_eq!(node["version"].as_integer(), Some(1));
-        for field in ["genesis", "image", "network"] {
+        assert_eq!(config.files["aws.env"], "secret");
+        for field in ["genesis", "image", "network", "files"] {
             assert!(!node.contains_key(field), "{field}");
         }
     }
@@ -117,6 +143,8 @@ mod tests {
             ("network = [1]", "[network]: expected a table"),
             ("network = [\"10.0.0.1/24\"]", "[network]: expected a table"),
             ("network = 1987-06-05", "[network]: expected a table"),
+            ("[files]\naws.env = 'a'", "in quotes"),
+            ("[files]\n'../node.key' = 'a'", "[files]: a name"),
             ("name = ", "line 1"),
         ] {
             let error = ApplianceConfig::parse(text).expect_err("refused");

@@ -32,6 +32,9 @@ const PUBLISHED: &str = "/efi/invite.json";
 /// The files of a new node, in the order in which they are placed.
 const FILES: [&str; 4] = ["mesh.genesis", "invite.json", "node.toml", "node.key"];
 
+/// The subdirectory for the section `[files]`.
+const GIVEN: &str = "files";
+
 /// The node's directory, and the user who owns it.
 struct NodeFiles {
     directory: PathBuf,
@@ -50,13 +53,14 @@ pub fn set_up(config: &ApplianceConfig) -> Result<(), ApplianceError> {
     let current = files.read("node.toml")?;
     let text = config.node_toml(&field(&current, "mesh").ok_or_else(|| files.lacks("node.toml", "mesh"))?);
     if current == text && Path::new(PUBLISHED).exists() {
-        return Ok(());
+        return files.replace_given(config);
     }
     let secret = match secret {
         Some(secret) => secret,
         None => read_secret()?,
     };
     files.configure(&text, &secret)?;
+    files.replace_given(config)?;
     publish(&files.read("invite.json")?)
 }
 
@@ -88,6 +92,17 @@ impl NodeFiles {
         let path = self.path(name);
         fs::write(&path, text).map_err(ApplianceError::file("write", &path))?;
         self.set_owner(&path)
+    }
+
+    /// Replaces the files from an earlier configuration. Each start repeats this before the node runs.
+    fn replace_given(&self, config: &ApplianceConfig) -> Result<(), ApplianceError> {
+        let directory = self.path(GIVEN);
+        if directory.exists() {
+            fs::remove_dir_all(&directory).map_err(ApplianceError::file("remove", &directory))?;
+        }
+        DirBuilder::new().mode(0o700).create(&directory).map_err(ApplianceError::file("create", &directory))?;
+        config.files.iter().try_for_each(|(name, text)| self.write(&format!("{GIVEN}/{name}"), text))?;
+        self.set_owner(&directory)
     }
 
     fn set_owner(&self, path: &Path) -> Result<(), ApplianceError> {

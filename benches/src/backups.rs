@@ -51,7 +51,9 @@ pub fn measure(
 
     let cli = net.cli().working_in(&net.dir).within(10 * patience);
     cli.json(["holder", "new", "safe", "--out", "safe.holder-key"])?;
-    back_up(mesh, patience)?;
+    let directory = net.dir.join("backups");
+    fs::create_dir(&directory).map_err(BenchError::io("make", &directory))?;
+    back_up(mesh, "../backups", patience)?;
     let with = releases(mesh, tenant, agent, &ids)?;
 
     net.kill(&net.all());
@@ -82,12 +84,12 @@ fn restart(mesh: &Mesh, patience: Duration) -> Result<(), BenchError> {
 }
 
 /// Turns the backups on, and waits for their bases.
-fn back_up(mesh: &Mesh, patience: Duration) -> Result<(), BenchError> {
-    let (net, directory) = (&mesh.net, mesh.net.dir.join("backups"));
-    fs::create_dir(&directory).map_err(BenchError::io("make", &directory))?;
+pub(crate) fn back_up(mesh: &Mesh, destination: &str, patience: Duration) -> Result<(), BenchError> {
+    let net = &mesh.net;
     for config in net.nodes.iter().map(|node| node.dir.join("node.toml")) {
-        let section = b"\n[backup]\nto = [\"../safe.holder\"]\ndestinations = [\"../backups\"]\n";
-        let appended = OpenOptions::new().append(true).open(&config).and_then(|mut file| file.write_all(section));
+        let section = format!("\n[backup]\nto = [\"../safe.holder\"]\ndestinations = [\"{destination}\"]\n");
+        let appended =
+            OpenOptions::new().append(true).open(&config).and_then(|mut file| file.write_all(section.as_bytes()));
         appended.map_err(BenchError::io("write", &config))?;
     }
     restart(mesh, patience)?;

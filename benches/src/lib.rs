@@ -9,6 +9,7 @@
 //! [`keymesh_testnet`] starts and stops the processes, and [`keymesh_agent`] provides the agent's part.
 
 pub mod backups;
+pub mod buckets;
 pub mod bulk;
 pub mod commands;
 pub mod disk;

@@ -14,8 +14,8 @@ use keymesh_benches::figures::{Figures, Row, show};
 use keymesh_benches::live::Mesh;
 use keymesh_benches::people::{Committee, Keys, Tenant};
 use keymesh_benches::{
-    backups, commands, dkg, enrol, epochs, fleet, gateways, grow, join, many, peers, plot, quorum, refresh, release,
-    spread, start, storm, tenants, volumes, wan,
+    backups, buckets, commands, dkg, enrol, epochs, fleet, gateways, grow, join, many, peers, plot, quorum, refresh,
+    release, spread, start, storm, tenants, volumes, wan,
 };
 use keymesh_testnet::process::forbid_default_addresses;
 use keymesh_testnet::topology::THREE_CLOUDS;
@@ -111,6 +111,12 @@ enum Command {
         /// Create this many keys
         #[arg(long, default_value_t = 10_000, value_parser = at_least_one())]
         keys: usize,
+    },
+    /// Measure the time to merge and to prune a bucket in which each request takes 50 ms
+    Buckets {
+        /// Add an old run with this many empty segments
+        #[arg(long, default_value_t = 10_000, value_parser = at_least_one())]
+        segments: usize,
     },
     /// Compare status, inbox, approve, why and machine add in a tenant with 1,000 statements and with many
     Commands {
@@ -335,6 +341,7 @@ fn run(cli: Cli) -> Result<(), BenchError> {
             let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
             show(&backups::measure(&mesh, &tenant, &keys, &agent, many)?, json)
         }
+        Command::Buckets { segments } => show(&buckets::measure(&five()?, segments)?, json),
         Command::Commands { statements } => {
             let Prepared { mesh, tenant, keys, .. } = Prepared::on(five()?)?;
             show(&commands::measure(&mesh, &tenant, &keys, statements)?, json)

@@ -165,7 +165,7 @@ pub(crate) fn profile() -> String {
 
 /// Returns the checkout. Cargo passes its current path to the programs that it runs; the path at compile time may be
 /// outdated.
-pub(crate) fn workspace() -> PathBuf {
+pub fn workspace() -> PathBuf {
     let package = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
     package.join("..")
 }

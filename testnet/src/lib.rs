@@ -27,6 +27,7 @@ pub mod fleet;
 pub mod gateways;
 pub mod guest;
 pub mod hanging_disk;
+pub mod imitated_store;
 pub mod instance;
 pub mod kubernetes;
 pub mod lives;

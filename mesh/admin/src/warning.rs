@@ -54,6 +54,8 @@ pub enum WarningKind {
     LostAccess,
     /// A fleet's user data may not do what the user intends.
     UserData,
+    /// A node may be unable to use a destination of its continuous backups.
+    Destination,
 }
 
 impl fmt::Display for Warning {

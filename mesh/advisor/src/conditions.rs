@@ -24,6 +24,7 @@
 //! conditions with the row's sentence, which has no names. Only readers of the tenant see the details that the
 //! function returned, unless the row says [`Audience::Everyone`].
 
+mod backup_failure;
 mod backups;
 mod custody;
 mod fleets;
@@ -49,6 +50,7 @@ use keymesh_wire::printable::{count, list_words, shell_word};
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 
+pub use backup_failure::{BackupFailure, FailureCause};
 pub use backups::{BackupProgress, of_backups};
 pub use custody::{CommitteeHealth, committees};
 pub use hindrance::Hindrance;

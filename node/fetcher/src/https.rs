@@ -1,4 +1,6 @@
 //! A small HTTPS client for issuers and identity providers. Responses are limited in size and time. It follows no redirects.
+//!
+//! Imports and buckets keep their connections, so they use only its verification of servers.
 
 use std::io;
 use std::path::PathBuf;
@@ -52,10 +54,17 @@ impl HttpsClient {
     }
 
     /// Creates a client that trusts these authorities, unless none is usable.
-    pub(crate) fn trusting<'c>(certificates: impl IntoIterator<Item = CertificateDer<'c>>) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn trusting<'c>(certificates: impl IntoIterator<Item = CertificateDer<'c>>) -> Option<Self> {
         let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
         let config = web_tls::trusting(builder.with_safe_default_protocol_versions().ok()?, certificates)?;
         Some(Self(TlsConnector::from(Arc::new(config))))
+    }
+
+    /// Returns the configuration for a library that opens its own connections.
+    #[doc(hidden)]
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(self.0.config())
     }
 
     /// Verifies that the server at the other end is the host of this address.

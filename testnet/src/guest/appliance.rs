@@ -12,6 +12,7 @@ use super::image::text;
 use super::machine::{Guest, add_console};
 use super::run;
 use crate::error::TestnetError;
+use crate::imitated_store::{IN_GUEST, ImitatedStore};
 use crate::process::Process;
 use crate::testnet::TIMEOUT;
 use crate::{topology, wait};
@@ -50,6 +51,8 @@ pub const PORT: u16 = 7401;
 pub struct Appliance {
     /// The address on this machine at which the node's HTTPS API can be reached.
     pub door: SocketAddr,
+    /// The only server that the machine reaches.
+    pub store: ImitatedStore,
     dir: PathBuf,
     transcript: PathBuf,
     booted: usize,
@@ -75,7 +78,8 @@ impl Appliance {
     /// Creates a machine in `dir` with a copy of this image.
     pub fn new(image: &Path, dir: &Path, transcript: &Path) -> Result<Self, TestnetError> {
         let [door] = topology::local_addresses()?;
-        let made = Self { door, dir: dir.to_owned(), transcript: transcript.to_owned(), booted: 0 };
+        let store = ImitatedStore::start().map_err(TestnetError::io("start a store for", dir))?;
+        let made = Self { door, store, dir: dir.to_owned(), transcript: transcript.to_owned(), booted: 0 };
         fs::create_dir_all(dir.join("tpm")).map_err(TestnetError::io("make", dir))?;
         run(transcript, "cp", ["--sparse=always", text(image), text(&made.disk())])?;
         run(transcript, "truncate", ["-s", DISK, text(&made.disk())])?;
@@ -108,7 +112,10 @@ impl Appliance {
         }
         command.arg("-chardev").arg(format!("socket,id=tpm,path={}", socket.display()));
         command.args(["-tpmdev", "emulator,id=tpm0,chardev=tpm", "-device", "tpm-tis,tpmdev=tpm0"]);
-        let forwarded = format!("hostfwd=tcp:{}-:{PORT}", self.door);
+        let forwarded = format!(
+            "hostfwd=tcp:{}-:{PORT},guestfwd=tcp:{IN_GUEST}:443-cmd:socat - TCP:{}",
+            self.door, self.store.address
+        );
         command.arg("-netdev").arg(format!("user,id=net,restrict=on,ipv6=off,{forwarded}"));
         command.args(["-device", "virtio-net-pci,netdev=net", "-device", "virtio-rng-pci"]);
         add_console(&mut command, &dir);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use keymesh_agent::client::{Client, Trust};
 use keymesh_wire::ids::NodeId;
+use serde_json::Value;
 
 use super::ScenarioSteps;
 use crate::binaries;
@@ -15,6 +16,7 @@ use crate::error::{TestnetError, promised};
 use crate::guest::appliance::{self, Appliance as Machine, PORT, RunningAppliance};
 use crate::guest::image::text;
 use crate::guest::{self, run};
+use crate::imitated_store::{CREDENTIALS, IN_GUEST};
 use crate::report::Step;
 use crate::testnet::{Testnet, parsed};
 use crate::tool::Tool;
@@ -61,7 +63,8 @@ impl ScenarioSteps for Appliance {
     const ABOUT: &'static str = "the appliance starts, is updated, and returns to the version that works; needs root";
     const PLACES: &'static [Place] = &[];
     const NEEDS: &'static [(&'static str, &'static str)] = appliance::NEEDS;
-    const STEPS: &'static [Step<Self>] = &[BUILT, FIRST_START, PROTECTED, FAILED_UPDATE, UPDATED, ROLLED_BACK];
+    const STEPS: &'static [Step<Self>] =
+        &[BUILT, FIRST_START, BACKED_UP, PROTECTED, FAILED_UPDATE, UPDATED, ROLLED_BACK];
 
     fn new(net: Testnet) -> Self {
         Self { net, machine: None, running: None, node: None }
@@ -123,10 +126,16 @@ impl Appliance {
         let genesis = self.net.dir.join("mesh.genesis");
         let encoded = run(&self.transcript(), "base64", ["-w0", text(&genesis)])?;
         let genesis = String::from_utf8_lossy(&encoded.stdout).into_owned();
+        let (card, certificate) = (self.net.dir.join("safe.holder"), self.machine()?.store.certificate.clone());
+        let card = std::fs::read_to_string(&card).map_err(TestnetError::io("read", &card))?;
+        let options = format!("endpoint=https://{IN_GUEST}&credentials=files/aws.env");
         Ok(format!(
             "{first}\nversion = 1\nname = \"a1\"\nzone = \"own/hall-1\"\ngenesis = \"{genesis}\"\n\n\
              [listen]\nmesh = \"0.0.0.0:7400\"\ndoor = \"0.0.0.0:{PORT}\"\n\n\
-             [advertise]\nmesh = \"10.0.2.15:7400\"\ndoor = \"{door}\"\n"
+             [advertise]\nmesh = \"10.0.2.15:7400\"\ndoor = \"{door}\"\n\n\
+             [backup]\nto = ['files/safe.holder']\n\
+             destinations = ['s3://safe?{options}&authority=files/store.pem', 's3://untrusted?{options}']\n\n\
+             [files]\n'safe.holder' = '''{card}'''\n'aws.env' = '''{CREDENTIALS}'''\n'store.pem' = '''{certificate}'''\n"
         ))
     }
 }
@@ -157,6 +166,7 @@ const FIRST_START: Step<Appliance> = Step {
     title: "The machine reads its configuration from cloud-init's disk, prints the node's invite, and serves agents",
     run: |scenario, report| {
         scenario.net.found("appliance", &["founder"], 1)?;
+        scenario.net.cli().working_in(&scenario.net.dir).json(["holder", "new", "safe", "--out", "safe.holder-key"])?;
         // Clouds expect this line. It is a comment in TOML.
         let config = scenario.config("#cloud-config")?;
         let seed = scenario.machine()?.seed(&config)?;
@@ -184,6 +194,24 @@ const FIRST_START: Step<Appliance> = Step {
         scenario.net.cli_as("founder").json(["node", "admit", text(&file)])?;
         scenario.wait_serving()?;
         report.say("the node is admitted and serves agents");
+        Ok(())
+    },
+};
+
+const BACKED_UP: Step<Appliance> = Step {
+    name: "backup",
+    title: "The node backs up over TLS with the files in its configuration, and has the system's authorities",
+    run: |scenario, report| {
+        let door = scenario.machine()?.door;
+        let trust = scenario.node.map(Trust::Pinned).ok_or_else(|| TestnetError::Unexpected("no node".into()))?;
+        scenario.net.wait("a complete backup", TIMEOUT, || {
+            let status: Value = Client::connect(door, &trust, REQUEST_TIMEOUT)?.get_json("/v1/status")?;
+            let backups = &status["continuous_backups"];
+            // Without authorities, the second destination would fail with another cause.
+            let is_done = backups[0]["reach"].is_u64() && backups[1]["failure"]["cause"] == "tls";
+            Ok(if is_done { Ok(()) } else { Err(backups.to_string()) })
+        })?;
+        report.say(format!("the store has {} objects", scenario.machine()?.store.state().objects.len()));
         scenario.shut_down()
     },
 };

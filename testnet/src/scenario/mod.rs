@@ -7,6 +7,7 @@
 pub mod altered_audit;
 pub mod appliance;
 pub mod approvals;
+pub mod backup_units;
 pub mod bastion;
 pub mod boot;
 pub mod clients;
@@ -149,6 +150,7 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<boot::Boot>(),
     Scenario::of::<first_boot::FirstBoot>(),
     Scenario::of::<packages::Packages>(),
+    Scenario::of::<backup_units::BackupUnits>(),
     Scenario::of::<appliance::Appliance>(),
     Scenario::of::<confidential_image::ConfidentialImage>(),
 ];

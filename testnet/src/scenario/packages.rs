@@ -94,7 +94,7 @@ impl ScenarioSteps for Packages {
 }
 
 /// Returns a block of commands in the manual, without the indentation of a list.
-fn block(page: &str, section: &str, number: usize) -> Result<String, TestnetError> {
+pub(super) fn block(page: &str, section: &str, number: usize) -> Result<String, TestnetError> {
     let text = manual::read(page);
     let blocks = manual::commands(&text, section);
     promised!(number < blocks.len(), "the section `{section}` of {page} has only {} blocks", blocks.len());
@@ -102,7 +102,7 @@ fn block(page: &str, section: &str, number: usize) -> Result<String, TestnetErro
 }
 
 /// Runs commands on a machine, and reports what they print.
-fn follow(machine: &mut Machine, script: &str, report: &mut Observed) -> Result<(), TestnetError> {
+pub(super) fn follow(machine: &mut Machine, script: &str, report: &mut Observed) -> Result<(), TestnetError> {
     let said = machine.run(&format!("{PATIENCE}\nset -x\n{script}"))?;
     report.say(said.trim());
     Ok(())

@@ -1,5 +1,6 @@
 //! Tests with real processes.
 
+mod buckets;
 mod clients;
 mod demo;
 mod environment;

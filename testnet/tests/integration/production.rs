@@ -59,6 +59,7 @@ as Cleo; keymesh join mesh.invitation --as cleo.key; keymesh root status
 /// Returns the commands of the page with the people who run them, and the command of the nodes once for each node.
 fn commands() -> Vec<(String, String)> {
     let page = manual::read("production.md").replace("\\\n", " ");
+    let (page, _) = page.split_once("## Afterwards").expect("a section that the scenario `backup-units` runs");
     let lines = page.split("```sh\n").skip(1).flat_map(|block| block.split("```").next().expect("a block").lines());
     let for_each_person = |line: &str| -> Vec<(String, String)> {
         let (command, person) = line.split_once(" # ").expect("a comment that names the person");
@@ -72,7 +73,7 @@ fn commands() -> Vec<(String, String)> {
             let words = command.split_whitespace().filter(|word| !["--service", "--start"].contains(word));
             let words = words.map(|word| match word.get(..3) {
                 Some("'s3") => "$PWD/bucket-1",
-                Some("'gs") => "$PWD/bucket-2",
+                Some("'az") => "$PWD/bucket-2",
                 _ => word,
             });
             let command = words.collect::<Vec<_>>().join(" ");

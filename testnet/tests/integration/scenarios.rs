@@ -53,6 +53,7 @@ const COVERED: &[(&str, &str)] = &[
     ("first-boot", ".ci/run"),
     ("continuous-backup", ".ci/run"),
     ("packages", "testnet/tests/integration/quickstart.rs"),
+    ("backup-units", "testnet/tests/integration/buckets.rs"),
     ("appliance", "appliance/src/config.rs"),
     ("confidential-image", "agent/src/image/measure.rs"),
 ];

@@ -27,6 +27,9 @@ use crate::session::env::Env;
 use crate::text::format::{count, printable};
 use crate::text::names::key_path;
 
+/// The number of objects that are deleted together, which is the limit of one request to S3.
+const BATCH: usize = 1000;
+
 /// An object in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Content {
@@ -43,7 +46,7 @@ pub fn prune(
     is_dry_run: bool,
 ) -> Result<Plan<PruneReport>, AdminError> {
     let mut gathered = Gathered::default();
-    gathered.add_segments(env, &SegmentReader::new(secrets, env.mesh().ok()), &*objects);
+    gathered.add_segments(env, &SegmentReader::new(secrets, env.mesh().ok()).without_snapshots(), &*objects);
     let history = gathered.fold(env, choices)?;
     ensure_no_recovery_holder(&history, secrets)?;
 
@@ -79,21 +82,21 @@ pub fn prune(
     }
     let impact = vec![
         format!("delete {} in {}, whose contents later runs have", count(deleted.len(), "object"), report.source),
-        "This cannot be undone. Destroyed keys that only these objects have are then gone.".to_owned(),
+        "keymesh cannot undo this. The later runs lack destroyed keys that these objects may have.".to_owned(),
     ];
-    Ok(Draft::with(report).warn(impact).then(move |_, mut report| {
-        for name in &deleted {
-            objects.delete(name).map_err(|error| {
-                let what = format!(
-                    "{}: deleted {} of {}, but not {name}: {error}",
-                    report.source,
-                    report.deleted,
-                    deleted.len()
-                );
-                AdminError::new(ErrorKind::Refused, what)
-                    .hint("the backup is still complete; repeat this with credentials that may delete")
-            })?;
-            report.deleted += 1;
+    Ok(Draft::with(report).warn(impact).then(move |env, mut report| {
+        for batch in deleted.chunks(BATCH) {
+            let (gone, error) = objects.delete_all(batch);
+            report.deleted += gone;
+            let progress =
+                format!("{}: deleted {} of {}", report.source, report.deleted, count(deleted.len(), "object"));
+            if let Some(error) = error {
+                return Err(AdminError::new(ErrorKind::Refused, format!("{progress}: {error}"))
+                    .hint("later runs have the contents of all of them, so you can repeat this"));
+            }
+            if report.deleted < deleted.len() {
+                env.progress(progress);
+            }
         }
         Ok(report)
     }))

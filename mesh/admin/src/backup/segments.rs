@@ -22,15 +22,17 @@ use crate::session::env::Env;
 use crate::text::format::{count, list_words};
 
 /// Number of objects that are read at the same time.
-const PARALLEL_READS: usize = 16;
+const PARALLEL_READS: usize = 64;
 /// Number of objects after which the progress is shown.
-const PROGRESS_OBJECTS: usize = 64 * PARALLEL_READS;
+const PROGRESS_OBJECTS: usize = 16 * PARALLEL_READS;
 /// Maximum number of listings. Another one follows if pruning deleted an object, because a later run then has its content.
 const LISTINGS: usize = 4;
 /// Time without a readable object after which the older part of a run is given up. Each object could take until its time limit.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Number of lists of destinations that are read for each node, the newest first.
 const LISTS: usize = 4;
+/// The first characters of the directories that file servers add, such as `.snapshot` and `#recycle`.
+const SNAPSHOT_MARKS: [char; 4] = ['.', '#', '@', '~'];
 
 /// A directory or a bucket. Errors are texts for the user.
 pub trait Objects: Send + Sync {
@@ -44,6 +46,12 @@ pub trait Objects: Send + Sync {
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String>;
 
     fn delete(&self, name: &str) -> Result<(), String>;
+
+    /// Deletes objects in any order. Returns how many are known to be gone, and an error if others may be left.
+    fn delete_all(&self, names: &[String]) -> (usize, Option<String>) {
+        let failure = names.iter().enumerate().find_map(|(deleted, name)| Some((deleted, self.delete(name).err()?)));
+        failure.map_or((names.len(), None), |(deleted, error)| (deleted, Some(error)))
+    }
 }
 
 /// The intact segments of a run.
@@ -101,6 +109,7 @@ pub(super) struct SegmentReader {
     /// Objects whose names show another mesh are not read.
     mesh: Option<MeshId>,
     with_audit: bool,
+    with_snapshots: bool,
 }
 
 enum Outcome {
@@ -113,12 +122,17 @@ enum Outcome {
 impl SegmentReader {
     pub(super) fn new(secrets: &[HolderSecret], mesh: Option<MeshId>) -> Self {
         let keys = secrets.iter().map(|secret| (secret.sealing(), secret.hybrid())).collect();
-        Self { keys, mesh, with_audit: false }
+        Self { keys, mesh, with_audit: false, with_snapshots: true }
     }
 
     /// Also reads audit records.
     pub(super) fn with_audit(self) -> Self {
         Self { with_audit: true, ..self }
+    }
+
+    /// Ignores a file server's snapshots and recycle bins. Their objects cannot be deleted, and vanish later.
+    pub(super) fn without_snapshots(self) -> Self {
+        Self { with_snapshots: false, ..self }
     }
 
     /// Adds a part to the union for each run.
@@ -192,6 +206,7 @@ impl SegmentReader {
         let mesh = directories
             .find_map(|directory| directory.parse::<MeshId>().ok().filter(|_| directory.starts_with("mesh_")));
         (is_segment_name(name) || is_list_name(name))
+            && (self.with_snapshots || !name.split('/').any(|part| part.starts_with(SNAPSHOT_MARKS)))
             && (self.with_audit || !is_audit)
             && mesh.zip(self.mesh).is_none_or(|(its, ours)| its == ours)
     }

@@ -189,6 +189,13 @@ impl Render for PruneReport {
                 "NOTE: the remaining runs still have {keys}: {paths}. After their erasure, restart the nodes in turn, and prune again"
             )));
         }
+        if self.runs.iter().any(|run| run.fate == RunFate::Covered) {
+            lines.push(
+                "NOTE: keymesh cannot see whether the destination keeps deleted objects in versions, snapshots or soft deletion. \
+                 Destroyed keys stay there until those end"
+                    .to_owned(),
+            );
+        }
         lines.push(match self.dry_run {
             true => "nothing was deleted, because of --check".to_owned(),
             false => format!("deleted {} in {}", count(self.deleted, "object"), printable(&self.source)),

@@ -16,7 +16,7 @@ use crate::text::table::Table;
 use crate::text::view::{Detail, View};
 
 /// The firewall of each node: direction, protocol, port and the other side.
-const FIREWALL: [[&str; 4]; 8] = [
+const FIREWALL: [[&str; 4]; 9] = [
     ["in", "TCP", "7400", "the other nodes"],
     ["in", "UDP", "7400", "the other nodes"],
     ["in", "TCP", "7401", "the other nodes"],
@@ -25,6 +25,7 @@ const FIREWALL: [[&str; 4]; 8] = [
     ["out", "UDP", "7400", "the other nodes"],
     ["out", "TCP", "7401", "the other nodes"],
     ["out", "TCP", "443", "the issuers of fleets' tokens, unless a proxy reaches them"],
+    ["out", "TCP", "443", "the buckets for backups, unless a proxy reaches them"],
 ];
 
 /// A plan with everything that follows from it.
@@ -221,7 +222,8 @@ fn firewall(view: &View) -> String {
         table.row(rule.map(str::to_owned));
     }
     format!(
-        "{}\n\nAllow these connections on each node, and open no inbound port to the whole internet. Nodes also need DNS and a time server.",
+        "{}\n\nAllow these connections on each node, and open no inbound port to the whole internet. Nodes also need DNS and a time server. \
+         Reserve each node's address at its provider, so that it outlasts the machine: after a restore, machines look for the nodes there.",
         table.text(view, "")
     )
 }

@@ -10,7 +10,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
 use super::list::CUSTODIAN_WITHOUT_BACKUP;
-use super::{Condition, Finding, NodeFacts, Subject, Surroundings};
+use super::{BackupFailure, Condition, Finding, NodeFacts, Subject, Surroundings};
 use crate::partial_state::PartialState;
 use crate::words::moment;
 
@@ -29,11 +29,17 @@ pub struct BackupProgress {
     pub lag: Millis,
     /// True if writes have been failing for longer than a short outage.
     pub is_failing: bool,
+    /// The last failure, while writes are failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<BackupFailure>,
+    /// The end of the credentials, if it is known and near.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials_end: Option<WallTime>,
 }
 
 impl BackupProgress {
     pub fn new(reach: Option<WallTime>, lag: Millis, is_failing: bool) -> Self {
-        Self { reach, lag, is_failing }
+        Self { reach, lag, is_failing, failure: None, credentials_end: None }
     }
 }
 
@@ -45,11 +51,20 @@ pub(super) fn lagging(facts: &NodeFacts) -> Option<String> {
             Some(reach) => format!("is complete up to {}", moment(reach)),
             None => "is not known to have a complete backup".to_owned(),
         };
-        format!("{verb} backup destination {number}, which {has}")
+        let cause = backup.failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default();
+        format!("{verb} backup destination {number}, which {has}{cause}")
     };
     let late: Vec<String> = late.map(describe).collect();
     let waits = if facts.is_backup_required { "; new disks wait while too few nodes can back up" } else { "" };
-    (!late.is_empty()).then(|| late.join(", and ") + waits)
+    (!late.is_empty()).then(|| late.join("; it also ") + waits)
+}
+
+pub(super) fn ending_credentials(facts: &NodeFacts) -> Option<String> {
+    let ending = (1..).zip(&facts.backups).filter_map(|(number, backup): (usize, _)| {
+        Some(format!("for backup destination {number} only until {}", moment(backup.credentials_end?)))
+    });
+    let ending: Vec<String> = ending.collect();
+    (!ending.is_empty()).then(|| format!("has credentials {}", list_words(&ending)))
 }
 
 pub(super) fn unmet_requirements(facts: &NodeFacts) -> Option<String> {

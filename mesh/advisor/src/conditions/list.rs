@@ -314,7 +314,11 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
     Condition::new("lagging-backup", Warning, Check::Node(backups::lagging))
         .says("its continuous backup fails or is behind, so a disaster can lose new keys and revocations")
-        .remedy("its log names the cause; check the destinations in the section `[backup]` of its `node.toml`")
+        .remedy("its log has the details, and `keymesh backup probe` on its machine tries each destination")
+        .without_limit(),
+    Condition::new("ending-backup-credentials", Warning, Check::Node(backups::ending_credentials))
+        .says("its credentials for a bucket end within 30 days, or have ended")
+        .remedy("put new ones into their file, which the node reads automatically")
         .without_limit(),
     Condition::new("missing-required-backup", Warning, Check::Node(backups::unmet_requirements))
         .says("it writes no backup to a recipient that a tenant requires, so new disks may wait for their keys")

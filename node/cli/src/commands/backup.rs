@@ -3,6 +3,7 @@
 mod activate;
 mod create;
 mod merge;
+pub(super) mod probe;
 mod prune;
 mod require;
 mod restore;
@@ -57,6 +58,16 @@ Examples:
 Name every source that you have, because each one can only add to the others. The command also reads the nodes that still run.
 It exits with 1 if a source could not be read completely, but writes the file anyway.")]
     Merge(merge::Merge),
+    /// Write one small object to each destination of continuous backups, and look for it as a merge would
+    #[command(after_help = "\
+Examples:
+  keymesh backup probe      # on a node's machine, as the user keymesh
+  keymesh backup probe 's3://safe?region=eu-west-1&credentials=aws.env' \\
+      --read-from 's3://safe?region=eu-west-1&credentials=reader.env'
+
+It is no error if a node's credentials may not read. The object stays in a bucket, and contains no data. The command exits with 1
+if it warns about a destination.")]
+    Probe(probe::Probe),
     /// Delete the parts of a continuous backup whose contents later parts have
     #[command(after_help = "\
 Examples:
@@ -134,6 +145,7 @@ pub fn run(env: &mut Env, backup: Backup) -> Result<Output, AdminError> {
     match command {
         Command::Create(create) => create::run(env, create),
         Command::Merge(merge) => merge::run(env, merge),
+        Command::Probe(probe) => probe::run(&probe),
         Command::Prune(prune) => prune::run(env, &prune),
         Command::Require(require) => require::run(env, &require),
         Command::Verify(verify) => verify::run(env, &verify),

@@ -186,7 +186,7 @@ pub struct InitArgs {
     #[arg(long = "hint", value_name = "HOST:PORT", value_parser = hint)]
     hints: Vec<String>,
     #[command(flatten)]
-    backups: backups::BackupArgs,
+    pub backups: backups::BackupArgs,
     /// Encrypt the node's key from the beginning, as `keymesh node protect --with` does later
     #[arg(long, value_name = "METHOD")]
     protect_with: Option<Method>,

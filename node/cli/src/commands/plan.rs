@@ -21,6 +21,7 @@ use keymesh_admin::text::view::Detail;
 use keymesh_wire::printable::shell_word;
 use serde_json::json;
 
+use self::continuous_backups::Buckets;
 use self::tenant_file::Cloud;
 use self::user_data::UserData;
 use crate::output::Output;
@@ -44,7 +45,7 @@ pub struct Wanted {
     /// Read the answers from this file instead of asking
     #[arg(long, value_name = "FILE")]
     answers: Option<PathBuf>,
-    /// Write plan.md, plan.json, answers.toml and tenant.toml to this directory [default: none, or keymesh-plan after questions]
+    /// Write plan.md, plan.json, answers.toml, tenant.toml and scripts for the buckets to this directory [default: none, or keymesh-plan after questions]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Print a file of answers with explanations
@@ -78,17 +79,18 @@ pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
     };
     let simulation = format!("keymesh-testnet up --plan {} --test-failures", shell_word(&path_text(&saved)));
     let steps = steps::steps(&plan, out.as_deref(), wanted.user_data.is_wanted());
-    let user_data = wanted.user_data.files(&plan)?;
+    let mut scripts = wanted.user_data.files(&plan)?;
+    scripts.extend(Buckets::of(&plan).scripts());
     let mut report = PlanReport::of(plan, steps, simulation);
     if let Some(out) = &out {
-        report.files = write(&report, &user_data, out)?;
+        report.files = write(&report, &scripts, out)?;
         write_tenant_file(&mut report, out)?;
     }
     Ok(Output::of(&report, Detail::Summary))
 }
 
 /// Writes the files of a plan. Returns their names, and those of older files that were kept.
-fn write(report: &PlanReport, user_data: &[(String, String)], out: &Path) -> Result<Vec<String>, AdminError> {
+fn write(report: &PlanReport, scripts: &[(String, String)], out: &Path) -> Result<Vec<String>, AdminError> {
     let failed = |path: &Path, doing| {
         let path = path.to_owned();
         move |source| AdminError::file(path, doing, source)
@@ -100,7 +102,7 @@ fn write(report: &PlanReport, user_data: &[(String, String)], out: &Path) -> Res
         ("plan.json", format!("{:#}\n", to_json(report))),
         ("answers.toml", answers_file::render(&report.plan.answers)),
     ];
-    for (name, text) in pages.into_iter().chain(user_data.iter().map(|(name, text)| (name.as_str(), text.clone()))) {
+    for (name, text) in pages.into_iter().chain(scripts.iter().map(|(name, text)| (name.as_str(), text.clone()))) {
         let path = out.join(name);
         let kept = generated::write(&path, &text).map_err(failed(&path, "write"))?;
         files.extend([Some(path), kept].iter().flatten().map(|path| path_text(path)));
@@ -164,7 +166,7 @@ mod tests {
         // The saved answers give the same plan.
         let again = run(&wanted(out.join("answers.toml"))).expect("a plan");
         assert_eq!((&again.json["nodes"], &*read("tenant.toml")), (&output.json["nodes"], "edited"));
-        assert_eq!(again.json["files"].as_array().map(Vec::len), Some(3), "equal files are not kept twice");
+        assert_eq!(again.json["files"].as_array().map(Vec::len), Some(5), "equal files are not kept twice");
         let is_noted = [output, again].map(|output| output.text.contains("tenant.toml was kept"));
         assert_eq!(is_noted, [false, true]);
     }

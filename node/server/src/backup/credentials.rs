@@ -1,5 +1,7 @@
 //! Reads credentials for buckets from files, in the forms in which providers issue them.
 
+use keymesh_wire::rfc3339;
+use keymesh_wire::time::WallTime;
 use object_store::aws::AwsCredential;
 
 /// Reads an access key from `NAME=value` lines, as in a shell script or in `~/.aws/credentials`.
@@ -32,6 +34,17 @@ pub(super) fn shared_access_signature(text: &str) -> Result<Vec<(String, String)
     pairs.ok_or("expected a shared access signature, as in sp=c&sv=…&sig=…")
 }
 
+/// Returns the end that a shared access signature names for itself or for the key that signed it.
+pub(super) fn end_of(signature: &[(String, String)]) -> Option<WallTime> {
+    const LONG_FORM: &str = "0000-00-00T00:00:00Z";
+    let parse = |text: &str| {
+        // Azure also accepts only a date, no seconds, and fractions.
+        let start = text.split(['Z', '.', '+']).next()?;
+        rfc3339::parse(&format!("{start}{}", LONG_FORM.get(start.len()..)?))
+    };
+    signature.iter().filter(|(key, _)| key == "se" || key == "ske").filter_map(|(_, end)| parse(end)).min()
+}
+
 fn unquoted(text: &str) -> &str {
     text.trim().trim_matches(['"', '\''])
 }
@@ -59,6 +72,17 @@ mod tests {
             "[a]\naws_access_key_id=a\naws_secret_access_key=a\n[b]\naws_access_key_id=b\naws_secret_access_key=b";
         assert!(access_key(two).is_err_and(|error| error.contains("several")));
         assert!(access_key("AWS_ACCESS_KEY_ID=i\u{200b}d\nAWS_SECRET_ACCESS_KEY=a").is_err());
+    }
+
+    #[test]
+    fn the_end_of_a_signature_is_read_in_each_form() {
+        let end = |part: &str| end_of(&shared_access_signature(&format!("{part}&sig=a")).expect("valid"));
+        for part in
+            ["se=2030-01-02", "se=2030-01-02T00%3A00Z", "se=2030-01-02T00:00:00.12Z", "se=2040-01-01&ske=2030-01-02"]
+        {
+            assert_eq!(end(part), rfc3339::midnight(2030, 1, 2), "{part}");
+        }
+        assert_eq!([end("si=policy"), end("se=never")], [None, None]);
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(super) struct BucketAddress {
     pub prefix: String,
     /// Replaces the provider's own address.
     pub endpoint: Option<String>,
+    /// The file with the certificates to trust instead of the system's authorities.
+    pub authority: Option<PathBuf>,
     pub credentials: CredentialSource,
 }
 
@@ -55,7 +57,7 @@ const FORM: LocationError =
 const CREDENTIALS: LocationError =
     LocationError("`credentials=FILE` after the `?`, or `credentials=machine` for the identity of this machine");
 const OPTIONS: LocationError = LocationError(
-    "only the options `credentials` and `endpoint`, with `region` for S3 and `account` for Azure, each once and with a value",
+    "only the options `credentials`, `endpoint` and `authority`, with `region` for S3 and `account` for Azure, each once and with a value",
 );
 
 impl Location {
@@ -75,6 +77,30 @@ impl Location {
             CredentialSource::File(file) => Some(file),
             CredentialSource::Machine => None,
         }
+    }
+
+    /// Returns the files that the options name.
+    #[doc(hidden)]
+    pub fn files(&self) -> impl Iterator<Item = &Path> {
+        self.credentials_file().into_iter().chain(self.bucket.as_ref().and_then(|bucket| bucket.authority.as_deref()))
+    }
+
+    /// Returns a warning if the endpoint seems to contain the bucket. Writes can succeed then, but no listing does.
+    #[doc(hidden)]
+    pub fn doubt(&self) -> Option<String> {
+        let BucketAddress { provider, name, prefix, endpoint, .. } = self.bucket.as_ref()?;
+        let url = Url::parse(endpoint.as_ref()?).ok()?;
+        let is_account = matches!(provider, Provider::Azure { account } if account == name);
+        let is_named = url.host_str()?.starts_with(&format!("{name}."))
+            || url.path().trim_end_matches('/').ends_with(&format!("/{name}"));
+        let found = format!("{name}/{prefix}");
+        (is_named && !is_account).then(|| {
+            format!(
+                "the endpoint seems to include the bucket {name}, so no merge would find the objects; if so, remove it there. \
+                 Earlier objects then have the prefix {}",
+                found.trim_end_matches('/')
+            )
+        })
     }
 
     /// Returns true if both are the same place, even with other credentials.
@@ -139,6 +165,7 @@ impl BucketAddress {
             Some(options.remove(place).1)
         };
         let (endpoint, credentials) = (take("endpoint"), take("credentials"));
+        let authority = take("authority").map(PathBuf::from);
         let provider = match url.scheme() {
             // Most other implementations of S3 accept this region.
             "s3" => take("region")
@@ -160,7 +187,7 @@ impl BucketAddress {
             word if word == "machine" => CredentialSource::Machine,
             path => CredentialSource::File(path.into()),
         };
-        Ok(Self { provider, name: name.to_owned(), prefix: prefix.to_owned(), endpoint, credentials })
+        Ok(Self { provider, name: name.to_owned(), prefix: prefix.to_owned(), endpoint, authority, credentials })
     }
 }
 

@@ -9,9 +9,12 @@
 pub mod bucket;
 mod confirmations;
 mod credentials;
+mod error;
+mod http;
 pub mod location;
 mod queue;
 mod run;
+mod sharing;
 mod writer;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +26,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 
 use self::confirmations::Confirmations;
+use self::error::BucketError;
 use self::location::Location;
 pub(crate) use self::queue::Item;
 use self::queue::Queue;
@@ -64,9 +68,13 @@ impl Backups {
     /// Returns the progress at each destination. `uptime` is the time since the node's start.
     pub fn progress(&self, uptime: Millis) -> Vec<BackupProgress> {
         let of = |destination: &Arc<Destination>| {
-            let Outcome { reach, failing_since, .. } = *destination.outcome();
+            let Outcome { reach, failing_since, error, credentials_end, .. } = destination.outcome().clone();
             let lag = reach.map_or(uptime, |reach| Millis(clock::wall().0.saturating_sub(reach.0)));
-            BackupProgress::new(reach, lag, failing_since.is_some_and(|since| since.elapsed() > SHORT_OUTAGE))
+            let is_failing = failing_since.is_some_and(|since| since.elapsed() > SHORT_OUTAGE);
+            let mut progress = BackupProgress::new(reach, lag, is_failing);
+            progress.failure = error.filter(|_| is_failing).map(|error| error.failure);
+            progress.credentials_end = credentials_end;
+            progress
         };
         self.destinations.iter().map(of).collect()
     }
@@ -79,7 +87,8 @@ impl Backups {
     /// Returns true if a destination with this recipient has everything that the node had stored at the first call for a version.
     pub(crate) fn confirms(&self, recipient: &BlobHash, version: (KeyId, VersionId)) -> bool {
         let confirming = self.destinations.iter().filter(|destination| {
-            let (position, Outcome { reach, stored, .. }) = (destination.queue.position(), *destination.outcome());
+            let position = destination.queue.position();
+            let Outcome { reach, stored, .. } = *destination.outcome();
             let needed = destination.confirmations().needed_position(recipient, version, position);
             needed.is_some_and(|needed| reach.is_some() && stored >= needed)
         });
@@ -111,13 +120,17 @@ impl Destination {
 }
 
 /// The result of the writes so far.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct Outcome {
     /// The reach of the last segment that had one and was acknowledged.
     reach: Option<WallTime>,
     /// The position of the queue up to which that segment completes the run.
     stored: u64,
     failing_since: Option<Instant>,
+    /// The last error, even if later writes have succeeded.
+    error: Option<BucketError>,
+    /// The end of the credentials, if it is near.
+    credentials_end: Option<WallTime>,
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_advisor::conditions::FailureCause;
 use keymesh_client::holder::HolderCard;
 use keymesh_client::system::randomness;
 use keymesh_wire::backup::PART_BYTES;
@@ -58,7 +59,7 @@ pub trait AuditLog: Sync {
 #[derive(Debug)]
 pub struct Writer {
     target: Arc<Target>,
-    /// Absent after a failure, so that the next attempt reads the credentials again.
+    /// Absent after a failure and near the end of the credentials, so that the next attempt reads them again.
     bucket: Option<Bucket>,
     /// The names of the first and the last object since the present run began.
     ends: Option<[String; 2]>,
@@ -123,7 +124,7 @@ impl Writer {
                         (self.bucket, self.target.destination.outcome().reach, audit.1) = (None, None, 0);
                     }
                     Err(error @ Interruption::Disk(_)) => {
-                        self.wait_after_failure(error).await;
+                        self.wait_after_failure(BucketError::new(FailureCause::Other, error)).await;
                         sleep(DISK_RETRY_DELAY).await;
                     }
                 },
@@ -222,15 +223,18 @@ impl Writer {
             Some(bucket) => bucket,
             None => self.blocking(open).await?,
         };
+        let end = bucket.near_end();
+        self.target.destination.outcome().credentials_end = end;
         let name = segment.new_name(&mut randomness());
         bucket.create(&name, segment.bytes().to_vec()).await?;
-        self.bucket = Some(bucket);
+        self.bucket = end.is_none().then_some(bucket);
         self.ends = Some([self.ends.take().map_or_else(|| name.clone(), |[first, _]| first), name]);
         Ok(())
     }
 
-    async fn wait_after_failure(&mut self, error: impl Display) {
-        if self.retry_delay == FIRST_RETRY_DELAY {
+    async fn wait_after_failure(&mut self, error: BucketError) {
+        let earlier = self.target.destination.outcome().error.replace(error.clone());
+        if self.retry_delay == FIRST_RETRY_DELAY || earlier.is_none_or(|earlier| !error.repeats(&earlier)) {
             let to = self.target.location.place();
             tracing::warn!(to, %error, "cannot write the backup; retrying, and releases continue");
         }
@@ -252,7 +256,7 @@ impl Writer {
 
 impl Target {
     /// Begins a run of each series, for the recipients whose cards are on disk now.
-    fn begin(&self) -> Result<(StateRun, RunWriter), String> {
+    fn begin(&self) -> Result<(StateRun, RunWriter), BucketError> {
         let cards = self.settings.to.iter().map(|card| recipient(&self.settings.folder.join(card)));
         let recipients: Result<Vec<_>, _> = cards.collect();
         let hashes =
@@ -263,7 +267,7 @@ impl Target {
             self.destination.outcome().reach = None;
             self.destination.confirmations().recipients = hashes;
         }
-        let recipients = recipients?;
+        let recipients = recipients.map_err(|why| BucketError::new(FailureCause::UnreadableFile, why))?;
         let run = |series| {
             RunWriter::new(
                 (self.mesh, self.identity.principal()),
@@ -273,7 +277,8 @@ impl Target {
                 &mut randomness(),
             )
         };
-        let base = Base::begin(&self.data, &self.destination.queue).map_err(|error| error.to_string())?;
+        let base = Base::begin(&self.data, &self.destination.queue)
+            .map_err(|error| BucketError::new(FailureCause::Other, error))?;
         let others = self.settings.destinations.iter().filter(|other| **other != self.location);
         let places = [&self.location]
             .into_iter()

@@ -6,6 +6,7 @@ use keymesh_advisor::conditions::PublicCondition;
 use keymesh_advisor::conditions::list::NOT_SERVING;
 use keymesh_entries::reader::{self, Reader};
 use keymesh_entries::status::BackupSettings;
+use keymesh_mesh::state::DocumentState;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::{
     Addresses, Blob, ConditionStatus, DocumentStatements, DocumentStatus, LeaseStatus, Membership, NodeInfo,
@@ -97,7 +98,8 @@ impl Node {
     /// Returns this node's destinations to an operator, who passes them to new nodes.
     pub(crate) fn backup_settings(&self, caller: &Caller) -> Result<BackupSettings, WireError> {
         let state = self.mesh_state.load();
-        let operator = state.as_ref().and_then(|state| state.mesh()?.admins.get(&caller.principal));
+        let Some(DocumentState::Mesh(mesh)) = state.as_deref() else { return Err(unavailable()) };
+        let operator = mesh.admins.get(&caller.principal);
         operator.filter(|one| !one.suspended).map(|_| self.backups.settings.clone()).ok_or_else(WireError::refused)
     }
 

@@ -26,6 +26,13 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "probe-destinations",
+        weight: |model| model.weight(model.is_production, 1),
+        run: |life| {
+            DESTINATIONS.iter().try_for_each(|name| life.must("ann", &format!("backup probe {name}")).map(drop))
+        },
+    },
+    Step {
         name: "add-recipient",
         weight: |model| model.weight(model.is_production, 2),
         run: |life| {

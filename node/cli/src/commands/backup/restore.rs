@@ -58,6 +58,7 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, AdminError> {
         Ok(RestoredNode { backup, node: directory::set_up(init, &genesis, || Ok(protection))? })
     });
     let restored = restored.inspect_err(|_| drop(fs::remove_dir_all(&data)))?;
+    init.backups.probe(env, &init.dir)?;
     Ok(Output::of(&restored, Detail::Summary))
 }
 

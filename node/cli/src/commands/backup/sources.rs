@@ -59,37 +59,45 @@ pub fn source(text: &Path) -> Result<Source, AdminError> {
 
 /// Opens a directory or a bucket to which nodes back up.
 pub fn destination(text: &Path) -> Result<Box<dyn Objects>, AdminError> {
-    let text = text.to_string_lossy();
-    let location: Location = text.parse().map_err(|expected| {
+    let location = location(&text.to_string_lossy())?;
+    let bucket = Bucket::open(&location, Path::new(""), Retries::Few);
+    let bucket = bucket
+        .map_err(|error| AdminError::new(ErrorKind::File, format!("cannot open {}: {error}", location.place())))?;
+    Ok(Box::new(Blocking { location, bucket, runtime: runtime()? }))
+}
+
+pub fn location(text: &str) -> Result<Location, AdminError> {
+    text.parse().map_err(|expected| {
         // The rest can contain a secret by mistake.
         let scheme = text.split_once("://").map_or("", |(scheme, _)| scheme);
         AdminError::usage(format!("invalid source {scheme}://…: expected {expected}"))
             .hint("put it in quotes, because of the `&`")
-    })?;
-    let name = location.place().to_owned();
+    })
+}
+
+/// Starts the thread that serves connections to buckets.
+pub fn runtime() -> Result<Runtime, AdminError> {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime =
-        runtime.map_err(|error| AdminError::new(ErrorKind::DaemonThreads, format!("cannot start threads: {error}")))?;
-    let bucket = Bucket::open(&location, Path::new(""), Retries::Few);
-    let bucket = bucket.map_err(|error| AdminError::new(ErrorKind::File, format!("cannot open {name}: {error}")))?;
-    Ok(Box::new(Blocking { name, bucket, runtime }))
+    runtime.map_err(|error| AdminError::new(ErrorKind::DaemonThreads, format!("cannot start threads: {error}")))
 }
 
 /// A bucket for the library, which has no asynchronous runtime.
 struct Blocking {
-    name: String,
+    location: Location,
     bucket: Bucket,
     runtime: Runtime,
 }
 
 impl Objects for Blocking {
     fn name(&self) -> String {
-        self.name.clone()
+        self.location.place().to_owned()
     }
 
     fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<String>) {
         let (names, error) = self.runtime.block_on(self.bucket.list(is_wanted));
-        (names, error.map(|error| error.to_string()))
+        let doubt = self.location.doubt().filter(|_| names.is_empty());
+        let problems: Vec<String> = error.iter().map(ToString::to_string).chain(doubt).collect();
+        (names, (!problems.is_empty()).then(|| problems.join("; ")))
     }
 
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
@@ -98,5 +106,10 @@ impl Objects for Blocking {
 
     fn delete(&self, name: &str) -> Result<(), String> {
         self.runtime.block_on(self.bucket.delete(name)).map_err(|error| error.to_string())
+    }
+
+    fn delete_all(&self, names: &[String]) -> (usize, Option<String>) {
+        let (deleted, error) = self.runtime.block_on(self.bucket.delete_all(names));
+        (deleted, error.map(|error| error.to_string()))
     }
 }

@@ -8,14 +8,20 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::session::env::Env;
 use keymesh_admin::session::holder_exchange::read_card;
+use keymesh_admin::warning::WarningKind;
+use keymesh_advisor::conditions::FailureCause;
 use keymesh_client::atomic_file::AtomicFile;
+use keymesh_server::backup::bucket::{Bucket, Retries};
 use keymesh_server::backup::location::Location;
 use keymesh_server::config::Backup;
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::text::read_bytes;
 use zeroize::Zeroizing;
 
 use super::directory::OWN_FILES;
+use crate::commands::backup::probe::{self, Search};
 
 /// The maximum size of a card or of a file of credentials.
 const MAX_BYTES: usize = 64 * 1024;
@@ -67,14 +73,42 @@ impl BackupArgs {
                     AdminError::usage(format!("--backup: {place} is not a directory")).hint("create or mount it first")
                 );
             }
-            if let Some(credentials) = destination.credentials_file().filter(|file| file.is_relative()) {
-                copy(credentials)?;
+            for file in destination.files().filter(|file| file.is_relative()) {
+                copy(file)?;
+            }
+            // Other problems can end before the node starts.
+            if let Err(error) = Bucket::open(destination, Path::new(""), Retries::None)
+                && error.failure().cause == FailureCause::MalformedCredentials
+            {
+                return Err(AdminError::usage(format!("--backup {place}: {error}")));
             }
             section
                 .add(destination.clone())
                 .map_err(|expected| AdminError::usage(format!("--backup: expected {expected}")))?;
         }
         Ok(Copies(copies))
+    }
+
+    /// Tries the destinations of the node that was set up in `dir`, and warns about their problems.
+    pub fn probe(&self, env: &Env, dir: &Path) -> Result<(), AdminError> {
+        if !self.is_given() {
+            return Ok(());
+        }
+        let mut section = Backup::default();
+        (section.destinations, section.folder) = (self.backup_destinations.clone(), dir.to_owned());
+        for probed in probe::of_node(&section, Search::None)?.destinations {
+            probed.problems.iter().for_each(|problem| env.warn(WarningKind::Destination, problem));
+            probed.note.iter().for_each(|note| env.progress(note));
+        }
+        if env.warnings().iter().any(|warning| warning.kind == WarningKind::Destination) {
+            let config = dir.join("node.toml");
+            env.progress(format_args!(
+                "The node uses the settings and credentials in {}. After a correction, run: keymesh backup probe --config {}",
+                dir.display(),
+                shell_word(&config.to_string_lossy())
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -95,9 +129,8 @@ fn destination(text: &str) -> Result<Location, String> {
     if !Location::is_bucket(text) && Path::new(text).is_relative() {
         return Err("write the directory's absolute path".to_owned());
     }
-    if location.credentials_file().is_some_and(|file| file.is_relative() && file.file_name() != Some(file.as_os_str()))
-    {
-        return Err("for the credentials, write an absolute path, or only the name of a file in the current directory"
+    if location.files().any(|file| file.is_relative() && file.file_name() != Some(file.as_os_str())) {
+        return Err("for credentials and authorities, write an absolute path, or only a name in the current directory"
             .to_owned());
     }
     Ok(location)

@@ -86,10 +86,12 @@ pub fn create(env: &Env, init: &InitArgs, genesis: &CheckedStatement) -> Result<
             .hint("put that key back, or name an empty directory"));
     }
     let recovery = init.secret.recovery_file().filter(|file| !file.exists());
-    set_up(init, genesis, || init.protection(env)).inspect_err(|_| {
+    let node = set_up(init, genesis, || init.protection(env)).inspect_err(|_| {
         // A passphrase for a key that does not exist would only prevent the next attempt.
         let _ = recovery.filter(|_| !has_key()).map(fs::remove_file);
-    })
+    })?;
+    init.backups.probe(env, &init.dir)?;
+    Ok(node)
 }
 
 /// Creates the files of a new node. Gets the protection of its key after checking everything else.

@@ -65,7 +65,7 @@ pub fn steps(plan: &Plan, out: Option<&Path>, has_user_data: bool) -> Vec<Step> 
     let founders = operators.as_ref().unwrap_or(&admins);
     let buckets = Buckets::of(plan);
     let mut steps = Vec::from_iter(keys(founders, is_hosted.then_some(&admins)));
-    steps.extend([holder_keys(), buckets.prepare(founders.first()), found(name, founders)]);
+    steps.extend([holder_keys(), buckets.prepare(founders.first(), out), found(name, founders)]);
     steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node, (!has_user_data).then_some(&buckets))));
     steps.extend(has_user_data.then(|| buckets.add_later()));
     steps.push(admit(plan, founders));
