@@ -5,13 +5,14 @@ set -eu
 umask 077
 bucket=@NAME@
 region=@REGION@
+export AWS_REGION=$region AWS_DEFAULT_REGION=$region AWS_PAGER=
 
 set --
 [ $region = us-east-1 ] || set -- --create-bucket-configuration LocationConstraint=$region
-aws s3api create-bucket --bucket $bucket --region $region "$@"
+aws s3api create-bucket --bucket $bucket "$@"
 
 # The right to write would also let a node overwrite objects.
-aws s3api put-bucket-policy --bucket $bucket --region $region --policy '{"Version": "2012-10-17", "Statement": [{
+aws s3api put-bucket-policy --bucket $bucket --policy '{"Version": "2012-10-17", "Statement": [{
     "Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::'$bucket'/*",
     "Condition": {"Null": {"s3:if-none-match": "true"}}}]}'
 
