@@ -24,6 +24,10 @@ keymesh holder new safe --out safe.holder-key
 keymesh node join mesh.genesis --name n1 --zone own/a --listen 10.0.0.1 --service --start \
     --backup /mnt/nas/keymesh --backup-to safe.holder 2>&1 | grep ReadWritePaths
 soon logged 'is read-only'
+install -m 600 safe.holder /var/lib/keymesh/node
+keymesh backup probe | grep 'unable to read'
+chown keymesh /var/lib/keymesh/node/safe.holder
+mkdir -m 700 '/mnt/nas/keymesh/#recycle'
 umount /mnt/nas";
 
 const LATE_MOUNT: &str = "soon logged 'directory does not exist'

@@ -139,6 +139,8 @@ fn the_set_up_refuses_only_malformed_credentials() {
     let options = "--backup $AZ --backup $PWD/n1/inside --backup $TLS'&authority=store.pem'";
     site.expect(&set_up(options), 0, &["have expired", "in the node's own directory", "copy them again"]);
     site.expect("rmdir n1/inside; cmp store.pem n1/store.pem", 0, &[]);
+    site.expect("rm n1/safe.holder; keymesh backup probe --config n1/node.toml", 1, &["n1/safe.holder"]);
+    site.expect("keymesh backup probe --config n1/node.toml --read-from $S3", 2, &["cannot be used with"]);
 }
 
 #[test]
@@ -183,6 +185,7 @@ fn the_timers_script_prunes_only_what_it_has_verified_in_batches_and_outside_of_
     site.expect("diff -r old nas/.snapshot; ! diff -r old/mesh_* nas/mesh_*", 0, &[]);
     site.store.state().refusal = None;
     site.expect(SCRIPT, 0, &["keeps deleted objects in versions"]);
+    site.expect(&format!("rm nas/mesh_*/*/2*/00000000-*; {SCRIPT}"), 1, &["nas was not pruned"]);
     let state = site.store.state();
     assert_eq!((state.requests["POST"], state.objects.contains_key(&oldest)), (1, false));
 }

@@ -46,7 +46,7 @@ pub fn prune(
     is_dry_run: bool,
 ) -> Result<Plan<PruneReport>, AdminError> {
     let mut gathered = Gathered::default();
-    gathered.add_segments(env, &SegmentReader::new(secrets, env.mesh().ok()).without_snapshots(), &*objects);
+    gathered.add_segments(env, &SegmentReader::new(secrets, env.mesh().ok()), &*objects);
     let history = gathered.fold(env, choices)?;
     ensure_no_recovery_holder(&history, secrets)?;
 
@@ -92,7 +92,7 @@ pub fn prune(
                 format!("{}: deleted {} of {}", report.source, report.deleted, count(deleted.len(), "object"));
             if let Some(error) = error {
                 return Err(AdminError::new(ErrorKind::Refused, format!("{progress}: {error}"))
-                    .hint("later runs have the contents of all of them, so you can repeat this"));
+                    .hint("later runs have their contents; repeat this once the credentials may delete, and no retention forbids it"));
             }
             if report.deleted < deleted.len() {
                 env.progress(progress);

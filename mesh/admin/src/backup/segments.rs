@@ -31,8 +31,6 @@ const LISTINGS: usize = 4;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// Number of lists of destinations that are read for each node, the newest first.
 const LISTS: usize = 4;
-/// The first characters of the directories that file servers add, such as `.snapshot` and `#recycle`.
-const SNAPSHOT_MARKS: [char; 4] = ['.', '#', '@', '~'];
 
 /// A directory or a bucket. Errors are texts for the user.
 pub trait Objects: Send + Sync {
@@ -109,7 +107,6 @@ pub(super) struct SegmentReader {
     /// Objects whose names show another mesh are not read.
     mesh: Option<MeshId>,
     with_audit: bool,
-    with_snapshots: bool,
 }
 
 enum Outcome {
@@ -122,17 +119,12 @@ enum Outcome {
 impl SegmentReader {
     pub(super) fn new(secrets: &[HolderSecret], mesh: Option<MeshId>) -> Self {
         let keys = secrets.iter().map(|secret| (secret.sealing(), secret.hybrid())).collect();
-        Self { keys, mesh, with_audit: false, with_snapshots: true }
+        Self { keys, mesh, with_audit: false }
     }
 
     /// Also reads audit records.
     pub(super) fn with_audit(self) -> Self {
         Self { with_audit: true, ..self }
-    }
-
-    /// Ignores a file server's snapshots and recycle bins. Their objects cannot be deleted, and vanish later.
-    pub(super) fn without_snapshots(self) -> Self {
-        Self { with_snapshots: false, ..self }
     }
 
     /// Adds a part to the union for each run.
@@ -206,7 +198,6 @@ impl SegmentReader {
         let mesh = directories
             .find_map(|directory| directory.parse::<MeshId>().ok().filter(|_| directory.starts_with("mesh_")));
         (is_segment_name(name) || is_list_name(name))
-            && (self.with_snapshots || !name.split('/').any(|part| part.starts_with(SNAPSHOT_MARKS)))
             && (self.with_audit || !is_audit)
             && mesh.zip(self.mesh).is_none_or(|(its, ours)| its == ours)
     }

@@ -58,9 +58,7 @@ impl FailureCause {
                 ("objects are in a storage class for archives", "restore them at the provider, and stop archiving")
             }
             Self::Unavailable => ("the provider fails or is overloaded", "wait, and check its status"),
-            Self::Unreachable => {
-                ("the server cannot be reached", "check its address, DNS, the firewall and HTTPS_PROXY")
-            }
+            Self::Unreachable => ("the server cannot be reached", "check its address, DNS, the firewall and the proxy"),
             Self::NoAuthorities => {
                 ("the system has no certificate authorities", "install ca-certificates, or add `authority=FILE`")
             }

@@ -318,7 +318,7 @@ pub static CONDITIONS: &[Condition] = &[
         .without_limit(),
     Condition::new("ending-backup-credentials", Warning, Check::Node(backups::ending_credentials))
         .says("its credentials for a bucket end within 30 days, or have ended")
-        .remedy("put new ones into their file, which the node reads automatically")
+        .remedy("put new ones into their file, and keep its owner; the node reads it automatically. Also check those for pruning and restores")
         .without_limit(),
     Condition::new("missing-required-backup", Warning, Check::Node(backups::unmet_requirements))
         .says("it writes no backup to a recipient that a tenant requires, so new disks may wait for their keys")

@@ -163,7 +163,6 @@ fn custodians_lack_backups_even_after_the_last_one_with_a_backup_has_left() {
     root.committees[0].spec.members = ["n2", "n3", "n4"].map(who).to_vec();
     tenant.roots.insert(root.id, root);
     let around = Surroundings { levels: [(who("n2"), LEVEL)].into(), ..reaching(&NODES, NOW) };
-    let tenant = crate::partial_state::PartialState::new(tenant);
     let lacking = |writer| of_backups(&tenant, &around, &[who(writer)].into()).map(|found| found.details);
     assert_eq!([lacking("n1"), lacking("x1")], [Some("n2".to_owned()), None]);
 }

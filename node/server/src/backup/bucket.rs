@@ -24,7 +24,7 @@ use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, RetryC
 pub use super::error::BucketError;
 use super::http::{self, Connections, TIMEOUT};
 use super::location::{BucketAddress, CredentialSource, Location, Provider};
-use super::{credentials, sharing};
+use super::{credentials, directory_listing, sharing};
 use crate::clock;
 
 /// Time before the end of credentials from which it is reported.
@@ -52,6 +52,7 @@ pub struct Bucket {
     store: Box<dyn ObjectStore>,
     /// Absent for a real bucket.
     directory: Option<PathBuf>,
+    with_snapshots: bool,
     credentials_end: Option<WallTime>,
     /// True once the store has said that it has no conditional writes.
     lacks_conditions: AtomicBool,
@@ -79,7 +80,19 @@ impl Bucket {
     }
 
     fn of(store: impl ObjectStore) -> Self {
-        Self { store: Box::new(store), directory: None, credentials_end: None, lacks_conditions: false.into() }
+        Self {
+            store: Box::new(store),
+            directory: None,
+            with_snapshots: true,
+            credentials_end: None,
+            lacks_conditions: false.into(),
+        }
+    }
+
+    /// Leaves a file server's snapshots and recycle bins out of listings. Their objects cannot be deleted, and vanish later.
+    #[doc(hidden)]
+    pub fn without_snapshots(self) -> Self {
+        Self { with_snapshots: false, ..self }
     }
 
     /// Returns the end of the credentials, if it is known and near.
@@ -120,26 +133,37 @@ impl Bucket {
         error
     }
 
-    /// Returns the wanted names that it could list, and an error if there may be others.
+    /// Returns the wanted names that it could list, and an error if there may be others. For a directory, this blocks.
     pub async fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<BucketError>) {
         let (mut names, mut first_error, mut open) = (BTreeSet::new(), None, vec![ObjectPath::default()]);
+        let mut take = |name: String| {
+            if names.len() == MAX_NAMES {
+                let what = format!("it has more than {MAX_NAMES} segments; name a longer prefix");
+                return Err(BucketError::new(FailureCause::Other, what));
+            }
+            names.extend(Some(name).filter(|name| is_wanted(name) && path(name).is_ok()));
+            Ok(())
+        };
+        if let Some(root) = &self.directory {
+            let error = directory_listing::walk(root, self.with_snapshots, take).err();
+            return (names.into_iter().collect(), error);
+        }
         while let Some(directory) = open.pop() {
             let mut objects = self.store.list(Some(&directory));
             let error = loop {
                 match objects.try_next().await {
-                    Ok(Some(_)) if names.len() == MAX_NAMES => {
-                        let what = format!("it has more than {MAX_NAMES} segments; name a longer prefix");
-                        let error = BucketError::new(FailureCause::Other, what);
-                        return (names.into_iter().collect(), Some(error));
+                    Ok(Some(object)) => {
+                        if let Err(error) = take(object.location.to_string()) {
+                            return (names.into_iter().collect(), Some(error));
+                        }
                     }
-                    Ok(Some(object)) => names.extend(Some(object.location.to_string()).filter(|name| is_wanted(name))),
                     Ok(None) => break None,
                     Err(error) => break Some(error),
                 }
             };
             let Some(error) = error else { continue };
             first_error.get_or_insert(self.explain(error));
-            // One invalid name fails a whole listing, and one node must not hide the objects of the others.
+            // One entry that cannot be parsed fails a whole listing, and one node must not hide the objects of the others.
             if directory.parts().count() < NODE_DEPTH
                 && let Ok(listed) = self.store.list_with_delimiter(Some(&directory)).await
             {

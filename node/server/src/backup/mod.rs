@@ -9,6 +9,7 @@
 pub mod bucket;
 mod confirmations;
 mod credentials;
+mod directory_listing;
 mod error;
 mod http;
 pub mod location;

@@ -335,7 +335,7 @@ async fn each_provider_gets_one_request_that_cannot_overwrite_and_errors_show_no
 }
 
 #[tokio::test]
-async fn an_invalid_name_hides_only_the_objects_of_its_own_node() {
+async fn an_invalid_name_and_a_cycle_hide_no_objects() {
     let folder = tempfile::tempdir().expect("a directory");
     let bucket = Bucket::open(&".".parse().expect("a directory"), folder.path(), Retries::None).expect("opened");
     let names: Vec<String> = (1..=8).map(|node| format!("mesh/n{node}/run/1")).collect();
@@ -343,8 +343,9 @@ async fn an_invalid_name_hides_only_the_objects_of_its_own_node() {
         bucket.create(name, Vec::new()).await.expect("stored");
     }
     fs::write(folder.path().join("mesh/liar/run/\u{1}"), "").expect("written");
+    std::os::unix::fs::symlink(folder.path(), folder.path().join("mesh/liar/cycle")).expect("linked");
     let (listed, error) = bucket.list(&|name| !name.contains("audit") && !name.contains("liar")).await;
-    assert!(listed == names && error.is_some(), "{listed:?}, {error:?}");
+    assert!(listed == names && error.is_none(), "{listed:?}, {error:?}");
 }
 
 #[test]

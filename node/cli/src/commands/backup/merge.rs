@@ -7,7 +7,7 @@ use keymesh_admin::backup::merge::{self, Source};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 
-use super::sources::{Reading, source};
+use super::sources::{Reading, destination, source};
 use crate::output::Output;
 
 /// Sources to merge.
@@ -30,11 +30,15 @@ pub struct Merge {
     /// Do not read the nodes that still run
     #[arg(long)]
     offline: bool,
+    /// Test destinations by themselves: ignore a file server's snapshots, and do not name other destinations; not for a restore
+    #[arg(long, requires = "offline")]
+    alone: bool,
 }
 
 pub fn run(env: &Env, command: Merge) -> Result<Output, AdminError> {
-    let Merge { sources, out, reading, to, audit, offline } = command;
-    let mut sources: Vec<Source> = sources.iter().map(|text| source(text)).collect::<Result<_, _>>()?;
+    let Merge { sources, out, reading, to, audit, offline, alone } = command;
+    let open = |text: &PathBuf| if alone { destination(text).map(Source::Segments) } else { source(text) };
+    let mut sources: Vec<Source> = sources.iter().map(open).collect::<Result<_, _>>()?;
     sources.extend((!offline && env.mesh().is_ok() && env.key_file().is_ok()).then_some(Source::RunningNodes));
     let merge = merge::Merge { sources, secrets: reading.secrets()?, to, choices: reading.choices(), audit };
     Ok(Output::summary(&merge::write_for_restore(env, &merge, &out)?))

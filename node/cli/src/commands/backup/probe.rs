@@ -2,12 +2,14 @@
 //!
 //! The object has no segment's name, so merges ignore it. It needs no subdirectory, which could belong to the wrong user.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use data_encoding::HEXLOWER;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::new_node::SERVICE_DIRECTORY;
+use keymesh_admin::session::holder_exchange::read_card;
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::printable;
 use keymesh_admin::text::time::moment;
@@ -35,7 +37,7 @@ pub struct Probe {
     #[arg(long, value_name = "FILE", conflicts_with = "destination")]
     config: Option<PathBuf>,
     /// Look for the object in this source, named as for a merge
-    #[arg(long, value_name = "SOURCE", requires = "destination")]
+    #[arg(long, value_name = "SOURCE", requires = "destination", conflicts_with = "config")]
     read_from: Option<String>,
 }
 
@@ -89,6 +91,13 @@ pub fn of_node(section: &Backup, search: Search<'_>) -> Result<ProbeReport, Admi
     let (runtime, own) = (runtime()?, Path::new(".").join(&section.folder).canonicalize().ok());
     let try_one = |location: &Location| {
         let (mut probed, place) = (runtime.block_on(probe(location, &section.folder, search)), location.place());
+        let (cards, in_folder) = (|| section.to.iter().map(PathBuf::as_path), |file: &Path| section.folder.join(file));
+        cards().filter_map(|card| read_card(&in_folder(card)).err()).for_each(|error| probed.add(&error.to_string()));
+        for file in
+            location.files().chain(cards()).map(in_folder).filter(|file| is_closed_to_node(file, &section.folder))
+        {
+            probed.add(&format!("the node's user may be unable to read {}; make that user its owner", file.display()));
+        }
         let directory = section.folder.join(place).canonicalize().ok().filter(|_| !Location::is_bucket(place));
         match directory.zip(own.as_ref()) {
             Some((directory, own)) if directory.starts_with(own) => {
@@ -102,11 +111,32 @@ pub fn of_node(section: &Backup, search: Search<'_>) -> Result<ProbeReport, Admi
                      `ReadWritePaths=-{place}`; see continuous-backups.md"
                 )));
             }
+            Some((_, own)) if owner(own) != Some(nix::unistd::geteuid().as_raw()) => {
+                probed.note = Some(printable(&format!(
+                    "NOTE: {place} was tried with your rights, not with those of the node's user"
+                )));
+            }
             _ => {}
         }
         probed
     };
     Ok(ProbeReport { destinations: section.destinations.iter().map(try_one).collect() })
+}
+
+fn owner(path: &Path) -> Option<u32> {
+    Some(Path::new(".").join(path).metadata().ok()?.uid())
+}
+
+/// Returns true if a file's mode excludes the user of the node in `folder`. Root would read it anyway.
+fn is_closed_to_node(file: &Path, folder: &Path) -> bool {
+    let Ok(found) = file.metadata() else { return false };
+    let is_shared = found.mode() & 0o004 != 0 || (found.mode() & 0o040 != 0 && found.gid() != 0);
+    let is_foreign = match owner(folder) {
+        // The service takes over its directory at its first start.
+        Some(0) => folder == Path::new(SERVICE_DIRECTORY) && !file.starts_with(folder) && found.uid() == 0,
+        user => user != Some(found.uid()),
+    };
+    is_foreign && !is_shared
 }
 
 async fn probe(location: &Location, folder: &Path, search: Search<'_>) -> ProbedDestination {
@@ -155,7 +185,7 @@ impl ProbedDestination {
     }
 
     async fn find(&mut self, source: &Location, folder: &Path, name: &str) -> Result<(), BucketError> {
-        let bucket = Bucket::open(source, folder, Retries::Few)?;
+        let bucket = Bucket::open(source, folder, Retries::Few)?.without_snapshots();
         let (names, error) = bucket.list(&|listed| listed.ends_with(name)).await;
         if let Some(listed) = names.first() {
             self.found = bucket.read(listed).await?.as_deref() == Some(CONTENT);
@@ -170,7 +200,7 @@ impl ProbedDestination {
         let result = match self.found {
             true => "written, listed and read back",
             false if self.problems.is_empty() => {
-                "written. These credentials may not read; to check that, too, use --read-from"
+                "written. These credentials may not read; to check that, too, name the destination and add --read-from"
             }
             false => "written",
         };

@@ -10,6 +10,7 @@ use keymesh_client::holder::HolderSecret;
 use keymesh_server::backup::bucket::{Bucket, Retries};
 use keymesh_server::backup::location::Location;
 use keymesh_server::disk::remains;
+use keymesh_wire::backup::segment::is_list_name;
 use keymesh_wire::ids::{StatementId, TenantId};
 use tokio::runtime::{Builder, Runtime};
 
@@ -53,17 +54,22 @@ pub fn source(text: &Path) -> Result<Source, AdminError> {
             text.to_owned(),
             Box::new(move |take| remains::read(&data, take).map_err(|error| error.to_string())),
         ),
-        None => Source::Segments(destination(text)?),
+        None => Source::Segments(Box::new(open(text)?)),
     })
 }
 
-/// Opens a directory or a bucket to which nodes back up.
+/// Opens a directory or a bucket to which nodes back up, without its snapshots and its lists of other destinations.
 pub fn destination(text: &Path) -> Result<Box<dyn Objects>, AdminError> {
+    let all = open(text)?;
+    Ok(Box::new(Blocking { bucket: all.bucket.without_snapshots(), with_lists: false, ..all }))
+}
+
+fn open(text: &Path) -> Result<Blocking, AdminError> {
     let location = location(&text.to_string_lossy())?;
     let bucket = Bucket::open(&location, Path::new(""), Retries::Few);
     let bucket = bucket
         .map_err(|error| AdminError::new(ErrorKind::File, format!("cannot open {}: {error}", location.place())))?;
-    Ok(Box::new(Blocking { location, bucket, runtime: runtime()? }))
+    Ok(Blocking { location, bucket, with_lists: true, runtime: runtime()? })
 }
 
 pub fn location(text: &str) -> Result<Location, AdminError> {
@@ -85,6 +91,7 @@ pub fn runtime() -> Result<Runtime, AdminError> {
 struct Blocking {
     location: Location,
     bucket: Bucket,
+    with_lists: bool,
     runtime: Runtime,
 }
 
@@ -94,7 +101,8 @@ impl Objects for Blocking {
     }
 
     fn list(&self, is_wanted: &(dyn Fn(&str) -> bool + Sync)) -> (Vec<String>, Option<String>) {
-        let (names, error) = self.runtime.block_on(self.bucket.list(is_wanted));
+        let is_listed = |name: &str| is_wanted(name) && (self.with_lists || !is_list_name(name));
+        let (names, error) = self.runtime.block_on(self.bucket.list(&is_listed));
         let doubt = self.location.doubt().filter(|_| names.is_empty());
         let problems: Vec<String> = error.iter().map(ToString::to_string).chain(doubt).collect();
         (names, (!problems.is_empty()).then(|| problems.join("; ")))

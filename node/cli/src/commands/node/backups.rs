@@ -55,9 +55,8 @@ impl BackupArgs {
                 || fs::read(&path).is_ok_and(|present| Zeroizing::new(present) != content)
                 || copies.get(&path).is_some_and(|other| *other != content);
             if is_taken {
-                return Err(
-                    AdminError::usage(format!("{} would replace {}", file.display(), path.display())).hint("rename it")
-                );
+                return Err(AdminError::usage(format!("{} would replace {}", file.display(), path.display()))
+                    .hint("rename it; to correct an existing node, edit its own copy"));
             }
             copies.insert(path, content);
             Ok(name.into())
@@ -94,6 +93,7 @@ impl BackupArgs {
         if !self.is_given() {
             return Ok(());
         }
+        env.progress("Trying the destinations for backups, which can take 30 seconds for each");
         let mut section = Backup::default();
         (section.destinations, section.folder) = (self.backup_destinations.clone(), dir.to_owned());
         for probed in probe::of_node(&section, Search::None)?.destinations {
